@@ -32,6 +32,7 @@ const LAYERS: &[Layer] = &[
     layer(UNITS, &[], &[]),
     layer("crates/etcd/proto", &[], &[]),
     layer("crates/etcd/go", &[], &[]),
+    layer("crates/etcd/bolt", &[], &[]),
     layer("crates/etcd/tls", &["crates/etcd/go"], &[]),
     layer("crates/etcd/urls", &["crates/etcd/go"], &[]),
     layer("crates/etcd/locks", &["crates/etcd/proto"], &[]),

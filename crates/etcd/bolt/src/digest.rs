@@ -1,0 +1,108 @@
+//! The SHA-256 that follows the database in a snapshot file.
+
+use std::{
+    fmt,
+    fs::File,
+    io::{self, BufReader, Read, Write},
+    path::Path,
+};
+
+use aws_lc_rs::digest::{Context, SHA256};
+
+use crate::{
+    error::{Error, Problem},
+    pages::open_file,
+};
+
+/// The length of a digest.
+pub const BYTES: usize = 32;
+
+/// The length of a database is a multiple of this. etcd recognizes a digest by the remainder.
+const SECTOR_BYTES: u64 = 512;
+/// Reads of this size fit into the processor's cache, and need few system calls.
+const READ_BYTES: usize = 128 << 10;
+
+/// Computes the SHA-256 of a stream of bytes.
+#[derive(Clone)]
+pub struct Hasher(Context);
+
+/// Whether a file ends with the digest of its other bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The file is intact.
+    Matches,
+    /// The file has no digest. It is truncated, or was copied from a data directory.
+    Missing,
+    /// The file is damaged.
+    Differs {
+        /// The last bytes of the file.
+        stored: [u8; BYTES],
+        /// The digest of the bytes before them.
+        computed: [u8; BYTES],
+    },
+}
+
+/// Whether a snapshot file with this length ends with a digest.
+pub fn is_present(length: u64) -> bool {
+    length % SECTOR_BYTES == BYTES as u64
+}
+
+/// Reads a whole file, and compares it with its digest.
+pub fn verify(path: &Path) -> Result<Verdict, Error> {
+    let verdict =
+        open_file(path).and_then(|(file, length)| compare(file, length).map_err(Problem::Io));
+    verdict.map_err(|problem| Error::new(path, problem))
+}
+
+impl Hasher {
+    /// Begins with no bytes.
+    pub fn new() -> Self {
+        Self(Context::new(&SHA256))
+    }
+
+    /// Adds the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    /// Returns the digest of all bytes.
+    pub fn finish(self) -> [u8; BYTES] {
+        self.0.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes")
+    }
+}
+
+impl Default for Hasher {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl fmt::Debug for Hasher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hasher").finish_non_exhaustive()
+    }
+}
+
+impl Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn compare(file: File, length: u64) -> io::Result<Verdict> {
+    if !is_present(length) {
+        return Ok(Verdict::Missing);
+    }
+    let mut hasher = Hasher::new();
+    let database = (&file).take(length - BYTES as u64);
+    io::copy(&mut BufReader::with_capacity(READ_BYTES, database), &mut hasher)?;
+    let mut stored = [0; BYTES];
+    (&file).read_exact(&mut stored)?;
+    let computed = hasher.finish();
+    Ok(if stored == computed { Verdict::Matches } else { Verdict::Differs { stored, computed } })
+}

@@ -1,0 +1,190 @@
+//! The layout of page headers, elements and meta pages. All integers are little-endian.
+
+use bytes::{Buf, BufMut};
+
+use crate::error::Problem;
+
+pub(crate) const VERSION: u32 = 2;
+const MAGIC: u32 = 0xED0C_DAED;
+
+/// The first page after the two meta pages.
+pub(crate) const FIRST_PAGE: u64 = 2;
+/// A meta page has this in place of a page number if the file does not list its free pages.
+pub(crate) const NO_FREELIST: u64 = u64::MAX;
+/// The binary logarithms of the page sizes that bbolt can open: 1 KiB to 16 MiB.
+pub(crate) const PAGE_BITS: std::ops::RangeInclusive<u32> = 10..=24;
+
+/// bbolt's limit for a key.
+pub(crate) const KEY_BYTES_MAX: usize = 32768;
+/// bbolt's limit for a value.
+pub(crate) const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
+
+/// The value of a bucket begins with its root page and a counter that etcd does not use. If the
+/// root page is 0, a leaf follows.
+pub(crate) const BUCKET_BYTES: usize = 16;
+
+// The kinds of pages.
+pub(crate) const BRANCH: u16 = 0x01;
+pub(crate) const LEAF: u16 = 0x02;
+const META: u16 = 0x04;
+pub(crate) const FREELIST: u16 = 0x10;
+
+// The flags of an element in a leaf.
+pub(crate) const RECORD: u32 = 0;
+pub(crate) const BUCKET: u32 = 1;
+
+/// The beginning of a node. Its elements follow, and then their keys and values without gaps.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Header {
+    pub(crate) page: u64,
+    pub(crate) kind: u16,
+    pub(crate) count: u16,
+    /// The number of further pages that the node occupies.
+    pub(crate) overflow: u32,
+}
+
+impl Header {
+    pub(crate) const BYTES: usize = 16;
+
+    pub(crate) fn decode(mut bytes: &[u8]) -> Self {
+        Self {
+            page: bytes.get_u64_le(),
+            kind: bytes.get_u16_le(),
+            count: bytes.get_u16_le(),
+            overflow: bytes.get_u32_le(),
+        }
+    }
+
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.page);
+        out.put_u16_le(self.kind);
+        out.put_u16_le(self.count);
+        out.put_u32_le(self.overflow);
+    }
+
+    pub(crate) fn pages(self) -> u64 {
+        u64::from(self.overflow) + 1
+    }
+}
+
+/// Describes one key of a node. Only branches store `child`, and only leaves store `flags` and
+/// `value_bytes`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Element {
+    pub(crate) flags: u32,
+    /// The distance from this element to its key. The value follows the key.
+    pub(crate) distance: u32,
+    pub(crate) key_bytes: u32,
+    pub(crate) value_bytes: u32,
+    pub(crate) child: u64,
+}
+
+impl Element {
+    pub(crate) const BYTES: usize = 16;
+
+    /// The position of the element `index` in its node.
+    pub(crate) fn offset(index: usize) -> usize {
+        Header::BYTES + index * Self::BYTES
+    }
+
+    pub(crate) fn decode(kind: u16, mut bytes: &[u8]) -> Self {
+        let leaf = kind == LEAF;
+        Self {
+            flags: if leaf { bytes.get_u32_le() } else { 0 },
+            distance: bytes.get_u32_le(),
+            key_bytes: bytes.get_u32_le(),
+            value_bytes: if leaf { bytes.get_u32_le() } else { 0 },
+            child: if leaf { 0 } else { bytes.get_u64_le() },
+        }
+    }
+
+    pub(crate) fn encode(self, kind: u16, out: &mut Vec<u8>) {
+        if kind == LEAF {
+            for field in [self.flags, self.distance, self.key_bytes, self.value_bytes] {
+                out.put_u32_le(field);
+            }
+        } else {
+            out.put_u32_le(self.distance);
+            out.put_u32_le(self.key_bytes);
+            out.put_u64_le(self.child);
+        }
+    }
+
+    pub(crate) fn data_bytes(self) -> usize {
+        (self.key_bytes as usize).saturating_add(self.value_bytes as usize)
+    }
+}
+
+/// The contents of a meta page.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Meta {
+    pub(crate) page_bytes: u32,
+    /// The root of the tree of buckets.
+    pub(crate) root: u64,
+    pub(crate) freelist: u64,
+    /// The high-water mark: the number of pages that belong to the database.
+    pub(crate) pages: u64,
+    pub(crate) transaction: u64,
+}
+
+impl Meta {
+    /// The used length of a meta page, with its header and its checksum.
+    pub(crate) const BYTES: usize = 80;
+
+    /// Decodes the first bytes of the meta page `page`. They can be too few.
+    pub(crate) fn decode(page: u64, bytes: &[u8]) -> Result<Self, Problem> {
+        let mut fields = bytes.get(Header::BYTES..).unwrap_or_default();
+        if fields.try_get_u32_le() != Ok(MAGIC) {
+            return Err(Problem::Foreign);
+        }
+        if bytes.len() < Self::BYTES {
+            let (length, expected) = (bytes.len() as u64, Self::BYTES as u64);
+            return Err(Problem::Truncated { page, length, expected });
+        }
+        let version = fields.get_u32_le();
+        if version != VERSION {
+            return Err(Problem::Version(version));
+        }
+        let [page_bytes, _flags] = [(); 2].map(|()| fields.get_u32_le());
+        let [root, _counter, freelist, pages, transaction, stored] =
+            [(); 6].map(|()| fields.get_u64_le());
+        let damaged = |reason| Err(Problem::Damaged { page, reason });
+        if stored != checksum(&bytes[Header::BYTES..Self::BYTES - size_of::<u64>()]) {
+            return damaged("its checksum does not match".into());
+        }
+        if !page_bytes.checked_ilog2().is_some_and(|bits| PAGE_BITS.contains(&bits)) {
+            return damaged(format!("{page_bytes} is not a valid page size"));
+        }
+        Ok(Self { page_bytes, root, freelist, pages, transaction })
+    }
+
+    /// Returns the whole page.
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let mut out = Vec::new();
+        Header { page: self.page(), kind: META, count: 0, overflow: 0 }.encode(&mut out);
+        for field in [MAGIC, VERSION, self.page_bytes, 0] {
+            out.put_u32_le(field);
+        }
+        for field in [self.root, 0, self.freelist, self.pages, self.transaction] {
+            out.put_u64_le(field);
+        }
+        out.put_u64_le(checksum(&out[Header::BYTES..]));
+        out.resize(self.page_bytes as usize, 0);
+        out
+    }
+
+    /// The page that this transaction writes. Transactions alternate between the two.
+    pub(crate) fn page(self) -> u64 {
+        self.transaction % 2
+    }
+
+    pub(crate) fn size(self) -> u64 {
+        self.pages.saturating_mul(self.page_bytes.into())
+    }
+}
+
+/// FNV-1a with 64 bits.
+fn checksum(bytes: &[u8]) -> u64 {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
+}

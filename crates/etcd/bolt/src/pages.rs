@@ -1,0 +1,231 @@
+//! Reads single nodes from a file, and validates each before it is used.
+
+use std::{
+    fs::{self, File},
+    ops::Range,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+
+use crate::{
+    error::{Error, Problem},
+    format::{BRANCH, BUCKET, Element, FIRST_PAGE, Header, KEY_BYTES_MAX, LEAF, Meta, PAGE_BITS},
+};
+
+/// An open file that contains all pages below its high-water mark.
+#[derive(Debug)]
+pub(crate) struct Pages {
+    file: File,
+    path: PathBuf,
+    pub(crate) meta: Meta,
+}
+
+/// A branch or a leaf. Its elements lie within its bytes, and their keys ascend.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) header: Header,
+    /// The page that errors name. For an inline leaf, this is the page that contains it.
+    pub(crate) page: u64,
+    bytes: Bytes,
+}
+
+impl Pages {
+    pub(crate) fn open(path: &Path) -> Result<Self, Error> {
+        let error = |problem| Error::new(path, problem);
+        let (file, length) = open_file(path).map_err(error)?;
+        let meta = newest_meta(&file, length).map_err(error)?;
+        if length < meta.size() {
+            let page = length / u64::from(meta.page_bytes);
+            return Err(error(Problem::Truncated { page, length, expected: meta.size() }));
+        }
+        Ok(Self { file, path: path.to_owned(), meta })
+    }
+
+    /// Reads the node at `page`, to which the page `parent` points.
+    pub(crate) fn node(&self, parent: u64, page: u64) -> Result<Node, Error> {
+        let (header, mut bytes) = self.first_page(parent, page)?;
+        let room = header.pages() * bytes.len() as u64;
+        // The elements decide how much is read, so that a damaged header cannot exhaust memory.
+        let table = Element::offset(header.count.into());
+        if table as u64 <= room {
+            self.extend(page, &mut bytes, table)?;
+        }
+        let used = used_bytes(header, &bytes, room).map_err(|why| self.damaged(page, why))?;
+        self.extend(page, &mut bytes, used)?;
+        self.ordered(Node { header, page, bytes: bytes.into() })
+    }
+
+    /// Validates the leaf of an inline bucket in `page`.
+    pub(crate) fn inline_node(&self, page: u64, bytes: Bytes) -> Result<Node, Error> {
+        let header = bytes.get(..Header::BYTES).map(Header::decode);
+        let Some(header) = header.filter(|header| header.kind == LEAF && header.page == 0) else {
+            return Err(self.damaged(page, "an inline bucket does not contain a leaf"));
+        };
+        let used = used_bytes(header, &bytes, bytes.len() as u64)
+            .map_err(|why| self.damaged(page, format!("in an inline bucket, {why}")))?;
+        if used != bytes.len() {
+            return Err(self.damaged(page, "an inline bucket is longer than its records"));
+        }
+        self.ordered(Node { header, page, bytes })
+    }
+
+    /// Reads `page`, and checks that it and its overflow pages belong to the database.
+    pub(crate) fn first_page(&self, parent: u64, page: u64) -> Result<(Header, Vec<u8>), Error> {
+        self.check_pointer(parent, page)?;
+        let bytes = self.read(page)?;
+        let header = Header::decode(&bytes);
+        if header.page != page {
+            return Err(self.damaged(page, format!("its header has the number {}", header.page)));
+        }
+        if header.pages() > self.meta.pages - page {
+            let why = format!("its {} overflow pages exceed the database", header.overflow);
+            return Err(self.damaged(page, why));
+        }
+        Ok((header, bytes))
+    }
+
+    pub(crate) fn check_pointer(&self, parent: u64, page: u64) -> Result<(), Error> {
+        let valid = FIRST_PAGE..self.meta.pages;
+        if valid.contains(&page) {
+            return Ok(());
+        }
+        Err(self.damaged(parent, format!("it points to page {page}, outside of {valid:?}")))
+    }
+
+    pub(crate) fn read(&self, page: u64) -> Result<Vec<u8>, Error> {
+        let mut bytes = Vec::new();
+        self.extend(page, &mut bytes, self.meta.page_bytes as usize)?;
+        Ok(bytes)
+    }
+
+    pub(crate) fn damaged(&self, page: u64, reason: impl Into<String>) -> Error {
+        self.error(Problem::Damaged { page, reason: reason.into() })
+    }
+
+    pub(crate) fn error(&self, problem: Problem) -> Error {
+        Error::new(&self.path, problem)
+    }
+
+    /// Reads until `bytes` contains at least `length` bytes from the start of `page`.
+    fn extend(&self, page: u64, bytes: &mut Vec<u8>, length: usize) -> Result<(), Error> {
+        let known = bytes.len();
+        if length > known {
+            let mut longer = vec![0; length];
+            longer[..known].copy_from_slice(bytes);
+            let offset = page * u64::from(self.meta.page_bytes) + known as u64;
+            let read = self.file.read_exact_at(&mut longer[known..], offset);
+            read.map_err(|cause| self.error(Problem::Unreadable { page, cause }))?;
+            *bytes = longer;
+        }
+        Ok(())
+    }
+
+    fn ordered(&self, node: Node) -> Result<Node, Error> {
+        if (0..node.len()).map(|index| node.key(index)).is_sorted_by(|a, b| a < b) {
+            return Ok(node);
+        }
+        Err(self.damaged(node.page, "its keys are not in ascending order"))
+    }
+}
+
+impl Node {
+    pub(crate) fn len(&self) -> usize {
+        self.header.count.into()
+    }
+
+    pub(crate) fn is_leaf(&self) -> bool {
+        self.header.kind == LEAF
+    }
+
+    pub(crate) fn element(&self, index: usize) -> Element {
+        Element::decode(self.header.kind, &self.bytes[Element::offset(index)..])
+    }
+
+    pub(crate) fn key(&self, index: usize) -> &[u8] {
+        &self.bytes[self.ranges(index).0]
+    }
+
+    /// Returns a key and its value. They share the buffer of this node.
+    pub(crate) fn pair(&self, index: usize) -> (Bytes, Bytes) {
+        let (key, value) = self.ranges(index);
+        (self.bytes.slice(key), self.bytes.slice(value))
+    }
+
+    fn ranges(&self, index: usize) -> (Range<usize>, Range<usize>) {
+        let element = self.element(index);
+        let key = Element::offset(index) + element.distance as usize;
+        let value = key + element.key_bytes as usize;
+        (key..value, value..key + element.data_bytes())
+    }
+}
+
+/// Opens a regular file for reading, and returns it with its length.
+pub(crate) fn open_file(path: &Path) -> Result<(File, u64), Problem> {
+    // This check comes first, because opening a named pipe blocks.
+    if !fs::metadata(path).map_err(Problem::Io)?.is_file() {
+        return Err(Problem::NotAFile);
+    }
+    let file = File::open(path).map_err(Problem::Io)?;
+    let length = file.metadata().map_err(Problem::Io)?.len();
+    Ok((file, length))
+}
+
+/// One invalid meta page is not an error, because a crash during a commit can leave it behind.
+fn newest_meta(file: &File, length: u64) -> Result<Meta, Problem> {
+    if length == 0 {
+        return Err(Problem::Empty);
+    }
+    let read = |page, offset: u32| {
+        let available = length.saturating_sub(offset.into()).min(Meta::BYTES as u64);
+        let mut bytes = vec![0; available as usize];
+        let read = file.read_exact_at(&mut bytes, offset.into());
+        read.map(|()| bytes).map_err(|cause| Problem::Unreadable { page, cause })
+    };
+    let first = Meta::decode(0, &read(0, 0)?);
+    // The position of page 1 depends on the page size, which is unknown if page 0 is invalid.
+    let offsets = match &first {
+        Ok(meta) => vec![meta.page_bytes],
+        Err(_) => PAGE_BITS.map(|bits| 1 << bits).collect(),
+    };
+    for offset in offsets {
+        if let Ok(second) = Meta::decode(1, &read(1, offset)?)
+            && second.page_bytes == offset
+            && !first.as_ref().is_ok_and(|first| first.transaction >= second.transaction)
+        {
+            return Ok(second);
+        }
+    }
+    first
+}
+
+/// Validates the elements at the start of `bytes`, and returns the length of the whole node.
+fn used_bytes(header: Header, bytes: &[u8], room: u64) -> Result<usize, String> {
+    let Header { kind, count, .. } = header;
+    if kind != LEAF && kind != BRANCH {
+        return Err(format!("its kind {kind:#x} is neither branch nor leaf"));
+    }
+    let mut end = Element::offset(count.into());
+    if end > bytes.len() || (kind == BRANCH && count == 0) {
+        return Err(format!("{count} is not a valid number of elements"));
+    }
+    for index in 0..count.into() {
+        let offset = Element::offset(index);
+        let element = Element::decode(kind, &bytes[offset..]);
+        if element.distance as usize != end - offset {
+            return Err(format!("the key of element {index} does not follow the preceding data"));
+        }
+        if !(1..=KEY_BYTES_MAX).contains(&(element.key_bytes as usize)) {
+            return Err(format!("element {index} has a key of {} bytes", element.key_bytes));
+        }
+        if element.flags > BUCKET {
+            return Err(format!("element {index} has the unknown flags {:#x}", element.flags));
+        }
+        end = end.saturating_add(element.data_bytes());
+        if end as u64 > room {
+            return Err(format!("element {index} ends at byte {end} of {room}"));
+        }
+    }
+    Ok(end)
+}

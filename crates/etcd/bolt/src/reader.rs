@@ -1,0 +1,268 @@
+//! Finds buckets and records in the trees of a file.
+
+use std::path::Path;
+
+use bytes::{Buf, Bytes};
+
+use crate::{
+    error::{Error, Problem},
+    format::{BUCKET, BUCKET_BYTES, FREELIST, Header, NO_FREELIST},
+    pages::{Node, Pages},
+};
+
+/// A branch has at least two children, so that no file is large enough for a deeper tree. The
+/// limit ends the descent if pages point to each other.
+const DEPTH_MAX: usize = 64;
+
+/// A bbolt file that is open for reading. The file is not locked, and must not change meanwhile.
+///
+/// Keys and values share the buffer of their node. Copy those that you keep for long.
+#[derive(Debug)]
+pub struct Reader {
+    pages: Pages,
+}
+
+/// The keys and values of a bucket, in ascending order. The iterator ends after an error.
+#[derive(Debug)]
+pub struct Records<'a> {
+    cursor: Cursor<'a>,
+}
+
+impl Reader {
+    /// Opens a file, and validates its meta pages and its length. Bytes after the last page are
+    /// allowed. If only one meta page is valid, it is used, as in bbolt.
+    pub fn open(path: &Path) -> Result<Self, Error> {
+        Pages::open(path).map(|pages| Self { pages })
+    }
+
+    /// The size of the database in bytes, including free pages. The file can be longer.
+    pub fn size(&self) -> u64 {
+        self.pages.meta.size()
+    }
+
+    /// The names of all buckets, in ascending order.
+    pub fn buckets(&self) -> Result<Vec<Bytes>, Error> {
+        let mut cursor = self.root()?;
+        let mut names = Vec::new();
+        while let Some(item) = cursor.advance(|_| Ok(()))? {
+            self.enter(&item)?;
+            names.push(item.key);
+        }
+        Ok(names)
+    }
+
+    /// All records of a bucket. A bucket that does not exist has none.
+    pub fn records(&self, bucket: &[u8]) -> Result<Records<'_>, Error> {
+        self.bucket(bucket).map(|cursor| Records { cursor })
+    }
+
+    /// The value of a key, if the bucket and the key exist.
+    pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let item = self.bucket(bucket)?.find(key)?;
+        item.map(|item| Ok(item.into_record(&self.pages)?.1)).transpose()
+    }
+
+    /// The record with the greatest key in a bucket.
+    pub fn last(&self, bucket: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
+        let item = self.bucket(bucket)?.seek(|node| node.len().checked_sub(1))?;
+        item.map(|item| item.into_record(&self.pages)).transpose()
+    }
+
+    /// Validates all nodes, and checks that no page is used twice or is both used and free. This
+    /// needs one bit of memory for each page.
+    pub fn check(&self) -> Result<(), Error> {
+        let mut usage = Usage { pages: &self.pages, bits: Vec::new() };
+        let mut buckets = self.root()?;
+        while let Some(bucket) = buckets.advance(|header| usage.claim_node(header))? {
+            let mut records = self.enter(&bucket)?;
+            while let Some(item) = records.advance(|header| usage.claim_node(header))? {
+                item.into_record(&self.pages)?;
+            }
+        }
+        usage.claim_free_pages()
+    }
+
+    fn root(&self) -> Result<Cursor<'_>, Error> {
+        let meta = self.pages.meta;
+        Ok(Cursor::new(&self.pages, Some(self.pages.node(meta.page(), meta.root)?)))
+    }
+
+    fn bucket(&self, name: &[u8]) -> Result<Cursor<'_>, Error> {
+        match self.root()?.find(name)? {
+            Some(item) => self.enter(&item),
+            None => Ok(Cursor::new(&self.pages, None)),
+        }
+    }
+
+    /// Opens the bucket that an item in the tree of buckets describes.
+    fn enter(&self, item: &Item) -> Result<Cursor<'_>, Error> {
+        if item.flags != BUCKET || item.value.len() < BUCKET_BYTES {
+            let why = format!("\"{}\" is not a bucket", item.key.escape_ascii());
+            return Err(self.pages.damaged(item.page, why));
+        }
+        let root = match (&item.value[..]).get_u64_le() {
+            0 => self.pages.inline_node(item.page, item.value.slice(BUCKET_BYTES..))?,
+            page => self.pages.node(item.page, page)?,
+        };
+        Ok(Cursor::new(&self.pages, Some(root)))
+    }
+}
+
+impl Iterator for Records<'_> {
+    type Item = Result<(Bytes, Bytes), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let item = self.cursor.advance(|_| Ok(())).transpose()?;
+        let record = item.and_then(|item| item.into_record(self.cursor.pages));
+        if record.is_err() {
+            self.cursor.path.clear();
+        }
+        Some(record)
+    }
+}
+
+/// An element of a leaf: a record or a bucket.
+struct Item {
+    page: u64,
+    flags: u32,
+    key: Bytes,
+    value: Bytes,
+}
+
+impl Item {
+    fn into_record(self, pages: &Pages) -> Result<(Bytes, Bytes), Error> {
+        if self.flags == BUCKET {
+            return Err(pages.error(Problem::Nested { page: self.page }));
+        }
+        Ok((self.key, self.value))
+    }
+}
+
+/// A position in one tree.
+#[derive(Debug)]
+struct Cursor<'a> {
+    pages: &'a Pages,
+    /// The nodes from the root downwards, each with the index of its next element.
+    path: Vec<(Node, usize)>,
+}
+
+impl<'a> Cursor<'a> {
+    fn new(pages: &'a Pages, root: Option<Node>) -> Self {
+        Self { pages, path: root.into_iter().map(|node| (node, 0)).collect() }
+    }
+
+    /// Returns the next item. Calls `leave` for each node whose items have all been returned.
+    fn advance(
+        &mut self,
+        mut leave: impl FnMut(Header) -> Result<(), Error>,
+    ) -> Result<Option<Item>, Error> {
+        while let Some((node, next)) = self.path.last() {
+            if *next == node.len() {
+                leave(node.header)?;
+                self.path.pop();
+            } else if let Some(item) = self.follow(*next)? {
+                return Ok(Some(item));
+            }
+        }
+        Ok(None)
+    }
+
+    fn find(self, key: &[u8]) -> Result<Option<Item>, Error> {
+        let item = self.seek(|node| (0..node.len()).rfind(|index| node.key(*index) <= key))?;
+        Ok(item.filter(|item| item.key == key))
+    }
+
+    /// Descends to an item, through the element that `choose` returns for each node.
+    fn seek(mut self, choose: impl Fn(&Node) -> Option<usize>) -> Result<Option<Item>, Error> {
+        while let Some(index) = self.path.last().and_then(|(node, _)| choose(node)) {
+            if let Some(item) = self.follow(index)? {
+                return Ok(Some(item));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the element `index` of the lowest node if that is a leaf. Otherwise descends into
+    /// this child.
+    fn follow(&mut self, index: usize) -> Result<Option<Item>, Error> {
+        let depth = self.path.len();
+        self.path[depth - 1].1 = index + 1;
+        let node = &self.path[depth - 1].0;
+        let element = node.element(index);
+        if node.is_leaf() {
+            let (key, value) = node.pair(index);
+            return Ok(Some(Item { page: node.page, flags: element.flags, key, value }));
+        }
+        if depth == DEPTH_MAX {
+            return Err(self.pages.damaged(node.page, "it belongs to a cycle of branches"));
+        }
+        let child = self.pages.node(node.page, element.child)?;
+        let Some(last) = child.len().checked_sub(1) else {
+            return Err(self.pages.damaged(child.page, "it has no elements"));
+        };
+        // These bounds guarantee that keys also ascend from one leaf to the next.
+        let following = self.path.iter().rfind(|(node, next)| *next < node.len());
+        if child.key(0) < node.key(index)
+            || following.is_some_and(|(node, next)| child.key(last) >= node.key(*next))
+        {
+            let why = format!("its keys exceed the range that page {} assigns to it", node.page);
+            return Err(self.pages.damaged(child.page, why));
+        }
+        self.path.push((child, 0));
+        Ok(None)
+    }
+}
+
+/// The pages that a check has found in a tree or in the freelist.
+struct Usage<'a> {
+    pages: &'a Pages,
+    bits: Vec<u8>,
+}
+
+impl Usage<'_> {
+    fn claim(&mut self, page: u64) -> Result<(), Error> {
+        let (index, bit) = ((page / 8) as usize, 1 << (page % 8));
+        self.bits.resize(self.bits.len().max(index + 1), 0);
+        if self.bits[index] & bit != 0 {
+            return Err(self.pages.damaged(page, "it is used twice, or is both used and free"));
+        }
+        self.bits[index] |= bit;
+        Ok(())
+    }
+
+    fn claim_node(&mut self, header: Header) -> Result<(), Error> {
+        match header.page {
+            // An inline leaf has no pages of its own.
+            0 => Ok(()),
+            first => (first..first + header.pages()).try_for_each(|page| self.claim(page)),
+        }
+    }
+
+    fn claim_free_pages(&mut self) -> Result<(), Error> {
+        let list = self.pages.meta.freelist;
+        if list == NO_FREELIST {
+            return Ok(());
+        }
+        let pages = self.pages;
+        let (header, first) = pages.first_page(pages.meta.page(), list)?;
+        if header.kind != FREELIST {
+            return Err(pages.damaged(list, "it is not a freelist"));
+        }
+        self.claim_node(header)?;
+        let mut unread = Bytes::from(first).slice(Header::BYTES..);
+        let mut overflow = list + 1..list + header.pages();
+        // A count that is too large for the header precedes the page numbers.
+        let count =
+            if header.count == u16::MAX { unread.get_u64_le() } else { header.count.into() };
+        for _ in 0..count {
+            if unread.len() < size_of::<u64>() {
+                let too_many = || pages.damaged(list, format!("it cannot list {count} pages"));
+                unread = pages.read(overflow.next().ok_or_else(too_many)?)?.into();
+            }
+            let free = unread.get_u64_le();
+            pages.check_pointer(list, free)?;
+            self.claim(free)?;
+        }
+        Ok(())
+    }
+}

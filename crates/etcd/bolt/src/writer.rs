@@ -1,0 +1,284 @@
+//! Builds a file from sorted records. Each node is written once, before its parent.
+
+use std::{
+    fs::File,
+    io::{self, BufWriter, Seek, SeekFrom, Write},
+};
+
+use crate::format::{
+    BRANCH, BUCKET, BUCKET_BYTES, Element, FIRST_PAGE, Header, KEY_BYTES_MAX, LEAF, Meta,
+    NO_FREELIST, RECORD, VALUE_BYTES_MAX,
+};
+
+/// The page size of etcd on most machines. bbolt opens such a file on all machines.
+const PAGE_BYTES: usize = 4096;
+/// bbolt stores buckets up to this size inline.
+const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
+/// A leaf grows by further pages until at most one byte in this many is padding. etcd fills its
+/// pages to the same 90 %. A leaf of this many pages always satisfies the condition.
+const BYTES_PER_PADDING: usize = 10;
+/// bbolt panics when it deletes keys below a branch that has fewer children.
+const CHILDREN_MIN: usize = 2;
+/// With writes of this size, the cost of system calls is negligible.
+const FILE_BUFFER_BYTES: usize = 256 << 10;
+
+/// Writes the pages of a file in sequence, from page 2 on. Equal calls produce equal bytes.
+///
+/// The first two pages depend on all others, so [`finish`](Self::finish) returns them. If the
+/// output cannot seek, learn them from a first pass into [`io::sink`]. After an error of the
+/// output, the writer must be discarded.
+#[derive(Debug)]
+pub struct Writer<W> {
+    output: Output<W>,
+    buckets: Tree,
+    /// The name and the records of the current bucket.
+    current: Option<(Vec<u8>, Tree)>,
+}
+
+/// The beginning of a file. It precedes the output of a [`Writer`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Head {
+    root: u64,
+    pages: u64,
+}
+
+/// Replaces the contents of `file` with the buckets that `fill` writes, and syncs it. Afterwards
+/// the file's position is its end.
+pub fn write_file<E: From<io::Error>>(
+    mut file: &File,
+    fill: impl FnOnce(&mut Writer<BufWriter<&File>>) -> Result<(), E>,
+) -> Result<Head, E> {
+    file.set_len(0)?;
+    file.seek(SeekFrom::Start(Head::BYTES as u64))?;
+    let mut writer = Writer::new(BufWriter::with_capacity(FILE_BUFFER_BYTES, file));
+    fill(&mut writer)?;
+    let (_, head) = writer.finish()?;
+    file.rewind()?;
+    file.write_all(&head.pages())?;
+    file.seek(SeekFrom::End(0))?;
+    file.sync_all()?;
+    Ok(head)
+}
+
+impl<W: Write> Writer<W> {
+    /// Creates a writer without buckets. It makes small writes, so `out` should have a buffer.
+    pub fn new(out: W) -> Self {
+        let output = Output { out, next_page: FIRST_PAGE };
+        Self { output, buckets: Tree::default(), current: None }
+    }
+
+    /// Begins a bucket. Its name must be greater than the name of the previous one.
+    pub fn bucket(&mut self, name: &[u8]) -> io::Result<()> {
+        let previous = self.current.as_ref().map(|(name, _)| name.as_slice());
+        check_key("bucket name", name, previous)?;
+        self.close_bucket()?;
+        self.current = Some((name.to_vec(), Tree::default()));
+        Ok(())
+    }
+
+    /// Adds a record to the current bucket. Its key must be greater than the previous one.
+    pub fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let Some((_, records)) = &mut self.current else {
+            return Err(invalid("a record precedes the first bucket".into()));
+        };
+        check_key("key", key, records.leaf.last_key())?;
+        if value.len() > VALUE_BYTES_MAX {
+            let length = value.len();
+            return Err(invalid(format!("a value has {length} bytes, over {VALUE_BYTES_MAX}")));
+        }
+        records.put(&mut self.output, RECORD, key, value)
+    }
+
+    /// Writes the remaining pages, and flushes the output.
+    pub fn finish(mut self) -> io::Result<(W, Head)> {
+        self.close_bucket()?;
+        let root = self.buckets.finish(&mut self.output)?;
+        self.output.out.flush()?;
+        Ok((self.output.out, Head { root, pages: self.output.next_page }))
+    }
+
+    fn close_bucket(&mut self) -> io::Result<()> {
+        let Some((name, records)) = self.current.take() else { return Ok(()) };
+        let mut value = vec![0; BUCKET_BYTES];
+        if records.branches.is_empty() && records.leaf.bytes() <= INLINE_BYTES_MAX {
+            records.leaf.encode(0, LEAF, &mut value)?;
+        } else {
+            let root = records.finish(&mut self.output)?.to_le_bytes();
+            value[..root.len()].copy_from_slice(&root);
+        }
+        self.buckets.put(&mut self.output, BUCKET, &name, &value)
+    }
+}
+
+impl Head {
+    /// The length of [`pages`](Self::pages).
+    pub const BYTES: usize = FIRST_PAGE as usize * PAGE_BYTES;
+
+    /// The two meta pages.
+    pub fn pages(&self) -> Vec<u8> {
+        [self.meta(0).encode(), self.meta(1).encode()].concat()
+    }
+
+    /// The size of the whole file in bytes, including the meta pages.
+    pub fn size(&self) -> u64 {
+        self.meta(0).size()
+    }
+
+    fn meta(self, transaction: u64) -> Meta {
+        let Self { root, pages } = self;
+        Meta { page_bytes: PAGE_BYTES as u32, root, freelist: NO_FREELIST, pages, transaction }
+    }
+}
+
+#[derive(Debug)]
+struct Output<W> {
+    out: W,
+    next_page: u64,
+}
+
+impl<W: Write> Output<W> {
+    /// Writes a node and empties it. Returns its first key and its page, for its parent.
+    fn write(&mut self, kind: u16, node: &mut Draft) -> io::Result<(Vec<u8>, u64)> {
+        let page = self.next_page;
+        node.encode(page, kind, &mut self.out)?;
+        self.out.write_all(&[0; PAGE_BYTES][..node.padding()])?;
+        self.next_page += node.pages() as u64;
+        let key_bytes = node.elements.first().map_or(0, |first| first.key_bytes as usize);
+        let first_key = node.data[..key_bytes].to_vec();
+        node.elements.clear();
+        node.data.clear();
+        Ok((first_key, page))
+    }
+}
+
+/// The unwritten nodes of a tree: the rightmost one of each level.
+#[derive(Debug, Default)]
+struct Tree {
+    /// Empty only if the tree is empty.
+    leaf: Draft,
+    /// The parent of the leaves comes first.
+    branches: Vec<Draft>,
+}
+
+impl Tree {
+    fn put(
+        &mut self,
+        output: &mut Output<impl Write>,
+        flags: u32,
+        key: &[u8],
+        value: &[u8],
+    ) -> io::Result<()> {
+        let padding = self.leaf.padding();
+        let fits = Element::BYTES + key.len() + value.len() <= padding;
+        if !fits && padding * BYTES_PER_PADDING <= self.leaf.pages() * PAGE_BYTES {
+            let written = output.write(LEAF, &mut self.leaf)?;
+            self.add_child(output, 0, written)?;
+        }
+        self.leaf.push(Element { flags, ..Element::default() }, key, value);
+        Ok(())
+    }
+
+    fn add_child(
+        &mut self,
+        output: &mut Output<impl Write>,
+        level: usize,
+        (key, child): (Vec<u8>, u64),
+    ) -> io::Result<()> {
+        if level == self.branches.len() {
+            self.branches.push(Draft::default());
+        }
+        let branch = &mut self.branches[level];
+        branch.push(Element { child, ..Element::default() }, &key, &[]);
+        if branch.pages() > 1 && branch.elements.len() >= 2 * CHILDREN_MIN {
+            // The next branch begins with enough children, because no more may follow.
+            let next = branch.split_off(branch.elements.len() - CHILDREN_MIN);
+            let written = output.write(BRANCH, branch)?;
+            *branch = next;
+            self.add_child(output, level + 1, written)?;
+        }
+        Ok(())
+    }
+
+    /// Writes all remaining nodes, and returns the page of the root.
+    fn finish(mut self, output: &mut Output<impl Write>) -> io::Result<u64> {
+        let mut written = output.write(LEAF, &mut self.leaf)?;
+        let mut level = 0;
+        while level < self.branches.len() {
+            self.add_child(output, level, written)?;
+            written = output.write(BRANCH, &mut self.branches[level])?;
+            level += 1;
+        }
+        Ok(written.1)
+    }
+}
+
+/// A node that is being filled. The limits for keys, values and padding keep all its lengths
+/// within the integers of the format.
+#[derive(Debug, Default)]
+struct Draft {
+    elements: Vec<Element>,
+    /// The keys and values of the elements.
+    data: Vec<u8>,
+}
+
+impl Draft {
+    fn push(&mut self, element: Element, key: &[u8], value: &[u8]) {
+        let (key_bytes, value_bytes) = (key.len() as u32, value.len() as u32);
+        self.elements.push(Element { key_bytes, value_bytes, ..element });
+        self.data.extend_from_slice(key);
+        self.data.extend_from_slice(value);
+    }
+
+    fn split_off(&mut self, index: usize) -> Self {
+        let elements = self.elements.split_off(index);
+        let moved: usize = elements.iter().map(|element| element.data_bytes()).sum();
+        Self { elements, data: self.data.split_off(self.data.len() - moved) }
+    }
+
+    fn last_key(&self) -> Option<&[u8]> {
+        let last = self.elements.last()?;
+        Some(&self.data[self.data.len() - last.data_bytes()..][..last.key_bytes as usize])
+    }
+
+    fn bytes(&self) -> usize {
+        Element::offset(self.elements.len()) + self.data.len()
+    }
+
+    fn pages(&self) -> usize {
+        self.bytes().div_ceil(PAGE_BYTES)
+    }
+
+    fn padding(&self) -> usize {
+        self.pages() * PAGE_BYTES - self.bytes()
+    }
+
+    fn encode(&self, page: u64, kind: u16, out: &mut impl Write) -> io::Result<()> {
+        let mut position = Element::offset(self.elements.len());
+        let mut table = Vec::with_capacity(position);
+        let (count, overflow) = (self.elements.len() as u16, self.pages() as u32 - 1);
+        Header { page, kind, count, overflow }.encode(&mut table);
+        for element in &self.elements {
+            let distance = (position - table.len()) as u32;
+            Element { distance, ..*element }.encode(kind, &mut table);
+            position += element.data_bytes();
+        }
+        out.write_all(&table)?;
+        out.write_all(&self.data)
+    }
+}
+
+fn check_key(what: &str, key: &[u8], previous: Option<&[u8]>) -> io::Result<()> {
+    let length = key.len();
+    if !(1..=KEY_BYTES_MAX).contains(&length) {
+        return Err(invalid(format!("a {what} has {length} bytes, not 1 to {KEY_BYTES_MAX}")));
+    }
+    if let Some(previous) = previous.filter(|previous| *previous >= key) {
+        let (key, previous) = (key.escape_ascii(), previous.escape_ascii());
+        return Err(invalid(format!("the {what} \"{key}\" is not greater than \"{previous}\"")));
+    }
+    Ok(())
+}
+
+fn invalid(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, format!("cannot write a bbolt file: {reason}"))
+}
