@@ -1,6 +1,7 @@
 //! The functions of the commands, one module per group.
 
 pub(crate) mod auth;
+pub(crate) mod backup;
 pub(crate) mod concurrency;
 pub(crate) mod endpoint;
 pub(crate) mod kv;
@@ -9,9 +10,19 @@ pub(crate) mod maintenance;
 pub(crate) mod member;
 pub(crate) mod own;
 pub(crate) mod role;
+pub(crate) mod snapshot;
 pub(crate) mod txn;
 pub(crate) mod user;
 pub(crate) mod watch;
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+/// An argument as the name of a file.
+fn path(argument: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(argument))
+}
 
 /// An argument as text, for arguments that are names or numbers. Keys and values are bytes.
 fn text(argument: &[u8]) -> std::borrow::Cow<'_, str> {

@@ -63,6 +63,8 @@ pub(crate) struct Settings {
     pub(crate) tls: Option<tls::Settings>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) command_timeout: Duration,
+    /// Whether a flag or a variable has set `command_timeout`.
+    pub(crate) is_command_timeout_set: bool,
     pub(crate) dial_timeout: Duration,
     pub(crate) keep_alive_every: Duration,
     pub(crate) keep_alive_timeout: Duration,
@@ -101,6 +103,7 @@ impl Settings {
             tls: tls_of(&flags)?,
             credentials: credentials_of(&flags, ask)?,
             command_timeout: flags.duration("command-timeout"),
+            is_command_timeout_set: flags.given("command-timeout"),
             dial_timeout: flags.duration("dial-timeout"),
             keep_alive_every: flags.duration("keepalive-time"),
             keep_alive_timeout: flags.duration("keepalive-timeout"),

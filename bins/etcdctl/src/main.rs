@@ -25,6 +25,8 @@ mod commands;
 mod global;
 mod password;
 mod print;
+mod progress;
+mod signals;
 mod tree;
 
 use std::os::unix::ffi::OsStringExt;

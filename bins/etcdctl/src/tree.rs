@@ -4,7 +4,8 @@ use cmdline::complete;
 
 use crate::call::Call;
 use crate::commands::{
-    auth, concurrency, endpoint, kv, lease, maintenance, member, own, role, txn, user, watch,
+    auth, backup, concurrency, endpoint, kv, lease, maintenance, member, own, role, snapshot, txn,
+    user, watch,
 };
 use crate::global::FLAGS;
 
@@ -113,8 +114,16 @@ static LEASE: [Command; 5] = [
     .flags(&lease::TIMETOLIVE_FLAGS),
 ];
 
-static CLUSTER: [Command; 7] = [
+static CLUSTER: [Command; 8] = [
     Command::group("alarm", "Lists and disarms alarms.", &[("Commands:", &ALARM)]),
+    Command::group(
+        "backup",
+        "Saves, restores and verifies full and incremental backups.\n\n\
+         A <target> is a directory or s3://bucket/prefix. The credentials for S3 are read from\n\
+         AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.",
+        &[("Commands:", &BACKUP)],
+    )
+    .shared(&backup::S3_FLAGS),
     Command::new(
         "defrag",
         "",
@@ -140,8 +149,52 @@ static CLUSTER: [Command; 7] = [
         "Makes another member the leader.\n\nThe current leader must be one of --endpoints.",
         maintenance::move_leader,
     ),
-    Command::later("snapshot"),
+    Command::group("snapshot", "Saves the database of a member.", &[("Commands:", &SNAPSHOT)]),
 ];
+
+static BACKUP: [Command; 5] = [
+    Command::new("list", "<target>", "Lists the backups, oldest first.", backup::list),
+    Command::new(
+        "prune",
+        "<target>",
+        "Deletes the backups that neither --keep nor --keep-for retains.",
+        backup::prune,
+    )
+    .flags(&backup::PRUNE_FLAGS),
+    Command::new(
+        "restore",
+        "<target> <filename>",
+        "Writes a snapshot file from the backups, by default from the newest.\n\n\
+         `etcdutl snapshot restore` creates a data directory from this file.",
+        backup::restore,
+    )
+    .flags(&backup::RESTORE_FLAGS),
+    Command::new(
+        "save",
+        "<target>",
+        "Saves the changes since the last backup, or a full snapshot if one is needed.\n\n\
+         With --keep or --keep-for, it then deletes older backups.",
+        backup::save,
+    )
+    .flags(&backup::SAVE_FLAGS),
+    Command::new(
+        "verify",
+        "<target>",
+        "Restores a backup into a temporary member, and checks the hash of its keys.\n\n\
+         It needs etcdutl and etcdd beside this program or in PATH, and space in TMPDIR.",
+        backup::verify,
+    )
+    .flags(&backup::VERIFY_FLAGS),
+];
+
+static SNAPSHOT: [Command; 1] = [Command::new(
+    "save",
+    "<filename>",
+    "Saves the database of one endpoint to a file.\n\n\
+     The file is created or replaced only when its SHA-256 is verified. There is no timeout\n\
+     unless --command-timeout is set.",
+    snapshot::save,
+)];
 
 static ALARM: [Command; 2] = [
     Command::new("disarm", "", "Disarms every active alarm.", maintenance::alarm_disarm),

@@ -11,7 +11,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 31] = [
+const CONTENTS: [&str; 32] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -29,6 +29,7 @@ const CONTENTS: [&str; 31] = [
     "completions/etcdutl.ps1",
     "completions/etcdutl.zsh",
     "docs/authentication.md",
+    "docs/backup.md",
     "docs/compatibility.md",
     "docs/decisions.md",
     "docs/embedding.md",

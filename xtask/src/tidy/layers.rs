@@ -184,7 +184,24 @@ const LAYERS: &[Layer] = &[
     ),
     layer(
         "crates/client/client",
-        &["crates/etcd/locks", "crates/etcd/proto", "crates/etcd/tls", "crates/etcd/urls"],
+        &[
+            "crates/etcd/bolt",
+            "crates/etcd/locks",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/etcd/urls",
+        ],
+        &[],
+    ),
+    layer(
+        "crates/client/backup",
+        &[
+            "crates/client/client",
+            "crates/etcd/bolt",
+            "crates/etcd/go",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+        ],
         &[],
     ),
     layer("crates/client/cmdline", &["crates/etcd/go"], &[]),
@@ -270,6 +287,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "bins/etcdctl",
         &[
+            "crates/client/backup",
             "crates/client/client",
             "crates/client/cmdline",
             "crates/etcd/go",

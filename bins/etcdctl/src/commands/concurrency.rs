@@ -1,19 +1,18 @@
 //! `elect` and `lock`: occupy a place in an election or a lock until a signal arrives.
 
 use std::ffi::OsString;
-use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::process::exit;
 
 use client::{Client, Error, Get, Session};
 use proto::etcdserverpb::RangeResponse;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::call::Call;
 use crate::child::{self, Unsuccessful};
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, Kind};
 use crate::print::{Answer, Printer, Show};
+use crate::signals::{Signals, canceled};
 
 pub(crate) static ELECT_FLAGS: [Flag; 1] =
     [Flag::new("listen", Kind::Bool, "print every leader instead of taking part").short('l')];
@@ -160,28 +159,4 @@ async fn run(
 /// fails, they do.
 async fn end(session: Session) {
     drop(session.close().await);
-}
-
-/// The failure if a signal arrives before the process holds the lock or leads.
-fn canceled() -> Failure {
-    Failure::new(Exit::Error, "context canceled")
-}
-
-/// The signals that end a session: SIGINT and SIGTERM.
-struct Signals([Signal; 2]);
-
-impl Signals {
-    fn new() -> io::Result<Self> {
-        Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
-    }
-
-    /// The output of the future, or `None` if a signal arrives first.
-    async fn or<F: Future>(&mut self, future: F) -> Option<F::Output> {
-        let [interrupt, terminate] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => None,
-            _ = terminate.recv() => None,
-            output = future => Some(output),
-        }
-    }
 }

@@ -1,0 +1,207 @@
+//! The commands of `backup`. etcd's `etcdctl` does not have them.
+
+use std::env;
+use std::time::Duration;
+
+use backup::{Manifest, Moment, Retention, S3Options, SaveOptions, Store};
+use go::{format_size, quote};
+use serde_json::json;
+
+use crate::call::Call;
+use crate::commands::{path, text};
+use crate::failure::{Exit, Failure, write_out};
+use crate::flags::{Flag, Kind};
+use crate::print::Format;
+use crate::progress::Progress;
+use crate::signals::until_signal;
+
+pub(crate) static S3_FLAGS: [Flag; 3] = [
+    Flag::new("s3-cacert", Kind::String, "PEM file with CAs for S3; if empty, AWS_CA_BUNDLE"),
+    Flag::new("s3-endpoint", Kind::String, "URL of the S3 server; if empty, AWS_ENDPOINT_URL"),
+    Flag::new("s3-region", Kind::String, "region of the bucket; if empty, AWS_REGION or us-east-1"),
+];
+
+pub(crate) static SAVE_FLAGS: [Flag; 5] = [
+    Flag::new("full", Kind::Bool, "save a full snapshot even if the changes would suffice"),
+    Flag::new("full-every", Kind::Duration, "save a full snapshot if the last one is this old")
+        .default("24h"),
+    KEEP,
+    KEEP_FOR,
+    Flag::new("new-cluster", Kind::Bool, "accept a target with the backups of another cluster"),
+];
+pub(crate) static PRUNE_FLAGS: [Flag; 2] = [KEEP, KEEP_FOR];
+pub(crate) static RESTORE_FLAGS: [Flag; 4] = [
+    Flag::new("lease-ttl", Kind::Int, "TTL in seconds for leases whose own TTL is unknown")
+        .default("60"),
+    NUMBER,
+    REVISION,
+    TIME,
+];
+pub(crate) static VERIFY_FLAGS: [Flag; 3] = [NUMBER, REVISION, TIME];
+
+const KEEP: Flag = Flag::new("keep", Kind::Int, "keep this many full backups with their changes");
+const KEEP_FOR: Flag = Flag::new("keep-for", Kind::Duration, "keep the backups of this period");
+const NUMBER: Flag = Flag::new("number", Kind::Int, "use the backup with this number");
+const REVISION: Flag = Flag::new("rev", Kind::Int, "use exactly this revision");
+const TIME: Flag = Flag::new("time", Kind::String, "use the last backup up to this RFC 3339 time");
+
+/// etcd's limit for the TTL of a lease.
+const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
+
+pub(crate) fn save(call: &Call) -> Result<(), Failure> {
+    let (store, retention) = (only_store(call, "save")?, retention(call)?);
+    let flags = &call.flags;
+    let full_every = if flags.bool("full") { Duration::ZERO } else { flags.duration("full-every") };
+    let options = SaveOptions { full_every, allow_new_cluster: flags.bool("new-cluster") };
+    let (client, mut progress) = (call.client()?, Progress::new());
+    let saved = run(call, backup::save(&client, &store, options, move |at| progress.show(at)))?;
+    show(call, format!("Saved {}", describe(&saved)), saved.to_json())?;
+    retention.map_or(Ok(()), |retention| apply_retention(call, &store, retention))
+}
+
+pub(crate) fn list(call: &Call) -> Result<(), Failure> {
+    let mut outcome = Ok(());
+    for backup in run(call, backup::list(&only_store(call, "list")?))? {
+        match backup {
+            Ok(backup) => show(call, describe(&backup), backup.to_json())?,
+            Err(error) => {
+                eprintln!("Error: {error}");
+                outcome = Err(Failure::silent(Exit::Error));
+            }
+        }
+    }
+    outcome
+}
+
+pub(crate) fn prune(call: &Call) -> Result<(), Failure> {
+    let store = only_store(call, "prune")?;
+    let missing = || Failure::arguments("backup prune needs --keep or --keep-for");
+    apply_retention(call, &store, retention(call)?.ok_or_else(missing)?)
+}
+
+pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
+    let [target, file] = call.arguments() else {
+        return Err(Failure::arguments("backup restore expects two arguments <target> <filename>"));
+    };
+    let ttl_s = call.flags.int("lease-ttl");
+    if !(1..=LEASE_TTL_MAX_S).contains(&ttl_s) {
+        return Err(Failure::arguments(format!("--lease-ttl must be 1 to {LEASE_TTL_MAX_S}")));
+    }
+    let store = store(call, target)?;
+    let restored = run(call, backup::restore(&store, moment(call)?, path(file), ttl_s))?;
+    let (number, revision) = (restored.backup.number, restored.revision);
+    let unknown = restored.unknown_leases;
+    if unknown > 0 {
+        eprintln!("Warning: leases with an unknown TTL: {unknown}; they get --lease-ttl={ttl_s}");
+    }
+    show(
+        call,
+        format!("Snapshot of revision {revision} from backup {number} saved at {}", quote(file)),
+        json!({"number": number, "revision": revision, "unknown_leases": unknown}).to_string(),
+    )
+}
+
+pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
+    let backup::Verified { restored, keys, hash, hash_compared } =
+        run(call, backup::verify(&only_store(call, "verify")?, moment(call)?))?;
+    let (number, revision) = (restored.backup.number, restored.revision);
+    let verdict = if hash_compared { "equal to the cluster's" } else { "the cluster's is unknown" };
+    let json = json!({
+        "number": number, "revision": revision, "keys": keys,
+        "hash": hash, "hash_compared": hash_compared,
+    });
+    let state = format!("revision {revision}, {keys} keys, HashKV {hash} ({verdict})");
+    show(call, format!("Verified backup {number}: {state}"), json.to_string())
+}
+
+fn apply_retention(call: &Call, store: &Store, retention: Retention) -> Result<(), Failure> {
+    let deleted = run(call, backup::prune(store, retention))?;
+    show(call, format!("Deleted backups: {deleted}"), json!({"deleted": deleted}).to_string())
+}
+
+fn run<T>(call: &Call, work: impl Future<Output = Result<T, backup::Error>>) -> Result<T, Failure> {
+    if !matches!(call.settings()?.format, Format::Simple | Format::Json) {
+        return Err(Failure::feature("backup supports the output formats simple and json"));
+    }
+    call.wait(until_signal(async { Ok(work.await?) }))?
+}
+
+fn show(call: &Call, simple: String, json: String) -> Result<(), Failure> {
+    let line = if call.settings()?.format == Format::Json { json } else { simple };
+    write_out((line + "\n").as_bytes())
+}
+
+fn describe(backup: &Manifest) -> String {
+    let Manifest { number, time, oldest_revision, revision, kind, .. } = backup;
+    let size = format_size(backup.bytes);
+    format!("backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, {size}, {kind}")
+}
+
+/// The store of a command that has no other argument.
+fn only_store(call: &Call, command: &str) -> Result<Store, Failure> {
+    match call.arguments() {
+        [target] => store(call, target),
+        _ => Err(Failure::arguments(format!("backup {command} expects one argument <target>"))),
+    }
+}
+
+fn store(call: &Call, target: &[u8]) -> Result<Store, Failure> {
+    match text(target).split_once("://") {
+        Some(("s3", location)) => Store::s3(location, s3_options(call)?)
+            .map_err(|error| Failure::arguments(error.to_string())),
+        None if !target.is_empty() => Ok(Store::directory(path(target).to_owned())),
+        _ => Err(Failure::arguments("the target must be a directory or s3://bucket/prefix")),
+    }
+}
+
+/// Credentials have no flags, because other users can read the arguments of a process.
+fn s3_options(call: &Call) -> Result<S3Options, Failure> {
+    let variable = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
+    let setting = |flag, variables: &[&str]| match call.flags.string(flag) {
+        "" => variables.iter().find_map(|name| variable(name)),
+        value => Some(value.to_owned()),
+    };
+    let missing = |what| Failure::arguments(format!("a target in S3 needs {what}"));
+    let required = |name| variable(name).ok_or_else(|| missing(name));
+    Ok(S3Options {
+        endpoint: setting("s3-endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+            .ok_or_else(|| missing("--s3-endpoint or AWS_ENDPOINT_URL"))?,
+        region: setting("s3-region", &["AWS_REGION", "AWS_DEFAULT_REGION"])
+            .unwrap_or_else(|| "us-east-1".to_owned()),
+        key_id: required("AWS_ACCESS_KEY_ID")?,
+        secret: required("AWS_SECRET_ACCESS_KEY")?,
+        session_token: variable("AWS_SESSION_TOKEN"),
+        trusted: setting("s3-cacert", &["AWS_CA_BUNDLE"]).map(Into::into),
+    })
+}
+
+fn retention(call: &Call) -> Result<Option<Retention>, Failure> {
+    let chains = positive(call, "keep")?.map(i64::unsigned_abs);
+    let period = call.flags.duration("keep-for");
+    if call.flags.given("keep-for") && period.is_zero() {
+        return Err(Failure::arguments("--keep-for must be positive"));
+    }
+    let is_wanted = chains.is_some() || !period.is_zero();
+    Ok(is_wanted.then_some(Retention { chains: chains.unwrap_or(1), period }))
+}
+
+fn moment(call: &Call) -> Result<Moment, Failure> {
+    let time = call.flags.given("time").then(|| call.flags.string("time"));
+    match (positive(call, "number")?, positive(call, "rev")?, time) {
+        (None, None, None) => Ok(Moment::Newest),
+        (Some(number), None, None) => Ok(Moment::Number(number.unsigned_abs())),
+        (None, Some(revision), None) => Ok(Moment::Revision(revision)),
+        (None, None, Some(time)) => time.parse().map(Moment::Time).map_err(|_| {
+            Failure::arguments(format!("--time {time:?} is not a time like 2026-01-31T15:04:05Z"))
+        }),
+        _ => Err(Failure::arguments("only one of --number, --rev and --time can be set")),
+    }
+}
+
+/// The value of a flag, if it is set.
+fn positive(call: &Call, flag: &str) -> Result<Option<i64>, Failure> {
+    match call.flags.given(flag).then(|| call.flags.int(flag)) {
+        Some(..=0) => Err(Failure::arguments(format!("--{flag} must be positive"))),
+        value => Ok(value),
+    }
+}

@@ -1,0 +1,81 @@
+//! The command `snapshot save`.
+
+use std::path::Path;
+use std::time::Instant;
+
+use backup::PendingFile;
+use client::{Client, Error};
+use go::{format_duration, format_size};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::call::Call;
+use crate::commands::path;
+use crate::failure::{Exit, Failure, write_out};
+use crate::progress::Progress;
+use crate::signals::until_signal;
+
+pub(crate) fn save(call: &Call) -> Result<(), Failure> {
+    let [name] = call.arguments() else {
+        return Err(Failure::arguments("snapshot save expects one argument <filename>"));
+    };
+    let interrupted = |failure| Failure { exit: Exit::Interrupted, ..failure };
+    let settings = call.settings()?;
+    let [endpoint] = &settings.endpoints[..] else {
+        let all = settings.endpoints.join(" ");
+        let why = format!("snapshot must be requested to one selected node, not multiple [{all}]");
+        return Err(Failure::new(Exit::Interrupted, why));
+    };
+    let client = call.client().map_err(interrupted)?;
+    let download = async {
+        let download = download(&client, endpoint, path(name));
+        // The default timeout is too short for a large database.
+        if !settings.is_command_timeout_set {
+            return download.await;
+        }
+        let ended = timeout(settings.command_timeout, download).await;
+        ended.map_err(|_| Error::Deadline { last: None })?
+    };
+    let version = call.wait(until_signal(download))?.map_err(interrupted)?;
+    write_out(&[b"Snapshot saved at ", &name[..], b"\n"].concat())?;
+    if version.is_empty() {
+        return Ok(());
+    }
+    write_out(format!("Server version {}\n", version.escape_debug()).as_bytes())
+}
+
+/// Returns the storage version of the member.
+async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<String, Failure> {
+    let file = PendingFile::beside(target)?;
+    let name = target.to_string_lossy();
+    log(&[("msg", "created temporary db file"), ("path", &format!("{name}.part"))]);
+    let begun = Instant::now();
+    // The request for a snapshot has no timeout, so another one detects an unreachable member.
+    // Any answer proves the connection, even a refusal.
+    if let Err(Error::Deadline { last: Some(cause) }) = client.status().await {
+        return Err((*cause).into());
+    }
+    let snapshot = client.snapshot().await?;
+    log(&[("logger", "client"), ("msg", "opened snapshot stream; downloading")]);
+    log(&[("msg", "fetching snapshot"), ("endpoint", endpoint)]);
+    let mut progress = Progress::new();
+    let download = snapshot.download(&file, move |download| progress.show(download)).await?;
+    log(&[("logger", "client"), ("msg", "completed snapshot read; closing")]);
+    log(&[
+        ("msg", "fetched snapshot"),
+        ("endpoint", endpoint),
+        ("size", &format_size(download.bytes)),
+        ("took", &format_duration(begun.elapsed())),
+        ("etcd-version", &download.version),
+    ]);
+    file.replace(target)?;
+    log(&[("msg", "saved"), ("path", &name)]);
+    Ok(download.version)
+}
+
+/// Prints a log line of etcd's `etcdctl`, without its source line.
+fn log(fields: &[(&str, &str)]) {
+    let fields = fields.iter().map(|(name, text)| format!(",\"{name}\":{}", Value::from(*text)));
+    let now = jiff::Timestamp::now();
+    eprintln!("{{\"level\":\"info\",\"ts\":\"{now:.6}\"{}}}", String::from_iter(fields));
+}

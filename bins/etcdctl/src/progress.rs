@@ -1,0 +1,43 @@
+//! Shows the progress of a download on a terminal.
+
+use std::io::{IsTerminal, stderr};
+use std::time::{Duration, Instant};
+
+use client::Download;
+use go::format_size;
+
+/// The time between updates. Faster changes would be unreadable.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// Moves the cursor to the start of its line, and erases the line.
+const ERASE: &str = "\r\x1b[K";
+
+/// A line on standard error that is erased when this value is dropped.
+pub(crate) struct Progress {
+    is_terminal: bool,
+    shown: Option<Instant>,
+}
+
+impl Progress {
+    pub(crate) fn new() -> Self {
+        Self { is_terminal: stderr().is_terminal(), shown: None }
+    }
+
+    pub(crate) fn show(&mut self, download: &Download) {
+        let is_due = self.shown.is_none_or(|shown| shown.elapsed() >= INTERVAL);
+        if self.is_terminal && (is_due || download.remaining_bytes == 0) {
+            let total = download.bytes.saturating_add(download.remaining_bytes);
+            let percent = download.bytes * 100 / total.max(1);
+            let [received, total] = [download.bytes, total].map(format_size);
+            eprint!("{ERASE}received {received} of {total} ({percent}%)");
+            self.shown = Some(Instant::now());
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.shown.is_some() {
+            eprint!("{ERASE}");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! The backups of a store: their names, the choice of one, and retention.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
+
+use crate::error::Error;
+use crate::manifest::{Kind, Manifest};
+use crate::store::Store;
+
+/// Manifests that are requested at once. This hides most of the latency of S3.
+const READS_MAX: usize = 16;
+
+/// The state of the cluster to restore.
+#[derive(Clone, Copy, Debug)]
+pub enum Moment {
+    /// The newest backup.
+    Newest,
+    /// The backup with this number.
+    Number(u64),
+    /// Exactly this revision. If several histories have it, the newest history is used.
+    Revision(i64),
+    /// The newest backup that was made at or before this time.
+    Time(Timestamp),
+}
+
+/// Which chains to keep. A chain is kept if either field requires it, or if it is the newest.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// This many of the newest chains are kept.
+    pub chains: u64,
+    /// Every time within this period before the present remains restorable.
+    pub period: Duration,
+}
+
+/// The manifests of all backups, oldest first. A damaged one does not hide the others.
+pub async fn list(store: &Store) -> Result<Vec<Result<Manifest, Error>>, Error> {
+    let catalog = Catalog::read(store).await?;
+    Ok(catalog.each(catalog.numbers.iter().copied()).collect().await)
+}
+
+/// Deletes the chains that are not to be kept. Returns the number of deleted backups.
+pub async fn prune(store: &Store, retention: Retention) -> Result<usize, Error> {
+    let catalog = Catalog::read(store).await?;
+    let (mut kept_from, mut chains) = (u64::MAX, 0);
+    loop {
+        let Some(last) = catalog.numbers.range(..kept_from).next_back() else { return Ok(0) };
+        let last = catalog.manifest(*last).await?;
+        kept_from = last.chain.first;
+        // A chain that cannot be restored must not displace one that can.
+        if catalog.is_complete(&last) {
+            chains += 1;
+            if chains >= retention.chains && age(last.chain.began) >= retention.period {
+                break;
+            }
+        }
+    }
+    // In this order, all backups that remain after an interruption can be restored.
+    for number in catalog.numbers.range(..kept_from).rev() {
+        store.delete(&manifest_name(*number)).await?;
+    }
+    for name in catalog.files.range(..kept_from).flat_map(|(_, names)| names) {
+        store.delete(name).await?;
+    }
+    Ok(catalog.numbers.range(..kept_from).count())
+}
+
+/// The names in a store at one time. Names that this crate does not create are left out.
+pub(crate) struct Catalog<'a> {
+    store: &'a Store,
+    /// The backups that have a manifest.
+    numbers: BTreeSet<u64>,
+    /// The data files. Interrupted and concurrent attempts at a backup each have their own.
+    files: BTreeMap<u64, Vec<String>>,
+}
+
+impl<'a> Catalog<'a> {
+    pub(crate) async fn read(store: &'a Store) -> Result<Self, Error> {
+        let mut catalog = Self { store, numbers: BTreeSet::new(), files: BTreeMap::new() };
+        for name in store.names().await? {
+            if let Some(number) = number_of_data(&name) {
+                catalog.files.entry(number).or_default().push(name);
+            } else if let Some((number, ".json")) = split_number(&name) {
+                catalog.numbers.insert(number);
+            }
+        }
+        Ok(catalog)
+    }
+
+    pub(crate) fn next_number(&self) -> u64 {
+        self.numbers.last().map_or(1, |last| last + 1)
+    }
+
+    pub(crate) fn files(&self, number: u64) -> &[String] {
+        self.files.get(&number).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) async fn newest(&self) -> Result<Option<Manifest>, Error> {
+        self.each(self.numbers.last().copied()).try_next().await
+    }
+
+    /// Whether all files exist that are needed to restore `last`.
+    pub(crate) fn is_complete(&self, last: &Manifest) -> bool {
+        (last.chain.first..=last.number)
+            .all(|number| self.numbers.contains(&number) && self.files.contains_key(&number))
+    }
+
+    /// The backups that are needed to restore a moment. The first one is full.
+    pub(crate) async fn chain(&self, moment: Moment) -> Result<Vec<Manifest>, Error> {
+        let Some(last) = self.find(moment).await? else {
+            return Err(Error(format!("{} has no {moment}", self.store.describe(""))));
+        };
+        let mut chain: Vec<_> = self.each(last.chain.first..last.number).try_collect().await?;
+        chain.push(last);
+        let mut previous = None;
+        for backup in &chain {
+            if backup.chain.previous_sha256.as_ref() != previous {
+                let name = self.store.describe(&manifest_name(backup.number));
+                return Err(Error(format!("{name} does not continue the backup before it")));
+            }
+            previous = Some(&backup.sha256);
+        }
+        Ok(chain)
+    }
+
+    async fn find(&self, moment: Moment) -> Result<Option<Manifest>, Error> {
+        let mut newest_first = self.each(self.numbers.iter().rev().copied());
+        let revision = match moment {
+            Moment::Newest => return self.newest().await,
+            Moment::Number(number) => {
+                return self.each(self.numbers.get(&number).copied()).try_next().await;
+            }
+            Moment::Time(time) => {
+                let in_time = |backup: &Manifest| std::future::ready(backup.time <= time);
+                return newest_first.try_filter(in_time).try_next().await;
+            }
+            Moment::Revision(revision) => revision,
+        };
+        // The oldest backup with the revision has the users and leases that are closest to it.
+        let mut found = None;
+        while let Some(backup) = newest_first.try_next().await? {
+            let is_last = backup.kind == Kind::NewHistory || backup.revision < revision;
+            if (backup.oldest_revision..=backup.revision).contains(&revision)
+                && (found.is_none() || self.is_complete(&backup))
+            {
+                found = Some(backup);
+            }
+            if is_last && found.is_some() {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn each(
+        &self,
+        numbers: impl IntoIterator<Item = u64>,
+    ) -> impl Stream<Item = Result<Manifest, Error>> + Unpin {
+        stream::iter(numbers).map(|number| self.manifest(number)).buffered(READS_MAX)
+    }
+
+    async fn manifest(&self, number: u64) -> Result<Manifest, Error> {
+        let name = manifest_name(number);
+        let invalid = |why| Error(format!("{}: {why}", self.store.describe(&name)));
+        let backup = Manifest::decode(&self.store.read(&name).await?).map_err(invalid)?;
+        if backup.number != number
+            || backup.chain.first > number
+            || number_of_data(&backup.file) != Some(number)
+        {
+            return Err(invalid(format!("it does not describe backup {number}")));
+        }
+        Ok(backup)
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Newest => write!(f, "backup"),
+            Self::Number(number) => write!(f, "backup {number}"),
+            Self::Revision(revision) => write!(f, "backup with revision {revision}"),
+            Self::Time(time) => write!(f, "backup from {time} or earlier"),
+        }
+    }
+}
+
+/// The age of a time in the future is zero.
+pub(crate) fn age(time: Timestamp) -> Duration {
+    Timestamp::now().duration_since(time).try_into().unwrap_or_default()
+}
+
+pub(crate) fn manifest_name(number: u64) -> String {
+    format!("backup-{number:010}.json")
+}
+
+pub(crate) fn new_data_name(number: u64, kind: Kind) -> String {
+    let extension = if kind == Kind::Changes { "changes" } else { "snapshot" };
+    format!("backup-{number:010}-{:08x}.{extension}", fastrand::u32(..))
+}
+
+fn number_of_data(name: &str) -> Option<u64> {
+    let (number, rest) = split_number(name)?;
+    let (random, extension) = rest.strip_prefix('-')?.split_at_checked(8)?;
+    let is_random = random.bytes().all(|digit| digit.is_ascii_hexdigit());
+    (is_random && matches!(extension, ".changes" | ".snapshot")).then_some(number)
+}
+
+fn split_number(name: &str) -> Option<(u64, &str)> {
+    let (digits, rest) = name.strip_prefix("backup-")?.split_at_checked(10)?;
+    Some((go::parse_uint(digits, go::Base::Ten).ok()?, rest))
+}

@@ -1,0 +1,138 @@
+//! Files with etcd's buckets and a SHA-256 at their end: snapshots, and the files with changes.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufWriter, Read};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use bolt::digest::{self, Hasher};
+use bolt::{Head, Reader, Writer};
+use bytes::{Buf, Bytes};
+use prost::Message;
+use proto::leasepb::Lease;
+use tokio::task::coop::consume_budget;
+
+use crate::error::Error;
+use crate::manifest::hex;
+use crate::pending::PendingFile;
+
+/// The bucket with all versions of all keys, by revision.
+pub(crate) const KEY: &[u8] = b"key";
+pub(crate) const LEASE: &[u8] = b"lease";
+pub(crate) const META: &[u8] = b"meta";
+/// The record in [`META`] with the revision up to which a member compacts when it starts.
+pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
+const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
+/// This byte follows the revision of a deletion.
+pub(crate) const TOMBSTONE: u8 = b't';
+
+/// With reads and writes of this size, the cost of system calls is negligible.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Leases in the order of their bucket, where negative IDs come last.
+pub(crate) type Leases = BTreeMap<u64, Lease>;
+
+/// A file that is open for reading.
+pub(crate) struct Input {
+    pub(crate) reader: Reader,
+    /// The name of the file in messages.
+    pub(crate) name: String,
+}
+
+impl Input {
+    pub(crate) fn open(path: &Path, name: String) -> Result<Self, Error> {
+        Ok(Self { reader: Reader::open(path)?, name })
+    }
+
+    /// The revision in a [`revision_key`].
+    pub(crate) fn revision(&self, mut key: &[u8]) -> Result<i64, Error> {
+        let revision = key.try_get_i64();
+        revision.map_err(|_| Error(format!("{}: {} is not a revision", self.name, hex(key))))
+    }
+
+    pub(crate) fn decode<M: Message + Default>(&self, record: (Bytes, Bytes)) -> Result<M, Error> {
+        let (key, value) = record;
+        M::decode(value).map_err(|why| Error(format!("{}: record {}: {why}", self.name, hex(&key))))
+    }
+
+    /// The compacted revision, or -1.
+    pub(crate) fn compact_revision(&self) -> Result<i64, Error> {
+        let read = |key| self.reader.get(META, key)?.map_or(Ok(-1), |at| self.revision(&at));
+        Ok(read(SCHEDULED_COMPACTION)?.max(read(FINISHED_COMPACTION)?))
+    }
+
+    pub(crate) fn leases(&self) -> Result<Leases, Error> {
+        let leases = self.reader.records(LEASE)?.map(|record| self.decode::<Lease>(record?));
+        leases.map(|lease| lease.map(|lease| (lease.id.cast_unsigned(), lease))).collect()
+    }
+}
+
+/// A file that is being written. Long work yields to the runtime, so that it can be canceled.
+pub(crate) struct Output<'a> {
+    writer: Writer<BufWriter<&'a File>>,
+    file: &'a PendingFile,
+}
+
+impl<'a> Output<'a> {
+    pub(crate) fn new(file: &'a PendingFile) -> Result<Self, Error> {
+        file.append(&[0; Head::BYTES])?;
+        Ok(Self { writer: Writer::new(BufWriter::with_capacity(BUFFER_BYTES, file.file())), file })
+    }
+
+    pub(crate) fn bucket(&mut self, name: &[u8]) -> Result<(), Error> {
+        self.writer.bucket(name).map_err(Error::file("write", self.file.path()))
+    }
+
+    pub(crate) async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        consume_budget().await;
+        self.writer.put(key, value).map_err(Error::file("write", self.file.path()))
+    }
+
+    pub(crate) async fn put_leases(&mut self, leases: &Leases) -> Result<(), Error> {
+        for (id, lease) in leases {
+            self.put(&id.to_be_bytes(), &lease.encode_to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Completes the database, and appends its digest.
+    pub(crate) async fn finish(self) -> Result<(), Error> {
+        let path = self.file.path();
+        let (_, head) = self.writer.finish().map_err(Error::file("write", path))?;
+        self.file.file().write_all_at(&head.pages(), 0).map_err(Error::file("write", path))?;
+        self.file.append(&hash(path, head.size()).await.map_err(Error::file("read", path))?)
+    }
+}
+
+/// The key of the change with the index `sub` within a revision.
+pub(crate) fn revision_key(revision: i64, sub: i64) -> Vec<u8> {
+    [&revision.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
+}
+
+/// The length of a file, and the digest at its end in hexadecimal.
+pub(crate) fn trailer(path: &Path) -> Result<(u64, String), Error> {
+    let read = |file: File| {
+        let (length, mut stored) = (file.metadata()?.len(), [0; digest::BYTES]);
+        file.read_exact_at(&mut stored, length.saturating_sub(digest::BYTES as u64))?;
+        Ok((length, hex(&stored)))
+    };
+    File::open(path).and_then(read).map_err(Error::file("read", path))
+}
+
+/// Whether a file ends with this digest, and matches it.
+pub(crate) async fn has_digest(path: &Path, expected: &str) -> Result<bool, Error> {
+    let (length, stored) = trailer(path)?;
+    let computed = hash(path, length - digest::BYTES as u64).await;
+    Ok(hex(&computed.map_err(Error::file("read", path))?) == expected && stored == expected)
+}
+
+async fn hash(path: &Path, length: u64) -> io::Result<[u8; digest::BYTES]> {
+    let mut file = File::open(path)?.take(length);
+    let (mut hasher, mut buffer) = (Hasher::new(), vec![0; BUFFER_BYTES]);
+    while let read @ 1.. = file.read(&mut buffer)? {
+        hasher.update(&buffer[..read]);
+        consume_budget().await;
+    }
+    Ok(hasher.finish())
+}

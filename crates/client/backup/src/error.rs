@@ -1,0 +1,38 @@
+//! The error of all operations.
+
+use std::path::Path;
+use std::{fmt, io};
+
+/// Why an operation failed. The message names the file or the object.
+#[derive(Debug)]
+pub struct Error(pub(crate) String);
+
+impl Error {
+    /// Converts the error of an attempt to `verb` a file.
+    pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self {
+        move |cause| Self(format!("could not {verb} {path:?} ({})", go::system_words(&cause)))
+    }
+}
+
+impl From<bolt::Error> for Error {
+    fn from(error: bolt::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Self {
+        match &error {
+            client::Error::Deadline { last: Some(last) } => Self(format!("{error}: {last}")),
+            _ => Self(error.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Error {}

@@ -1,0 +1,52 @@
+//! Backups of a cluster: a full snapshot, and then only the changes.
+//!
+//! ```text
+//!   member ── snapshot or watch ─► save ─► Store ─► restore ─► snapshot file
+//!                                            ▲         └─► verify ─► temporary member
+//!                                          prune
+//! ```
+//!
+//! A [`Store`] is a directory or a prefix in S3. It holds numbered backups. Each consists of a
+//! [`Manifest`] and a bbolt file: either a snapshot, or the leases and the new records of etcd's
+//! bucket `key`. A chain is a full backup with the incremental ones that follow it.
+//!
+//! The functions of this crate access files with blocking calls. If their future is dropped, they
+//! remove their temporary files and end their child processes.
+//!
+//! # Invariants
+//!
+//! - A manifest is written after its data, and deleted before it. Neither is ever replaced.
+//! - A chain contains every revision after its snapshot, and has the same users and roles
+//!   throughout. If a backup cannot extend the chain in this way, it begins a new one.
+//! - Data is compared with the SHA-256 in its manifest before it is used.
+//!
+//! # What it does not know
+//!
+//! The server: it uses only etcd's API and etcd's file format.
+//!
+//! # Where to start
+//!
+//! `manifest.rs`, then `save.rs` and `restore.rs`. The tests are in
+//! `integration/tests/blackbox/backup.rs`, because they need members.
+
+mod catalog;
+mod database;
+mod error;
+mod manifest;
+mod pending;
+mod restore;
+mod s3;
+mod save;
+mod source;
+mod store;
+mod verify;
+
+pub use catalog::{Moment, Retention, list, prune};
+pub use error::Error;
+pub use manifest::{Kind, Manifest};
+pub use pending::PendingFile;
+pub use restore::{Restored, restore};
+pub use s3::S3Options;
+pub use save::{SaveOptions, save};
+pub use store::Store;
+pub use verify::{Verified, verify};

@@ -1,0 +1,170 @@
+//! The description of one backup, and its encoding as JSON.
+
+use std::fmt;
+
+use bolt::digest::Hasher;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The version of the manifests and data files that this crate reads and writes.
+const FORMAT: u32 = 1;
+
+/// Describes one backup.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Manifest {
+    /// Backups are numbered from 1, in the order of their creation.
+    pub number: u64,
+    /// Whether the backup is full, and why.
+    pub kind: Kind,
+    /// The backup contains no change to a key that was made after this time.
+    #[serde(with = "rfc3339")]
+    pub time: Timestamp,
+    /// The oldest revision that can be restored from this backup.
+    pub oldest_revision: i64,
+    /// The newest revision.
+    pub revision: i64,
+    /// The cluster's compacted revision, or -1.
+    pub compact_revision: i64,
+    /// The member's `HashKV` at `revision`. It is unknown if the cluster was compacted while it
+    /// sent its snapshot.
+    pub hash: Option<u32>,
+    /// The name of the data file.
+    pub file: String,
+    /// The length of the data file.
+    pub bytes: u64,
+    /// The digest with which the data file ends.
+    pub(crate) sha256: String,
+    pub(crate) chain: Chain,
+    pub(crate) origin: Origin,
+    pub(crate) sample: Option<Sample>,
+}
+
+/// The kind of a backup. All kinds except `Changes` are full backups, named by their reason.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// The changes since the previous backup.
+    Changes,
+    /// The store had no backup.
+    First,
+    /// The last full backup was older than the options allow.
+    Due,
+    /// The changes of the chain were larger than its snapshot.
+    ChainTooLarge,
+    /// A file of the chain was missing.
+    ChainIncomplete,
+    /// Users or roles had changed. Only snapshots contain the hashes of passwords.
+    AuthChanged,
+    /// The server does not report whether users or roles have changed.
+    AuthUnknown,
+    /// The revision of the previous backup was compacted.
+    Compacted,
+    /// The cluster does not continue the history of the previous backup.
+    NewHistory,
+}
+
+/// The chain that ends with a backup. With it, a new backup needs only the newest manifest.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Chain {
+    /// The number of the full backup.
+    pub(crate) first: u64,
+    #[serde(with = "rfc3339")]
+    pub(crate) began: Timestamp,
+    pub(crate) snapshot_bytes: u64,
+    pub(crate) changes_bytes: u64,
+    /// The digest of the data that this backup extends.
+    pub(crate) previous_sha256: Option<String>,
+}
+
+/// The state of the cluster just before a backup.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Origin {
+    pub(crate) cluster_id: String,
+    pub(crate) raft_index: u64,
+    /// Whether authentication is enabled, and the revision of users and roles.
+    pub(crate) auth: Option<(bool, u64)>,
+}
+
+/// The key that was changed last, and the digest of its record at the revision of the backup. A
+/// cluster with another record has another history.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Sample {
+    pub(crate) key: Vec<u8>,
+    pub(crate) sha256: String,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Envelope<T> {
+    format: u32,
+    backup: T,
+    /// The digest of `backup`, as [`Manifest::to_json`] encodes it.
+    sha256: String,
+}
+
+impl Manifest {
+    /// All fields, as a JSON object in one line.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a manifest contains no map")
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let envelope = Envelope { format: FORMAT, backup: self, sha256: sha256(self.to_json()) };
+        serde_json::to_vec(&envelope).expect("a manifest contains no map")
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let invalid = |error| format!("not a valid manifest: {error}");
+        let any: Value = serde_json::from_slice(bytes).map_err(invalid)?;
+        if let Some(format) = any["format"].as_u64().filter(|format| *format != u64::from(FORMAT)) {
+            return Err(format!("it has format {format}, and this program reads format {FORMAT}"));
+        }
+        let envelope: Envelope<Self> = serde_json::from_slice(bytes).map_err(invalid)?;
+        if envelope.sha256 != sha256(envelope.backup.to_json()) {
+            return Err("the manifest is damaged: its SHA-256 does not match".to_owned());
+        }
+        Ok(envelope.backup)
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Changes => "changes",
+            Self::First => "full (first backup)",
+            Self::Due => "full (due)",
+            Self::ChainTooLarge => "full (the changes exceed the last snapshot)",
+            Self::ChainIncomplete => "full (an earlier file is missing)",
+            Self::AuthChanged => "full (users or roles have changed)",
+            Self::AuthUnknown => "full (the server is older than etcd 3.5)",
+            Self::Compacted => "full (the changes are compacted)",
+            Self::NewHistory => "full (the cluster was restored or replaced)",
+        })
+    }
+}
+
+/// The SHA-256 of some bytes, in hexadecimal.
+pub(crate) fn sha256(bytes: impl AsRef<[u8]>) -> String {
+    let mut hasher = Hasher::new();
+    hasher.update(bytes.as_ref());
+    hex(&hasher.finish())
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+mod rfc3339 {
+    //! Times with milliseconds.
+
+    use jiff::Timestamp;
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(time: &Timestamp, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(&format_args!("{time:.3}"))
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(input: D) -> Result<Timestamp, D::Error> {
+        String::deserialize(input)?.parse().map_err(de::Error::custom)
+    }
+}

@@ -1,0 +1,130 @@
+//! Files that get their final name only when they are complete.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{self, Seek, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use tempfile::{NamedTempFile, TempPath};
+
+use crate::error::Error;
+
+/// Snapshots contain all values and the hashes of passwords, so only their owner may read them.
+const MODE: u32 = 0o600;
+
+/// A file that is being written. It is removed if it is dropped before it has its final name.
+#[derive(Debug)]
+pub struct PendingFile {
+    /// This field is dropped first, so that the name is removed while the file is still locked.
+    path: TempPath,
+    file: File,
+}
+
+impl PendingFile {
+    /// Creates and locks the file `<target>.part`. If a killed process has left it behind, it is
+    /// emptied.
+    pub fn beside(target: &Path) -> Result<Self, Error> {
+        let mut path = PathBuf::from(target);
+        path.as_mut_os_string().push(".part");
+        let irregular = |path: &Path| Err(Error(format!("{path:?} is not a regular file")));
+        if target.file_name().is_none() || target.metadata().is_ok_and(|old| !old.is_file()) {
+            return irregular(target);
+        }
+        if path.symlink_metadata().is_ok_and(|old| !old.is_file()) {
+            return irregular(&path);
+        }
+        Self::open(&path).map_err(Error::file("open", &path))
+    }
+
+    /// The temporary name.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Syncs the file and renames it to `target`, even if `target` exists.
+    pub fn replace(self, target: &Path) -> Result<(), Error> {
+        self.rename(target, |path| Ok(path.persist(target)?))
+    }
+
+    /// Syncs the file and renames it to `target`. Fails if `target` exists.
+    pub(crate) fn publish(self, target: &Path) -> Result<(), Error> {
+        self.rename(target, |path| Ok(path.persist_noclobber(target)?))
+    }
+
+    /// Creates a file with a random name in the system's temporary directory.
+    pub(crate) fn temporary() -> Result<Self, Error> {
+        let directory = std::env::temp_dir();
+        let file = NamedTempFile::with_prefix_in("etcdctl-backup-", &directory);
+        let (file, path) = file.map_err(Error::file("create a file in", &directory))?.into_parts();
+        Ok(Self { path, file })
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    pub(crate) fn append(&self, bytes: &[u8]) -> Result<(), Error> {
+        self.file().write_all(bytes).map_err(Error::file("write", &self.path))
+    }
+
+    pub(crate) fn clear(&self) -> Result<(), Error> {
+        let cleared = self.file.set_len(0).and_then(|()| self.file().rewind());
+        cleared.map_err(Error::file("truncate", &self.path))
+    }
+
+    fn open(path: &Path) -> io::Result<Self> {
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false).mode(MODE);
+        let file = options.open(path)?;
+        let busy = || io::Error::other("another process is writing this file");
+        file.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => busy(),
+            TryLockError::Error(error) => error,
+        })?;
+        // The previous holder of the lock may have given the file its final name.
+        let (opened, named) = (file.metadata()?, fs::symlink_metadata(path)?);
+        if (opened.dev(), opened.ino()) != (named.dev(), named.ino()) {
+            return Err(busy());
+        }
+        let path = TempPath::try_from_path(path)?;
+        // Some file systems rename with a hard link. A crash can then leave both names.
+        if opened.nlink() > 1 {
+            return Err(io::Error::other("it was a link to another file; try again"));
+        }
+        if opened.len() > 0 {
+            file.set_len(0)?;
+            file.set_permissions(Permissions::from_mode(MODE))?;
+        }
+        Ok(Self { path, file })
+    }
+
+    fn rename(
+        self,
+        target: &Path,
+        rename: impl FnOnce(TempPath) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        self.file.sync_all().map_err(Error::file("fsync", &self.path))?;
+        rename(self.path).map_err(Error::file("create", target))?;
+        sync_parent(target)
+    }
+}
+
+/// Errors name the file, in the words of Go's library.
+impl Write for &PendingFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file().write(bytes).map_err(|cause| {
+            let words = go::system_words(&cause);
+            io::Error::new(cause.kind(), format!("write {:?}: {words}", self.path()))
+        })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file().flush()
+    }
+}
+
+/// Makes the creation or the removal of `path` durable.
+pub(crate) fn sync_parent(path: &Path) -> Result<(), Error> {
+    let parent = Path::new(".").join(path.parent().unwrap_or(path));
+    File::open(&parent).and_then(|parent| parent.sync_all()).map_err(Error::file("fsync", &parent))
+}

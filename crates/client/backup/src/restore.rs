@@ -1,0 +1,148 @@
+//! Merges a chain of backups into one snapshot file.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem;
+use std::path::Path;
+
+use bytes::Bytes;
+use proto::leasepb::Lease;
+use proto::mvccpb::KeyValue;
+
+use crate::catalog::{Catalog, Moment};
+use crate::database::{
+    Input, KEY, LEASE, Leases, META, Output, SCHEDULED_COMPACTION, revision_key,
+};
+use crate::error::Error;
+use crate::manifest::Manifest;
+use crate::pending::PendingFile;
+use crate::store::Store;
+
+/// What a restored file contains.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    /// The newest backup that was used.
+    pub backup: Manifest,
+    /// The revision of the file.
+    pub revision: i64,
+    /// The number of leases that have keys at this revision, but are in none of the backups used.
+    pub unknown_leases: usize,
+}
+
+/// Whether a restored member requires credentials.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Auth {
+    AsSaved,
+    Disabled,
+}
+
+/// Writes a snapshot file that `etcdutl snapshot restore` accepts. `target` must not exist.
+/// [Unknown leases](Restored::unknown_leases) get the TTL `lease_ttl_s`.
+pub async fn restore(
+    store: &Store,
+    moment: Moment,
+    target: &Path,
+    lease_ttl_s: i64,
+) -> Result<Restored, Error> {
+    if target.symlink_metadata().is_ok() {
+        return Err(Error(format!("{target:?} exists; remove it, or choose another name")));
+    }
+    let file = PendingFile::beside(target)?;
+    let restored = merge(store, moment, &file, lease_ttl_s, Auth::AsSaved).await?;
+    file.publish(target)?;
+    Ok(restored)
+}
+
+pub(crate) async fn merge(
+    store: &Store,
+    moment: Moment,
+    file: &PendingFile,
+    lease_ttl_s: i64,
+    auth: Auth,
+) -> Result<Restored, Error> {
+    let chain = Catalog::read(store).await?.chain(moment).await?;
+    let backup = chain.last().expect("a chain has a full backup").clone();
+    let revision = if let Moment::Revision(revision) = moment { revision } else { backup.revision };
+    let snapshot = store.open(&chain[0]).await?;
+    let mut buckets = BTreeSet::from_iter(snapshot.reader.buckets()?);
+    buckets.extend([KEY, LEASE, META].map(Bytes::from_static));
+
+    let mut output = Output::new(file)?;
+    let (mut history, mut unknown_leases) = (History::default(), 0);
+    for bucket in buckets {
+        output.bucket(&bucket)?;
+        let replacement = match &bucket[..] {
+            KEY => {
+                history.copy(&snapshot, &mut output, revision).await?;
+                for changes in &chain[1..] {
+                    history.copy(&store.open(changes).await?, &mut output, revision).await?;
+                }
+                continue;
+            }
+            LEASE => {
+                unknown_leases = history.add_missing_leases(lease_ttl_s);
+                output.put_leases(&history.leases).await?;
+                continue;
+            }
+            // An alarm concerns a member of the old cluster, and may have been cleared since.
+            b"alarm" => continue,
+            // The member repeats the cluster's last compaction, so that their hashes are equal.
+            META if (0..=revision).contains(&backup.compact_revision) => {
+                Some((SCHEDULED_COMPACTION, revision_key(backup.compact_revision, 0)))
+            }
+            b"auth" if auth == Auth::Disabled => Some((&b"authEnabled"[..], vec![0])),
+            _ => None,
+        };
+        // These buckets are small: a member keeps them in memory.
+        let mut records =
+            snapshot.reader.records(&bucket)?.collect::<Result<BTreeMap<_, _>, _>>()?;
+        records.extend(replacement.map(|(key, value)| (Bytes::from(key), Bytes::from(value))));
+        for (key, value) in records {
+            output.put(&key, &value).await?;
+        }
+    }
+    output.finish().await?;
+    Ok(Restored { backup, revision, unknown_leases })
+}
+
+/// Copies the versions of keys, and tracks which leases they need.
+#[derive(Default)]
+struct History {
+    /// The keys whose newest version has a lease.
+    leased: HashMap<Vec<u8>, i64>,
+    /// The leases of the newest file, and of the file before it.
+    leases: Leases,
+    earlier_leases: Leases,
+}
+
+impl History {
+    async fn copy(&mut self, from: &Input, to: &mut Output<'_>, last: i64) -> Result<(), Error> {
+        for record in from.reader.records(KEY)? {
+            let (key, value) = record?;
+            if from.revision(&key)? > last {
+                break;
+            }
+            to.put(&key, &value).await?;
+            match from.decode((key, value))? {
+                KeyValue { key, lease: 0, .. } => self.leased.remove(&key[..]),
+                KeyValue { key, lease, .. } => self.leased.insert(key.to_vec(), lease),
+            };
+        }
+        self.earlier_leases = mem::replace(&mut self.leases, from.leases()?);
+        Ok(())
+    }
+
+    /// Adds the leases that ended between the restored revision and its backup, because their keys
+    /// would otherwise never expire. Returns how many of them got `ttl` in place of their own.
+    fn add_missing_leases(&mut self, ttl: i64) -> usize {
+        let mut unknown = 0;
+        for id in self.leased.values().copied() {
+            if let Entry::Vacant(entry) = self.leases.entry(id.cast_unsigned()) {
+                let earlier = self.earlier_leases.remove(entry.key());
+                unknown += usize::from(earlier.is_none());
+                entry.insert(earlier.unwrap_or(Lease { id, ttl, remaining_ttl: 0 }));
+            }
+        }
+        unknown
+    }
+}

@@ -1,0 +1,142 @@
+//! Adds a backup to a store, and decides whether it must be a full one.
+
+use std::time::Duration;
+
+use client::{Client, Download};
+
+use crate::catalog::{Catalog, age, manifest_name, new_data_name};
+use crate::database;
+use crate::error::Error;
+use crate::manifest::{Chain, Kind, Manifest};
+use crate::pending::PendingFile;
+use crate::source::{Contents, Source};
+use crate::store::Store;
+
+/// A chain ends when its changes exceed its snapshot, because a restored database contains all of
+/// them. Changes up to this size are allowed in any case: they are 3 % of etcd's default quota.
+const CHANGES_BYTES_ALLOWED: u64 = 64 << 20;
+
+/// The options of [`save`].
+#[derive(Clone, Copy, Debug)]
+pub struct SaveOptions {
+    /// The backup is full if the last full one is at least this old.
+    pub full_every: Duration,
+    /// Whether to continue if the newest backup is from a cluster with another ID.
+    pub allow_new_cluster: bool,
+}
+
+/// Makes one backup. It contains all writes that were acknowledged before the call. Calls
+/// `progress` while it receives a snapshot.
+pub async fn save(
+    cluster: &Client,
+    store: &Store,
+    options: SaveOptions,
+    progress: impl FnMut(&Download),
+) -> Result<Manifest, Error> {
+    let data = store.stage()?;
+    let catalog = Catalog::read(store).await?;
+    let source = Source::choose(cluster).await?;
+    let mut kind = Kind::First;
+    if let Some(previous) = catalog.newest().await? {
+        let (stored, current) = (&previous.origin.cluster_id, &source.origin.cluster_id);
+        if stored != current && !options.allow_new_cluster {
+            return Err(Error(format!(
+                "{} has backups of cluster {stored:?}, and the endpoint belongs to cluster \
+                 {current:?}; choose another target, or pass --new-cluster",
+                store.describe("")
+            )));
+        }
+        kind = next_kind(&source, &catalog, &previous, options).await?;
+        if kind == Kind::Changes {
+            if let Some(contents) = source.changes(&data, &previous).await? {
+                let mut backup = describe(catalog.next_number(), kind, source, contents, &data)?;
+                backup.chain = Chain {
+                    changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
+                    previous_sha256: Some(previous.sha256),
+                    ..previous.chain
+                };
+                return commit(store, backup, data).await;
+            }
+            data.clear()?;
+            kind = Kind::Compacted;
+        }
+    }
+    let contents = source.snapshot(&data, progress).await?;
+    commit(store, describe(catalog.next_number(), kind, source, contents, &data)?, data).await
+}
+
+async fn next_kind(
+    source: &Source,
+    catalog: &Catalog<'_>,
+    previous: &Manifest,
+    options: SaveOptions,
+) -> Result<Kind, Error> {
+    let chain = &previous.chain;
+    Ok(if let Some(kind) = source.discontinuity(previous).await? {
+        kind
+    } else if !catalog.is_complete(previous) {
+        Kind::ChainIncomplete
+    } else if source.origin.auth.is_none() {
+        Kind::AuthUnknown
+    } else if source.origin.auth != previous.origin.auth {
+        Kind::AuthChanged
+    } else if age(chain.began) >= options.full_every {
+        Kind::Due
+    } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_BYTES_ALLOWED) {
+        Kind::ChainTooLarge
+    } else {
+        Kind::Changes
+    })
+}
+
+/// The manifest of a data file, as the beginning of a chain.
+fn describe(
+    number: u64,
+    kind: Kind,
+    source: Source,
+    contents: Contents,
+    data: &PendingFile,
+) -> Result<Manifest, Error> {
+    let Contents { time, oldest_revision, revision, compact_revision, hash, sample } = contents;
+    let (bytes, sha256) = database::trailer(data.path())?;
+    let chain = Chain {
+        first: number,
+        began: time,
+        snapshot_bytes: bytes,
+        changes_bytes: 0,
+        previous_sha256: None,
+    };
+    Ok(Manifest {
+        number,
+        kind,
+        time,
+        oldest_revision,
+        revision,
+        compact_revision,
+        hash,
+        file: new_data_name(number, kind),
+        bytes,
+        sha256,
+        chain,
+        origin: source.origin,
+        sample,
+    })
+}
+
+async fn commit(store: &Store, backup: Manifest, data: PendingFile) -> Result<Manifest, Error> {
+    store.put(&backup, data).await?;
+    // Creating the manifest does not detect every concurrent backup: retention may have freed its
+    // name again, and some S3 servers ignore conditions.
+    let catalog = Catalog::read(store).await?;
+    if catalog.next_number() != backup.number {
+        store.delete(&backup.file).await?;
+        let place = store.describe("");
+        return Err(Error(format!("another process has changed {place} meanwhile; try again")));
+    }
+    store.create(&manifest_name(backup.number), backup.encode()).await?;
+    // Other attempts at this number cannot succeed any more.
+    for abandoned in catalog.files(backup.number).iter().filter(|name| **name != backup.file) {
+        store.delete(abandoned).await?;
+    }
+    Ok(backup)
+}

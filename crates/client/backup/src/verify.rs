@@ -1,0 +1,177 @@
+//! Proves a backup: restores it, starts a temporary member on it, and compares their hashes.
+
+use std::env;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{self, Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use client::{Client, Get, Keys, Options};
+use tokio::time::{sleep, timeout};
+
+use crate::catalog::Moment;
+use crate::error::Error;
+use crate::pending::PendingFile;
+use crate::restore::{Auth, Restored, merge};
+use crate::store::Store;
+
+/// How often a child process is checked. A user does not notice this delay.
+const POLL: Duration = Duration::from_millis(50);
+/// How long the member may take to start. etcd needs a few minutes for its largest databases.
+const START_MAX: Duration = Duration::from_secs(30 * 60);
+/// The lines of a child's output that an error shows. The reason for a failure is at the end.
+const LOG_LINES_MAX: usize = 5;
+/// The TTL of unknown leases. Any value works, because the member is read at a fixed revision.
+const LEASE_TTL_S: i64 = 3600;
+
+/// The name of the member's socket for clients. etcd requires the form `host:port`.
+const SOCKET: &str = "localhost:1";
+/// The flags that the restore and the member share.
+const MEMBERSHIP: [&str; 4] = [
+    "--name=verify",
+    "--data-dir=data",
+    "--initial-cluster=verify=unix://localhost:2",
+    "--initial-advertise-peer-urls=unix://localhost:2",
+];
+
+/// The answers of the temporary member.
+#[derive(Clone, Debug)]
+pub struct Verified {
+    /// The state that the member started with.
+    pub restored: Restored,
+    /// The number of keys.
+    pub keys: i64,
+    /// The member's `HashKV`.
+    pub hash: u32,
+    /// Whether the backup has the cluster's hash for this revision. If so, the two are equal.
+    pub hash_compared: bool,
+}
+
+/// Restores a backup with `etcdutl`, and starts `etcdd` on it. These programs are searched beside
+/// the running one, and then in `PATH`.
+///
+/// The member runs without authentication. It listens only on Unix sockets in a temporary
+/// directory that other users cannot enter.
+pub async fn verify(store: &Store, moment: Moment) -> Result<Verified, Error> {
+    let (etcdutl, etcdd) = (find("etcdutl")?, find("etcdd")?);
+    let directory = tempfile::Builder::new()
+        .prefix("etcdctl-verify-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()
+        .map_err(Error::file("create a directory in", &env::temp_dir()))?;
+    let home = directory.path();
+
+    let snapshot = PendingFile::beside(&home.join("snapshot"))?;
+    let restored = merge(store, moment, &snapshot, LEASE_TTL_S, Auth::Disabled).await?;
+    let mut command = Command::new(etcdutl);
+    command.args(["snapshot", "restore"]).arg(snapshot.path());
+    Process::start(command, home)?.finish().await?;
+    drop(snapshot);
+
+    let mut command = Command::new(etcdd);
+    command.arg("--listen-peer-urls=unix://localhost:2");
+    command.args(["listen", "advertise"].map(|to| format!("--{to}-client-urls=unix://{SOCKET}")));
+    let mut member = Process::start(command, home)?;
+    let client = match timeout(START_MAX, member.connect(&home.join(SOCKET))).await {
+        Ok(client) => client?,
+        Err(_) => return Err(member.failure("does not serve clients")),
+    };
+    compare(&client, restored).await
+}
+
+async fn compare(member: &Client, restored: Restored) -> Result<Verified, Error> {
+    let Restored { backup, revision, .. } = &restored;
+    let failed = |error| Error(format!("the member with backup {} fails: {error}", backup.number));
+    let count = Get::new(Keys::all()).revision(*revision).count_only();
+    let keys = member.get(count).await.map_err(failed)?.count;
+    let hash = member.hash_kv(*revision).await.map_err(failed)?.hash;
+    let expected = backup.hash.filter(|_| *revision == backup.revision);
+    if let Some(expected) = expected.filter(|expected| *expected != hash) {
+        return Err(Error(format!(
+            "backup {} differs from the cluster: its HashKV at revision {revision} is {hash} \
+             instead of {expected}; save a new backup with --full",
+            backup.number
+        )));
+    }
+    Ok(Verified { restored, keys, hash, hash_compared: expected.is_some() })
+}
+
+fn find(program: &str) -> Result<PathBuf, Error> {
+    let beside = env::current_exe().into_iter().map(|own| own.with_file_name(program));
+    let search = env::var_os("PATH").unwrap_or_default();
+    // An empty entry would select a file in the working directory.
+    let folders = env::split_paths(&search).filter(|folder| !folder.as_os_str().is_empty());
+    let found = beside.chain(folders.map(|folder| folder.join(program))).find(|it| it.is_file());
+    let missing = || Error(format!("{program} is needed beside this program or in PATH"));
+    let found = found.ok_or_else(missing)?;
+    path::absolute(&found).map_err(Error::file("find", &found))
+}
+
+/// A child process. It is killed when it is dropped.
+struct Process {
+    child: Child,
+    program: PathBuf,
+    log: PathBuf,
+}
+
+impl Process {
+    fn start(mut command: Command, home: &Path) -> Result<Self, Error> {
+        let (program, log) = (PathBuf::from(command.get_program()), home.join("log"));
+        let output = File::create(&log).map_err(Error::file("create", &log))?;
+        // On the machine of a real member, these variables may name its files and its service.
+        for (name, _) in env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"ETCD") || name == "NOTIFY_SOCKET" {
+                command.env_remove(name);
+            }
+        }
+        command.args(MEMBERSHIP).current_dir(home);
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(output).spawn();
+        let child = child.map_err(Error::file("run", &program))?;
+        Ok(Self { child, program, log })
+    }
+
+    async fn finish(mut self) -> Result<(), Error> {
+        loop {
+            match self.status()? {
+                Some(status) if status.success() => return Ok(()),
+                Some(status) => return Err(self.failure(&format!("failed ({status})"))),
+                None => sleep(POLL).await,
+            }
+        }
+    }
+
+    /// Waits until the member answers at `socket`.
+    async fn connect(&mut self, socket: &Path) -> Result<Client, Error> {
+        std::os::unix::net::SocketAddr::from_pathname(socket)
+            .map_err(|why| Error(format!("{socket:?}: {why}; set TMPDIR to a shorter path")))?;
+        let client = Client::new(Options::new([format!("unix://{}", socket.display())]))?;
+        loop {
+            if let Some(status) = self.status()? {
+                return Err(self.failure(&format!("exited ({status})")));
+            }
+            if socket.exists() && client.status().await.is_ok() {
+                return Ok(client.with_timeout(None));
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    fn status(&mut self) -> Result<Option<ExitStatus>, Error> {
+        self.child.try_wait().map_err(Error::file("wait for", &self.program))
+    }
+
+    fn failure(&self, what: &str) -> Error {
+        let log = fs::read_to_string(&self.log).unwrap_or_else(|why| format!("no output: {why}"));
+        let lines: Vec<_> = log.lines().collect();
+        let last = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n");
+        Error(format!("{:?} {what}:\n{last}", self.program))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // Neither call fails for a child of this process, even if it has exited.
+        drop(self.child.kill().and_then(|()| self.child.wait()));
+    }
+}

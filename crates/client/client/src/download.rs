@@ -1,0 +1,127 @@
+//! Receives a snapshot, and verifies the SHA-256 at its end.
+
+use std::fmt;
+use std::io::{self, Write};
+
+use bolt::digest::{self, Hasher};
+
+use crate::error::Error;
+use crate::maintenance::Snapshot;
+
+/// The state of a download.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Download {
+    /// The number of bytes that have been written.
+    pub bytes: u64,
+    /// The number of bytes of the database that the member has not sent yet.
+    pub remaining_bytes: u64,
+    /// The storage version of the member, such as `3.7.0`. It is empty before etcd 3.6.
+    pub version: String,
+}
+
+/// Why a download failed. The bytes that it has written are not a snapshot.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum DownloadError {
+    /// The member rejected the request, or the stream broke.
+    Receive(Error),
+    /// The output cannot be written.
+    Write(io::Error),
+    /// The stream ended after this many bytes, without a SHA-256.
+    NoDigest(u64),
+    /// The stream has this many bytes, and they do not match its SHA-256.
+    WrongDigest(u64),
+}
+
+impl Snapshot {
+    /// Writes the database and its SHA-256 to `out`, and calls `progress` after each chunk. The
+    /// writes block the calling task.
+    ///
+    /// # Errors
+    ///
+    /// Unless the whole snapshot was written and matches its SHA-256.
+    pub async fn download(
+        mut self,
+        mut out: impl Write,
+        mut progress: impl FnMut(&Download),
+    ) -> Result<Download, DownloadError> {
+        let mut download = Download::default();
+        let mut verifier = Verifier::default();
+        while let Some(chunk) = self.next().await.map_err(DownloadError::Receive)? {
+            out.write_all(&chunk.blob).map_err(DownloadError::Write)?;
+            verifier.update(&chunk.blob);
+            if download.bytes == 0 {
+                download.version = chunk.version;
+            }
+            download.bytes += chunk.blob.len() as u64;
+            download.remaining_bytes = chunk.remaining_bytes;
+            progress(&download);
+        }
+        verifier.finish(download.bytes)?;
+        out.flush().map_err(DownloadError::Write)?;
+        Ok(download)
+    }
+}
+
+impl fmt::Display for DownloadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Receive(error) => write!(f, "could not write snapshot: {error}"),
+            Self::Write(error) => write!(f, "could not write snapshot: {error}"),
+            Self::NoDigest(bytes) => write!(f, "sha256 checksum not found [bytes: {bytes}]"),
+            Self::WrongDigest(bytes) => write!(f, "sha256 checksum differs [bytes: {bytes}]"),
+        }
+    }
+}
+
+impl std::error::Error for DownloadError {}
+
+#[derive(Default)]
+struct Verifier {
+    hasher: Hasher,
+    /// The newest bytes. They are not hashed yet, because they may be the digest.
+    tail: Vec<u8>,
+}
+
+impl Verifier {
+    fn update(&mut self, chunk: &[u8]) {
+        self.tail.extend_from_slice(chunk);
+        let database = self.tail.len().saturating_sub(digest::BYTES);
+        self.hasher.update(self.tail.drain(..database).as_slice());
+    }
+
+    fn finish(self, bytes: u64) -> Result<(), DownloadError> {
+        if !digest::is_present(bytes) {
+            return Err(DownloadError::NoDigest(bytes));
+        }
+        if self.tail != self.hasher.finish() {
+            return Err(DownloadError::WrongDigest(bytes));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    //! Complete, truncated and damaged streams.
+
+    use super::*;
+
+    #[test]
+    fn the_digest_is_verified_in_chunks_of_any_size() {
+        let mut hasher = Hasher::new();
+        hasher.update(&[7; 1024]);
+        let good = [&[7; 1024][..], &hasher.finish()].concat();
+        for size in [1, 31, 512, 1040, 2000] {
+            let verify = |stream: &[u8]| {
+                let mut verifier = Verifier::default();
+                stream.chunks(size).for_each(|chunk| verifier.update(chunk));
+                verifier.finish(stream.len() as u64)
+            };
+            verify(&good).unwrap();
+            assert!(matches!(verify(&good[..1024]), Err(DownloadError::NoDigest(1024))));
+            assert!(matches!(verify(&good[512..]), Err(DownloadError::WrongDigest(544))));
+        }
+    }
+}
