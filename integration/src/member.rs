@@ -90,6 +90,11 @@ impl Member {
         self.flags.push(flag);
     }
 
+    /// Removes the flags that begin with this text, for the next start.
+    pub fn remove_flags(&mut self, beginning: &str) {
+        self.flags.retain(|flag| !flag.starts_with(beginning));
+    }
+
     /// Runs another server program from the next start on.
     pub fn replace_program(&mut self, server: &Server) {
         self.server = server.clone();

@@ -3,6 +3,7 @@
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod concurrency;
+pub(crate) mod downgrade;
 pub(crate) mod endpoint;
 pub(crate) mod kv;
 pub(crate) mod lease;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::Credentials;
 use go::quote;
+use srv::{Domain, Service};
 
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, Kind, Parsed};
@@ -22,7 +23,7 @@ pub(crate) static FLAGS: [Flag; 21] = [
     Flag::new("debug", Kind::Bool, "print the values of these flags to standard error"),
     Flag::new("dial-timeout", Kind::Duration, "timeout for connecting to an endpoint")
         .default("2s"),
-    Flag::new("discovery-srv", Kind::String, "domain for DNS discovery (not supported yet)")
+    Flag::new("discovery-srv", Kind::String, "domain whose SRV records list the endpoints")
         .short('d'),
     Flag::new("discovery-srv-name", Kind::String, "suffix of the service name for --discovery-srv"),
     Flag::new("endpoints", Kind::Strings, "host:port or URL of members, separated by commas")
@@ -88,7 +89,6 @@ impl Settings {
         let mut remarks = take_variables(&mut flags, variables)?;
         let format = Format::parse(flags.string("write-out"))?;
         refuse_empty(&flags)?;
-        refuse_unsupported(&flags)?;
         if flags.bool("debug") {
             remarks.extend(
                 FLAGS.iter().map(|flag| format!("{}={}", variable(flag), shown(flag, &flags))),
@@ -99,7 +99,7 @@ impl Settings {
             _ => default,
         };
         Ok(Self {
-            endpoints: endpoints_of(&flags),
+            endpoints: discovered(&flags, &mut remarks)?.unwrap_or_else(|| endpoints_of(&flags)),
             tls: tls_of(&flags)?,
             credentials: credentials_of(&flags, ask)?,
             command_timeout: flags.duration("command-timeout"),
@@ -176,14 +176,30 @@ fn refuse_empty(flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Rejects a flag that is not supported. To ignore it would be dangerous: a command would run on
-/// another cluster.
-fn refuse_unsupported(flags: &Parsed) -> Result<(), Failure> {
-    if flags.string("discovery-srv").is_empty() {
-        return Ok(());
+/// The endpoints in the SRV records of `--discovery-srv`; `None` without that flag.
+fn discovered(flags: &Parsed, remarks: &mut Vec<String>) -> Result<Option<Vec<String>>, Failure> {
+    let [name, suffix] =
+        ["discovery-srv", "discovery-srv-name"].map(|flag| flags.string(flag).to_owned());
+    if name.is_empty() {
+        return Ok(None);
     }
-    let message = "discovery is not supported yet, so --discovery-srv cannot be used";
-    Err(Failure::feature(message))
+    let [mut endpoints, plain] = match (Domain { name, suffix }).urls(Service::Clients) {
+        [Err(secure), Err(plain)] => {
+            let message = format!("dns lookup errors: {secure} and {plain}");
+            return Err(Failure::new(Exit::Error, message));
+        }
+        // Most domains have only one kind of record.
+        found => found.map(Result::unwrap_or_default),
+    };
+    if flags.bool("insecure-discovery") {
+        endpoints.extend(plain);
+    } else {
+        remarks.extend(
+            plain.iter().map(|url| format!("ignoring discovered insecure endpoint {url:?}")),
+        );
+    }
+    // As in etcd, `--endpoints` applies if no record is left.
+    Ok((!endpoints.is_empty()).then_some(endpoints))
 }
 
 /// The value of a flag for `--debug`, without passwords and tokens.
@@ -226,10 +242,15 @@ fn tls_of(flags: &Parsed) -> Result<Option<tls::Settings>, Failure> {
     let own = own.map_err(|error| Failure::arguments(error.to_string()))?;
     let trusted = Some(flags.string("cacert")).filter(|file| !file.is_empty()).map(Into::into);
     let trusts_any_server = flags.bool("insecure-skip-tls-verify");
+    // Only a certificate for the domain proves that the SRV records are not forged.
+    let server_name = Some(flags.string("discovery-srv").to_owned())
+        .filter(|domain| !domain.is_empty() && !flags.bool("insecure-discovery"));
     let is_wanted = own.is_some()
+        || server_name.is_some()
         || trusted.is_some()
         || trusts_any_server
         || !flags.bool("insecure-transport");
-    let settings = tls::Settings { own, trusted, trusts_any_server, ..tls::Settings::default() };
+    let settings =
+        tls::Settings { own, trusted, trusts_any_server, server_name, ..tls::Settings::default() };
     Ok(is_wanted.then_some(settings))
 }

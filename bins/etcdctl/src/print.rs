@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use proto::etcdserverpb::{
     AlarmResponse, AlarmType, AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse,
-    AuthUserGetResponse, AuthUserListResponse, DeleteRangeResponse, HashKvResponse,
-    LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
-    LeaseTimeToLiveResponse, MemberAddResponse, MemberListResponse, MemberPromoteResponse,
-    MemberRemoveResponse, MemberUpdateResponse, MoveLeaderResponse, PutResponse, RangeResponse,
-    ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
+    AuthUserGetResponse, AuthUserListResponse, DeleteRangeResponse, DowngradeResponse,
+    HashKvResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
+    LeaseRevokeResponse, LeaseTimeToLiveResponse, MemberAddResponse, MemberListResponse,
+    MemberPromoteResponse, MemberRemoveResponse, MemberUpdateResponse, MoveLeaderResponse,
+    PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
 };
 
 use crate::failure::{Failure, write_out};
@@ -35,6 +35,8 @@ pub(crate) enum Answer<'a> {
     /// the line that the format `simple` prints.
     Changed(Option<ResponseHeader>, &'a [u8]),
     Delete(&'a DeleteRangeResponse),
+    /// With the name of the command.
+    Downgrade(&'a DowngradeResponse, &'a str),
     Get(&'a RangeResponse, Show),
     Grant(&'a LeaseGrantResponse),
     /// By endpoint.

@@ -4,8 +4,8 @@ use cmdline::complete;
 
 use crate::call::Call;
 use crate::commands::{
-    auth, backup, concurrency, endpoint, kv, lease, maintenance, member, own, role, snapshot, txn,
-    user, watch,
+    auth, backup, concurrency, downgrade, endpoint, kv, lease, maintenance, member, own, role,
+    snapshot, txn, user, watch,
 };
 use crate::global::FLAGS;
 
@@ -131,7 +131,7 @@ static CLUSTER: [Command; 8] = [
         maintenance::defrag,
     )
     .flags(&endpoint::CLUSTER_FLAG),
-    Command::later("downgrade"),
+    Command::group("downgrade", "Lowers the cluster's version.", &[("Commands:", &DOWNGRADE)]),
     Command::group(
         "endpoint",
         "Shows the status, the health or the data hash of each endpoint.",
@@ -199,6 +199,17 @@ static SNAPSHOT: [Command; 1] = [Command::new(
 static ALARM: [Command; 2] = [
     Command::new("disarm", "", "Disarms every active alarm.", maintenance::alarm_disarm),
     Command::new("list", "", "Lists the active alarms.", maintenance::alarm_list),
+];
+
+static DOWNGRADE: [Command; 3] = [
+    Command::new("cancel", "", "Cancels the downgrade.", downgrade::cancel),
+    Command::new("enable", "<version>", "Begins a downgrade to this version.", downgrade::enable),
+    Command::new(
+        "validate",
+        "<version>",
+        "Checks whether a downgrade to this version is possible.",
+        downgrade::validate,
+    ),
 ];
 
 static ENDPOINT: [Command; 3] = [

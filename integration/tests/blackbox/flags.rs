@@ -16,12 +16,18 @@ use tls::authority::{Authority, Subject};
 struct Row {
     flag: &'static str,
     value: &'static str,
-    /// The key in a configuration file, and its section before a dot. Empty if the flag has none.
+    /// The key in a configuration file, and its sections before dots. Empty if the flag has none.
     key: &'static str,
     /// The value in a configuration file.
     written: &'static str,
     /// What the line `starting an etcd server` contains then. Empty if it does not show the flag.
     shown: &'static str,
+}
+
+impl Row {
+    const fn showing(self, shown: &'static str) -> Self {
+        Self { shown, ..self }
+    }
 }
 
 /// A flag whose value is the same in a configuration file.
@@ -90,38 +96,64 @@ const ROWS: [Row; 111] = [
         "client-transport-security.client-key-file",
         "{dir}/m-key.pem",
     ),
-    typed("compact-hash-check-time", "2m", "120000000000", ""),
+    typed("compact-hash-check-time", "2m", "120000000000", r#"time-interval":"2m0s""#),
     same("compaction-batch-limit", "100", ""),
     typed("compaction-sleep-interval", "1s", "1000000000", ""),
-    typed("corrupt-check-time", "1h", "3600000000000", ""),
+    typed("corrupt-check-time", "1h", "3600000000000", r#"time-interval":"1h0m0s""#),
     same("cors", "http://a.example:80", r#""cors":["http://a.example:80"]"#),
     same("data-dir", "{dir}/data", r#""data-dir":"{dir}/data""#),
-    inside("discovery-cacert", "ca.pem", DISCOVERY, "{secure: {cacert: ca.pem}}"),
-    inside("discovery-cert", "a.pem", DISCOVERY, "{secure: {cert: a.pem}}"),
-    inside("discovery-dial-timeout", "7s", DISCOVERY, "{dial-timeout: 7000000000}"),
-    inside("discovery-endpoints", "{client}", DISCOVERY, "{endpoints: ['{client}']}"),
-    keyless("discovery-fallback", "proxy"),
+    inside("discovery-cacert", "ca.pem", "discovery-config.client.secure.cacert", "ca.pem")
+        .showing(r#""discovery-cacert":"ca.pem""#),
+    inside("discovery-cert", "m.pem", "discovery-config.client.secure.cert", "m.pem")
+        .showing(r#""discovery-cert":"m.pem""#),
+    inside("discovery-dial-timeout", "7s", "discovery-config.client.dial-timeout", "7000000000")
+        .showing(r#""discovery-dial-timeout":"7s""#),
+    inside("discovery-endpoints", "{client}", "discovery-config.client.endpoints", "['{client}']"),
+    // Its other value is an error.
+    keyless("discovery-fallback", "exit"),
     inside(
         "discovery-insecure-skip-tls-verify",
         "true",
-        DISCOVERY,
-        "{secure: {insecure-skip-tls-verify: true}}",
-    ),
+        "discovery-config.client.secure.insecure-skip-tls-verify",
+        "true",
+    )
+    .showing(r#""discovery-insecure-skip-tls-verify":true"#),
     inside(
         "discovery-insecure-transport",
         "false",
-        DISCOVERY,
-        "{secure: {insecure-transport: false}}",
-    ),
-    inside("discovery-keepalive-time", "7s", DISCOVERY, "{keepalive-time: 7000000000}"),
-    inside("discovery-keepalive-timeout", "7s", DISCOVERY, "{keepalive-timeout: 7000000000}"),
-    inside("discovery-key", "a.pem", DISCOVERY, "{secure: {key: a.pem}}"),
-    inside("discovery-password", "a", DISCOVERY, "{auth: {password: a}}"),
-    inside("discovery-request-timeout", "7s", DISCOVERY, "{request-timeout: 7000000000}"),
+        "discovery-config.client.secure.insecure-transport",
+        "false",
+    )
+    .showing(r#""discovery-insecure-transport":false"#),
+    inside(
+        "discovery-keepalive-time",
+        "8s",
+        "discovery-config.client.keepalive-time",
+        "8000000000",
+    )
+    .showing(r#""discovery-keepalive-time":"8s""#),
+    inside(
+        "discovery-keepalive-timeout",
+        "9s",
+        "discovery-config.client.keepalive-timeout",
+        "9000000000",
+    )
+    .showing(r#""discovery-keepalive-timeout":"9s""#),
+    inside("discovery-key", "m-key.pem", "discovery-config.client.secure.key", "m-key.pem")
+        .showing(r#""discovery-key":"m-key.pem""#),
+    inside("discovery-password", "b", "discovery-config.client.auth.password", "b"),
+    inside(
+        "discovery-request-timeout",
+        "4s",
+        "discovery-config.client.request-timeout",
+        "4000000000",
+    )
+    .showing(r#""discovery-request-timeout":"4s""#),
     same("discovery-srv", "a.example", ""),
     same("discovery-srv-name", "a", ""),
     inside("discovery-token", "a", "discovery-config.token", "a"),
-    inside("discovery-user", "a", DISCOVERY, "{auth: {username: a}}"),
+    inside("discovery-user", "a", "discovery-config.client.auth.username", "a")
+        .showing(r#""discovery-user":"a""#),
     same("distributed-tracing-address", "127.0.0.1:1", ""),
     same("distributed-tracing-instance-id", "a", ""),
     same("distributed-tracing-sampling-rate", "7", ""),
@@ -226,7 +258,6 @@ const ROWS: [Row; 111] = [
 ];
 
 const CA: &str = "{dir}/ca.pem";
-const DISCOVERY: &str = "discovery-config.client";
 const SUITE: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
 
 /// Flags that this file does not list: the one for the file itself, and the one that starts no
@@ -236,6 +267,13 @@ const OTHERS: [&str; 2] = ["config-file", "version"];
 /// This flag excludes `--peer-cert-allowed-cn`, so the member that reads a file has only this one.
 const HOST_NAME: &str = "peer-cert-allowed-hostname";
 const COMMON_NAME: &str = "peer-cert-allowed-cn";
+
+/// Flags that exclude `--initial-cluster`, and the error for both. `discovery.rs` uses them.
+const DISCOVERY: [(&str, &str); 3] = [
+    ("discovery-endpoints", "multiple discovery or bootstrap flags are set"),
+    ("discovery-srv", "multiple discovery or bootstrap flags are set"),
+    ("discovery-token", "both --discovery-token and --discovery-endpoints must be set"),
+];
 
 /// How a setting is given.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -277,6 +315,8 @@ impl Place {
     fn start(&self, way: Way, rows: &[&Row]) -> Process {
         let mut command = Command::new(&Server::under_test().path);
         command.current_dir(self.dir.path());
+        // No setting may make the member ask a real name server.
+        command.env("ETCDD_DNS_SERVER", "none");
         match way {
             Way::Flags => {
                 let flag = |row: &&Row| format!("--{}={}", row.flag, self.fill(row.value));
@@ -301,19 +341,17 @@ impl Place {
 
 /// A configuration file with Windows line ends and a byte-order mark.
 fn file(rows: &[&Row]) -> String {
-    let mut sections: BTreeMap<&str, String> = BTreeMap::new();
-    for row in rows {
-        let (section, key) = row.key.split_once('.').unwrap_or(("", row.key));
-        let indent = if section.is_empty() { "" } else { "  " };
-        let line = format!("{indent}{key}: {} # a comment\r\n", row.written);
-        sections.entry(section).or_default().push_str(&line);
-    }
     let mut text = "\u{feff}".to_owned();
-    for (section, lines) in sections {
-        if !section.is_empty() {
-            text.push_str(&format!("{section}:\r\n"));
+    let keys: BTreeMap<Vec<&str>, &str> =
+        rows.iter().map(|row| (row.key.split('.').collect(), row.written)).collect();
+    let mut former: &[&str] = &[];
+    for (path, written) in &keys {
+        let shared = path.iter().zip(former).take_while(|(one, other)| one == other).count();
+        for (depth, key) in path.iter().enumerate().skip(shared) {
+            let value = if depth + 1 == path.len() { written } else { "" };
+            text.push_str(&format!("{}{key}: {value} # a comment\r\n", "  ".repeat(depth)));
         }
-        text.push_str(&lines);
+        former = path;
     }
     text
 }
@@ -356,10 +394,23 @@ fn every_flag_of_etcd_works_or_is_refused() {
         }
         let excluded = if way == Way::File { COMMON_NAME } else { HOST_NAME };
         let rows = supported.iter().copied().filter(|row| row.flag != excluded);
+        let rows = rows.filter(|row| DISCOVERY.iter().all(|(flag, _)| *flag != row.flag));
         let rows: Vec<&Row> = rows.filter(|row| way != Way::File || !row.key.is_empty()).collect();
         check_member(way, &rows, &help);
     }
     println!("{} flags work in each way, {} are refused", supported.len(), missing.len());
+}
+
+#[test]
+fn discovery_excludes_a_list_of_members() {
+    let place = Place::new();
+    for way in [Way::Flags, Way::Variables, Way::File] {
+        for (flag, error) in DISCOVERY {
+            let rows = ROWS.iter().filter(|row| [flag, "initial-cluster"].contains(&row.flag));
+            let process = place.start(way, &rows.collect::<Vec<_>>());
+            process.wait_for_line(error, PATIENCE).unwrap_or_else(|why| panic!("{way:?}: {why}"));
+        }
+    }
 }
 
 /// Starts a member with these settings, and checks what it logs about them.

@@ -19,12 +19,11 @@ const TEXTS: [&str; 12] =
 /// After an empty or malformed request, etcd's streams wait for the next one or end without an
 /// error. An empty request for a lock waits for ever if it is repeated. The other calls are not
 /// supported yet.
-const OTHERS: [&str; 7] = [
+const OTHERS: [&str; 6] = [
     "/v3/election/campaign",
     "/v3/election/observe",
     "/v3/lease/keepalive",
     "/v3/lock/lock",
-    "/v3/maintenance/downgrade",
     "/v3/maintenance/snapshot",
     "/v3/watch",
 ];

@@ -75,14 +75,13 @@ pub(crate) const ETCDD_AND_3_7: [Known; 10] = [
         }),
     },
     Known {
-        what: "snapshots of the database, and downgrades",
+        what: "snapshots of the database",
         reason: "etcdd reports that it does not support them; the files of two servers with the \
                  same data differ anyway",
         measure: Measure::Level(|step, ours, theirs| {
             let is_missing = ours.refusal.as_ref().is_some_and(|one| one.code == UNIMPLEMENTED);
             let is_sent = step.calls("Maintenance.Snapshot") && ours.refusal.is_none();
-            let is_called =
-                step.calls("Maintenance.Snapshot") || step.calls("Maintenance.Downgrade");
+            let is_called = step.calls("Maintenance.Snapshot");
             if is_called && (is_missing || is_sent) && theirs.refusal.is_none() {
                 ours.clone_from(theirs);
             }

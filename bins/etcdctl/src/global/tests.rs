@@ -87,13 +87,9 @@ fn a_variable_beside_its_flag_is_refused() {
 }
 
 #[test]
-fn what_is_not_there_yet_is_refused() {
+fn unknown_formats_and_empty_file_names_are_refused() {
     let failure = |arguments: &[&str]| read(arguments, &[]).unwrap_err();
     assert_eq!(failure(&["-w=xml"]).exit, Exit::BadFeature);
-    let failure_of_discovery = failure(&["--discovery-srv=example.com"]);
-    assert_eq!(failure_of_discovery.exit, Exit::BadFeature);
-    let message = "discovery is not supported yet, so --discovery-srv cannot be used";
-    assert_eq!(failure_of_discovery.message.as_deref(), Some(message));
     for flag in ["--cert=", "--key=", "--cacert="] {
         assert_eq!(failure(&[flag]).exit, Exit::BadArguments, "{flag}");
     }

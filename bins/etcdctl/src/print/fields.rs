@@ -33,9 +33,7 @@ pub(super) fn page(answer: Answer<'_>, hex: bool) -> Option<Page> {
             fields.lease("ID", response.id);
             fields.field("TTL", response.ttl);
         }
-        Answer::Hashes(hashes) => {
-            hashes.iter().for_each(|(endpoint, hash)| fields.hash(endpoint, hash));
-        }
+        Answer::Hashes(hashes) => hashes.iter().for_each(|(url, hash)| fields.hash(url, hash)),
         Answer::Health(healths) => healths.iter().for_each(|health| fields.health(health)),
         Answer::KeepAlive(response) => {
             fields.header(response.header.as_ref());
@@ -74,6 +72,7 @@ pub(super) fn page(answer: Answer<'_>, hex: bool) -> Option<Page> {
         Answer::Txn(response) => fields.txn(response),
         Answer::Watch(response) => fields.watch(response),
         Answer::AuthStatus(_)
+        | Answer::Downgrade(..)
         | Answer::MemberAdd(..)
         | Answer::MemberPromote(..)
         | Answer::MemberRemove(..)

@@ -26,6 +26,9 @@ pub(super) fn page(answer: Answer<'_>, hex: bool) -> Option<Page> {
             .end(),
         Answer::Changed(header, _) => headed(header.as_ref()).end(),
         Answer::Delete(response) => delete(response),
+        Answer::Downgrade(response, _) => {
+            headed(response.header.as_ref()).string("version", &response.version).end()
+        }
         Answer::Get(response, _) => range(response),
         // Go's types for most answers about leases embed the header, so its fields have no object
         // of their own.

@@ -14,6 +14,7 @@ pub(super) fn page(answer: Answer<'_>) -> Option<Page> {
         // All responses that consist of a header have the same encoding.
         Answer::Changed(header, _) => AuthUserAddResponse { header }.encode_to_vec(),
         Answer::Delete(response) => response.encode_to_vec(),
+        Answer::Downgrade(response, _) => response.encode_to_vec(),
         Answer::Get(response, _) => response.encode_to_vec(),
         Answer::Grant(response) => header(&response.header),
         Answer::KeepAlive(response) => header(&response.header),

@@ -27,6 +27,10 @@ pub(super) fn page(answer: Answer<'_>, hex: bool) -> Option<Page> {
             lines.line(&response.deleted.to_string());
             response.prev_kvs.iter().for_each(|kv| lines.pair(kv));
         }
+        Answer::Downgrade(response, action) => {
+            let version = response.version.escape_debug();
+            lines.line(&format!("Downgrade {action} success, cluster version {version}"));
+        }
         Answer::Get(response, show) => lines.pairs(response, show),
         Answer::Grant(response) => {
             let id = hex16(response.id);

@@ -14,6 +14,7 @@ use units::{ConfState, Index, Revision, Time};
 
 use crate::Command;
 use crate::alarm::{self, Alarms};
+use crate::downgrade;
 use crate::keys::{check_put, delete_range, put, revision};
 use crate::level::Version;
 use crate::level::{Common, Level, needed_by};
@@ -46,6 +47,7 @@ pub(crate) struct Work<'a> {
     /// The index of the current entry.
     pub(crate) index: Index,
     pub(crate) cluster_version: Option<Version>,
+    pub(crate) downgrade: Option<Version>,
     pub(crate) level: Level,
     /// The events for watchers.
     pub(crate) events: Vec<Arc<Changes>>,
@@ -163,6 +165,10 @@ impl Work<'_> {
         }
         if let Some(request) = &command.cluster_version_set {
             return self.set_cluster_version(&request.ver);
+        }
+        if let Some(request) = &command.downgrade_info_set {
+            self.downgrade = downgrade::apply(request, self.group.tables_mut())?;
+            return Ok(Outcome::Done);
         }
         if is_about_users(command) {
             return self.manage(command);

@@ -41,6 +41,8 @@ pub fn command(command: &Command) -> String {
         format!("cluster_member_attr_set:{{member_ID:{}}}", request.member_id)
     } else if let Some(request) = &command.cluster_version_set {
         format!("cluster_version_set:{{ver:{:?}}}", request.ver)
+    } else if let Some(request) = &command.downgrade_info_set {
+        format!("downgrade_info_set:{{enabled:{} ver:{:?}}}", request.enabled, request.ver)
     } else if let Some(request) = &command.downgrade_version_test {
         format!("downgrade_version_test:{{ver:{:?}}}", request.ver)
     } else if let Some(request) = &command.alarm {

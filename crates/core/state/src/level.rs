@@ -10,6 +10,7 @@
 //!   0   the first release: skips commands that it does not know, and does not know levels
 //!   1   levels, and `downgrade_version_test`
 //!   2   users and roles
+//!   3   downgrades
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -58,7 +59,7 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(2);
+    pub const NEWEST: Self = Self(3);
 }
 
 impl fmt::Display for Level {
@@ -106,16 +107,20 @@ impl fmt::Display for Common {
 
 impl Published {
     /// The version and the level that the cluster should have, given what each member knows; `None`
-    /// stands for a member that does not answer. Returns `None` if nothing has to change. Neither
-    /// version nor level is ever lowered.
+    /// stands for a member that does not answer. Returns `None` if nothing has to change. Only a
+    /// downgrade lowers the version. The level is never lowered.
     #[must_use]
     pub fn agreed(&self, known: &[Option<Common>]) -> Option<Common> {
         // A member that does not answer may know only the current level, so nothing is raised then.
         let all = known.iter().all(Option::is_some) || planted!(LevelUnasked);
         let known = || known.iter().flatten().filter(|_| all);
         let lowest = known().map(|one| one.version).min();
-        let lowest = lowest.map(|Version { major, minor, .. }| Version { major, minor, patch: 0 });
-        let version = self.cluster_version.max(lowest).unwrap_or(OLDEST);
+        let lowest = lowest.map(Version::without_patch);
+        let version = match self.downgrade {
+            Some(target) if lowest.and_then(Version::previous) == Some(target) => target,
+            Some(_) => self.cluster_version.unwrap_or(OLDEST),
+            None => self.cluster_version.max(lowest).unwrap_or(OLDEST),
+        };
         let level = known().map(|one| one.level).min().unwrap_or_default().max(self.level);
         let is_new = self.cluster_version != Some(version) || self.level != level;
         is_new.then_some(Common { version, level })
@@ -129,6 +134,8 @@ pub fn needed_by(command: &Command) -> Level {
         Level(1)
     } else if is_about_users(command) {
         Level(2)
+    } else if command.downgrade_info_set.is_some() {
+        Level(3)
     } else {
         Level::FIRST
     }
@@ -173,6 +180,20 @@ pub struct Version {
     pub minor: u16,
     /// The third; 0 in a cluster's version.
     pub patch: u16,
+}
+
+impl Version {
+    /// The version of a cluster whose members have this version.
+    #[must_use]
+    pub fn without_patch(self) -> Self {
+        Self { patch: 0, ..self }
+    }
+
+    /// The only version to which a cluster can be downgraded from this one.
+    #[must_use]
+    pub fn previous(self) -> Option<Self> {
+        Some(Self { major: self.major, minor: self.minor.checked_sub(1)?, patch: 0 })
+    }
 }
 
 impl FromStr for Version {

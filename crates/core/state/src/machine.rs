@@ -18,6 +18,7 @@ use crate::Command;
 use crate::alarm::Alarms;
 use crate::attached::Attached;
 use crate::command::Work;
+use crate::downgrade;
 use crate::leases;
 use crate::level::{Common, Level, decode, raised_by};
 use crate::management::{self, Managed, TokenChange};
@@ -168,6 +169,7 @@ impl Machine {
             alarms: Arc::new(Alarms::open(&*view)?),
             auth: Arc::new(management::open(&*view)?),
             cluster_version: common.map(|common| common.version),
+            downgrade: downgrade::open(&*view)?,
             level,
             leases: lessor.count(),
             snapshot: Snapshot::open(view)?,
@@ -215,7 +217,8 @@ impl Machine {
         }
         let proposals = work.proposals();
         let Work { mut group, members, conf_state, alarms, auth, tokens, managed, .. } = work;
-        let (cluster_version, level) = (work.cluster_version, work.level);
+        let (cluster_version, downgrade, level) =
+            (work.cluster_version, work.downgrade, work.level);
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
         let compacted_before = work.compacted_before;
         if applied != former.applied {
@@ -240,6 +243,7 @@ impl Machine {
                 alarms,
                 auth,
                 cluster_version,
+                downgrade,
                 level,
                 leases: self.lessor.count(),
                 attached: Arc::clone(&former.attached),
@@ -334,6 +338,7 @@ impl<'a> Work<'a> {
             managed: Vec::new(),
             index: former.applied.index,
             cluster_version: former.cluster_version,
+            downgrade: former.downgrade,
             level: former.level,
             events: Vec::new(),
             compacted: None,

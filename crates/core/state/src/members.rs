@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use backend::{Fault, View};
 use bytes::Bytes;
-use mvcc::Overlay;
+use mvcc::{Group, Heads, Overlay};
 use prost::Message;
 use proto::membershippb::Attributes;
 use proto::raftpb;
@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use units::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Term};
 
 use crate::outcome::Refusal;
+use crate::published::Published;
 use crate::tables::{
     CONF_STATE, MEMBERS, MEMBERS_REMOVED, META, damaged, each, encode_conf_state, member_key,
 };
@@ -200,6 +201,26 @@ pub(crate) fn apply_change(
     }
     tables.put(META, CONF_STATE, encode_conf_state(state));
     Ok(())
+}
+
+/// The members after an entry, given the members before it. Nothing is written. An entry that the
+/// state machine would refuse changes nothing.
+#[must_use]
+pub fn foresee(
+    published: &Published,
+    mut members: Arc<Members>,
+    entry: &Entry,
+    learners_max: usize,
+) -> Arc<Members> {
+    if entry.kind == EntryKind::ConfChange
+        && let Ok(change) = raftpb::ConfChange::decode(entry.data.clone())
+        && let Ok(change) = MemberChange::read(&change)
+    {
+        let mut scratch = Group::new(&published.snapshot, Heads::new());
+        let state = (&mut members, &mut Arc::default());
+        _ = apply_change(change, state, scratch.tables_mut(), learners_max);
+    }
+    members
 }
 
 /// Stores the name and the client URLs that a member has published. If the member has been removed

@@ -33,6 +33,8 @@ pub struct Published {
     pub auth: Arc<Auth>,
     /// The cluster's version; `None` until the leader has set it.
     pub cluster_version: Option<Version>,
+    /// The target of the downgrade that is enabled.
+    pub downgrade: Option<Version>,
     /// The cluster's level: the commands and rules that are in use.
     pub level: Level,
     /// The number of leases.

@@ -7,6 +7,7 @@
 //!   lease-keys       id u64 BE · key → empty
 //!   alarms           etcdserverpb.AlarmMember → empty, as in etcd's file
 //!   cluster          "clusterVersion" → text, as in etcd's file
+//!                    "downgrade"    → JSON, as in etcd's file
 //!   members          id, 16 hexadecimal digits → JSON, as in etcd's file
 //!   members-removed  id, 16 hexadecimal digits → "removed", as in etcd's file
 //!   auth             "authEnabled" → one byte, "authRevision" → u64 BE, as in etcd's file
@@ -55,6 +56,7 @@ pub(crate) const LATER_TABLES: [Table; 3] = [AUTH, AUTH_ROLES, AUTH_USERS];
 pub(crate) const APPLIED: &[u8] = b"applied";
 pub(crate) const CONF_STATE: &[u8] = b"conf-state";
 pub(crate) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
+pub(crate) const DOWNGRADE: &[u8] = b"downgrade";
 
 /// The fault for a malformed record.
 pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {

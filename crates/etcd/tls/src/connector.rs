@@ -54,6 +54,7 @@ pub struct Connector {
     connect_timeout: Option<Duration>,
     local_address: Option<IpAddr>,
     route: Route,
+    server_name: Option<String>,
 }
 
 /// What a connection is opened to.
@@ -79,11 +80,18 @@ impl Connector {
     #[must_use]
     pub fn new(settings: &Settings, protocols: &[&[u8]]) -> Self {
         let files = settings.files_of_clients();
+        let server_name = settings.server_name.clone();
         let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
         let make = move || Prepared::read(&settings, &protocols);
         let prepared = Arc::new(Reloading::new(files, make));
-        Self { prepared, connect_timeout: None, local_address: None, route: Route::Host }
+        Self {
+            prepared,
+            connect_timeout: None,
+            local_address: None,
+            route: Route::Host,
+            server_name,
+        }
     }
 
     /// Limits how long connecting may take. If a name has several addresses, each of them gets a
@@ -199,6 +207,7 @@ impl Connector {
         let handshake = self.handshake().map_err(io::Error::other)?;
         // A certificate does not contain the zone of an IPv6 address.
         let name = host.split_once('%').map_or(host, |(address, _)| address);
+        let name = self.server_name.as_deref().unwrap_or(name);
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(handshake.config());
         connector.connect(name, stream).await.map(Secured).map_err(|error| {

@@ -30,6 +30,9 @@ pub struct Settings {
     pub protocol: Protocol,
     /// Whether this side accepts every server's certificate when it connects as a client.
     pub trusts_any_server: bool,
+    /// The name for which a server's certificate must be valid, instead of the server's host. It
+    /// does not apply to QUIC.
+    pub server_name: Option<String>,
 }
 
 /// The files of a certificate and its key, in PEM.

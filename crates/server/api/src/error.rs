@@ -26,14 +26,17 @@ known! {
     auth_not_enabled => AuthNotEnabled,
     auth_old_revision => AuthOldRevision,
     bad_leader_transferee => BadLeaderTransferee,
+    cluster_version_unavailable => ClusterVersionUnavailable,
     compacted => Compacted,
     corrupt => Corrupt,
+    downgrade_in_process => DowngradeInProcess,
     duplicate_key => DuplicateKey,
     empty_key => EmptyKey,
     future_revision => FutureRevision,
     invalid_auth_management => InvalidAuthManagement,
     invalid_auth_token => InvalidAuthToken,
     invalid_client_api_version => InvalidClientApiVersion,
+    invalid_downgrade_target => InvalidDowngradeTargetVersion,
     invalid_sort_option => InvalidSortOption,
     key_not_found => KeyNotFound,
     leader_changed => LeaderChanged,
@@ -76,6 +79,7 @@ known! {
     user_empty => UserEmpty,
     user_not_found => UserNotFound,
     value_provided => ValueProvided,
+    wrong_downgrade_format => WrongDowngradeVersionFormat,
 }
 
 /// Defines a function for each error without a name in etcd: its name, code and text.

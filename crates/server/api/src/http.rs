@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Path, RawQuery, Request, State};
 use axum::handler::Handler;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any, get};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
@@ -18,11 +18,12 @@ use crate::access::Gateway;
 use crate::caller::Connection;
 use crate::clients::Routes;
 use crate::metrics_page::metrics;
+use crate::peer_pages::{downgrade_enabled, hash_kv, members};
 use crate::service::Service;
 use crate::{VERSION, error, gate, gateway, words};
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
-const JSON: HeaderValue = HeaderValue::from_static("application/json");
+pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 
 impl Routes {
@@ -70,7 +71,9 @@ fn checks() -> Router<Service> {
 /// The pages for other members.
 pub(crate) fn peer_pages(service: Service) -> Router {
     Router::new()
+        .route("/downgrade/enabled", page(downgrade_enabled))
         .route("/members", page(members))
+        .route("/members/hashkv", page(hash_kv))
         .route("/version", page(version))
         .fallback(not_found)
         .with_state(service)
@@ -120,20 +123,6 @@ async fn version(State(service): State<Service>) -> Response {
         known("unknown")
     );
     ([(header::CONTENT_TYPE, JSON)], text).into_response()
-}
-
-async fn members(State(service): State<Service>) -> Response {
-    let members: Vec<_> = service.handle.published().members.current.values().cloned().collect();
-    let text = match serde_json::to_string(&members) {
-        Ok(text) => text + "\n",
-        Err(error) => return failure(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
-    };
-    let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, JSON)]);
-    let cluster = service.handle.identity().cluster.to_string();
-    if let Ok(cluster) = HeaderValue::from_str(&cluster) {
-        headers.insert("x-etcd-cluster-id", cluster);
-    }
-    (headers, text).into_response()
 }
 
 async fn health(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {

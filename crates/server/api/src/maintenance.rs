@@ -7,9 +7,9 @@ use host::Defragmented;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
-    HashResponse, MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, SnapshotRequest,
-    SnapshotResponse, StatusRequest, StatusResponse,
+    DowngradeInfo, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
+    MoveLeaderResponse, ResponseHeader, SnapshotRequest, SnapshotResponse, StatusRequest,
+    StatusResponse,
 };
 use state::{Command, Published, read};
 use tonic::Status;
@@ -62,7 +62,10 @@ impl Service {
                 .cluster_version
                 .map_or_else(String::new, |version| version.to_string()),
             db_size_quota: self.options.quota.bytes_max.map_or(0, bytes),
-            downgrade_info: Some(DowngradeInfo::default()),
+            downgrade_info: Some(DowngradeInfo {
+                enabled: published.downgrade.is_some(),
+                target_version: published.downgrade.map(|to| to.to_string()).unwrap_or_default(),
+            }),
         })
     }
 
@@ -131,14 +134,6 @@ impl Service {
         let target = target.ok_or_else(error::bad_leader_transferee)?;
         self.handle.transfer(target).await.map_err(error::of_transfer)?;
         Ok(MoveLeaderResponse::default())
-    }
-
-    pub(crate) async fn downgrade(
-        &self,
-        _: &Caller,
-        _: DowngradeRequest,
-    ) -> Result<DowngradeResponse, Status> {
-        Err(Status::unimplemented("etcdd does not downgrade clusters yet"))
     }
 }
 

@@ -34,6 +34,9 @@ pub(crate) enum Question {
     /// The highest command level that the member knows. Programs without levels do not answer.
     #[prost(message, tag = "6")]
     Level(Nothing),
+    /// A hash for a corruption check. Programs without these checks do not answer.
+    #[prost(message, tag = "7")]
+    Sample(Sample),
 }
 
 /// An answer to a [`Question`].
@@ -60,6 +63,26 @@ pub(crate) enum Answer {
     /// The highest command level that the member knows.
     #[prost(uint32, tag = "7")]
     Level(u32),
+    /// The hash is still being computed. The question must be repeated.
+    #[prost(message, tag = "8")]
+    Pending(Nothing),
+}
+
+/// The arguments of [`Question::Sample`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Sample {
+    /// Identifies the check, so that a repeated question gets the result of the same computation.
+    #[prost(uint64, tag = "1")]
+    pub(crate) check: u64,
+    /// The index that the member must have applied first.
+    #[prost(uint64, tag = "2")]
+    pub(crate) index: u64,
+    /// The newest revision that the hash covers.
+    #[prost(int64, tag = "3")]
+    pub(crate) revision: i64,
+    /// Whether to answer with the hash that the compaction to this revision has left.
+    #[prost(bool, tag = "4")]
+    pub(crate) of_compaction: bool,
 }
 
 /// The arguments of [`Question::TimeToLive`].
@@ -119,13 +142,13 @@ pub(crate) struct Nothing {}
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7")]
     question: Option<Question>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Answered {
-    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     answer: Option<Answer>,
 }
 
@@ -233,6 +256,7 @@ mod tests {
             Question::Versions(Nothing {}),
             Question::hash(Revision(9)),
             Question::Level(Nothing {}),
+            Question::Sample(Sample { check: 1, index: 2, revision: 3, of_compaction: true }),
         ];
         for question in questions {
             assert_eq!(Question::from_wire(&question.clone().into_wire()), Some(question));
@@ -246,6 +270,7 @@ mod tests {
             Answer::Version("3.7.0".into()),
             Answer::Hashed(Hashed { hash: 1, revision: 2, compacted: 3, newest: 4 }),
             Answer::Level(1),
+            Answer::Pending(Nothing {}),
         ];
         for answer in answers {
             assert_eq!(Answer::from_wire(&answer.clone().into_wire()), Some(answer));

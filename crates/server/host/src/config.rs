@@ -64,6 +64,21 @@ pub struct Config {
     /// Whether a leader renews a lease only after it has applied every committed entry (etcd: when
     /// the feature gate `FastLeaseKeepAlive` is off).
     pub renewals_wait: bool,
+    /// Whether the member removes all other members when it starts, without a quorum.
+    pub force_new_cluster: bool,
+    /// What the member checks regularly while it leads.
+    pub checks: Checks,
+}
+
+/// The pauses between the leader's checks of the cluster. `None` disables a check.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Checks {
+    /// Whether all members have the same keyspace.
+    pub keyspace: Option<Duration>,
+    /// Whether all members had the same keyspace at their last compactions.
+    pub compactions: Option<Duration>,
+    /// Whether all members have the version that a downgrade asks for.
+    pub downgrade: Option<Duration>,
 }
 
 /// The parts that a member uses, and the resources that it runs on.

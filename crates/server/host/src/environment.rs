@@ -253,6 +253,12 @@ fn log_common(shared: &Shared, former: &Published, published: &Published) {
         ),
         _ => {}
     }
+    if let Some(target) = published.downgrade
+        && published.cluster_version == Some(target)
+        && former.cluster_version != Some(target)
+    {
+        info!("target-version" = %target, "The server is ready to downgrade");
+    }
     let (Level(from), Level(to)) = (former.level, published.level);
     if from != to {
         info!(

@@ -56,6 +56,11 @@ impl Hashes {
         }
     }
 
+    /// The revisions of the kept hashes, the newest first.
+    pub(crate) fn revisions(&self) -> Vec<Revision> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).keys().rev().copied().collect()
+    }
+
     /// The hash that the compaction to this revision has left. Waits if it is being computed.
     pub(crate) async fn find(&self, at: Revision) -> Option<Hashed> {
         let pending = self.kept.lock().unwrap_or_else(PoisonError::into_inner).get(&at).cloned();
@@ -93,8 +98,7 @@ impl Shared {
         // waits for the hash, and does not read the changed keyspace.
         self.reads.hashes.keep(published.snapshot.compacted(), pending);
         let ended = self.ending.subscribe();
-        let view = Arc::clone(published.snapshot.view());
-        let published = published.with_view(Arc::new(Paced { view, ended: ended.clone() }));
+        let published = paced(published, ended.clone());
         let shared = self.weak();
         self.runtime.spawn_blocking(move || {
             let hashed =
@@ -120,6 +124,11 @@ impl Shared {
             drop(permit);
         });
     }
+}
+
+/// The same state, read through a [`Paced`] view.
+pub(crate) fn paced(published: &Published, ended: watch::Receiver<Option<Ending>>) -> Published {
+    published.with_view(Arc::new(Paced { view: Arc::clone(published.snapshot.view()), ended }))
 }
 
 /// A view whose scans rest between short stretches of work, and stop when the member has ended.

@@ -32,10 +32,12 @@
 
 mod accounts;
 mod ask;
+mod checks;
 mod clock;
 mod compacting;
 mod config;
 mod content;
+mod corruption;
 mod defragment;
 mod desk;
 mod durable;
@@ -54,8 +56,10 @@ mod peers;
 mod probing;
 mod questions;
 mod reading;
+mod recovery;
 mod requests;
 mod running;
+mod samples;
 mod shared;
 mod sizes;
 mod space;
@@ -69,7 +73,7 @@ mod tokens;
 mod versions;
 mod waiters;
 
-pub use config::{Config, MakeConsensus, Parts};
+pub use config::{Checks, Config, MakeConsensus, Parts};
 pub use defragment::Defragmented;
 pub use error::{Cause, Ending, Error};
 pub use figures::{ByKind, Figures};

@@ -56,6 +56,7 @@ impl Shared {
             }
             Question::Versions(Nothing {}) => Ok(Answer::Version(self.config.version.to_string())),
             Question::Level(Nothing {}) => Ok(Answer::Level(self.config.state.level.0.into())),
+            Question::Sample(sample) => self.sample(sample).await,
             Question::Hash(revision) => self.hashed(Revision(revision)).await.map(Answer::Hashed),
         };
         Some(answer.unwrap_or_else(Answer::from).into_wire())

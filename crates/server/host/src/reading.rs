@@ -9,6 +9,7 @@ use units::{NodeId, Revision};
 use crate::ask::{self, Answer, Question};
 use crate::handle::Hashed;
 use crate::hashes::Hashes;
+use crate::samples::Sampling;
 use crate::shared::Shared;
 use crate::{Cause, Error};
 
@@ -22,6 +23,7 @@ pub(crate) struct Reads {
     /// Permits for reads of clients that run or wait.
     pub(crate) waiting: Semaphore,
     pub(crate) hashes: Hashes,
+    pub(crate) sampling: Sampling,
     /// Held while the engine is defragmented.
     pub(crate) defragmenting: Arc<Mutex<()>>,
     running_max: usize,
@@ -35,6 +37,7 @@ impl Reads {
             running: Arc::new(Semaphore::new(running_max.max(1))),
             waiting: Semaphore::new(WAITING_MAX),
             hashes: Hashes::new(),
+            sampling: Sampling::default(),
             defragmenting: Arc::default(),
         }
     }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::desk::Desk;
 use crate::shared::Shared;
-use crate::{Ending, Space, durable, leading, probing, space, versions};
+use crate::{Ending, Space, checks, durable, leading, probing, space, versions};
 
 /// How often a leader that transfers leadership checks whether its successor is still connected.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -60,6 +60,7 @@ impl Running {
         };
         shared.runtime.spawn(versions::publish(Arc::clone(shared)));
         shared.runtime.spawn(versions::watch_over(Arc::clone(shared)));
+        shared.runtime.spawn(checks::run(Arc::clone(shared)));
         shared.runtime.spawn(probing::run(Arc::clone(shared)));
         if shared.config.hasten_first_election {
             shared.runtime.spawn(leading::hasten_election(Arc::clone(shared)));

@@ -23,6 +23,7 @@ use crate::handle::Handle;
 use crate::ids::Ids;
 use crate::leading::Leading;
 use crate::metered::Metered;
+use crate::recovery::force_new_cluster;
 use crate::running::Running;
 use crate::shared::{Made, Shared};
 use crate::sizes::Measured;
@@ -51,13 +52,8 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
     (config.state.node, config.watch.seed) = (identity.node, entropy());
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(|error| io("opening the folder for snapshots", &error))?;
-    let machine = Machine::open(Arc::clone(&backend), config.state)?;
+    let (machine, begin) = open_state(&mut opened, &backend, &config, installing)?;
     let published = Arc::clone(machine.published());
-    if published.members.removed.contains(&identity.node) {
-        return Err(Ending::Removed);
-    }
-    check_members(config.members_max, &published)?;
-    let begin = reconcile(&mut opened, &marker(&published), installing)?;
     // The file is removed only after `reconcile`. If the start fails before, the next one needs the
     // file to explain why the engine is ahead of the log.
     spool.installed().map_err(|error| io("removing an installed snapshot", &error))?;
@@ -103,6 +99,28 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
     // `connect`, because `connect` replaces all peers.
     shared.publish(&published);
     Ok(Handle(Arc::new(Running::start(&shared, space))))
+}
+
+/// Opens the state machine, and finds the state from which consensus starts.
+fn open_state(
+    opened: &mut Opened,
+    backend: &Arc<dyn Backend>,
+    config: &Config,
+    installing: Option<Index>,
+) -> Result<(Machine, consensus::Start), Ending> {
+    let mut machine = Machine::open(Arc::clone(backend), config.state)?;
+    if machine.published().members.removed.contains(&opened.identity.node) {
+        return Err(Ending::Removed);
+    }
+    if config.force_new_cluster {
+        reconcile(opened, &marker(machine.published()), installing)?;
+        force_new_cluster(opened, &mut machine, config)?;
+        // The node takes the applied index with which it starts as durable.
+        backend.sync()?;
+    }
+    check_members(config.members_max, machine.published())?;
+    let begin = reconcile(opened, &marker(machine.published()), installing)?;
+    Ok((machine, begin))
 }
 
 /// Rejects a consensus part that supports fewer members than the cluster has. It would commit

@@ -86,6 +86,8 @@ pub fn config(id: NodeId, spool: PathBuf) -> Config {
         inline: Inline { apply: true, keep: true },
         urgent_revocations: false,
         renewals_wait: false,
+        force_new_cluster: false,
+        checks: crate::Checks::default(),
     }
 }
 

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node::Urgency;
-use state::{Command, Common, Level, Member, Published, Version};
+use state::{Command, Common, Level, Member, Published, Version, downgrade_to};
 use tokio::time::{sleep, timeout};
+use tracing::info;
 use units::NodeId;
 
+use crate::Error;
 use crate::ask::{Answer, Nothing, Question};
 use crate::requests::On;
 use crate::shared::Shared;
@@ -107,6 +109,24 @@ async fn decide(shared: &Shared) -> Option<Common> {
         });
     }
     shared.published().agreed(&known)
+}
+
+/// Ends the downgrade that is enabled, if all members have its target version.
+pub(crate) async fn finish_downgrade(shared: &Shared) -> Result<(), Error> {
+    let term = shared.leading().leadership.term;
+    let Some(target) = shared.published().downgrade else { return Ok(()) };
+    if shared.config.version.without_patch() != target {
+        return Ok(());
+    }
+    let members = Arc::clone(&shared.published().members);
+    for id in members.current.keys().filter(|id| **id != shared.identity.node) {
+        if version_of(shared, *id).await.map(Version::without_patch) != Some(target) {
+            return Ok(());
+        }
+    }
+    info!("cluster-version" = %target, "the cluster has been downgraded");
+    shared.propose(downgrade_to(None), Urgency::Ordinary, On::Leading(term)).await?;
+    Ok(())
 }
 
 /// The version of etcd that a member implements; `None` if it does not answer.

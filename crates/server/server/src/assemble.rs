@@ -156,6 +156,8 @@ fn host_config(config: &Config, spool: &Path, members_max: Option<usize>) -> hos
         inline: Inline { apply: true, keep: true },
         urgent_revocations: config.priority_request,
         renewals_wait: !config.fast_lease_keep_alive,
+        force_new_cluster: false,
+        checks: config.cluster.checks(),
     }
 }
 
@@ -267,7 +269,7 @@ impl Plan {
         begun: Begun,
         among_peers: AmongPeers,
     ) -> Result<(Handle, Carried), Error> {
-        let Begun { engine: (backend, space), log, peers, .. } = begun;
+        let Begun { engine: (backend, space), log, peers, is_restarted } = begun;
         let inbox = Arc::new(Inbox::default());
         let site = self.transport_site(log.identity, among_peers);
         let carrier = self.chosen.transport.start(site, Arc::clone(&inbox) as _);
@@ -278,7 +280,10 @@ impl Plan {
             Box::new(move |now, config, start| consensus.make(now, config, start));
         let runtime = Runtime::current();
         let parts = Parts { log, backend, consensus, transport, inbox, space, runtime };
-        let handle = host::start(parts, self.host_config(), peers);
+        // As in etcd, the flag has no effect on a member without data.
+        let force_new_cluster = self.config.cluster.force_new && is_restarted;
+        let config = host::Config { force_new_cluster, ..self.host_config() };
+        let handle = host::start(parts, config, peers);
         let handle = handle.map_err(|ending| match ending {
             Ending::Apart(what) => {
                 let (log, engine) = (self.data.log.display(), self.data.engine.display());

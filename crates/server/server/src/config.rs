@@ -1,5 +1,6 @@
 //! The configuration of a member.
 
+mod cluster;
 mod compaction;
 mod file;
 mod flags;
@@ -24,8 +25,11 @@ use urls::{BadUrl, Scheme, Url, Urls};
 use self::gates::Gates;
 use crate::Error;
 
+pub use self::cluster::ClusterConfig;
 pub use self::compaction::AutoCompaction;
-pub(crate) use self::flags::{Asked, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse};
+pub(crate) use self::flags::{
+    Asked, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse, without_secrets,
+};
 pub use self::http::HttpConfig;
 pub(crate) use self::logging::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
 
@@ -58,6 +62,8 @@ pub struct Config {
     pub initial_cluster_state: ClusterState,
     /// `--initial-cluster-token`
     pub initial_cluster_token: String,
+    /// Discovery, the checks of the cluster, and `--force-new-cluster`.
+    pub cluster: ClusterConfig,
     /// `--heartbeat-interval`
     pub heartbeat: Duration,
     /// `--election-timeout`
@@ -189,6 +195,8 @@ pub enum BadConfig {
     AutoCompactionMode(String),
     /// `--auto-compaction-retention` is neither a number nor a duration. The text says why.
     AutoCompactionRetention(String),
+    /// A flag for discovery or for a check of the cluster is invalid.
+    Cluster(String),
     /// A flag that must be positive is not.
     NotPositive(&'static str),
     /// The election timeout is longer than etcd allows.
@@ -266,7 +274,7 @@ impl fmt::Display for BadConfig {
                  LeaseCheckpoint",
             ),
             Self::Listen(url) => write!(f, "expected IP in URL for binding ({url})"),
-            Self::Log(text) | Self::Part(text) => f.write_str(text),
+            Self::Cluster(text) | Self::Log(text) | Self::Part(text) => f.write_str(text),
             Self::LogLevel(level) => write!(f, "unrecognized level: {level:?}"),
             Self::NoCertificate(url) => write!(
                 f,
@@ -377,7 +385,8 @@ impl Config {
             extensive_metrics: settings.text("metrics") == "extensive",
             advertise_client_urls: settings.urls("advertise-client-urls"),
             advertise_peer_urls: settings.urls("initial-advertise-peer-urls"),
-            initial_cluster: initial_cluster(settings)?,
+            cluster: ClusterConfig::from_settings(settings)?,
+            initial_cluster: cluster::initial_cluster(settings)?,
             initial_cluster_state: cluster_state(settings.text("initial-cluster-state")),
             initial_cluster_token: settings.text("initial-cluster-token").to_owned(),
             heartbeat: Duration::from_millis(settings.uint("heartbeat-interval")),
@@ -402,10 +411,7 @@ impl Config {
             txn_ops_max: saturated(settings.uint("max-txn-ops")),
             request_bytes_max: saturated(settings.uint("max-request-bytes")).min(REQUEST_BYTES_MAX),
             concurrent_streams_max: saturated_32(settings.uint("max-concurrent-streams")),
-            keepalive: keepalive(
-                duration("grpc-keepalive-interval"),
-                duration("grpc-keepalive-timeout"),
-            ),
+            keepalive: keepalive(settings),
             watch_progress_interval: watch_progress(duration("watch-progress-notify-interval")),
             warning_apply_duration: duration("warning-apply-duration").unwrap_or_default(),
             warning_request_duration: duration("warning-unary-request-duration")
@@ -613,21 +619,11 @@ fn token_ttl(seconds: u64) -> Duration {
     if seconds == 0 { AUTH_TOKEN_TTL_DEFAULT } else { Duration::from_secs(seconds) }
 }
 
-/// The given members, or this member alone. As in etcd, only `--name` changes the default.
-fn initial_cluster(settings: &Settings) -> Result<BTreeMap<String, Urls>, BadConfig> {
-    let name = settings.text("name");
-    if settings.is_given("initial-cluster") || name == NAME_DEFAULT {
-        return urls::parse_cluster(settings.text("initial-cluster"))
-            .map_err(BadConfig::InitialCluster);
-    }
-    // A member without a name is rejected later, when its name is looked up in this list.
-    let name = if name.is_empty() { NAME_DEFAULT } else { name };
-    Ok(BTreeMap::from([(name.to_owned(), settings.urls("initial-advertise-peer-urls"))]))
-}
-
 /// If either value is 0, etcd passes neither to its gRPC library. The library then uses its own
 /// defaults, and a minimum for the interval.
-fn keepalive(interval: Option<Duration>, timeout: Option<Duration>) -> Keepalive {
+fn keepalive(settings: &Settings) -> Keepalive {
+    let interval = settings.value("grpc-keepalive-interval").positive_duration();
+    let timeout = settings.value("grpc-keepalive-timeout").positive_duration();
     let usual = (KEEPALIVE_INTERVAL_DEFAULT, KEEPALIVE_TIMEOUT_DEFAULT);
     let (interval, timeout) = interval.zip(timeout).unwrap_or(usual);
     Keepalive { interval: interval.max(KEEPALIVE_INTERVAL_MIN), timeout }

@@ -6,6 +6,8 @@
 //! QUIC is different: this transport answers peers as soon as it starts.
 
 use host::{Error as HostError, Handle, Hashed};
+use proto::etcdserverpb::RangeRequest;
+use state::read;
 use tracing::{info, warn};
 use units::{NodeId, Revision};
 
@@ -30,6 +32,9 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
     let mut differ = false;
     for id in others {
         match handle.hash(id, here.revision).await {
+            Ok(there) if there.hash != here.hash && has_other_rules(handle, &here, id).await => {
+                warn!("remote-peer-id" = %id, "cannot compare hashes: remote peer has compacted");
+            }
             Ok(there) => differ |= !is_alike(&here, &there, id),
             Err(error) => warn!(
                 "remote-peer-id" = %id,
@@ -43,6 +48,20 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
     }
     info!("local-member-id" = %own, "initial corruption checking passed; no corruption");
     Ok(())
+}
+
+/// Whether a peer has answered with the hash of a compaction to a revision without keys. By etcd's
+/// rules, that hash covers other versions than the one of a member that has not compacted yet.
+async fn has_other_rules(handle: &Handle, here: &Hashed, id: NodeId) -> bool {
+    let (key, range_end, revision) = ("\0".into(), "\0".into(), here.revision.0);
+    let all = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
+    let counted = handle.read(move |state| read::range(state, &all)).await;
+    if !matches!(counted, Ok(Ok(found)) if found.count == 0) {
+        return false;
+    }
+    // The hash of a negative revision reads nothing, and has the current compacted revision.
+    let now = handle.hash(id, Revision(-1)).await;
+    now.is_ok_and(|now| now.compacted >= here.revision && now.compacted > here.compacted)
 }
 
 /// Whether another member has the same data, as far as the hashes can be compared.

@@ -33,6 +33,7 @@ mod bootstrap;
 mod config;
 mod conversion;
 mod corruption;
+mod discovery;
 mod error;
 pub mod guide;
 mod log;
@@ -44,7 +45,9 @@ mod security;
 mod start;
 
 pub use assembly::Assembly;
-pub use config::{AutoCompaction, BadConfig, ClusterState, Config, HttpConfig, LeaseCheckpoints};
+pub use config::{
+    AutoCompaction, BadConfig, ClusterConfig, ClusterState, Config, HttpConfig, LeaseCheckpoints,
+};
 pub use conversion::Conversion;
 pub use datadir::{
     Choices, Converted, EnginePart, LogPart, LogSite, Progress, Step, raise_descriptors_max,

@@ -13,6 +13,7 @@ use tracing::{Dispatch, info, warn};
 use crate::assembly::Settled;
 use crate::config::{
     Asked, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse,
+    without_secrets,
 };
 use crate::log::{Log, last_word};
 use crate::{Assembly, BadConfig, Config, Error, LeaseCheckpoints, Member, notify};
@@ -77,7 +78,7 @@ pub fn run_of(
     let log = Arc::new(log);
     // A program that embeds members may have installed a log. That log is used then.
     drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
-    info!("args" = ?arguments, "Running: ");
+    info!("args" = ?without_secrets(&arguments), "Running: ");
     remark(&settings, &settled.config);
     match serve(settled, notify.as_deref()) {
         Ok(()) => ExitCode::SUCCESS,

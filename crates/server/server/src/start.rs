@@ -12,6 +12,7 @@ use crate::Error;
 use crate::assemble::{Engine, Plan};
 use crate::bootstrap::origin;
 use crate::config::ClusterState;
+use crate::discovery::discover;
 
 /// How a member starts.
 enum Start {
@@ -41,6 +42,12 @@ pub(crate) async fn begin(plan: &Arc<Plan>) -> Result<Begun, Error> {
     let Begun { log, is_restarted, .. } = &begun;
     if let Some(repaired) = &log.repaired {
         warn!("what" = repaired, "repaired WAL");
+    }
+    if *is_restarted && !plan.config.cluster.discovery_token.is_empty() {
+        warn!(
+            "wal-dir" = %plan.data.log.display(),
+            "discovery token is ignored since cluster already initialized; valid logs are found"
+        );
     }
     info!(
         "cluster-id" = %log.identity.cluster,
@@ -87,7 +94,7 @@ impl Start {
             Self::Interrupted { engine, log } => (Some(engine), log),
             Self::Founding | Self::Joining => (None, None),
         };
-        let origin = origin(&plan.config, &plan.reach()).await?;
+        let origin = origin(&discover(plan).await?, &plan.reach()).await?;
         let others = origin.members.iter().filter(|member| member.id != origin.id.0);
         let peer =
             |member: &state::Member| Peer { id: NodeId(member.id), urls: member.peer_urls.clone() };

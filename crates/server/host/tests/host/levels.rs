@@ -1,8 +1,10 @@
 //! Members whose programs know different commands.
 
+use std::time::Duration;
+
 use host::{Ending, Error};
 use proto::etcdserverpb::DowngradeVersionTestRequest;
-use state::{Command, Level, Outcome, Published};
+use state::{Command, Level, Outcome, Published, Version, downgrade_to};
 
 use crate::world::{World, until, write};
 
@@ -39,4 +41,26 @@ async fn new_commands_are_used_once_all_members_know_them() {
     world.adjust(|config| config.state.level = Level::FIRST);
     let ending = world.try_start(older).map(|_| ()).expect_err("it is too old");
     assert!(matches!(&ending, Ending::Unfit(why) if why.contains("too old")), "{ending}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_downgrade_ends_when_all_members_have_its_version() {
+    const TARGET: Version = Version { major: 3, minor: 6, patch: 0 };
+    let mut world = World::new(2);
+    let leader = world.leader().await;
+    until(world.member(leader), "a level", |seen| seen.level == Level::NEWEST).await;
+    assert_eq!(world.member(leader).propose(downgrade_to(Some(TARGET))).await, Ok(Outcome::Done));
+    world.adjust(|config| {
+        config.version = Version { patch: 5, ..TARGET };
+        config.checks.downgrade = Some(Duration::from_millis(1));
+    });
+    for id in [leader, world.other_than(leader)] {
+        until(world.member(id), "the version", |seen| seen.cluster_version == Some(TARGET)).await;
+        write(world.member(id), "a", "1").await;
+        assert_eq!(world.member(id).published().downgrade, Some(TARGET));
+        world.stop(id).await;
+        world.start(id);
+    }
+    until(world.member(leader), "the end", |seen| seen.downgrade.is_none()).await;
+    assert_eq!(world.member(leader).published().cluster_version, Some(TARGET));
 }

@@ -6,6 +6,7 @@ mod full_disks;
 mod leases;
 mod levels;
 mod members;
+mod recovery;
 mod small_disk;
 mod snapshots;
 mod stall;

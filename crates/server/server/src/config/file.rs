@@ -23,6 +23,7 @@ pub(super) struct ConfigFile {
 
 /// A section, whose keys have other names than their flags.
 struct Section {
+    /// The section's key, after those of the sections around it and a dot.
     name: &'static str,
     /// etcd's name for the type of the section.
     go_type: &'static str,
@@ -32,7 +33,7 @@ struct Section {
 
 const CLIENTS: &str = "client-transport-security";
 
-const SECTIONS: [Section; 3] = [
+const SECTIONS: [Section; 7] = [
     Section {
         name: CLIENTS,
         go_type: "embed.securityConfig",
@@ -46,6 +47,38 @@ const SECTIONS: [Section; 3] = [
             ("client-key-file", "client-key-file"),
             ("key-file", "key-file"),
             ("trusted-ca-file", "trusted-ca-file"),
+        ],
+    },
+    Section {
+        name: "discovery-config",
+        go_type: "v3discovery.DiscoveryConfig",
+        keys: &[("token", "discovery-token")],
+    },
+    Section {
+        name: "discovery-config.client",
+        go_type: "clientv3.ConfigSpec",
+        keys: &[
+            ("dial-timeout", "discovery-dial-timeout"),
+            ("endpoints", "discovery-endpoints"),
+            ("keepalive-time", "discovery-keepalive-time"),
+            ("keepalive-timeout", "discovery-keepalive-timeout"),
+            ("request-timeout", "discovery-request-timeout"),
+        ],
+    },
+    Section {
+        name: "discovery-config.client.auth",
+        go_type: "clientv3.AuthConfig",
+        keys: &[("password", "discovery-password"), ("username", "discovery-user")],
+    },
+    Section {
+        name: "discovery-config.client.secure",
+        go_type: "clientv3.SecureConfig",
+        keys: &[
+            ("cacert", "discovery-cacert"),
+            ("cert", "discovery-cert"),
+            ("insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+            ("insecure-transport", "discovery-insecure-transport"),
+            ("key", "discovery-key"),
         ],
     },
     Section {
@@ -85,14 +118,12 @@ const WITHOUT_KEY: [&str; 7] = [
     "version",
 ];
 
-/// A section of etcd that this server does not support.
-const DISCOVERY: &str = "discovery-config";
-
 /// Flags whose values are lists in the file.
-const LISTS: [&str; 6] = [
+const LISTS: [&str; 7] = [
     CLIENT_COMMON_NAMES,
     "cipher-suites",
     "client-cert-allowed-hostname",
+    "discovery-endpoints",
     "log-outputs",
     "peer-cert-allowed-cn",
     "peer-cert-allowed-hostname",
@@ -124,13 +155,8 @@ impl ConfigFile {
         };
         let mut file = Self::default();
         for (key, value) in entries {
-            if same(&key, DISCOVERY) && value != Yaml::Null {
-                return Err(format!(
-                    "{DISCOVERY} in --config-file is not supported by this version of etcdd"
-                ));
-            }
             match SECTIONS.iter().find(|section| same(section.name, &key)) {
-                Some(section) => file.take_section(section, value)?,
+                Some(section) => file.take_section("configYAML", section, value)?,
                 None => match top_level(&key) {
                     Some(flag) => file.take(flag, &place(flag), value)?,
                     None => file.unknown.push(key),
@@ -140,14 +166,15 @@ impl ConfigFile {
         Ok(file)
     }
 
-    fn take_section(&mut self, section: &Section, value: Yaml) -> Result<(), String> {
+    /// `parent` is etcd's name for the structure that contains the section.
+    fn take_section(&mut self, parent: &str, section: &Section, value: Yaml) -> Result<(), String> {
         let (name, go_type) = (section.name, section.go_type);
-        let owner = if name == "socket-options" { "Config" } else { "configJSON" };
+        let owner = if name.ends_with("-security") { "configJSON" } else { "Config" };
         let entries = match value {
             Yaml::Map(entries) => entries,
             Yaml::Null => return Ok(()),
             other => {
-                let field = format!("struct field configYAML.{owner}.{name} of type {go_type}");
+                let field = format!("struct field {parent}.{owner}.{name} of type {go_type}");
                 return Err(mismatch(word(&other), &field));
             }
         };
@@ -160,7 +187,13 @@ impl ConfigFile {
                 // The addresses in certificates of clients are never compared with those of the
                 // clients, so this server always skips what the key skips.
                 None if name == CLIENTS && same("skip-client-san-verification", &key) => {}
-                None => self.unknown.push(format!("{name}.{key}")),
+                None => {
+                    let path = format!("{name}.{key}");
+                    match SECTIONS.iter().find(|inner| same(inner.name, &path)) {
+                        Some(inner) => self.take_section(go_struct, inner, value)?,
+                        None => self.unknown.push(path),
+                    }
+                }
             }
         }
         Ok(())

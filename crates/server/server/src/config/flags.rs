@@ -238,7 +238,11 @@ impl Settings {
                 continue;
             };
             match self.set(flag, &value, Origin::Variable) {
-                Ok(()) => self.remarks.push(Remark::UsedVariable { name, value }),
+                Ok(()) => {
+                    let value =
+                        if SECRETS.contains(&flag.name) { HIDDEN.to_owned() } else { value };
+                    self.remarks.push(Remark::UsedVariable { name, value });
+                }
                 Err(error) => wrong = Some(format!("invalid value {value:?} for {name}: {error}")),
             }
         }
@@ -269,11 +273,8 @@ impl Settings {
             flag.support == Support::Missing
                 && self.values.get(flag.name) != defaults.values.get(flag.name)
         });
-        let asked = match (unsupported, self.gates().unsupported()) {
-            (Some(flag), _) => self.as_given(flag.name),
-            (None, Some(gate)) => self.gate_as_given(&gate),
-            (None, None) => return Ok(()),
-        };
+        let Some(flag) = unsupported else { return Ok(()) };
+        let asked = self.as_given(flag.name);
         Err(Misuse::Refused(format!("{asked} is not supported by this version of etcdd")))
     }
 
@@ -368,6 +369,23 @@ pub(super) fn find(name: &str) -> Option<&'static Flag> {
     // A test checks that the table is sorted.
     let at = FLAGS.binary_search_by_key(&name, |flag| flag.name).ok()?;
     Some(&FLAGS[at])
+}
+
+/// Flags whose values can contain a password.
+const SECRETS: [&str; 2] = ["discovery-password", "discovery-user"];
+
+/// Replaces such a value in the log.
+const HIDDEN: &str = "(hidden)";
+
+/// The arguments as the log shows them.
+pub(crate) fn without_secrets(arguments: &[String]) -> Vec<String> {
+    let is_secret = |flag: &str| SECRETS.contains(&flag.trim_start_matches('-'));
+    let shown = |(at, argument): (usize, &String)| match argument.split_once('=') {
+        _ if at > 0 && is_secret(&arguments[at - 1]) => HIDDEN.to_owned(),
+        Some((flag, _)) if is_secret(flag) => format!("{flag}={HIDDEN}"),
+        _ => argument.clone(),
+    };
+    arguments.iter().enumerate().map(shown).collect()
 }
 
 fn not_a_flag(argument: &str) -> Misuse {

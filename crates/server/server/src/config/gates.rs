@@ -1,7 +1,6 @@
 //! Feature gates, in etcd's format: `--feature-gates=Name=true,Other=false`.
 //!
 //! An alpha gate turns on a behaviour that is off by default; a beta gate turns off one that is on.
-//! A value that this server does not support is rejected, as it is for flags.
 
 use std::collections::BTreeMap;
 
@@ -28,15 +27,13 @@ enum Stage {
 enum Support {
     /// Both values.
     Both,
-    /// Only etcd's default.
-    Default,
     /// Both values, but they do not change anything, for this reason.
     WithoutEffect(&'static str),
 }
 
 /// All gates, except those that stand for a whole stage.
 static GATES: [Gate; 9] = [
-    gate("CompactHashCheck", Stage::Alpha, Support::Default),
+    gate("CompactHashCheck", Stage::Alpha, Support::Both),
     gate("FastLeaseKeepAlive", Stage::Beta, Support::Both),
     gate("InitialCorruptCheck", Stage::Alpha, Support::Both),
     gate("LeaseCheckpoint", Stage::Alpha, Support::Both),
@@ -110,12 +107,6 @@ impl Gates {
         own.or_else(stage).map_or(gate.is_on_by_default(), |(_, on)| *on)
     }
 
-    /// A gate whose value this server does not support, as a user would write it.
-    pub(crate) fn unsupported(&self) -> Option<String> {
-        let gate = self.changed().find(|gate| matches!(gate.support, Support::Default))?;
-        Some(format!("{}={}", gate.name, self.state(gate)))
-    }
-
     /// The gates that were changed although they have no effect, as a user would write them, each
     /// with the reason.
     pub(crate) fn without_effect(&self) -> impl Iterator<Item = (String, &'static str)> {
@@ -123,7 +114,7 @@ impl Gates {
             Support::WithoutEffect(why) => {
                 Some((format!("{}={}", gate.name, self.state(gate)), why))
             }
-            Support::Both | Support::Default => None,
+            Support::Both => None,
         })
     }
 
@@ -138,6 +129,7 @@ impl Config {
     pub(crate) fn features(&self) -> Vec<Feature> {
         let gates = GATES.iter().map(|gate| {
             let is_on = match gate.name {
+                "CompactHashCheck" => self.cluster.compact_hash_check,
                 "FastLeaseKeepAlive" => self.fast_lease_keep_alive,
                 "InitialCorruptCheck" => self.initial_corrupt_check,
                 "LeaseCheckpoint" => self.lease_checkpoints != LeaseCheckpoints::Never,

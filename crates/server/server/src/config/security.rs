@@ -42,8 +42,12 @@ pub(super) fn of_peers(
         let common_names = list(settings, "peer-cert-allowed-cn");
         allowed(common_names, list(settings, "peer-cert-allowed-hostname"))
     };
+    // A forged SRV record can name any host with a public certificate. As in etcd, certificates
+    // must therefore be valid for the domain, unless the cluster has its own authority.
+    let domain = settings.text("discovery-srv");
     Ok(tls::Settings {
         revoked: file(settings, "peer-crl-file"),
+        server_name: (!domain.is_empty() && common.trusted.is_none()).then(|| domain.to_owned()),
         // etcd ignores these flags if no certificate is configured.
         allowed: if common.own.is_some() { names()? } else { Allowed::All },
         checks_addresses: !settings.bool("peer-skip-client-san-verification"),

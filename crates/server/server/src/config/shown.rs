@@ -3,7 +3,9 @@
 
 use std::env::consts::OS;
 use std::thread;
+use std::time::Duration;
 
+use client::Credentials;
 use serde_json::{Value as Json, json};
 use urls::Urls;
 
@@ -23,7 +25,8 @@ impl Config {
         fields.extend(self.addresses(is_initialized));
         fields.extend(self.limits());
         fields.extend(self.upkeep());
-        fields.extend(unsupported());
+        fields.extend(self.discovery());
+        fields.push(("downgrade-check-interval", duration(self.cluster.downgrade_check_interval)));
         fields.push(("max-learners", json!(self.learners_max)));
         fields.push(("v2-deprecation", json!("write-only")));
         fields
@@ -37,7 +40,7 @@ impl Config {
             ("wal-dir", wal_dir.clone()),
             ("wal-dir-dedicated", wal_dir),
             ("member-dir", json!(self.data_dir.join("member"))),
-            ("force-new-cluster", json!(false)),
+            ("force-new-cluster", json!(self.cluster.force_new)),
             ("heartbeat-interval", json!(format!("{:?}", self.heartbeat))),
             ("election-timeout", json!(format!("{:?}", self.election_timeout))),
             ("initial-election-tick-advance", json!(self.initial_election_tick_advance)),
@@ -90,12 +93,35 @@ impl Config {
     fn upkeep(&self) -> [Field; 5] {
         let (mode, retention) = self.auto_compaction.shown();
         [
-            // The first two are not supported and have etcd's defaults.
-            ("corrupt-check-time-interval", json!("0s")),
-            ("compact-check-time-interval", json!("1m0s")),
+            ("corrupt-check-time-interval", duration(self.cluster.corrupt_check_interval)),
+            ("compact-check-time-interval", duration(self.cluster.compact_hash_check_interval)),
             ("auto-compaction-mode", json!(mode)),
             ("auto-compaction-retention", json!(retention)),
             ("auto-compaction-interval", json!(retention)),
+        ]
+    }
+
+    fn discovery(&self) -> [Field; 12] {
+        let client = &self.cluster.discovery_client;
+        let tls = client.tls.clone().unwrap_or_default();
+        let (cert, key) = tls.own.map(|own| (own.certificate, own.key)).unwrap_or_default();
+        let user = match &client.credentials {
+            Some(Credentials::User { name, .. }) => name,
+            _ => "",
+        };
+        [
+            ("discovery-token", json!(self.cluster.discovery_token)),
+            ("discovery-endpoints", json!(client.endpoints.join(","))),
+            ("discovery-dial-timeout", duration(client.connect_timeout)),
+            ("discovery-request-timeout", duration(client.timeout)),
+            ("discovery-keepalive-time", duration(client.keep_alive_every)),
+            ("discovery-keepalive-timeout", duration(client.keep_alive_timeout)),
+            ("discovery-insecure-transport", json!(self.cluster.discovery_insecure_transport)),
+            ("discovery-insecure-skip-tls-verify", json!(tls.trusts_any_server)),
+            ("discovery-cert", json!(cert)),
+            ("discovery-key", json!(key)),
+            ("discovery-cacert", json!(tls.trusted.unwrap_or_default())),
+            ("discovery-user", json!(user)),
         ]
     }
 
@@ -103,6 +129,7 @@ impl Config {
     fn changed_gates(&self) -> String {
         let checkpoints = self.lease_checkpoints;
         let gates = [
+            ("CompactHashCheck=true", self.cluster.compact_hash_check),
             ("FastLeaseKeepAlive=false", !self.fast_lease_keep_alive),
             ("InitialCorruptCheck=true", self.initial_corrupt_check),
             ("LeaseCheckpoint=true", checkpoints != LeaseCheckpoints::Never),
@@ -128,21 +155,7 @@ fn program() -> Vec<Field> {
     ]
 }
 
-/// Settings that etcdd does not support. They have etcd's defaults.
-fn unsupported() -> [Field; 13] {
-    [
-        ("discovery-token", json!("")),
-        ("discovery-endpoints", json!("")),
-        ("discovery-dial-timeout", json!("2s")),
-        ("discovery-request-timeout", json!("5s")),
-        ("discovery-keepalive-time", json!("2s")),
-        ("discovery-keepalive-timeout", json!("6s")),
-        ("discovery-insecure-transport", json!(true)),
-        ("discovery-insecure-skip-tls-verify", json!(false)),
-        ("discovery-cert", json!("")),
-        ("discovery-key", json!("")),
-        ("discovery-cacert", json!("")),
-        ("discovery-user", json!("")),
-        ("downgrade-check-interval", json!("5s")),
-    ]
+/// A duration as Go writes it. A check that is disabled has the interval 0.
+fn duration(duration: impl Into<Option<Duration>>) -> Json {
+    json!(go::format_duration(duration.into().unwrap_or_default()))
 }

@@ -205,7 +205,7 @@ pub(crate) static FLAGS: [Flag; 117] = [
         Group::Security,
         "the member does not connect to its own client URLs; the files are only checked",
     ),
-    later(
+    ours(
         "compact-hash-check-time",
         Kind::Duration,
         "1m0s",
@@ -235,7 +235,7 @@ pub(crate) static FLAGS: [Flag; 117] = [
         "consensus: raft, raftrs, or solo (for a single member); empty chooses the first one \
          compiled in",
     ),
-    later(
+    ours(
         "corrupt-check-time",
         Kind::Duration,
         "0s",
@@ -250,88 +250,88 @@ pub(crate) static FLAGS: [Flag; 117] = [
         Group::Member,
         "directory for member data; empty means <name>.etcd",
     ),
-    later("discovery-cacert", Kind::Text, "", Group::Clustering, "v3 discovery: CA bundle file"),
-    later(
+    ours("discovery-cacert", Kind::Text, "", Group::Clustering, "v3 discovery: CA bundle file"),
+    ours(
         "discovery-cert",
         Kind::Text,
         "",
         Group::Clustering,
         "v3 discovery: client certificate file",
     ),
-    later(
+    ours(
         "discovery-dial-timeout",
         Kind::Duration,
         "2s",
         Group::Clustering,
         "v3 discovery: dial timeout",
     ),
-    later(
+    ours(
         "discovery-endpoints",
         Kind::Text,
         "",
         Group::Clustering,
         "v3 discovery: endpoints of the discovery cluster",
     ),
-    later(
+    ours(
         "discovery-fallback",
         Kind::OneOf(&["exit", "proxy"]),
         "exit",
         Group::Clustering,
         "only exit is accepted; proxy makes startup fail",
     ),
-    later(
+    ours(
         "discovery-insecure-skip-tls-verify",
         Kind::Bool,
         "false",
         Group::Clustering,
         "v3 discovery: do not verify server certificate",
     ),
-    later(
+    ours(
         "discovery-insecure-transport",
         Kind::Bool,
         "true",
         Group::Clustering,
         "v3 discovery: no TLS",
     ),
-    later(
+    ours(
         "discovery-keepalive-time",
         Kind::Duration,
         "2s",
         Group::Clustering,
         "v3 discovery: client keepalive time",
     ),
-    later(
+    ours(
         "discovery-keepalive-timeout",
         Kind::Duration,
         "6s",
         Group::Clustering,
         "v3 discovery: client keepalive timeout",
     ),
-    later("discovery-key", Kind::Text, "", Group::Clustering, "v3 discovery: client key file"),
-    later("discovery-password", Kind::Text, "", Group::Clustering, "v3 discovery: password"),
-    later(
+    ours("discovery-key", Kind::Text, "", Group::Clustering, "v3 discovery: client key file"),
+    ours("discovery-password", Kind::Text, "", Group::Clustering, "v3 discovery: password"),
+    ours(
         "discovery-request-timeout",
         Kind::Duration,
         "5s",
         Group::Clustering,
         "v3 discovery: per-request timeout",
     ),
-    later(
+    ours(
         "discovery-srv",
         Kind::Text,
         "",
         Group::Clustering,
         "domain whose DNS SRV records give the initial cluster",
     ),
-    later(
+    ours(
         "discovery-srv-name",
         Kind::Text,
         "",
         Group::Clustering,
         "suffix added to the SRV service name",
     ),
-    later("discovery-token", Kind::Text, "", Group::Clustering, "v3 discovery: token"),
-    later(
+    ours("discovery-token", Kind::Text, "", Group::Clustering, "v3 discovery: token"),
+    ours(
         "discovery-user",
         Kind::Text,
         "",
@@ -366,7 +366,7 @@ pub(crate) static FLAGS: [Flag; 117] = [
         Group::Tracing,
         "service.name attribute",
     ),
-    later(
+    ours(
         "downgrade-check-time",
         Kind::Duration,
         "5s",
@@ -415,7 +415,7 @@ pub(crate) static FLAGS: [Flag; 117] = [
         Group::Features,
         "comma list of Name=true|false, such as LeaseCheckpoint=true,LeaseCheckpointPersist=true",
     ),
-    later(
+    ours(
         "force-new-cluster",
         Kind::Bool,
         "false",

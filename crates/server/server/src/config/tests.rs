@@ -37,6 +37,34 @@ fn a_name_alone_makes_a_cluster_of_one() {
 }
 
 #[test]
+fn invalid_flags_for_discovery_and_checks_are_refused() {
+    for (arguments, words) in [
+        (&["--compact-hash-check-time=0"][..], "--compact-hash-check-time must be >0 (set to 0s)"),
+        (&["--corrupt-check-time=-1m"], "--corrupt-check-time must be >0 (set to -1m0s)"),
+        (&["--discovery-token=a"], "both --discovery-token and --discovery-endpoints must be set"),
+        (&["--discovery-srv-name=a"], "--discovery-srv-name needs --discovery-srv"),
+        (
+            &["--discovery-token=a", "--discovery-endpoints=a:1,"],
+            "--discovery-endpoints must not contain empty endpoints",
+        ),
+        (
+            &["--discovery-fallback=proxy"],
+            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
+        ),
+    ] {
+        assert_eq!(config(arguments).expect_err(words).to_string(), words);
+    }
+}
+
+#[test]
+fn peers_from_dns_need_a_certificate_for_the_domain_or_of_the_own_authority() {
+    let name = |flags: &[&str]| config(flags).expect("the flags are valid").peer_tls.server_name;
+    assert_eq!(name(&["--discovery-srv=a.test"]).as_deref(), Some("a.test"));
+    assert_eq!(name(&["--discovery-srv=a.test", "--peer-trusted-ca-file=ca.pem"]), None);
+    assert_eq!(name(&[]), None);
+}
+
+#[test]
 fn what_cannot_be_is_said_in_etcds_words() {
     for (arguments, words) in [
         (&["--heartbeat-interval=0"][..], "--heartbeat-interval must be >0 (set to 0ms)"),

@@ -4,7 +4,10 @@ use std::ops::Bound;
 
 use backend::{Batch, Direction, Projection, Step, Table};
 use bytes::Bytes;
+use proto::etcdserverpb::{AlarmType, CompactionRequest};
 use server::{Config, Member, Parts};
+use state::{Command, Refusal};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::seat::{Seat, get_page, put, start, within};
@@ -103,4 +106,64 @@ async fn who_holds_something_else_than_the_others_does_not_serve() {
     let refused = within("the refusal", Member::start(b())).await.err().expect("the data differs");
     assert!(refused.to_string().ends_with("found data inconsistency with peers"), "{refused}");
     within("the stop", first.stop()).await.expect("it stops well");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_periodic_check_names_the_member_that_differs() {
+    is_named(&["--corrupt-check-time=50ms"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_check_of_compactions_names_the_member_that_differs() {
+    is_named(&["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=50ms"]).await;
+}
+
+/// Changes a value of one of three members, and waits for its alarm.
+async fn is_named(flags: &[&str]) {
+    let seats = ["a", "b", "c"].map(Seat::new);
+    let cluster = seats.each_ref().map(Seat::listing).join(",");
+    let config = |at: usize| seats[at].config(&cluster, flags);
+    let (a, _b, c) = tokio::join!(start(config(0)), start(config(1)), start(config(2)));
+    put(&seats[2], "a", "a value to be spoilt").await;
+    within("the stop", c.stop()).await.expect("it stops well");
+    spoil(&config(2), b"a value to be spoilt");
+    let c = start(config(2)).await;
+    let revision = c.handle().published().snapshot.revision().0;
+    let compaction = Some(CompactionRequest { revision, physical: false });
+    let compact = || a.handle().propose(Command { compaction, ..Command::default() });
+    // The command is refused when it has been applied before, or when the alarm is raised.
+    within("the compaction", async {
+        while !matches!(compact().await, Err(host::Error::Refused(_))) {}
+    })
+    .await;
+    let mut published = a.handle().watch_published();
+    let raised = published.wait_for(|state| state.alarms.any(AlarmType::Corrupt));
+    let alarms = within("the alarm", raised).await.expect("it runs").alarms.of(AlarmType::Corrupt);
+    let named: Vec<u64> = alarms.iter().map(|alarm| alarm.member_id).collect();
+    assert_eq!(named, [c.handle().identity().node.0]);
+    assert_eq!(compact().await, Err(Refusal::Corrupt.into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_peer_port_answers_with_hashes() {
+    let seat = Seat::new("one");
+    let _member = start(seat.config(&seat.listing(), &[])).await;
+    let empty =
+        r#"{"header":{"revision":1},"hash":1084519789,"compact_revision":-1,"hash_revision":1}"#;
+    for (cluster, body, code, text) in [
+        ("", "{}", 200, empty),
+        ("", r#"{"revision":9}"#, 400, "mvcc: required revision is a future revision\n"),
+        ("", "", 400, "error unmarshalling request\n"),
+        ("1", "{}", 412, "cluster ID mismatch\n"),
+    ] {
+        let address = seat.peer_url.trim_start_matches("http://");
+        let mut stream = TcpStream::connect(address).await.expect("the member listens");
+        let head = format!("X-Etcd-Cluster-ID: {cluster}\r\nContent-Length: {}", body.len());
+        let request = format!("GET /members/hashkv HTTP/1.0\r\n{head}\r\n\r\n{body}");
+        stream.write_all(request.as_bytes()).await.expect("it is sent");
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.expect("it is answered");
+        assert!(answer.starts_with(&format!("HTTP/1.0 {code}")), "{answer}");
+        assert!(answer.ends_with(&format!("\r\n{text}")), "{answer}");
+    }
 }

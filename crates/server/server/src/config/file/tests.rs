@@ -164,8 +164,6 @@ fn wrong_types_are_refused_in_etcds_words() {
     }
     let syntax = refusal("name: [a\n");
     assert!(syntax.starts_with("error converting YAML to JSON: yaml: line "), "{syntax}");
-    let unsupported = refusal("discovery-config: {token: a}");
-    assert!(unsupported.contains("not supported by this version"), "{unsupported}");
 }
 
 #[test]

@@ -154,15 +154,6 @@ fn wrong_files_are_refused_in_etcds_words() {
             "unexpected error setting up listen-peer-urls: URL scheme must be http, https, unix, \
              or unixs: 127.0.0.1",
         ),
-        (
-            "discovery-srv: a.example",
-            "discovery-srv in --config-file is not supported by this version of etcdd",
-        ),
-        (
-            "feature-gates: CompactHashCheck=true",
-            "feature-gates: CompactHashCheck=true in --config-file is not supported by this \
-             version of etcdd",
-        ),
     ] {
         let error = of_file(text, &[]).expect_err(text);
         assert_eq!(error, Misuse::Refused(words.to_owned()), "{text}");
@@ -213,27 +204,8 @@ fn an_empty_list_of_urls_changes_nothing() {
 }
 
 #[test]
-fn what_is_not_ours_is_refused_unless_it_asks_for_nothing() {
+fn flags_that_ask_for_nothing_are_accepted() {
     assert!(settings(&["--memory-mlock=false", "--cors=*"], &[]).is_ok());
-    assert_eq!(
-        refusal(&["--discovery-cert=x.pem"], &[]),
-        Misuse::Refused("--discovery-cert is not supported by this version of etcdd".to_owned())
-    );
-    assert_eq!(
-        refusal(&[], &[("ETCD_DISCOVERY_CERT", "x.pem")]),
-        Misuse::Refused("ETCD_DISCOVERY_CERT is not supported by this version of etcdd".to_owned())
-    );
-    for (arguments, variables, asked) in [
-        (&["--feature-gates=CompactHashCheck=true"][..], &[][..], "--feature-gates"),
-        (&[], &[("ETCD_FEATURE_GATES", "CompactHashCheck=true")], "ETCD_FEATURE_GATES"),
-    ] {
-        assert_eq!(
-            refusal(arguments, variables),
-            Misuse::Refused(format!(
-                "{asked}=CompactHashCheck=true is not supported by this version of etcdd"
-            ))
-        );
-    }
     let ignored =
         settings(&["--force=x", "--force", "--name=a"], &[]).expect("etcd ignores it too");
     assert_eq!(ignored.remarks, [1, 2].map(|_| Remark::IgnoredFlag("force".to_owned())));

@@ -10,7 +10,6 @@ fn what_is_new_is_off_and_what_proved_itself_is_on() {
     let gates = gates(&["", ",,"]);
     assert!(!gates.is_on("LeaseCheckpoint"));
     assert!(gates.is_on("TxnModeWriteWithSharedBuffer"));
-    assert_eq!(gates.unsupported(), None);
 }
 
 #[test]
@@ -50,13 +49,4 @@ fn etcd_would_complain_in_these_words() {
     ] {
         assert_eq!(Gates::parse(text), Err(words.to_owned()));
     }
-}
-
-#[test]
-fn what_is_not_here_can_only_stay_as_it_is() {
-    assert_eq!(gates(&["CompactHashCheck=false,FastLeaseKeepAlive=true"]).unsupported(), None);
-    let asked = |text| gates(&[text]).unsupported();
-    assert_eq!(asked("CompactHashCheck=true").as_deref(), Some("CompactHashCheck=true"));
-    assert_eq!(asked("AllBeta=false,PriorityRequest=true,SetMemberLocalAddr=true"), None);
-    assert_eq!(asked("AllAlpha=true").as_deref(), Some("CompactHashCheck=true"));
 }

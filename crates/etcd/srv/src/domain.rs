@@ -1,0 +1,51 @@
+//! The names of etcd's SRV records, and the URLs that the records stand for.
+
+use std::net::Ipv4Addr;
+
+use crate::resolver::Resolver;
+
+/// The place of a cluster's records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Domain {
+    /// `--discovery-srv`: the domain's name.
+    pub name: String,
+    /// `--discovery-srv-name`: tells several clusters in one domain apart. It may be empty.
+    pub suffix: String,
+}
+
+/// Which URLs of the members are looked up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// The client URLs.
+    Clients,
+    /// The peer URLs.
+    Peers,
+}
+
+impl Domain {
+    /// Looks up the URLs with `https`, and those with `http`. Each list is sorted by priority, and
+    /// is not empty. The errors have Go's words.
+    pub fn urls(&self, service: Service) -> [Result<Vec<String>, String>; 2] {
+        let resolver = Resolver::configured();
+        let stem = match service {
+            Service::Clients => "etcd-client",
+            Service::Peers => "etcd-server",
+        };
+        let dash = if self.suffix.is_empty() { "" } else { "-" };
+        [("https", "-ssl"), ("http", "")].map(|(scheme, ssl)| {
+            let label = format!("_{stem}{ssl}{dash}{}", self.suffix);
+            let found = resolver.as_ref()?.lookup(&format!("{label}._tcp.{}", self.name));
+            let records = found.map_err(|why| match service {
+                Service::Clients => why,
+                Service::Peers => format!("error querying DNS SRV records for {label} {why}"),
+            })?;
+            let urls = records.iter().map(|record| {
+                // etcd's clients keep the final dot of a name, and its members drop it.
+                let is_name = record.host.parse::<Ipv4Addr>().is_err();
+                let dot = if is_name && service == Service::Clients { "." } else { "" };
+                format!("{scheme}://{}{dot}:{}", record.host, record.port)
+            });
+            Ok(urls.collect())
+        })
+    }
+}

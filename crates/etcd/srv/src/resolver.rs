@@ -1,0 +1,200 @@
+//! Asks name servers for SRV records: over UDP, and over TCP if the answer is too long for that.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::time::Duration;
+use std::{env, fs};
+
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
+
+/// The variable with the address of a name server that replaces the system's settings.
+const VARIABLE: &str = "ETCDD_DNS_SERVER";
+
+const SETTINGS: &str = "/etc/resolv.conf";
+
+const PORT: u16 = 53;
+
+/// The length of a message's header, in bytes.
+const HEADER_BYTES: usize = 12;
+
+/// How many datagrams are read for one query. The port may get late answers to its former users.
+const DATAGRAMS_MAX: usize = 4;
+
+/// An SRV record. The order of the fields is the order of preference.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Record {
+    priority: u16,
+    /// The target, without a final dot.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+/// Name servers, and how they are asked.
+pub(crate) struct Resolver {
+    servers: Vec<SocketAddr>,
+    settings: resolv_conf::Config,
+}
+
+impl Resolver {
+    /// The resolver of the variable, or that of the system.
+    pub(crate) fn configured() -> Result<Self, String> {
+        if let Some(text) = env::var_os(VARIABLE).filter(|text| !text.is_empty()) {
+            let text = text.to_string_lossy();
+            let server = text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, PORT)));
+            let server = server.map_err(|_| format!("{VARIABLE}={text:?} is not an IP address"))?;
+            return Ok(Self { servers: vec![server], settings: resolv_conf::Config::new() });
+        }
+        match fs::read(SETTINGS) {
+            Ok(text) => Ok(Self::parse(&text)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::parse(b"")),
+            Err(error) => Err(format!("open {SETTINGS}: {}", go::system_words(&error))),
+        }
+    }
+
+    fn parse(text: &[u8]) -> Self {
+        // The C library also skips the lines that it does not know.
+        let (settings, _) = resolv_conf::Config::parse_with_errors(text);
+        let servers = settings.get_nameservers_or_local();
+        let servers = servers.iter().map(|ip| SocketAddr::new(ip.into(), PORT)).collect();
+        Self { servers, settings }
+    }
+
+    /// The records of a name, sorted. It is an error if there are none.
+    pub(crate) fn lookup(&self, name: &str) -> Result<Vec<Record>, String> {
+        let mut failure = None;
+        for candidate in self.candidates(name) {
+            // A name that is too long has no records.
+            let Ok(candidate) = Name::new(&candidate) else { continue };
+            match self.ask_any(&candidate) {
+                Ok(records) if records.is_empty() => {}
+                Ok(records) => return Ok(records),
+                Err(why) => failure = Some(why),
+            }
+        }
+        let name = name.escape_debug();
+        Err(match failure {
+            Some(why) => format!("lookup {name} on {why}"),
+            None => format!("lookup {name}: no such host"),
+        })
+    }
+
+    /// The name alone and in each search domain, in the order of resolv.conf(5).
+    fn candidates(&self, name: &str) -> Vec<String> {
+        if let Some(absolute) = name.strip_suffix('.') {
+            return vec![absolute.to_owned()];
+        }
+        let domains = self.settings.get_last_search_or_domain();
+        let mut names: Vec<String> = domains
+            .map(|domain| format!("{name}.{domain}").trim_end_matches('.').to_owned())
+            .collect();
+        let is_short = name.matches('.').count() < self.settings.ndots as usize;
+        names.insert(if is_short { names.len() } else { 0 }, name.to_owned());
+        names
+    }
+
+    /// Asks one server after the other, until one knows whether the name has records.
+    fn ask_any(&self, name: &Name<'_>) -> Result<Vec<Record>, String> {
+        // The limits are those of resolv.conf(5).
+        let timeout = Duration::from_secs(self.settings.timeout.clamp(1, 30).into());
+        let mut failure = String::new();
+        for server in (0..self.settings.attempts.clamp(1, 5)).flat_map(|_| &self.servers) {
+            failure = match ask(*server, name, timeout) {
+                Ok(records) => return Ok(records),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    format!("{server}: i/o timeout")
+                }
+                Err(error) => format!("{server}: {}", go::system_words(&error)),
+            };
+        }
+        Err(failure)
+    }
+}
+
+fn ask(server: SocketAddr, name: &Name<'_>, timeout: Duration) -> io::Result<Vec<Record>> {
+    // The id must be unpredictable, so that answers are hard to forge. The hasher's keys are.
+    let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
+    query.set_flags(PacketFlag::RECURSION_DESIRED);
+    query.questions.push(Question::new(name.clone(), TYPE::SRV.into(), CLASS::IN.into(), false));
+    let bytes = query.build_bytes_vec().map_err(io::Error::other)?;
+    let mut answer = over_udp(server, &bytes, timeout)?;
+    if header_buffer::has_flags(&answer, PacketFlag::TRUNCATION).map_err(io::Error::other)? {
+        answer = over_tcp(server, &bytes, timeout)?;
+    }
+    let answer =
+        Packet::parse(&answer).map_err(|_| io::Error::other("cannot unmarshal DNS message"))?;
+    let is_asked = |question: &Question<'_>| {
+        question.qname.to_string().eq_ignore_ascii_case(&name.to_string())
+    };
+    let is_valid = answer.has_flags(PacketFlag::RESPONSE)
+        && answer.questions.iter().any(is_asked)
+        && matches!(answer.rcode(), RCODE::NoError | RCODE::NameError);
+    if is_valid { records(&answer) } else { Err(misbehaving()) }
+}
+
+fn records(answer: &Packet<'_>) -> io::Result<Vec<Record>> {
+    let mut records = Vec::new();
+    for record in &answer.answers {
+        let RData::SRV(srv) = &record.rdata else { continue };
+        let host = srv.target.to_string();
+        // The host becomes a part of a URL, in which other characters have a meaning.
+        if !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
+            return Err(io::Error::other("the answer contains an invalid host name"));
+        }
+        // The root as a target means that the service does not exist (RFC 2782).
+        if !host.is_empty() {
+            records.push(Record { priority: srv.priority, host, port: srv.port });
+        }
+    }
+    records.sort();
+    Ok(records)
+}
+
+fn over_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(server)?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.send(query)?;
+    let mut answer = vec![0; usize::from(u16::MAX)];
+    for _ in 0..DATAGRAMS_MAX {
+        let length = socket.recv(&mut answer)?;
+        // A message begins with its id.
+        if length >= HEADER_BYTES && answer[..2] == query[..2] {
+            answer.truncate(length);
+            return Ok(answer);
+        }
+    }
+    Err(misbehaving())
+}
+
+fn over_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect_timeout(&server, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    let mut length = u16::try_from(query.len()).map_err(io::Error::other)?.to_be_bytes();
+    stream.write_all(&[&length[..], query].concat())?;
+    stream.read_exact(&mut length)?;
+    let mut answer = vec![0; usize::from(u16::from_be_bytes(length))];
+    stream.read_exact(&mut answer)?;
+    Ok(answer)
+}
+
+fn misbehaving() -> io::Error {
+    io::Error::other("server misbehaving")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Resolver;
+
+    #[test]
+    fn short_names_are_looked_up_in_the_search_domains_first() {
+        let resolver = Resolver::parse(b"nameserver ::1\nnonsense\nsearch x y.\noptions ndots:2\n");
+        assert_eq!(resolver.servers[0].to_string(), "[::1]:53");
+        assert_eq!(resolver.candidates("a.b"), ["a.b.x", "a.b.y", "a.b"]);
+        assert_eq!(resolver.candidates("a.b.c"), ["a.b.c", "a.b.c.x", "a.b.c.y"]);
+        assert_eq!(resolver.candidates("a.b."), ["a.b"]);
+    }
+}

@@ -1,0 +1,70 @@
+//! `etcdserverpb.Maintenance.Downgrade`: validates, enables and cancels a downgrade.
+
+use proto::etcdserverpb::downgrade_request::DowngradeAction;
+use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use state::{Version, downgrade_to};
+use tonic::Status;
+use tracing::warn;
+
+use crate::caller::Caller;
+use crate::error;
+use crate::service::Service;
+
+impl Service {
+    pub(crate) async fn downgrade(
+        &self,
+        _: &Caller,
+        request: DowngradeRequest,
+    ) -> Result<DowngradeResponse, Status> {
+        let action = DowngradeAction::try_from(request.action);
+        let Version { major, minor, .. } = match action.map_err(|_| error::unknown_action())? {
+            DowngradeAction::Validate => self.validate_downgrade(&request.version).await?,
+            DowngradeAction::Enable => {
+                let current = self.validate_downgrade(&request.version).await;
+                let current = current.inspect_err(|status| {
+                    warn!("error" = status.message(), "reject downgrade request");
+                })?;
+                self.propose(downgrade_to(current.previous())).await?;
+                current
+            }
+            DowngradeAction::Cancel => {
+                let (current, target) = self.versions().await?;
+                // As in etcd, the call also succeeds if no downgrade is enabled.
+                if target.is_some() {
+                    self.propose(downgrade_to(None)).await?;
+                }
+                current
+            }
+        };
+        Ok(DowngradeResponse { header: Some(self.header()), version: format!("{major}.{minor}") })
+    }
+
+    /// Checks that the cluster can be downgraded to this version. Returns the cluster's version.
+    async fn validate_downgrade(&self, text: &str) -> Result<Version, Status> {
+        let asked = major_and_minor(text).ok_or_else(error::wrong_downgrade_format)?;
+        let (current, target) = self.versions().await?;
+        if current.previous().map(|to| (to.major.into(), to.minor.into())) != Some(asked) {
+            return Err(error::invalid_downgrade_target());
+        }
+        if target.is_some() { Err(error::downgrade_in_process()) } else { Ok(current) }
+    }
+
+    /// The cluster's version and the target of its downgrade, by a linearizable read.
+    async fn versions(&self) -> Result<(Version, Option<Version>), Status> {
+        self.linearize().await?;
+        let published = self.handle.published();
+        let current = published.cluster_version.ok_or_else(error::cluster_version_unavailable)?;
+        Ok((current, published.downgrade))
+    }
+}
+
+/// Reads `3.6`, or a semantic version such as `3.6.2-rc.1`.
+fn major_and_minor(text: &str) -> Option<(i64, i64)> {
+    let core = text.split(['-', '+']).next()?;
+    let numbers: Option<Vec<i64>> = core.splitn(3, '.').map(|part| part.parse().ok()).collect();
+    match numbers?[..] {
+        [major, minor] if core == text => Some((major, minor)),
+        [major, minor, _] => Some((major, minor)),
+        _ => None,
+    }
+}

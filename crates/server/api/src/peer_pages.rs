@@ -1,0 +1,76 @@
+//! The HTTP pages that only the peer port has.
+
+use axum::body::to_bytes;
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde_json::Value;
+use units::Revision;
+
+use crate::error;
+use crate::http::{JSON, failure};
+use crate::service::Service;
+
+const CLUSTER_ID: &str = "x-etcd-cluster-id";
+
+/// The longest request for a hash, in bytes. It contains one number.
+const REQUEST_BYTES_MAX: usize = 4 << 10;
+
+/// `/members`
+pub(crate) async fn members(State(service): State<Service>) -> Response {
+    let members: Vec<_> = service.handle.published().members.current.values().cloned().collect();
+    match serde_json::to_string(&members) {
+        Ok(text) => answer(&service, JSON, text + "\n"),
+        Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+    }
+}
+
+/// `/downgrade/enabled`
+pub(crate) async fn downgrade_enabled(State(service): State<Service>) -> Response {
+    if let Err(status) = service.linearize().await {
+        let text = format!("failed linearized read: {}\n", error::in_words(&status));
+        return failure(StatusCode::INTERNAL_SERVER_ERROR, text);
+    }
+    let is_enabled = service.handle.published().downgrade.is_some();
+    answer(&service, HeaderValue::from_static("text/plain"), is_enabled.to_string())
+}
+
+/// `/members/hashkv`
+pub(crate) async fn hash_kv(State(service): State<Service>, request: Request) -> Response {
+    let identity = service.handle.identity();
+    let cluster = request.headers().get(CLUSTER_ID).filter(|id| !id.is_empty());
+    if cluster.is_some_and(|id| id.as_bytes() != identity.cluster.to_string().as_bytes()) {
+        return failure(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch\n".to_owned());
+    }
+    let bad = |why: &str| failure(StatusCode::BAD_REQUEST, format!("{why}\n"));
+    let Ok(body) = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await else {
+        return bad("error reading body");
+    };
+    let Some(revision) = revision_in(&body) else { return bad("error unmarshalling request") };
+    let hashed = match service.handle.hash(identity.node, Revision(revision)).await {
+        Ok(hashed) => hashed,
+        Err(why) => return bad(error::of_read(why).message().trim_start_matches("etcdserver: ")),
+    };
+    let mut text = format!("{{\"header\":{{\"revision\":{}}}", hashed.newest.0);
+    let fields = [
+        ("hash", i64::from(hashed.hash)),
+        ("compact_revision", hashed.compacted.0),
+        ("hash_revision", hashed.revision.0),
+    ];
+    // Go's JSON library leaves out numbers that are 0.
+    for (name, number) in fields.into_iter().filter(|(_, number)| *number != 0) {
+        text.push_str(&format!(",\"{name}\":{number}"));
+    }
+    answer(&service, JSON, text + "}")
+}
+
+fn revision_in(body: &[u8]) -> Option<i64> {
+    let request: Value = serde_json::from_slice(body).ok()?;
+    request.as_object()?.get("revision").map_or(Some(0), Value::as_i64)
+}
+
+/// A page with the cluster's id in a header.
+fn answer(service: &Service, content_type: HeaderValue, text: String) -> Response {
+    let cluster = service.handle.identity().cluster.to_string();
+    ([(header::CONTENT_TYPE, content_type)], [(CLUSTER_ID, cluster)], text).into_response()
+}

@@ -1,0 +1,60 @@
+//! Runs the leader's regular checks of the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use go::format_duration;
+use tokio::time::sleep;
+use tracing::{info, warn};
+use units::Revision;
+
+use crate::shared::Shared;
+use crate::{corruption, versions};
+
+/// Runs the checks that are enabled. Returns when the member has ended.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let checks = shared.config.checks;
+    if let Some(pause) = checks.keyspace {
+        info!(
+            "local-member-id" = %shared.identity.node,
+            "interval" = format_duration(pause),
+            "enabled corruption checking"
+        );
+    }
+    let keyspace = async {
+        while next_turn(&shared, checks.keyspace).await {
+            if let Err(error) = corruption::check_keyspace(&shared).await {
+                warn!("error" = %error, "failed to check hash KV");
+            }
+        }
+    };
+    let compactions = async {
+        let mut verified = Revision(0);
+        while next_turn(&shared, checks.compactions).await {
+            corruption::check_compactions(&shared, &mut verified).await;
+        }
+    };
+    let downgrade = async {
+        while next_turn(&shared, checks.downgrade).await {
+            if let Err(error) = versions::finish_downgrade(&shared).await {
+                warn!("error" = %error, "failed to cancel downgrade");
+            }
+        }
+    };
+    let mut ending = shared.ending.subscribe();
+    tokio::select! {
+        _ = ending.wait_for(Option::is_some) => {}
+        _ = async { tokio::join!(keyspace, compactions, downgrade) } => {}
+    }
+}
+
+/// Waits for the end of a pause at which this member leads. Returns false for a disabled check.
+async fn next_turn(shared: &Shared, pause: Option<Duration>) -> bool {
+    let Some(pause) = pause else { return false };
+    loop {
+        sleep(pause).await;
+        if shared.leading().ready {
+            return true;
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The leader compares the hashes of all members, and raises the alarm CORRUPT if they differ.
+//!
+//! The alarm stops all writes, so only a proven difference raises it. A member that does not
+//! answer, lags, or has compacted in the meantime is skipped. The majority decides which members
+//! are named, so the leader can name itself.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use node::Urgency;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use state::Command;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tracing::{error, info, warn};
+use units::{NodeId, Revision};
+
+use crate::ask::{Answer, Hashed, Question, Sample};
+use crate::requests::On;
+use crate::shared::Shared;
+use crate::{Cause, Error};
+
+/// How long a member may compute a hash. This is enough for tens of gigabytes, and a member whose
+/// disk hangs does not prevent all later checks.
+const PATIENCE: Duration = Duration::from_secs(1_800);
+
+/// The member in an alarm if no majority has the same data, as in etcd.
+const UNKNOWN: NodeId = NodeId(0);
+
+/// Compares the stored keyspaces at the newest revision.
+pub(crate) async fn check_keyspace(shared: &Arc<Shared>) -> Result<(), Error> {
+    let before = Progress::of(shared);
+    let Progress { index, revision, .. } = before;
+    let sample = Sample { check: shared.ids.draw(), index, revision, of_compaction: false };
+    let (hashes, members) = collect(shared, sample).await;
+    // Afterwards this member has applied every entry that another one had applied for its hash.
+    shared.linearize(shared.request_timeout()).await?;
+    let after = Progress::of(shared);
+    let content = |(id, hashed)| Some((id, Content::between(before, after, hashed)?));
+    let contents: BTreeMap<NodeId, Content> = hashes.into_iter().filter_map(content).collect();
+    raise(shared, &differing(&contents, members), &contents, "found hash mismatch").await;
+    let peers = contents.keys().filter(|id| **id != shared.identity.node).count();
+    info!("number-of-peers-checked" = peers, "finished peer corruption check");
+    Ok(())
+}
+
+/// Compares the hashes of the compactions after `verified`, the newest first, until one differs or
+/// is the same on all members. In the latter case, its revision becomes `verified`.
+pub(crate) async fn check_compactions(shared: &Arc<Shared>, verified: &mut Revision) {
+    info!("local-member-id" = %shared.identity.node, "starting compact hash check");
+    let mut revisions = shared.reads.hashes.revisions();
+    revisions.retain(|revision| *revision > *verified);
+    let mut checked = 0_usize;
+    for Revision(revision) in revisions {
+        checked += 1;
+        let index = Progress::of(shared).index;
+        let sample = Sample { check: shared.ids.draw(), index, revision, of_compaction: true };
+        let (hashes, members) = collect(shared, sample).await;
+        let contents = hashes.into_iter().map(|(id, hashed)| (id, Content::of(hashed))).collect();
+        let named = differing(&contents, members);
+        if !named.is_empty() {
+            raise(shared, &named, &contents, "Detected compaction hash mismatch").await;
+            break;
+        }
+        let peers = contents.len().saturating_sub(1);
+        if contents.len() == members {
+            info!(
+                "number-of-peers-checked" = peers,
+                "revision" = revision,
+                "successfully checked hash on whole cluster"
+            );
+            *verified = Revision(revision);
+            break;
+        }
+        warn!(
+            "number-of-peers-checked" = peers,
+            "revision" = revision,
+            "skipped revision in compaction hash check; was not able to check all peers"
+        );
+    }
+    info!("number-of-hashes-checked" = checked, "finished compaction hash check");
+}
+
+/// An applied index of this member, with its revisions at that index.
+#[derive(Clone, Copy)]
+struct Progress {
+    index: u64,
+    revision: i64,
+    compacted: i64,
+}
+
+impl Progress {
+    fn of(shared: &Shared) -> Self {
+        let published = shared.published();
+        let (index, snapshot) = (published.applied.index.0, &published.snapshot);
+        Self { index, revision: snapshot.revision().0, compacted: snapshot.compacted().0 }
+    }
+}
+
+/// The part of an answer that is the same on all intact members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Content {
+    hash: u32,
+    revision: i64,
+    compacted: i64,
+    /// Whether the member has a revision that the same entries have not made on the leader.
+    is_ahead: bool,
+}
+
+impl Content {
+    fn of(Hashed { hash, revision, compacted, .. }: Hashed) -> Self {
+        Self { hash, revision, compacted, is_ahead: false }
+    }
+
+    /// The content of a member that has hashed at an index between these two. Returns `None` if a
+    /// compaction between them has changed the hash.
+    fn between(before: Progress, after: Progress, hashed: Hashed) -> Option<Self> {
+        let is_overtaken =
+            before.compacted < hashed.compacted && hashed.compacted <= after.compacted;
+        let is_ahead = hashed.newest > after.revision;
+        (!is_overtaken).then_some(Self { is_ahead, ..Self::of(hashed) })
+    }
+}
+
+/// Asks all members at once. Returns the hashes of those that answer, and the number of members.
+async fn collect(shared: &Arc<Shared>, sample: Sample) -> (Vec<(NodeId, Hashed)>, usize) {
+    let members = Arc::clone(&shared.published().members);
+    let mut asking = JoinSet::new();
+    for &id in members.current.keys() {
+        let shared = Arc::clone(shared);
+        asking.spawn(async move { (id, timeout(PATIENCE, hash_of(&shared, id, sample)).await) });
+    }
+    let mut hashes = Vec::new();
+    // A task fails only if the runtime shuts down.
+    while let Some(Ok((id, answer))) = asking.join_next().await {
+        match answer.unwrap_or(Err(Error::TimedOut(Cause::Unknown))) {
+            Ok(hashed) => hashes.push((id, hashed)),
+            Err(error) => warn!(
+                "local-member-id" = %shared.identity.node,
+                "requested-revision" = sample.revision,
+                "remote-peer-id" = %id,
+                "error" = %error,
+                "failed hash kv request"
+            ),
+        }
+    }
+    (hashes, members.current.len())
+}
+
+async fn hash_of(shared: &Shared, id: NodeId, sample: Sample) -> Result<Hashed, Error> {
+    loop {
+        let answer = if id == shared.identity.node {
+            shared.sample(sample).await?
+        } else {
+            shared.ask(id, Question::Sample(sample)).await?
+        };
+        match answer {
+            Answer::Hashed(hashed) => return Ok(hashed),
+            // The member has waited before it answered, so this loop needs no pause.
+            Answer::Pending(_) => {}
+            _ => return Err(Error::TimedOut(Cause::Unknown)),
+        }
+    }
+}
+
+/// The members whose content differs from that of a majority of all `members`, or [`UNKNOWN`] if
+/// contents differ and none has a majority.
+fn differing(contents: &BTreeMap<NodeId, Content>, members: usize) -> Vec<NodeId> {
+    let count = |content: &&Content| contents.values().filter(|other| other == content).count();
+    let Some(usual) = contents.values().max_by_key(count) else { return Vec::new() };
+    let others = contents.iter().filter(|(_, content)| *content != usual);
+    let others: Vec<NodeId> = others.map(|(id, _)| *id).collect();
+    if others.is_empty() || count(&usual) > members / 2 { others } else { vec![UNKNOWN] }
+}
+
+/// Logs the difference, and raises the alarm for each named member that has none yet.
+async fn raise(
+    shared: &Shared,
+    named: &[NodeId],
+    contents: &BTreeMap<NodeId, Content>,
+    message: &str,
+) {
+    for id in named {
+        let hashes = contents.iter().map(|(id, Content { hash, revision, compacted, .. })| {
+            format!("{id}: hash {hash}, revision {revision}, compact revision {compacted}")
+        });
+        error!(
+            "leader-id" = %shared.identity.node,
+            "peer-ids" = %id,
+            "quorum-exist" = *id != UNKNOWN,
+            "hashes" = hashes.collect::<Vec<_>>().join("; "),
+            "{message}"
+        );
+        let alarms = shared.published().alarms.of(AlarmType::Corrupt);
+        // An operator may have removed the member and disarmed its alarm while this check ran.
+        let members = Arc::clone(&shared.published().members);
+        let is_outdated = contents.keys().any(|id| members.removed.contains(id));
+        if is_outdated || alarms.iter().any(|alarm| alarm.member_id == id.0) {
+            continue;
+        }
+        let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
+        let alarm = Some(AlarmRequest { action, member_id: id.0, alarm });
+        let command = Command { alarm, ..Command::default() };
+        if let Err(error) = shared.propose(command, Urgency::Urgent, On::Request).await {
+            warn!("error" = %error, "failed to raise the alarm CORRUPT; the next check retries");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTACT: Hashed = Hashed { hash: 1, revision: 10, compacted: 3, newest: 11 };
+
+    /// The members that these answers name in a cluster of three. The first member has the id 1.
+    fn named(hashes: &[Hashed]) -> Vec<u64> {
+        let before = Progress { index: 20, revision: 10, compacted: 3 };
+        let after = Progress { index: 23, revision: 12, compacted: 5 };
+        let contents = (1..).zip(hashes).filter_map(|(id, hashed)| {
+            Some((NodeId(id), Content::between(before, after, *hashed)?))
+        });
+        differing(&contents.collect(), 3).iter().map(|id| id.0).collect()
+    }
+
+    #[test]
+    fn the_majority_decides_which_member_is_named() {
+        for other in [
+            Hashed { hash: 2, ..INTACT },
+            Hashed { revision: 9, ..INTACT },
+            Hashed { newest: 13, ..INTACT },
+            Hashed { compacted: 2, ..INTACT },
+            Hashed { compacted: 6, ..INTACT },
+        ] {
+            assert_eq!(named(&[other, INTACT, INTACT]), [1]);
+            assert_eq!(named(&[INTACT, INTACT, other]), [3]);
+            assert_eq!(named(&[INTACT, other]), [0]);
+        }
+    }
+
+    #[test]
+    fn progress_and_missing_answers_are_no_difference() {
+        let (later, compacted) =
+            (Hashed { newest: 12, ..INTACT }, Hashed { hash: 2, compacted: 5, ..INTACT });
+        for hashes in [&[][..], &[INTACT], &[INTACT, later, compacted]] {
+            assert!(named(hashes).is_empty(), "{hashes:?}");
+        }
+    }
+}

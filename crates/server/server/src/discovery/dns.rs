@@ -1,0 +1,72 @@
+//! Discovery by DNS: each SRV record of a domain is the peer URL of a member.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use srv::{Domain, Service};
+use tokio::net::lookup_host;
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
+use urls::{Url, Urls};
+
+use crate::Config;
+
+/// The members in the records. This member is recognized by the address of a peer URL. The others
+/// have numbers until they publish their names.
+pub(super) async fn members(
+    config: &Config,
+    domain: &Domain,
+) -> Result<BTreeMap<String, Urls>, String> {
+    let mut own = BTreeMap::new();
+    for url in config.advertise_peer_urls.iter().filter(|url| !url.is_unix()) {
+        own.extend(addresses(url).await?.into_iter().map(|address| (address, url)));
+    }
+    let mut numbers =
+        (0_u32..).map(|number| number.to_string()).filter(|name| *name != config.name);
+    let mut listed = Vec::new();
+    for url in records(domain.clone()).await?.iter() {
+        // As in etcd, a record that cannot be used is skipped.
+        let Ok(found) = addresses(url).await.inspect_err(|why| skipped(why)) else { continue };
+        let name = match found.iter().find_map(|address| own.get(address)) {
+            Some(own) if own.scheme() == url.scheme() => config.name.clone(),
+            Some(own) => {
+                skipped(&format!(
+                    "bootstrap at {url} from DNS has scheme mismatch with expected peer {own}"
+                ));
+                continue;
+            }
+            None => numbers.next().expect("an answer has fewer records than there are numbers"),
+        };
+        let node = format!("{name}={url}");
+        info!("node" = node, "got bootstrap from DNS for etcd-server");
+        listed.push(node);
+    }
+    let members = urls::parse_cluster(&listed.join(",")).map_err(|error| error.to_string())?;
+    if !members.contains_key(&config.name) {
+        return Err(format!("cannot find local etcd member {:?} in SRV records", config.name));
+    }
+    Ok(members)
+}
+
+/// The URLs with and without TLS. Most domains have only one kind.
+async fn records(domain: Domain) -> Result<Urls, String> {
+    let found = spawn_blocking(move || domain.urls(Service::Peers)).await;
+    let urls = match found.map_err(|error| error.to_string())? {
+        [Ok(secure), Ok(plain)] => [secure, plain].concat(),
+        [Ok(urls), Err(why)] | [Err(why), Ok(urls)] => {
+            skipped(&why);
+            urls
+        }
+        [Err(secure), Err(plain)] => return Err(format!("{secure}; {plain}")),
+    };
+    Urls::parse(&urls).map_err(|error| error.to_string())
+}
+
+async fn addresses(url: &Url) -> Result<Vec<SocketAddr>, String> {
+    let found = lookup_host((url.host(), url.port())).await;
+    Ok(found.map_err(|error| format!("lookup {}: {error}", url.host()))?.collect())
+}
+
+fn skipped(why: &str) {
+    warn!("error" = why, "failed to resolve during SRV discovery");
+}

@@ -1,0 +1,36 @@
+//! `etcdctl downgrade` lowers the cluster's version, and raises it again.
+
+use integration::{Client, Cluster, Etcdctl, PATIENCE, Server, eventually};
+
+#[test]
+fn a_downgrade_is_enabled_survives_a_restart_and_is_cancelled() {
+    let mut cluster = Cluster::start(1);
+    let path = Server::under_test().beside("etcdctl");
+    let etcdctl = Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() };
+    let peer = Client::new(vec![cluster.members[0].peer_url.clone()]);
+    let wait_for = |path: &str, text: &str| {
+        eventually(PATIENCE, text, || match peer.page(path) {
+            Ok((200, page)) if page.contains(text) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    };
+    let succeeds = |action: &str, version: &str| {
+        let expected = format!("Downgrade {action} success, cluster version {version}\n");
+        assert_eq!(etcdctl.run(&["downgrade", action, "3.6"]), expected);
+    };
+    wait_for("version", r#""etcdcluster":"3.7.0""#);
+    succeeds("validate", "3.7");
+    wait_for("downgrade/enabled", "false");
+    succeeds("enable", "3.7");
+    let ready = cluster.members[0].process().wait_for_line("ready to downgrade", PATIENCE);
+    ready.expect("the leader lowers the version");
+    cluster.terminate(0);
+    cluster.start_all();
+    wait_for("downgrade/enabled", "true");
+    let status = etcdctl.json(&["endpoint", "status"]);
+    assert_eq!(status[0]["Status"]["downgradeInfo"]["targetVersion"], "3.6.0");
+    let refusal = etcdctl.attempt(&["downgrade", "enable", "3.5"]).expect_err("one is enabled");
+    assert!(refusal.contains("cluster has a downgrade job in progress"), "{refusal}");
+    succeeds("cancel", "3.6");
+    wait_for("version", r#""etcdcluster":"3.7.0""#);
+}
