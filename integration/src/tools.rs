@@ -180,6 +180,11 @@ impl Tools {
         self.existing("prometheus/bin")
     }
 
+    /// The program that `go tool pprof` runs.
+    pub fn pprof(&self) -> PathBuf {
+        self.existing("bin/pprof")
+    }
+
     /// The client program `client-go` or `client-rust`.
     pub fn client(&self, name: &str) -> PathBuf {
         self.existing(&format!("bin/{name}"))

@@ -3,11 +3,12 @@
 use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
+use server::ProfiledAllocator;
 
 /// The messages of a request are allocated on one thread and freed on another. With the system's
 /// allocator, this costs a fifth of the time of a put.
 #[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
+static ALLOCATOR: ProfiledAllocator<MiMalloc> = ProfiledAllocator(MiMalloc);
 
 fn main() -> ExitCode {
     // All flags and variables of etcd are text, so bytes that are not UTF-8 are replaced.

@@ -1,7 +1,7 @@
 //! Every flag of etcd 3.7: by its flag, by its variable, and by its key in a configuration file.
 //!
-//! A member starts with all flags that etcdd supports. `etcdd --help` marks the others, and the
-//! member must refuse them. So no flag is ignored silently.
+//! A member starts with all flags. It must warn of those that `etcdd --help` marks as without
+//! effect, so no flag is ignored silently.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -154,7 +154,7 @@ const ROWS: [Row; 111] = [
     inside("discovery-token", "a", "discovery-config.token", "a"),
     inside("discovery-user", "a", "discovery-config.client.auth.username", "a")
         .showing(r#""discovery-user":"a""#),
-    same("distributed-tracing-address", "127.0.0.1:1", ""),
+    same("distributed-tracing-address", "{collector}", ""),
     same("distributed-tracing-instance-id", "a", ""),
     same("distributed-tracing-sampling-rate", "7", ""),
     same("distributed-tracing-service-name", "a", ""),
@@ -286,7 +286,7 @@ enum Way {
 /// The folder and the addresses of a member.
 struct Place {
     dir: TempDir,
-    names: [(&'static str, String); 5],
+    names: [(&'static str, String); 6],
 }
 
 impl Place {
@@ -299,6 +299,7 @@ impl Place {
         let names = [
             ("{dir}", dir.path().display().to_string()),
             ("{client}", format!("https://{}", free_address())),
+            ("{collector}", free_address()),
             ("{http}", format!("https://{}", free_address())),
             ("{metrics}", format!("http://{}", free_address())),
             ("{peer}", format!("https://{}", free_address())),
@@ -364,7 +365,7 @@ fn help_of<'a>(help: &'a str, flag: &str) -> (&'a str, &'a str) {
     (line.unwrap_or_else(|| panic!("--{flag} is not in the help")), lines.next().unwrap_or(""))
 }
 
-fn help() -> String {
+pub(crate) fn help() -> String {
     let mut command = Command::new(&Server::under_test().path);
     let mut process = Process::spawn(command.arg("--help"), None);
     process.wait(PATIENCE).expect("the server prints its help");
@@ -372,7 +373,7 @@ fn help() -> String {
 }
 
 #[test]
-fn every_flag_of_etcd_works_or_is_refused() {
+fn every_flag_of_etcd_works_or_gets_a_warning() {
     if !Server::under_test().is_etcdd() {
         println!("only etcdd marks flags in its help");
         return;
@@ -381,24 +382,14 @@ fn every_flag_of_etcd_works_or_is_refused() {
     for flag in OTHERS {
         help_of(&help, flag);
     }
-    let is_missing = |row: &&Row| help_of(&help, row.flag).0.ends_with("(not supported yet)");
-    let (missing, supported): (Vec<&Row>, Vec<&Row>) = ROWS.iter().partition(is_missing);
-    let place = Place::new();
     for way in [Way::Flags, Way::Variables, Way::File] {
-        for row in missing.iter().filter(|row| way != Way::File || !row.key.is_empty()) {
-            let mut process = place.start(way, &[row]);
-            let status = process.wait(PATIENCE).unwrap_or_else(|why| panic!("{}: {why}", row.flag));
-            let text = process.lines().join("\n");
-            let is_told = text.contains("is not supported by this version of etcdd");
-            assert!(status.code() == Some(1) && is_told, "{way:?}, {}: {text}", row.flag);
-        }
         let excluded = if way == Way::File { COMMON_NAME } else { HOST_NAME };
-        let rows = supported.iter().copied().filter(|row| row.flag != excluded);
+        let rows = ROWS.iter().filter(|row| row.flag != excluded);
         let rows = rows.filter(|row| DISCOVERY.iter().all(|(flag, _)| *flag != row.flag));
         let rows: Vec<&Row> = rows.filter(|row| way != Way::File || !row.key.is_empty()).collect();
         check_member(way, &rows, &help);
     }
-    println!("{} flags work in each way, {} are refused", supported.len(), missing.len());
+    println!("{} flags work in each way", ROWS.len());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use integration::{Client, Cluster, Consistency, PATIENCE, free_address};
 use tempfile::TempDir;
 
 /// Sends a request over a new connection, and returns the whole answer.
-fn exchange(mut connection: impl Read + Write, request: &str) -> String {
+pub(crate) fn exchange(mut connection: impl Read + Write, request: &str) -> String {
     connection.write_all(request.as_bytes()).expect("the request is sent");
     let mut answer = String::new();
     connection.read_to_string(&mut answer).expect("the answer arrives");
@@ -23,7 +23,7 @@ fn range(host: &str, header: &str) -> String {
     )
 }
 
-fn connect(url: &str) -> TcpStream {
+pub(crate) fn connect(url: &str) -> TcpStream {
     let address = url.strip_prefix("http://").expect("the URL has no TLS");
     let stream = TcpStream::connect(address).expect("the member listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is positive");

@@ -140,6 +140,7 @@ const LAYERS: &[Layer] = &[
     ),
     // Servers, clients and the simulator.
     layer("crates/server/metrics", &[], &[]),
+    layer("crates/server/profile", &[], &[]),
     layer(
         "crates/server/host",
         &[
@@ -217,6 +218,7 @@ const LAYERS: &[Layer] = &[
             "crates/server/identity",
             "crates/server/host",
             "crates/server/metrics",
+            "crates/server/profile",
             "crates/core/mvcc",
             "crates/etcd/proto",
             "crates/core/state",
@@ -269,6 +271,7 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/go",
             "crates/server/host",
             "crates/server/identity",
+            "crates/server/profile",
             "crates/core/lease",
             "crates/transport/links",
             "crates/core/mvcc",

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::http::HeaderMap;
 
 use crate::room::Room;
+use crate::trace::Traces;
 
 /// Facts about a connection that are known before its first request.
 #[derive(Debug, Default)]
@@ -33,6 +34,7 @@ pub struct Caller {
     /// Whether a JSON gateway forwards the call. The certificate of the connection is the gateway's
     /// then, and does not tell who the client is.
     pub is_forwarded: bool,
+    pub(crate) traces: Traces,
 }
 
 impl Caller {
@@ -42,6 +44,7 @@ impl Caller {
             token: token(headers),
             requires_leader: headers.get("hasleader").is_some_and(|value| value == "true"),
             is_forwarded: headers.contains_key("grpcgateway-accept"),
+            traces: Traces::default(),
         }
     }
 

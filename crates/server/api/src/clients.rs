@@ -26,6 +26,7 @@ use crate::codec::Counted;
 use crate::messages::Messages;
 use crate::room::Kind;
 use crate::service::{Answers, Service};
+use crate::trace::Traces;
 use crate::unary::{self, Body};
 use crate::{error, gate, http, words};
 
@@ -117,8 +118,8 @@ where
             let request = boxed(request);
             return Box::pin(async move { Ok(Body::other(routes.other(request).await)) });
         };
-        let caller = Caller::new(&self.connection, request.headers());
-        Box::pin(async move { Ok(routes.answer(method, &caller, request).await) })
+        let mut caller = Caller::new(&self.connection, request.headers());
+        Box::pin(async move { Ok(routes.answer(method, &mut caller, request).await) })
     }
 }
 
@@ -162,7 +163,7 @@ impl Routes {
     pub(crate) async fn answer<B>(
         &self,
         method: Method,
-        caller: &Caller,
+        caller: &mut Caller,
         request: Request<B>,
     ) -> Response<Body>
     where
@@ -170,7 +171,9 @@ impl Routes {
         B::Error: Into<axum::BoxError>,
     {
         let monitor = &self.service.monitor;
-        let mut call = monitor.begin(method, request.headers());
+        let tracers = &self.service.tracers;
+        caller.traces = Traces::begin(tracers, method, request.headers(), &caller.connection);
+        let mut call = monitor.begin(method, request.headers(), caller.traces.clone());
         let admitted = gate::admit(method, caller, request.headers(), self.service.standing());
         let admitted = match admitted {
             Ok(()) => self.service.admit(method, caller).await,

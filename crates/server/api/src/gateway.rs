@@ -107,10 +107,10 @@ impl Routes {
             framed(&json::read(described.input(), &text)?).into()
         };
         let headers = metadata(&head.headers);
-        let caller = Caller::new(connection, &headers);
+        let mut caller = Caller::new(connection, &headers);
         let mut call = Request::new(body);
         *call.headers_mut() = headers;
-        let answer = self.answer(method, &caller, call).await;
+        let answer = self.answer(method, &mut caller, call).await;
         let (messages, kind) = (Messages::new(answer), described.output());
         let answers = Answers { messages, kind, connection: Arc::clone(connection) };
         if described.is_server_streaming() { Ok(lines(answers).await) } else { one(answers).await }
@@ -119,11 +119,13 @@ impl Routes {
 
 /// The gRPC metadata of a request, as far as this member uses it.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
-    const FORWARDED: [(&str, &str); 4] = [
+    const FORWARDED: [(&str, &str); 6] = [
         ("authorization", "authorization"),
         ("grpc-metadata-client-api-version", "client-api-version"),
         ("grpc-metadata-hasleader", "hasleader"),
         ("grpc-metadata-token", "token"),
+        ("grpc-metadata-traceparent", "traceparent"),
+        ("grpc-metadata-tracestate", "tracestate"),
     ];
     let forwarded = FORWARDED.into_iter().filter_map(|(name, metadata)| {
         Some((HeaderName::from_static(metadata), headers.get(name)?.clone()))

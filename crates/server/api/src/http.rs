@@ -20,7 +20,7 @@ use crate::clients::Routes;
 use crate::metrics_page::metrics;
 use crate::peer_pages::{downgrade_enabled, hash_kv, members};
 use crate::service::Service;
-use crate::{VERSION, error, gate, gateway, words};
+use crate::{VERSION, debug, error, gate, gateway, words};
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -49,7 +49,11 @@ impl Routes {
 
 /// The pages for clients.
 pub(crate) fn pages(service: Service) -> Router {
-    checks().route("/version", page(version)).fallback(no_call).with_state(service)
+    checks()
+        .route("/debug/vars", page(debug::vars))
+        .route("/version", page(version))
+        .fallback(no_call)
+        .with_state(service)
 }
 
 /// The pages for monitoring: the health checks and the metrics.
@@ -294,18 +298,18 @@ enum Freshness {
 }
 
 /// The query of a URL. The names and values that are used here need no decoding.
-struct Query(String);
+pub(crate) struct Query(pub(crate) String);
 
 impl Query {
     fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
     }
 
-    fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.pairs().filter(move |(key, _)| *key == name).map(|(_, value)| value)
     }
 
-    fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.values(name).next().is_some()
     }
 

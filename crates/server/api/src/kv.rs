@@ -33,6 +33,7 @@ impl Service {
             self.refuse_learner()?;
         }
         check::range(&request).map_err(error::of_invalid)?;
+        let _step = caller.traces.step("range", &request);
         let reading = Reading::begin(self.handle.figures(), self.options.slow_read);
         let answer = self.read_range(caller, &request).await;
         reading.end_range(&request, &answer);
@@ -47,6 +48,7 @@ impl Service {
         request: RangeRequest,
     ) -> Result<Answers<RangeStreamResponse>, Status> {
         check::range(&request).map_err(error::of_invalid)?;
+        let _step = caller.traces.step("range_streaming", &request);
         let range = RangeStream::new(request.clone(), self.options.request_bytes_max);
         let range = range.map_err(|refusal| match refusal {
             StreamRefusal::Filters => error::range_stream_filters(),
@@ -80,6 +82,7 @@ impl Service {
         request: PutRequest,
     ) -> Result<PutResponse, Status> {
         check::put(&request).map_err(error::of_invalid)?;
+        let _step = caller.traces.step("put", &request);
         let header = self.identify(caller).await?.header();
         let proposed = self.propose(Command { header, put: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Put);
@@ -93,6 +96,7 @@ impl Service {
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Status> {
         check::delete_range(&request).map_err(error::of_invalid)?;
+        let _step = caller.traces.step("delete_range", &request);
         let (header, delete_range) = (self.identify(caller).await?.header(), Some(request));
         let proposed = self.propose(Command { header, delete_range, ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, DeleteRange);
@@ -106,6 +110,7 @@ impl Service {
         request: TxnRequest,
     ) -> Result<TxnResponse, Status> {
         check::txn(&request, self.options.txn_ops_max).map_err(error::of_invalid)?;
+        let _step = caller.traces.step("txn", &request);
         let mut response = if state::is_read_only(&request) {
             let reading = Reading::begin(self.handle.figures(), self.options.slow_read);
             let answer = self.read_txn(caller, &request).await;
@@ -123,9 +128,10 @@ impl Service {
 
     pub(crate) async fn compact(
         &self,
-        _: &Caller,
+        caller: &Caller,
         request: CompactionRequest,
     ) -> Result<CompactionResponse, Status> {
+        let _step = caller.traces.step("compact", &request);
         let (revision, physical) = (Revision(request.revision), request.physical);
         let proposed = self.propose(Command { compaction: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Compact);

@@ -34,12 +34,13 @@ const RENEWALS_MAX: usize = 128;
 impl Service {
     pub(crate) async fn lease_grant(
         &self,
-        _: &Caller,
+        caller: &Caller,
         mut request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
         if request.id == 0 {
             request.id = self.fresh_lease_id();
         }
+        let _step = caller.traces.step("lease_grant", &request);
         let command = Command { lease_grant: Some(request), ..Command::default() };
         let mut response = expect_outcome!(self.propose(command).await?, LeaseGrant);
         self.complete(&mut response.header);
@@ -51,6 +52,7 @@ impl Service {
         caller: &Caller,
         request: LeaseRevokeRequest,
     ) -> Result<LeaseRevokeResponse, Status> {
+        let _step = caller.traces.step("lease_revoke", &LeaseId(request.id));
         let header = self.identify(caller).await?.header();
         let command = Command { header, lease_revoke: Some(request), ..Command::default() };
         let mut response = expect_outcome!(self.propose(command).await?, LeaseRevoke);
@@ -168,6 +170,7 @@ impl Service {
         caller: &Caller,
         id: LeaseId,
     ) -> Result<LeaseKeepAliveResponse, Status> {
+        let _step = caller.traces.step("lease_renew", &id);
         let identity = self.require_user(caller).await?;
         self.require_renewable(identity, id).await?;
         // The header is made before the renewal. So its revision is not later than a deletion that

@@ -4,12 +4,13 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
-use metrics::{Buckets, Counter, Gauge, Histogram, Page};
+use metrics::{Buckets, Counter, Gauge, Histogram, Page, PerThread};
 use proto::Method;
 use tonic::{Code, Status};
 use watch::{Body, Response};
 
 use crate::calls::{Streams, streams};
+use crate::trace::Traces;
 
 /// Which figures are shown: `--metrics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub enum Extent {
 }
 
 /// The codes of gRPC, by their numbers, with the names that Go gives them.
-const CODES: [&str; 17] = [
+pub(crate) const CODES: [&str; 17] = [
     "OK",
     "Canceled",
     "Unknown",
@@ -146,11 +147,15 @@ pub(crate) fn note_broken(status: Status, count: &Counter) -> Status {
     status
 }
 
-/// The calls of one method. The counts that each call changes come first, so that they share a line
-/// of the processor's cache.
+/// The calls of one method.
 #[derive(Debug)]
-#[repr(align(64))]
 struct Calls {
+    counts: PerThread<Counts>,
+    took: Option<Histogram>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
     started: Counter,
     received_bytes: Counter,
     sent_bytes: Counter,
@@ -159,14 +164,13 @@ struct Calls {
     sent: Counter,
     /// By the number of the code.
     ended: [Counter; CODES.len()],
-    took: Option<Histogram>,
 }
 
 /// The calls of clients with one version.
 #[derive(Debug)]
 struct Version {
     name: Box<str>,
-    unary: Counter,
+    unary: Box<PerThread<Counter>>,
     streams: Counter,
 }
 
@@ -182,7 +186,7 @@ struct Check {
 
 impl Version {
     fn new(name: &str) -> Self {
-        Self { name: name.into(), unary: Counter::default(), streams: Counter::default() }
+        Self { name: name.into(), unary: Box::default(), streams: Counter::default() }
     }
 }
 
@@ -191,15 +195,7 @@ impl Monitor {
         let bounds = CALL_MS.map(Duration::from_millis);
         let took =
             || (extent == Extent::Extensive).then(|| Histogram::new(Buckets::up_to(&bounds)));
-        let calls = |_| Calls {
-            started: Counter::default(),
-            received_bytes: Counter::default(),
-            sent_bytes: Counter::default(),
-            received: Counter::default(),
-            sent: Counter::default(),
-            ended: Default::default(),
-            took: took(),
-        };
+        let calls = |_| Calls { counts: PerThread::default(), took: took() };
         Self {
             methods: Method::all().map(calls).collect(),
             versions: [const { OnceLock::new() }; VERSIONS_MAX],
@@ -215,17 +211,21 @@ impl Monitor {
         }
     }
 
-    /// Counts a call that begins.
-    pub(crate) fn begin(&self, method: Method, headers: &HeaderMap) -> Call<&Self> {
-        self.methods[method as usize].started.add(1);
+    /// Counts a call that begins. Its traces end with it.
+    pub(crate) fn begin(&self, method: Method, headers: &HeaderMap, traces: Traces) -> Call<&Self> {
+        self.counts(method).started.add(1);
         let version = headers.get("client-api-version").and_then(|value| value.to_str().ok());
         let version = version.map_or(&self.unversioned, |name| self.version(name));
         let count = match streams(method) {
-            Streams::None => &version.unary,
+            Streams::None => version.unary.own(),
             Streams::FromServer | Streams::Both => &version.streams,
         };
         count.add(1);
-        Call { monitor: self, method, began: Instant::now(), is_open: true }
+        Call { monitor: self, method, began: Instant::now(), is_open: true, traces }
+    }
+
+    fn counts(&self, method: Method) -> &Counts {
+        self.methods[method as usize].counts.own()
     }
 
     fn version(&self, name: &str) -> &Version {
@@ -240,23 +240,23 @@ impl Monitor {
 
     /// Counts the message of a request.
     pub(crate) fn received(&self, method: Method, bytes: usize) {
-        self.methods[method as usize].received_bytes.add(bytes as u64);
+        self.counts(method).received_bytes.add(bytes as u64);
     }
 
     /// Counts the message of an answer.
     pub(crate) fn sent(&self, method: Method, bytes: usize) {
-        self.methods[method as usize].sent_bytes.add(bytes as u64);
+        self.counts(method).sent_bytes.add(bytes as u64);
     }
 
     /// Counts a message that was received on a stream.
     pub(crate) fn streamed_in(&self, method: Method, bytes: usize) {
-        self.methods[method as usize].received.add(1);
+        self.counts(method).received.add(1);
         self.received(method, bytes);
     }
 
     /// Counts a message that is sent on a stream.
     pub(crate) fn streamed_out(&self, method: Method, bytes: usize) {
-        self.methods[method as usize].sent.add(1);
+        self.counts(method).sent.add(1);
         self.sent(method, bytes);
     }
 
@@ -279,6 +279,7 @@ pub(crate) struct Call<M: AsRef<Monitor>> {
     method: Method,
     began: Instant,
     is_open: bool,
+    traces: Traces,
 }
 
 impl AsRef<Self> for Monitor {
@@ -299,7 +300,8 @@ impl<M: AsRef<Monitor>> Call<M> {
             return;
         }
         let calls = &self.monitor.as_ref().methods[self.method as usize];
-        calls.ended[code as usize].add(1);
+        calls.counts.own().ended[code as usize].add(1);
+        self.traces.end(code);
         if let Some(took) = &calls.took {
             took.took(self.began.elapsed());
         }
@@ -310,8 +312,8 @@ impl Call<&Monitor> {
     /// The same call for a stream, which outlives the request's future.
     pub(crate) fn kept(mut self, monitor: &Arc<Monitor>) -> Call<Arc<Monitor>> {
         self.is_open = false;
-        let (method, began) = (self.method, self.began);
-        Call { monitor: Arc::clone(monitor), method, began, is_open: true }
+        let (method, began, traces) = (self.method, self.began, self.traces.clone());
+        Call { monitor: Arc::clone(monitor), method, began, is_open: true, traces }
     }
 }
 
@@ -327,8 +329,8 @@ impl Monitor {
         for method in Method::all() {
             self.methods[method as usize].show(page, method);
         }
-        let total = |count: fn(&Calls) -> &Counter| {
-            self.methods.iter().map(|calls| count(calls).get()).sum::<u64>()
+        let total = |count: fn(&Counts) -> &Counter| {
+            self.methods.iter().map(|calls| calls.counts.sum(|own| count(own).get())).sum::<u64>()
         };
         let (received, sent) =
             (total(|calls| &calls.received_bytes), total(|calls| &calls.sent_bytes));
@@ -336,8 +338,8 @@ impl Monitor {
         page.add("etcd_network_client_grpc_sent_bytes_total", &[], sent);
         let versions = self.versions.iter().filter_map(OnceLock::get).chain([&self.unversioned]);
         for Version { name, unary, streams } in versions {
-            for (kind, count) in [("unary", unary), ("stream", streams)] {
-                if count.get() > 0 {
+            for (kind, count) in [("unary", unary.sum(Counter::get)), ("stream", streams.get())] {
+                if count > 0 {
                     let labels = [("client_api_version", &**name), ("type", kind)];
                     page.add("etcd_server_client_requests_total", &labels, count);
                 }
@@ -376,7 +378,7 @@ impl Monitor {
 impl Calls {
     fn show(&self, page: &mut Page, method: Method) {
         let (service, name) = method.path()[1..].split_once('/').expect("a path has two parts");
-        let started = self.started.get();
+        let started = self.counts.sum(|counts| counts.started.get());
         // As in etcd, these services appear with their first call.
         if started == 0 && matches!(service, "v3lockpb.Lock" | "v3electionpb.Election") {
             return;
@@ -388,15 +390,19 @@ impl Calls {
         };
         let labels = [("grpc_method", name), ("grpc_service", service), ("grpc_type", kind)];
         let mut ended = 0;
-        for (code, count) in CODES.into_iter().zip(&self.ended) {
+        for (number, code) in CODES.into_iter().enumerate() {
+            let count = self.counts.sum(|counts| counts.ended[number].get());
             let [method, service, kind] = labels;
             let labels = [("grpc_code", code), method, service, kind];
             page.add("grpc_server_handled_total", &labels, count);
-            ended += count.get();
+            ended += count;
         }
         let (received, sent) = match streams(method) {
             Streams::None => (started, ended),
-            Streams::FromServer | Streams::Both => (self.received.get(), self.sent.get()),
+            Streams::FromServer | Streams::Both => (
+                self.counts.sum(|counts| counts.received.get()),
+                self.counts.sum(|counts| counts.sent.get()),
+            ),
         };
         page.add("grpc_server_started_total", &labels, started.max(ended));
         page.add("grpc_server_msg_received_total", &labels, received);

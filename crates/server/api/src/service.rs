@@ -24,6 +24,7 @@ use crate::lease::Renewable;
 use crate::locks::Locks;
 use crate::metrics_page::Facts;
 use crate::monitor::{Extent, Monitor};
+use crate::trace::Tracer;
 use crate::{error, gate, http};
 
 /// The limits and timeouts of the API.
@@ -71,6 +72,7 @@ pub(crate) struct Service {
     pub(crate) renewable: Renewable,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) facts: Arc<Facts>,
+    pub(crate) tracers: Arc<[Arc<dyn Tracer>]>,
 }
 
 /// A stream of answers.
@@ -86,7 +88,8 @@ impl Service {
         let ends = Ends::new(handle.clone(), options.election_timeout, stopping);
         let (logins, monitor) = (Arc::new(logins), Arc::new(Monitor::new(options.metrics)));
         let (locks, renewable) = (Locks::new(), Renewable::default());
-        Self { handle, options, ends, logins, locks, renewable, monitor, facts: Arc::default() }
+        let (facts, tracers) = (Arc::default(), Arc::default());
+        Self { handle, options, ends, logins, locks, renewable, monitor, facts, tracers }
     }
 
     /// The member's state for the checks in `gate.rs`.
@@ -229,6 +232,12 @@ impl Api {
     pub fn with_facts(self, facts: Facts) -> Self {
         let Self(service) = self;
         Self(Service { facts: Arc::new(facts), ..service })
+    }
+
+    /// The same API, which reports each call to these tracers.
+    #[must_use]
+    pub fn with_tracers(self, tracers: &[Arc<dyn Tracer>]) -> Self {
+        Self(Service { tracers: tracers.into(), ..self.0 })
     }
 
     /// The service for clients. It answers calls of etcd's services, the JSON gateway and the API's

@@ -156,6 +156,7 @@ impl Watching {
     fn pass_on(&mut self, request: WatchRequest) -> Result<(), host::Error> {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
+                let _step = self.caller.traces.step("watch", &request);
                 let filtered = |kind| request.filters.contains(&i32::from(kind));
                 self.changes.create(Create {
                     id: WatchId(request.watch_id),

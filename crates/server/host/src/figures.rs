@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use metrics::{Buckets, Counter, Gauge, Histogram};
+use metrics::{Buckets, Counter, Gauge, Histogram, PerThread};
 use raftlog::WriteCost;
 use state::{Compacted, Kind, Tally};
 use units::NodeId;
@@ -35,7 +35,7 @@ pub struct Figures {
     /// The transactions with several ranges that clients have read.
     pub txn_reads: Counter,
     pub(crate) applies: ByKind,
-    pub(crate) proposals_pending: Gauge,
+    pub(crate) proposals_pending: PerThread<Gauge>,
     pub(crate) proposals_failed: Counter,
     pub(crate) late_heartbeats: Counter,
     pub(crate) reads_failed: Counter,
@@ -146,7 +146,7 @@ impl Default for Figures {
             range_reads: Counter::default(),
             txn_reads: Counter::default(),
             applies: ByKind::new(|| durations(1, 20)),
-            proposals_pending: Gauge::default(),
+            proposals_pending: PerThread::default(),
             proposals_failed: Counter::default(),
             late_heartbeats: Counter::default(),
             reads_failed: Counter::default(),

@@ -42,18 +42,19 @@ impl Drop for Waiting<'_> {
 }
 
 /// A proposal that waits for its outcome, for metrics.
-struct Pending<'a>(&'a Figures);
+struct Pending<'a>(&'a metrics::Gauge);
 
 impl<'a> Pending<'a> {
     fn new(figures: &'a Figures) -> Self {
-        figures.proposals_pending.add(1);
-        Self(figures)
+        let pending = figures.proposals_pending.own();
+        pending.add(1);
+        Self(pending)
     }
 }
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        self.0.proposals_pending.add(-1);
+        self.0.add(-1);
     }
 }
 

@@ -3,6 +3,10 @@
 use std::time::Duration;
 
 use crate::number::Counter;
+use crate::per_thread::PerThread;
+
+/// The most bounds of a histogram. That of the TTLs of leases has so many.
+const BOUNDS_MAX: usize = 24;
 
 /// Nanoseconds of a second and of a millisecond.
 const SECOND: u64 = 1_000_000_000;
@@ -50,17 +54,26 @@ impl Buckets {
 #[derive(Debug)]
 pub struct Histogram {
     buckets: Buckets,
-    /// The values up to each bound that are above the one before. The last number has no bound.
-    counts: Box<[Counter]>,
+    values: Box<PerThread<Values>>,
+}
+
+#[derive(Debug, Default)]
+struct Values {
+    /// The values up to each bound that are above the one before. Larger values follow them.
+    counts: [Counter; BOUNDS_MAX + 1],
     sum: Counter,
 }
 
 impl Histogram {
     /// A histogram without values.
+    ///
+    /// # Panics
+    ///
+    /// When there are more than 24 bounds.
     #[must_use]
     pub fn new(buckets: Buckets) -> Self {
-        let counts = (0..=buckets.bounds.len()).map(|_| Counter::default()).collect();
-        Self { buckets, counts, sum: Counter::default() }
+        assert!(buckets.bounds.len() <= BOUNDS_MAX, "too many bounds: {buckets:?}");
+        Self { buckets, values: Box::default() }
     }
 
     /// Counts a duration.
@@ -81,21 +94,22 @@ impl Histogram {
     /// How many values were counted.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.counts.iter().map(Counter::get).sum()
+        self.values.sum(|values| values.counts.iter().map(Counter::get).sum())
     }
 
     fn add(&self, value: u64, times: u64) {
         let bucket = self.buckets.bounds.partition_point(|bound| *bound < value);
-        self.counts[bucket].add(times);
-        self.sum.add(value.saturating_mul(times));
+        let values = self.values.own();
+        values.counts[bucket].add(times);
+        values.sum.add(value.saturating_mul(times));
     }
 
     /// Each bound with the number of values up to it, and infinity at the end.
     pub(crate) fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
         let bounds = self.buckets.bounds.iter().map(|bound| self.shown(*bound));
         let bounds = bounds.chain([f64::INFINITY]);
-        let counts = self.counts.iter().scan(0, |sum, count| {
-            *sum += count.get();
+        let counts = (0..=BOUNDS_MAX).scan(0, |sum, bucket| {
+            *sum += self.values.sum(|values| values.counts[bucket].get());
             Some(*sum)
         });
         bounds.zip(counts)
@@ -103,7 +117,7 @@ impl Histogram {
 
     /// The sum of all values.
     pub(crate) fn sum(&self) -> f64 {
-        self.shown(self.sum.get())
+        self.shown(self.values.sum(|values| values.sum.get()))
     }
 
     fn shown(&self, value: u64) -> f64 {

@@ -26,9 +26,11 @@
 mod histogram;
 mod number;
 mod page;
+mod per_thread;
 mod process;
 
 pub use histogram::{Buckets, Histogram};
 pub use number::{Counter, Gauge, Number};
 pub use page::Page;
-pub use process::add_process;
+pub use per_thread::PerThread;
+pub use process::{add_process, descriptors_max, heap_bytes};

@@ -7,7 +7,8 @@ use crate::histogram::Histogram;
 use crate::number::{Number, text};
 
 /// All families that a page can show, one a line: the name, the type and the help text. All three
-/// are etcd's, because dashboards and alert rules depend on them.
+/// are etcd's, because dashboards and alert rules depend on them. Only the families `etcdd_*` are
+/// not in etcd.
 const FAMILIES: &str = include_str!("families.txt");
 
 /// Collects figures, and writes them in Prometheus' text format.

@@ -32,12 +32,25 @@ pub fn add_process(page: &mut Page) {
     add_network(page);
 }
 
+/// The most files that this process can open, if the system reports it.
+#[must_use]
+pub fn descriptors_max() -> Option<u64> {
+    limit("Max open files")
+}
+
+/// The resident memory that belongs to no file, if the system reports it. Apart from the stacks of
+/// a few threads, this is the heap.
+#[must_use]
+pub fn heap_bytes() -> Option<u64> {
+    status("RssAnon:")
+}
+
 impl Descriptors {
     fn read() -> Option<Self> {
         let open = fs::read_dir("/proc/self/fd").ok()?.count();
         // Reading the directory opens it, which is one of the descriptors.
         let open = u64::try_from(open).ok()?.saturating_sub(1);
-        Some(Self { open, max: limit("Max open files")? })
+        Some(Self { open, max: descriptors_max()? })
     }
 }
 
@@ -66,22 +79,28 @@ fn add_times(page: &mut Page) {
 
 /// Adds the memory and the threads of the process.
 fn add_memory(page: &mut Page) {
-    let Ok(status) = fs::read_to_string("/proc/self/status") else { return };
-    for line in status.lines() {
-        let Some((name, value)) = line.split_once(':') else { continue };
-        let (family, unit) = match name {
-            "VmRSS" => ("process_resident_memory_bytes", 1_024),
-            "VmSize" => ("process_virtual_memory_bytes", 1_024),
-            "Threads" => ("go_threads", 1),
-            _ => continue,
-        };
-        let number = value.split_whitespace().next().and_then(|word| word.parse::<u64>().ok());
+    for (family, number) in [
+        ("process_resident_memory_bytes", status("VmRSS:")),
+        ("process_virtual_memory_bytes", status("VmSize:")),
+        ("go_memstats_heap_inuse_bytes", heap_bytes()),
+        ("go_threads", status("Threads:")),
+    ] {
         if let Some(number) = number {
-            page.add(family, &[], number * unit);
+            page.add(family, &[], number);
         }
     }
     let memory_max = limit("Max address space").unwrap_or(u64::MAX);
     page.add("process_virtual_memory_max_bytes", &[], memory_max);
+}
+
+/// A row of the process's status. Sizes are in bytes.
+fn status(row: &str) -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let value = status.lines().find_map(|line| line.strip_prefix(row))?.trim();
+    match value.strip_suffix(" kB") {
+        Some(kib) => kib.parse::<u64>().ok().map(|kib| kib << 10),
+        None => value.parse().ok(),
+    }
 }
 
 /// When the machine has started, in seconds since 1970.

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod compaction;
+mod diagnostics;
 mod file;
 mod flags;
 mod gates;
@@ -27,9 +28,8 @@ use crate::Error;
 
 pub use self::cluster::ClusterConfig;
 pub use self::compaction::AutoCompaction;
-pub(crate) use self::flags::{
-    Asked, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse, without_secrets,
-};
+pub use self::diagnostics::{DiagnosticsConfig, TracingConfig};
+pub(crate) use self::flags::{Asked, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse};
 pub use self::http::HttpConfig;
 pub(crate) use self::logging::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
 
@@ -52,6 +52,8 @@ pub struct Config {
     pub listen_metrics_urls: Option<Urls>,
     /// `--metrics`: whether `/metrics` also shows how long calls take.
     pub extensive_metrics: bool,
+    /// The flags for profiles and traces.
+    pub diagnostics: DiagnosticsConfig,
     /// `--advertise-client-urls`
     pub advertise_client_urls: Urls,
     /// `--initial-advertise-peer-urls`
@@ -239,6 +241,8 @@ pub enum BadConfig {
     TlsProtocol(tls::BadProtocol),
     /// `--max-learners` is negative, or the cluster has more learners than it allows.
     TooManyLearners,
+    /// Distributed tracing cannot be started. The text says why.
+    Tracing(String),
 }
 
 impl fmt::Display for BadConfig {
@@ -303,6 +307,10 @@ impl fmt::Display for BadConfig {
             Self::Tls(error) => error.fmt(f),
             Self::TlsProtocol(error) => error.fmt(f),
             Self::TooManyLearners => f.write_str("membership: too many learner members in cluster"),
+            // The spelling is etcd's.
+            Self::Tracing(why) => {
+                write!(f, "distributed tracing configurition is not valid: ({why})")
+            }
         }
     }
 }
@@ -383,6 +391,7 @@ impl Config {
             socket_reuse_port: settings.bool("socket-reuse-port"),
             listen_metrics_urls: settings.urls_if_any("listen-metrics-urls"),
             extensive_metrics: settings.text("metrics") == "extensive",
+            diagnostics: DiagnosticsConfig::from_settings(settings)?,
             advertise_client_urls: settings.urls("advertise-client-urls"),
             advertise_peer_urls: settings.urls("initial-advertise-peer-urls"),
             cluster: ClusterConfig::from_settings(settings)?,
@@ -394,8 +403,7 @@ impl Config {
             initial_election_tick_advance: settings.bool("initial-election-tick-advance"),
             pre_vote: settings.bool("pre-vote"),
             strict_reconfig_check: settings.bool("strict-reconfig-check"),
-            learners_max: usize::try_from(settings.int("max-learners"))
-                .map_err(|_| BadConfig::TooManyLearners)?,
+            learners_max: learners_max(settings.int("max-learners"))?,
             snapshot_count: settings.uint("snapshot-count"),
             snapshots_max: settings.uint("max-snapshots"),
             wals_max: settings.uint("max-wals"),
@@ -605,6 +613,10 @@ fn data_dir(given: &str, name: &str) -> PathBuf {
 /// The limit in bytes. A negative number means no limit, and 0 means the default.
 fn quota(bytes: i64) -> Option<u64> {
     if bytes == 0 { Some(QUOTA_BYTES_DEFAULT) } else { u64::try_from(bytes).ok() }
+}
+
+fn learners_max(number: i64) -> Result<usize, BadConfig> {
+    usize::try_from(number).map_err(|_| BadConfig::TooManyLearners)
 }
 
 fn bytes(megabytes: u64) -> u64 {

@@ -33,6 +33,7 @@ mod bootstrap;
 mod config;
 mod conversion;
 mod corruption;
+mod diagnostics;
 mod discovery;
 mod error;
 pub mod guide;
@@ -46,7 +47,8 @@ mod start;
 
 pub use assembly::Assembly;
 pub use config::{
-    AutoCompaction, BadConfig, ClusterConfig, ClusterState, Config, HttpConfig, LeaseCheckpoints,
+    AutoCompaction, BadConfig, ClusterConfig, ClusterState, Config, DiagnosticsConfig, HttpConfig,
+    LeaseCheckpoints, TracingConfig,
 };
 pub use conversion::Conversion;
 pub use datadir::{
@@ -60,6 +62,7 @@ pub use parts::{
     Carrier, ConsensusPart, Parts, Passage, TransportOptions, TransportPart, TransportSite,
     Visiting, Visitors,
 };
+pub use profile::ProfiledAllocator;
 pub use run::{run, run_of};
 /// The TLS settings in [`Config`] and [`TransportSite`].
 pub use tls;

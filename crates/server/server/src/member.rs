@@ -18,11 +18,16 @@ use urls::Urls;
 
 use crate::assemble::{AmongPeers, Plan};
 use crate::assembly::Settled;
+use crate::diagnostics::Diagnostics;
 use crate::parts::Chosen;
 use crate::run::GO_VERSION;
 use crate::security::Security;
 use crate::start::{begin, blocking};
 use crate::{Assembly, Config, Error, HttpConfig, corruption};
+
+/// etcd warns of higher limits than these, and operators search their logs for its lines.
+const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
+const RECOMMENDED_QUOTA_BYTES: u64 = 8 << 30;
 
 /// A running member. It serves its peers from the start, and its clients after it has joined its
 /// cluster. If it is dropped before [`stop`](Self::stop) is called, it ends as if its process was
@@ -36,6 +41,7 @@ pub struct Member {
     /// The server for the metrics URLs, if there are any.
     checks: Option<Serving>,
     peers: Serving,
+    diagnostics: Diagnostics,
 }
 
 /// A running server, and the channel that stops it.
@@ -57,6 +63,7 @@ impl Member {
     pub(crate) async fn assemble(settled: Settled) -> Result<Self, Error> {
         let Settled { config, chosen, routes } = settled;
         let logins = logins(&config)?;
+        let diagnostics = Diagnostics::start(&config.diagnostics)?;
         info!(
             "listen-peer-urls" = ?config.listen_peer_urls.to_strings(),
             "configuring peer listeners"
@@ -70,14 +77,9 @@ impl Member {
         );
         // As with etcd, clients can connect from here on, and wait until the member has joined.
         let clients = Bound::bind(&config.listen_client_urls, ports).await?.listen()?;
-        let pages = match &config.http.listen_urls {
-            Some(urls) => Some(Bound::bind(urls, ports).await?.listen()?),
-            None => None,
-        };
-        let checks = match &config.listen_metrics_urls {
-            Some(urls) => Some(Bound::bind(urls, ports).await?),
-            None => None,
-        };
+        let pages = bind_if_any(config.http.listen_urls.as_ref(), ports).await?;
+        let pages = pages.map(Bound::listen).transpose()?;
+        let checks = bind_if_any(config.listen_metrics_urls.as_ref(), ports).await?;
         let data = DataDir::look(&config.site(), &chosen.stores)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;
@@ -103,7 +105,9 @@ impl Member {
         }
         let stop = watch::Sender::new(false);
         let api = api_of(&handle, &plan, logins, stop.subscribe());
-        let client_routes = api.clients(access(&config.http), routes(&handle));
+        let api = api.with_tracers(&diagnostics.tracers);
+        let routes = routes(&handle).merge(diagnostics.pages.clone());
+        let client_routes = api.clients(access(&config.http), routes);
         let stop_peers = watch::Sender::new(false);
         let serving = peers.listen()?.and(carried.visitors).serve(
             for_all_clients(carried.served.merge(api.peers())),
@@ -127,7 +131,7 @@ impl Member {
         });
         info!("ready to serve client requests");
         announce(config);
-        Ok(Self { plan, handle, clients, pages, checks, peers })
+        Ok(Self { plan, handle, clients, pages, checks, peers, diagnostics })
     }
 
     /// The interface for programs that embed the member: propose, read, watch, and query its state.
@@ -159,7 +163,7 @@ impl Member {
     ///
     /// When the member fails while it stops.
     pub async fn stop(self) -> Result<(), Error> {
-        let Self { plan, handle, clients, pages, checks, peers } = self;
+        let Self { plan, handle, clients, pages, checks, peers, diagnostics } = self;
         let config = &plan.config;
         let closing = |message: &str| {
             info!(
@@ -182,6 +186,7 @@ impl Member {
         if let Some(checks) = checks {
             checks.end().await;
         }
+        diagnostics.stop().await;
         closing("closed etcd server");
         match ending {
             Ending::Asked | Ending::Removed => Ok(()),
@@ -190,7 +195,12 @@ impl Member {
     }
 }
 
-/// Logs the settings, and warns if a part keeps nothing on disk.
+async fn bind_if_any(urls: Option<&Urls>, ports: Ports) -> Result<Option<Bound>, Error> {
+    let Some(urls) = urls else { return Ok(None) };
+    Ok(Some(Bound::bind(urls, ports).await?))
+}
+
+/// Logs the settings, and warns if a limit is very high or a part keeps nothing on disk.
 fn introduce(config: &Config, chosen: &Chosen, data: &DataDir) {
     let fields = config.shown(data.has_log);
     let fields = fields.into_iter().map(|(name, value)| format!("\"{name}\":{value}"));
@@ -204,6 +214,20 @@ fn introduce(config: &Config, chosen: &Chosen, data: &DataDir) {
             "unable to set a member local address due to lack of suitable local addresses"
         ),
         None => {}
+    }
+    if config.request_bytes_max > RECOMMENDED_REQUEST_BYTES {
+        warn!(
+            "max-request-bytes" = config.request_bytes_max,
+            "recommended-request-bytes" = RECOMMENDED_REQUEST_BYTES,
+            "exceeded recommended request limit"
+        );
+    }
+    if config.quota_bytes > Some(RECOMMENDED_QUOTA_BYTES) {
+        warn!(
+            "quota-size-bytes" = config.quota_bytes,
+            "quota-maximum-size-bytes" = RECOMMENDED_QUOTA_BYTES,
+            "quota exceeds the maximum value"
+        );
     }
     if !(chosen.stores.log.keeps() && chosen.stores.engine.keeps()) {
         warn!(

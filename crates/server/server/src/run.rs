@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use api::secrets::without_secrets;
 use datadir::raise_descriptors_max;
 use host::Ending;
 use tokio::signal::unix::{SignalKind, signal};
@@ -13,7 +14,6 @@ use tracing::{Dispatch, info, warn};
 use crate::assembly::Settled;
 use crate::config::{
     Asked, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse,
-    without_secrets,
 };
 use crate::log::{Log, last_word};
 use crate::{Assembly, BadConfig, Config, Error, LeaseCheckpoints, Member, notify};

@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use metrics::{Buckets, Histogram, Page};
+use metrics::{Buckets, Gauge, Histogram, Page};
 use mvcc::Interval;
 use proto::etcdserverpb::AlarmType;
 use state::{Kind, Published};
@@ -96,9 +96,12 @@ impl Shared {
     }
 
     fn show_storage(&self, page: &mut Page, published: &Published) {
-        let in_use = published.size();
+        let (in_use, engine) = (published.size(), self.stores.stats());
+        page.add("etcdd_engine_disk_bytes", &[], engine.disk_bytes);
+        page.add("etcdd_engine_live_bytes", &[], engine.live_bytes);
+        page.add("etcdd_engine_memory_bytes", &[], engine.memory_bytes);
         // The engine's files may not contain the newest writes yet.
-        let size = self.stores.stats().disk_bytes.max(in_use);
+        let size = engine.disk_bytes.max(in_use);
         page.add("etcd_mvcc_db_total_size_in_bytes", &[], size);
         page.add("etcd_mvcc_db_total_size_in_use_in_bytes", &[], in_use);
         let quota = self.config.state.quota_bytes;
@@ -208,8 +211,8 @@ impl Figures {
         ] {
             page.add(name, &[], count);
         }
+        page.add("etcd_server_proposals_pending", &[], self.proposals_pending.sum(Gauge::get));
         for (name, number) in [
-            ("etcd_server_proposals_pending", &self.proposals_pending),
             ("etcd_server_snapshot_apply_in_progress_total", &self.snapshot_installs),
             ("etcd_disk_defrag_inflight", &self.engine.defragmenting),
             ("etcd_debugging_mvcc_pending_events_total", &self.events_pending),

@@ -8,6 +8,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use api::secrets::{HIDDEN, SECRETS};
+
 use super::file::ConfigFile;
 use super::gates::Gates;
 use super::table::{FLAGS, Flag, Group, IGNORED, Support};
@@ -121,7 +123,6 @@ pub(crate) fn parse(
         Some(file) => settings = Settings::from_file(&file, settings.remarks)?,
         None => settings.take_variables(variables)?,
     }
-    settings.check_support()?;
     settings.remark_idle();
     Ok(Asked::Run(settings))
 }
@@ -266,18 +267,6 @@ impl Settings {
         Ok(())
     }
 
-    /// Rejects settings that this server does not support, so that it never silently ignores one.
-    fn check_support(&self) -> Result<(), Misuse> {
-        let defaults = Self::defaults();
-        let unsupported = FLAGS.iter().find(|flag| {
-            flag.support == Support::Missing
-                && self.values.get(flag.name) != defaults.values.get(flag.name)
-        });
-        let Some(flag) = unsupported else { return Ok(()) };
-        let asked = self.as_given(flag.name);
-        Err(Misuse::Refused(format!("{asked} is not supported by this version of etcdd")))
-    }
-
     /// Adds a remark for each setting that has no effect.
     fn remark_idle(&mut self) {
         let is_idle =
@@ -371,23 +360,6 @@ pub(super) fn find(name: &str) -> Option<&'static Flag> {
     Some(&FLAGS[at])
 }
 
-/// Flags whose values can contain a password.
-const SECRETS: [&str; 2] = ["discovery-password", "discovery-user"];
-
-/// Replaces such a value in the log.
-const HIDDEN: &str = "(hidden)";
-
-/// The arguments as the log shows them.
-pub(crate) fn without_secrets(arguments: &[String]) -> Vec<String> {
-    let is_secret = |flag: &str| SECRETS.contains(&flag.trim_start_matches('-'));
-    let shown = |(at, argument): (usize, &String)| match argument.split_once('=') {
-        _ if at > 0 && is_secret(&arguments[at - 1]) => HIDDEN.to_owned(),
-        Some((flag, _)) if is_secret(flag) => format!("{flag}={HIDDEN}"),
-        _ => argument.clone(),
-    };
-    arguments.iter().enumerate().map(shown).collect()
-}
-
 fn not_a_flag(argument: &str) -> Misuse {
     Misuse::Refused(format!("{argument:?} is not a valid flag"))
 }
@@ -421,13 +393,12 @@ pub(crate) fn help() -> String {
     for group in Group::ALL {
         help.push_str(&format!("\n{}:\n", group.title()));
         for flag in FLAGS.iter().filter(|flag| flag.group == group) {
-            let (support, about) = match flag.support {
-                Support::Full => ("", ""),
-                Support::Missing => (" (not supported yet)", ""),
-                Support::WithoutEffect => ("", "no effect: "),
+            let about = match flag.support {
+                Support::Full => "",
+                Support::WithoutEffect => "no effect: ",
             };
             help.push_str(&format!(
-                "  --{} '{}'{support}\n    {about}{}\n",
+                "  --{} '{}'\n    {about}{}\n",
                 flag.name, flag.default, flag.meaning
             ));
         }

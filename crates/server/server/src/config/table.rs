@@ -1,8 +1,7 @@
 //! The flags of etcd 3.7, and etcdd's own flags that choose parts. The table contains the name,
 //! kind, default and meaning of each flag, and whether this server supports it.
 //!
-//! The flags are in the order of their names. If a flag that is not supported yet has another value
-//! than its default, the member does not start. If a flag has no effect, the log says so.
+//! The flags are in the order of their names. If a flag has no effect, the log says so.
 
 use super::value::Kind;
 
@@ -27,8 +26,6 @@ pub(crate) enum Support {
     Full,
     /// The flag is accepted with a warning, because it sets something that does not exist here.
     WithoutEffect,
-    /// Only the default is accepted.
-    Missing,
 }
 
 /// The group in which the help lists a flag.
@@ -338,28 +335,28 @@ pub(crate) static FLAGS: [Flag; 117] = [
         Group::Clustering,
         "v3 discovery: user or user:password",
     ),
-    later(
+    ours(
         "distributed-tracing-address",
         Kind::Text,
         "localhost:4317",
         Group::Tracing,
         "collector address",
     ),
-    later(
+    ours(
         "distributed-tracing-instance-id",
         Kind::Text,
         "",
         Group::Tracing,
         "service.instance.id attribute",
     ),
-    later(
+    ours(
         "distributed-tracing-sampling-rate",
         Kind::Int,
         "0",
         Group::Tracing,
         "traced calls per million (0..1000000); clients can have their calls traced",
     ),
-    later(
+    ours(
         "distributed-tracing-service-name",
         Kind::Text,
         "etcd",
@@ -380,7 +377,7 @@ pub(crate) static FLAGS: [Flag; 117] = [
         Group::Member,
         "raft election timeout, milliseconds",
     ),
-    later(
+    ours(
         "enable-distributed-tracing",
         Kind::Bool,
         "false",
@@ -401,12 +398,12 @@ pub(crate) static FLAGS: [Flag; 117] = [
         Group::Logging,
         "rotate the one file in log-outputs",
     ),
-    later(
+    ours(
         "enable-pprof",
         Kind::Bool,
         "false",
         Group::Monitoring,
-        "serve /debug/pprof on client and metrics-less listeners",
+        "serve CPU and heap profiles below /debug/pprof/ at the client URLs",
     ),
     ours(
         "feature-gates",
@@ -761,16 +758,6 @@ const fn ours(
     meaning: &'static str,
 ) -> Flag {
     Flag { name, kind, default, group, meaning, support: Support::Full }
-}
-
-const fn later(
-    name: &'static str,
-    kind: Kind,
-    default: &'static str,
-    group: Group,
-    meaning: &'static str,
-) -> Flag {
-    Flag { support: Support::Missing, ..ours(name, kind, default, group, meaning) }
 }
 
 const fn idle(

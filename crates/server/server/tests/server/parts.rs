@@ -6,7 +6,7 @@ use proto::etcdserverpb::{MemberAddRequest, MoveLeaderRequest, StatusRequest};
 use server::{Config, Error, Member, Parts};
 use tonic::Code;
 
-use crate::seat::{Seat, get, put, start, within};
+use crate::seat::{Seat, get, get_page, put, start, within};
 
 /// The name of the parts that lose their data when the member stops.
 const FORGETS: &str = "memory";
@@ -98,8 +98,27 @@ async fn three_members_agree(choice: &str) {
             assert_eq!(get(seat, key).await.as_deref(), Some(&b"v"[..]), "{choice}");
         }
     }
+    check_figures(&seats[0], choice).await;
     for member in members {
         stop(member).await;
+    }
+}
+
+/// Checks that the log, the engine and the transport of a member report their work.
+async fn check_figures(seat: &Seat, choice: &str) {
+    let page = get_page(&seat.client_url, "/metrics").await;
+    let mut families =
+        vec!["etcd_network_peer_sent_bytes_total", "etcd_network_peer_received_bytes_total"];
+    if !choice.ends_with(FORGETS) {
+        families.extend([
+            "etcd_disk_wal_write_bytes_total",
+            "etcd_disk_wal_fsync_duration_seconds_count",
+            "etcdd_engine_",
+        ]);
+    }
+    for family in families {
+        let counts = |line: &str| line.starts_with(family) && !line.ends_with(" 0");
+        assert!(page.lines().any(counts), "{choice}: {family} counts nothing");
     }
 }
 

@@ -1,0 +1,32 @@
+//! Hides the passwords in a command line, for the log and for the pages below `/debug`.
+
+/// Flags whose values can contain a password.
+pub const SECRETS: [&str; 2] = ["discovery-password", "discovery-user"];
+
+/// Replaces such a value.
+pub const HIDDEN: &str = "(hidden)";
+
+/// The arguments without such values.
+#[must_use]
+pub fn without_secrets(arguments: &[String]) -> Vec<String> {
+    let is_secret = |flag: &str| SECRETS.contains(&flag.trim_start_matches('-'));
+    let shown = |(at, argument): (usize, &String)| match argument.split_once('=') {
+        _ if at > 0 && is_secret(&arguments[at - 1]) => HIDDEN.to_owned(),
+        Some((flag, _)) if is_secret(flag) => format!("{flag}={HIDDEN}"),
+        _ => argument.clone(),
+    };
+    arguments.iter().enumerate().map(shown).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_secrets;
+
+    #[test]
+    fn passwords_are_not_shown() {
+        let line = "etcdd --discovery-user=a:b -discovery-password c=d --name e";
+        let shown =
+            without_secrets(&line.split(' ').map(str::to_owned).collect::<Vec<_>>()).join(" ");
+        assert_eq!(shown, "etcdd --discovery-user=(hidden) -discovery-password (hidden) --name e");
+    }
+}

@@ -1,0 +1,69 @@
+//! Measures what counting adds to a put, with the same operations as a member.
+//!
+//! Threads share the figures, as those of connections do. Each counts a put at the rate of a busy
+//! member, so that lines of the processors' caches move between them as often.
+
+use std::hint::black_box;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use metrics::{Buckets, Counter, Gauge, Histogram, PerThread};
+
+/// The CPU time of a put with one member and 1,000 clients, from `docs/performance.md`.
+const PUT: Duration = Duration::from_micros(22);
+
+/// The puts of each thread in one measurement.
+const PUTS: usize = 50_000;
+
+struct Figures {
+    /// Started calls, received bytes, sent bytes and ended calls.
+    calls: PerThread<[Counter; 4]>,
+    version: PerThread<Counter>,
+    pending: PerThread<Gauge>,
+    requests: Histogram,
+}
+
+impl Figures {
+    /// What `api::Monitor` and `host::Figures` do for each put. The log and the engine count once
+    /// for a whole group of puts. `began` is also needed without metrics, for timeouts.
+    fn count_put(&self, began: Instant) {
+        (0..4).for_each(|count| self.calls.own()[count].add(1));
+        self.version.own().add(1);
+        let pending = self.pending.own();
+        pending.add(1);
+        pending.add(-1);
+        self.requests.took(began.elapsed());
+    }
+}
+
+fn main() {
+    let figures = Figures {
+        calls: PerThread::default(),
+        version: PerThread::default(),
+        pending: PerThread::default(),
+        requests: Histogram::new(Buckets::seconds(Duration::from_millis(1), 14)),
+    };
+    for threads in [1, thread::available_parallelism().map_or(1, usize::from)] {
+        let counting = mean_ns(threads, &|began| black_box(&figures).count_put(began));
+        let cost_ns = counting - mean_ns(threads, &|_| {});
+        let percent = 100.0 * cost_ns / PUT.as_nanos() as f64;
+        println!("threads: {threads}, {cost_ns:.0} ns for a put, {percent:.2} % of {PUT:?}");
+    }
+}
+
+/// The mean duration of `work`, without the runs in which the thread lost its processor.
+fn mean_ns(threads: usize, work: &(dyn Fn(Instant) + Sync)) -> f64 {
+    let put = |_| {
+        let began = Instant::now();
+        work(began);
+        let took = began.elapsed();
+        while began.elapsed() < PUT {}
+        (took < PUT).then_some(took)
+    };
+    let times: Vec<Duration> = thread::scope(|scope| {
+        let run = || (0..PUTS).filter_map(put).collect::<Vec<_>>();
+        let running: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
+        running.into_iter().flat_map(|thread| thread.join().expect("it does not panic")).collect()
+    });
+    times.iter().sum::<Duration>().as_nanos() as f64 / times.len() as f64
+}

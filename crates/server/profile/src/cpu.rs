@@ -1,0 +1,162 @@
+//! Samples the stacks of the threads that use a processor.
+//!
+//! The crate `pprof` works in the same way. It is not used because it keeps a table of more than
+//! 60 MB after the first profile, and does not know when the heap profile uses the unwinder.
+
+#![expect(unsafe_code, reason = "installs a signal handler and a timer")]
+
+use std::collections::BTreeMap;
+use std::ffi::{c_int, c_void};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use std::{io, mem, ptr, thread};
+
+use nix::errno::Errno;
+use nix::libc;
+
+use crate::format::Profile;
+use crate::stack::{STACKS_MAX, Stack, unsampled};
+
+/// The CPU time between two samples, as in Go.
+const PERIOD_US: u16 = 10_000;
+
+/// The samples of 100 busy processors in one [`CpuRecording::INTERVAL`]. Further ones are lost.
+const WAITING_MAX: usize = 1_000;
+
+static IS_RECORDING: AtomicBool = AtomicBool::new(false);
+
+/// The samples that are not collected yet. The signal handler only uses existing capacity.
+static WAITING: Mutex<Vec<Stack>> = Mutex::new(Vec::new());
+
+/// A CPU profile that is being recorded. Sampling ends when it is dropped.
+#[derive(Debug)]
+pub struct CpuRecording {
+    began: Instant,
+    counts: BTreeMap<Stack, i64>,
+}
+
+impl CpuRecording {
+    /// How often [`collect`](Self::collect) must be called.
+    pub const INTERVAL: Duration = Duration::from_millis(100);
+
+    /// Starts to sample all threads. Replaces the handler of `SIGPROF`.
+    ///
+    /// # Errors
+    ///
+    /// When another recording runs, or the system refuses the timer.
+    pub fn start() -> io::Result<Self> {
+        if IS_RECORDING.swap(true, Ordering::Acquire) {
+            return Err(io::Error::other("cpu profiling already in use"));
+        }
+        let recording = Self { began: Instant::now(), counts: BTreeMap::new() };
+        // The unwinder initializes itself on its first use, which a signal handler must not do.
+        unsampled(|| Stack::above(0));
+        take_waiting(WAITING_MAX);
+        install_handler()?;
+        set_timer(PERIOD_US)?;
+        Ok(recording)
+    }
+
+    /// Takes over the samples since the last call.
+    pub fn collect(&mut self) {
+        for stack in take_waiting(WAITING_MAX) {
+            let has_room = self.counts.len() < STACKS_MAX || self.counts.contains_key(&stack);
+            *self.counts.entry(if has_room { stack } else { Stack::EMPTY }).or_default() += 1;
+        }
+    }
+
+    /// Ends the recording.
+    #[must_use]
+    pub fn finish(mut self) -> Profile {
+        self.collect();
+        let period = i64::from(PERIOD_US) * 1_000;
+        let counts = self.counts.iter();
+        Profile {
+            columns: &[("samples", "count"), ("cpu", "nanoseconds")],
+            default_column: 1,
+            period,
+            duration: self.began.elapsed(),
+            is_hidden: |_| false,
+            samples: counts.map(|(stack, count)| (*stack, vec![*count, count * period])).collect(),
+        }
+    }
+}
+
+impl Drop for CpuRecording {
+    fn drop(&mut self) {
+        // This fails only if starting the timer has failed, too. The handler stays installed,
+        // because a pending signal would end the process without it.
+        _ = set_timer(0);
+        take_waiting(0);
+        IS_RECORDING.store(false, Ordering::Release);
+    }
+}
+
+/// Takes the waiting samples, and leaves room for `capacity` new ones.
+fn take_waiting(capacity: usize) -> Vec<Stack> {
+    let empty = Vec::with_capacity(capacity);
+    mem::replace(&mut WAITING.lock().unwrap_or_else(PoisonError::into_inner), empty)
+}
+
+fn install_handler() -> nix::Result<()> {
+    // SAFETY: The struct consists of numbers and optional pointers, for which zero is valid.
+    let mut action: libc::sigaction = unsafe { mem::zeroed() };
+    action.sa_sigaction = on_signal as *const () as usize;
+    action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
+    // SAFETY: `on_signal` has the signature that `SA_SIGINFO` requires. It does not allocate, does
+    // not wait for a lock that its thread can hold, and restores `errno`.
+    Errno::result(unsafe { libc::sigaction(libc::SIGPROF, &action, ptr::null_mut()) }).map(drop)
+}
+
+/// A period of 0 stops the timer.
+fn set_timer(period_us: u16) -> nix::Result<()> {
+    let period = libc::timeval { tv_sec: 0, tv_usec: period_us.into() };
+    let timer = libc::itimerval { it_interval: period, it_value: period };
+    // SAFETY: `timer` lives during the call, and the pointer for the former timer may be null.
+    Errno::result(unsafe { libc::setitimer(libc::ITIMER_PROF, &timer, ptr::null_mut()) }).map(drop)
+}
+
+extern "C" fn on_signal(_: c_int, _: *mut libc::siginfo_t, context: *mut c_void) {
+    // A thread that panics uses the unwinder itself.
+    if thread::panicking() {
+        return;
+    }
+    let errno = Errno::last_raw();
+    let stack = unsampled(|| Stack::interrupted(context.addr())).unwrap_or(Stack::EMPTY);
+    if let Ok(mut waiting) = WAITING.try_lock()
+        && waiting.len() < waiting.capacity()
+    {
+        waiting.push(stack);
+    }
+    Errno::set_raw(errno);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_recording_at_a_time_finds_the_busy_function() {
+        let mut recording = CpuRecording::start().expect("it is the first one");
+        let refused = CpuRecording::start().expect_err("it is the second one");
+        assert_eq!(refused.to_string(), "cpu profiling already in use");
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let with_stack = |(stack, count): (&Stack, &i64)| count * i64::from(*stack != Stack::EMPTY);
+        while recording.counts.iter().map(with_stack).sum::<i64>() < 30 {
+            assert!(Instant::now() < deadline, "the timer takes no samples");
+            spin();
+            recording.collect();
+        }
+        let text = recording.finish().text();
+        assert!(text.contains("::spin") && !text.contains("on_signal"), "{text}");
+        CpuRecording::start().expect("the first one has ended");
+    }
+
+    #[inline(never)]
+    fn spin() {
+        for number in 0..1_000_000 {
+            std::hint::black_box(number);
+        }
+    }
+}

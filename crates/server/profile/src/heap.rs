@@ -1,0 +1,256 @@
+//! Samples allocations, and notices when the sampled ones are freed.
+//!
+//! Each allocated byte has the same chance to be sampled. A sample counts for as many allocations
+//! as the inverse of its chance, so the sums estimate the whole heap.
+
+#![expect(unsafe_code, reason = "implements an allocator")]
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::format::Profile;
+use crate::stack::{STACKS_MAX, Stack, unsampled};
+
+/// The average number of allocated bytes between two samples, as in Go.
+const PERIOD_BYTES: u32 = 512 << 10;
+
+/// A prime, so that aligned addresses use all slots. A heap of 1 GiB occupies 3 % of them.
+const SLOTS: usize = 65_521;
+
+static IS_ON: AtomicBool = AtomicBool::new(false);
+
+/// How many distances between samples were drawn. It is the seed for the next one.
+static DRAWS: AtomicU64 = AtomicU64::new(0);
+
+/// The number of live samples by the remainder of their addresses. Freeing memory takes no lock if
+/// its slot is 0.
+static OCCUPIED: [AtomicU32; SLOTS] = [const { AtomicU32::new(0) }; SLOTS];
+
+static SAMPLES: Mutex<Samples> =
+    Mutex::new(Samples { sites: BTreeMap::new(), live: BTreeMap::new() });
+
+thread_local! {
+    /// The bytes that this thread allocates before its next sample.
+    static DISTANCE: Cell<Option<usize>> = const { Cell::new(None) };
+}
+
+/// Wraps the global allocator of a program, so that the program has heap profiles.
+#[derive(Debug)]
+pub struct ProfiledAllocator<A>(pub A);
+
+// SAFETY: Each method passes its arguments to `A` and returns the result. Sampling does not access
+// the memory and does not panic.
+unsafe impl<A: GlobalAlloc> GlobalAlloc for ProfiledAllocator<A> {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: The caller keeps the same contract.
+        note_allocated(unsafe { self.0.alloc(layout) }, layout.size())
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: The caller keeps the same contract.
+        note_allocated(unsafe { self.0.alloc_zeroed(layout) }, layout.size())
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        note_freed(memory);
+        // SAFETY: The caller keeps the same contract, and `A` has allocated the memory.
+        unsafe { self.0.dealloc(memory, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        note_freed(memory);
+        // SAFETY: The caller keeps the same contract, and `A` has allocated the memory.
+        note_allocated(unsafe { self.0.realloc(memory, layout, bytes) }, bytes)
+    }
+}
+
+/// Samples allocations from now until the process ends.
+pub fn sample_heap() {
+    IS_ON.store(true, Relaxed);
+}
+
+/// Which allocations a heap profile shows by default. It always contains both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Allocations {
+    /// All since [`sample_heap`].
+    All,
+    /// Those that are not freed.
+    Live,
+}
+
+/// The heap profile; `None` before [`sample_heap`], and without a [`ProfiledAllocator`].
+#[must_use]
+pub fn heap_profile(shown: Allocations) -> Option<Profile> {
+    if DRAWS.load(Relaxed) == 0 {
+        return None;
+    }
+    Some(Profile {
+        columns: &[
+            ("alloc_objects", "count"),
+            ("alloc_space", "bytes"),
+            ("inuse_objects", "count"),
+            ("inuse_space", "bytes"),
+        ],
+        default_column: if shown == Allocations::All { 1 } else { 3 },
+        period: PERIOD_BYTES.into(),
+        duration: Duration::ZERO,
+        is_hidden: allocates_for_caller,
+        samples: unsampled(|| samples().rows())?,
+    })
+}
+
+/// Whether a function belongs to the allocator, or to the containers of the standard library.
+fn allocates_for_caller(function: &str) -> bool {
+    let function = function.trim_start_matches('<');
+    ["profile::", "alloc::", "core::"].iter().any(|module| function.starts_with(module))
+        || function.contains("__rust_")
+        || function.contains(" as alloc::")
+}
+
+struct Samples {
+    /// Each stack with its number, and all that it has allocated.
+    sites: BTreeMap<Stack, (usize, Estimate)>,
+    /// The address of each live sample, with the number of its stack and its size.
+    live: BTreeMap<usize, (usize, usize)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Estimate {
+    objects: f64,
+    bytes: f64,
+}
+
+impl Estimate {
+    fn add_sample(&mut self, bytes: usize) {
+        let chance = -(-(bytes as f64) / f64::from(PERIOD_BYTES)).exp_m1();
+        self.objects += 1.0 / chance;
+        self.bytes += bytes as f64 / chance;
+    }
+}
+
+impl Samples {
+    fn add(&mut self, stack: &Stack, address: usize, bytes: usize) {
+        let next = self.sites.len();
+        let has_room = next < STACKS_MAX || self.sites.contains_key(stack);
+        let site = self.sites.entry(if has_room { *stack } else { Stack::EMPTY });
+        let (number, all) = site.or_insert((next, Estimate::default()));
+        all.add_sample(bytes);
+        if self.live.insert(address, (*number, bytes)).is_none() {
+            OCCUPIED[address % SLOTS].fetch_add(1, Relaxed);
+        }
+    }
+
+    fn rows(&self) -> Vec<(Stack, Vec<i64>)> {
+        let mut live = vec![Estimate::default(); self.sites.len()];
+        for (number, bytes) in self.live.values() {
+            live[*number].add_sample(*bytes);
+        }
+        let rows = self.sites.iter().map(|(stack, (number, all))| {
+            let values = [all.objects, all.bytes, live[*number].objects, live[*number].bytes];
+            (*stack, values.map(|value| value.round() as i64).into())
+        });
+        rows.collect()
+    }
+}
+
+/// Must be called inside [`unsampled`], because the maps allocate while the lock is held.
+fn samples() -> MutexGuard<'static, Samples> {
+    SAMPLES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[inline]
+fn note_allocated(memory: *mut u8, bytes: usize) -> *mut u8 {
+    if IS_ON.load(Relaxed) && !memory.is_null() {
+        sample_if_due(memory.addr(), bytes);
+    }
+    memory
+}
+
+/// Must be called before the memory is freed. Afterwards, another thread can get the same address.
+#[inline]
+fn note_freed(memory: *mut u8) {
+    if IS_ON.load(Relaxed) {
+        remove_if_sampled(memory.addr());
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn sample_if_due(address: usize, bytes: usize) {
+    let rest = DISTANCE.get().unwrap_or_else(draw_distance).checked_sub(bytes);
+    DISTANCE.set(rest);
+    if rest.is_none() {
+        unsampled(|| {
+            let stack = Stack::above((&raw const rest).addr());
+            samples().add(&stack, address, bytes);
+        });
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn remove_if_sampled(address: usize) {
+    let slot = &OCCUPIED[address % SLOTS];
+    if slot.load(Relaxed) > 0 && unsampled(|| samples().live.remove(&address)).flatten().is_some() {
+        slot.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Distances are distributed exponentially. A fixed one could always miss the same allocation of a
+/// loop.
+fn draw_distance() -> usize {
+    // The factor spreads consecutive seeds over all bits.
+    let seed = DRAWS.fetch_add(1, Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let uniform = 1.0 - fastrand::Rng::with_seed(seed).f64();
+    (-uniform.ln() * f64::from(PERIOD_BYTES)) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use std::alloc::System;
+
+    use super::*;
+    use crate::stack::places;
+
+    #[global_allocator]
+    static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
+
+    /// Allocates 128 MiB, and enlarges them to 256 MiB.
+    #[inline(never)]
+    fn hoard() -> Vec<Vec<u8>> {
+        let mut blocks: Vec<Vec<u8>> = (0..4_096).map(|_| Vec::with_capacity(32 << 10)).collect();
+        blocks.iter_mut().for_each(|block| block.reserve_exact(64 << 10));
+        std::hint::black_box(blocks)
+    }
+
+    /// The MiB that `hoard` has allocated, and those that are live.
+    fn hoarded() -> [i64; 2] {
+        let mut rows = heap_profile(Allocations::Live).expect("sampling is on").samples;
+        rows.retain(|(stack, _)| {
+            stack.addresses().flat_map(places).any(|place| place.function.ends_with("::hoard"))
+        });
+        [1, 3].map(|column| rows.iter().map(|(_, values)| values[column]).sum::<i64>() >> 20)
+    }
+
+    #[test]
+    fn samples_estimate_allocated_and_live_memory() {
+        drop(hoard());
+        assert!(heap_profile(Allocations::Live).is_none());
+        sample_heap();
+        let blocks = hoard();
+        let [all, live] = hoarded();
+        // The bounds are six standard deviations away.
+        assert!((300..470).contains(&all) && (190..325).contains(&live), "{all}, {live}");
+        std::thread::spawn(move || drop(blocks)).join().expect("freeing does not panic");
+        assert_eq!(hoarded(), [all, 0]);
+    }
+}

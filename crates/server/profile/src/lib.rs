@@ -1,0 +1,32 @@
+//! CPU and heap profiles of the running process, in the format of `go tool pprof`.
+//!
+//! ```text
+//!   SIGPROF, after each 10 ms of CPU time ──► Stack ──► CpuRecording ──┐
+//!   ProfiledAllocator, after about 512 KiB ─► Stack ──► heap_profile ──┴─► Profile ──► bytes
+//! ```
+//!
+//! A profile contains the names of its functions, so its reader does not need the program.
+//!
+//! # Invariants
+//!
+//! - No timer runs without a [`CpuRecording`]. Before [`sample_heap`], the allocator only reads a
+//!   flag.
+//! - The signal handler neither allocates nor waits for a lock of this crate.
+//! - A thread does not take a sample while it takes another one.
+//!
+//! # What it does not know
+//!
+//! The program that it measures, and HTTP.
+//!
+//! # Where to start
+//!
+//! `stack.rs`, then [`CpuRecording`] and [`ProfiledAllocator`].
+
+mod cpu;
+mod format;
+mod heap;
+mod stack;
+
+pub use cpu::CpuRecording;
+pub use format::Profile;
+pub use heap::{Allocations, ProfiledAllocator, heap_profile, sample_heap};

@@ -1,0 +1,158 @@
+//! Sends the traces of calls to a collector of OpenTelemetry, with etcd's spans and attributes.
+//!
+//! The library sends batches from its own thread. If its queue is full, it drops spans, so a slow
+//! collector delays no call.
+
+use api::{Attribute, Code, Connection, Step, Trace, Tracer};
+use axum::http::{HeaderMap, HeaderName};
+use opentelemetry::propagation::{Extractor, TextMapPropagator};
+use opentelemetry::trace::{Span, SpanBuilder, SpanKind, Status, TraceContextExt, TracerProvider};
+use opentelemetry::{Context, KeyValue};
+use opentelemetry_otlp::WithExportConfig;
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::propagation::TraceContextPropagator;
+use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, SpanData, SpanExporter};
+use tokio::task::spawn_blocking;
+use tracing::warn;
+
+use crate::TracingConfig;
+
+/// Longer headers with a trace's context are ignored, because each waiting span keeps a copy. The
+/// standard asks for half as much.
+const HEADER_BYTES_MAX: usize = 1 << 10;
+
+/// The codes that mark a server's span as failed. The others are caused by the client.
+const SERVER_ERRORS: [Code; 6] = [
+    Code::Unknown,
+    Code::DeadlineExceeded,
+    Code::Unimplemented,
+    Code::Internal,
+    Code::Unavailable,
+    Code::DataLoss,
+];
+
+/// Makes a span for each sampled call, and one below it for each step.
+#[derive(Clone)]
+pub(super) struct Spans {
+    provider: SdkTracerProvider,
+    tracer: SdkTracer,
+}
+
+impl Spans {
+    /// Must be called on a runtime. Connects only when there are spans to send.
+    pub(super) fn start(config: &TracingConfig) -> Result<Self, String> {
+        let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic();
+        let exporter = exporter.with_endpoint(format!("http://{}", config.address)).build();
+        let mut resource = Resource::builder().with_service_name(config.service_name.clone());
+        if !config.instance_id.is_empty() {
+            let id = KeyValue::new("service.instance.id", config.instance_id.clone());
+            resource = resource.with_attribute(id);
+        }
+        let by_rate = Sampler::TraceIdRatioBased(f64::from(config.samples_per_million) / 1e6);
+        let provider = SdkTracerProvider::builder()
+            .with_batch_exporter(Logging(exporter.map_err(|error| error.to_string())?))
+            .with_resource(resource.build())
+            .with_sampler(Sampler::ParentBased(Box::new(by_rate)))
+            .build();
+        Ok(Self { tracer: provider.tracer("etcdd"), provider })
+    }
+
+    /// Sends the waiting spans. The library waits five seconds at most.
+    pub(super) async fn stop(self) {
+        let stop = move || self.provider.shutdown().map_err(|error| error.to_string());
+        if let Err(error) = spawn_blocking(stop).await.unwrap_or_else(|why| Err(why.to_string())) {
+            warn!("error" = error, "failed to export the last traces");
+        }
+    }
+}
+
+impl Tracer for Spans {
+    fn begin(
+        &self,
+        method: &'static str,
+        headers: &HeaderMap,
+        connection: &Connection,
+    ) -> Option<Box<dyn Trace>> {
+        let parent =
+            TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
+        let span = SpanBuilder::from_name(method).with_kind(SpanKind::Server);
+        let mut span = span.start_with_context(&self.tracer, &parent);
+        if !span.is_recording() {
+            return None;
+        }
+        span.set_attribute(KeyValue::new("rpc.system.name", "grpc"));
+        span.set_attribute(KeyValue::new("rpc.method", method));
+        if let Some(address) = connection.address {
+            span.set_attribute(KeyValue::new("client.address", address.ip().to_string()));
+        }
+        Some(Box::new(CallSpan { tracer: self.tracer.clone(), context: parent.with_span(span) }))
+    }
+}
+
+struct CallSpan {
+    tracer: SdkTracer,
+    context: Context,
+}
+
+impl Trace for CallSpan {
+    fn step(&self, step: &Step) {
+        let attributes = step.attributes.iter().map(|(name, value)| match value {
+            Attribute::Flag(flag) => KeyValue::new(*name, *flag),
+            Attribute::Number(number) => KeyValue::new(*name, *number),
+            Attribute::Text(text) => KeyValue::new(*name, text.clone()),
+        });
+        let span = SpanBuilder::from_name(step.name).with_start_time(step.began);
+        span.with_attributes(attributes).start_with_context(&self.tracer, &self.context).end();
+    }
+
+    fn end(&self, code: Code) {
+        let span = self.context.span();
+        span.set_attribute(KeyValue::new("rpc.response.status_code", canonical_name(code)));
+        if SERVER_ERRORS.contains(&code) {
+            span.set_status(Status::error(code.description()));
+        }
+        span.end();
+    }
+}
+
+/// The name of a code in gRPC's specification, such as `NOT_FOUND`.
+fn canonical_name(code: Code) -> String {
+    let mut name = String::new();
+    for letter in format!("{code:?}").chars() {
+        if letter.is_ascii_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
+        name.push(letter.to_ascii_uppercase());
+    }
+    name
+}
+
+struct Headers<'a>(&'a HeaderMap);
+
+impl Extractor for Headers<'_> {
+    fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).filter(|value| value.len() <= HEADER_BYTES_MAX)?.to_str().ok()
+    }
+
+    fn keys(&self) -> Vec<&str> {
+        self.0.keys().map(HeaderName::as_str).collect()
+    }
+}
+
+/// Logs the batches that are lost.
+#[derive(Debug)]
+struct Logging(opentelemetry_otlp::SpanExporter);
+
+impl SpanExporter for Logging {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        let spans = batch.len();
+        self.0.export(batch).await.inspect_err(|error| {
+            warn!("spans" = spans, "error" = %error, "failed to export traces");
+        })
+    }
+
+    fn set_resource(&mut self, resource: &Resource) {
+        self.0.set_resource(resource);
+    }
+}

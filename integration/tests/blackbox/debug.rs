@@ -1,0 +1,106 @@
+//! Profiles, read by Go's own tool, and the pages about calls.
+
+use std::io::Write;
+use std::process::Command;
+
+use integration::{Cluster, Load, PATIENCE, Server, Tools, eventually};
+
+use crate::gateway::connect;
+use crate::paths::{request, send};
+
+/// The functions of a profile, as `go tool pprof -top` prints them.
+fn top(cluster: &Cluster, profile: &str) -> String {
+    let url = format!("{}/debug/pprof/{profile}", cluster.members[0].client_url);
+    let mut pprof = Command::new(Tools::installed().pprof());
+    pprof.env("PPROF_TMPDIR", cluster.path()).args(["-top", "-nodefraction=0", &url]);
+    let output = pprof.output().expect("pprof can be started");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Waits until a page contains a text, and returns the page.
+fn page_with(url: &str, path: &str, text: &str) -> String {
+    eventually(PATIENCE, text, || {
+        let page = send(url, "GET", path, "");
+        if page.contains(text) { Ok(page) } else { Err(page) }
+    })
+}
+
+fn is_etcdd() -> bool {
+    let is_etcdd = Server::under_test().is_etcdd();
+    if !is_etcdd {
+        println!("not tested: etcd has other functions and other tables");
+    }
+    is_etcdd
+}
+
+#[test]
+fn pprof_reads_profiles_of_a_working_member() {
+    if !is_etcdd() {
+        return;
+    }
+    let cluster = Cluster::start_with(1, &["--enable-pprof"]);
+    let url = &cluster.members[0].client_url;
+    let load = Load::start("load", cluster.endpoints(), 2);
+    load.wait_for_more(1);
+    eventually(PATIENCE, "a sample in the API", || {
+        let cpu = top(&cluster, "profile?seconds=1");
+        if cpu.contains("Type: cpu") && cpu.contains("api::") { Ok(()) } else { Err(cpu) }
+    });
+    load.wait_for_more(1);
+    load.finish();
+
+    // Each of these values is sampled with a chance of 86 %.
+    for number in 0..10 {
+        cluster.client().put(&number.to_string(), &"x".repeat(1 << 20)).expect("it is written");
+    }
+    for (profile, kind) in [("heap", "Type: inuse_space"), ("allocs", "Type: alloc_space")] {
+        let heap = top(&cluster, profile);
+        assert!(heap.contains(kind) && heap.contains("mvcc::"), "{heap}");
+    }
+    page_with(url, "/debug/pprof/", "href=\"heap");
+    page_with(url, "/debug/pprof/cmdline", "\0--enable-pprof");
+    page_with(url, "/debug/pprof/heap?seconds=1", "400 Bad Request");
+    page_with(url, "/debug/pprof/other", "Unknown profile");
+    page_with(url, "/debug/requests", "404 Not Found");
+    for name in ["block", "goroutine", "mutex", "symbol", "threadcreate", "trace"] {
+        page_with(url, &format!("/debug/pprof/{name}"), "501 Not Implemented");
+    }
+
+    // A recording excludes others until its client disconnects.
+    let short = "/debug/pprof/profile?seconds=1&debug=1";
+    let endless = request("GET", &format!("/debug/pprof/profile?seconds={}", u64::MAX), "");
+    let recording = eventually(PATIENCE, "a refusal", || {
+        let mut recording = connect(url);
+        recording.write_all(endless.as_bytes()).expect("it is sent");
+        page_with(url, "/health", "true");
+        let answer = send(url, "GET", short, "");
+        if answer.contains("cpu profiling already in use") { Ok(recording) } else { Err(answer) }
+    });
+    drop(recording);
+    page_with(url, short, "200 OK");
+}
+
+#[test]
+fn the_debug_level_shows_active_recent_and_failed_calls() {
+    if !is_etcdd() {
+        return;
+    }
+    let cluster = Cluster::start_with(1, &["--log-level=debug"]);
+    let url = &cluster.members[0].client_url;
+    cluster.client().put("", "value").expect_err("the key is missing");
+    for _ in 0..12 {
+        cluster.client().put("secret", "value").expect("it is written");
+    }
+    let mut watching = connect(url);
+    let watch = request("POST", "/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
+    watching.write_all(watch.as_bytes()).expect("it is sent");
+    let requests = page_with(url, "/debug/requests", "Watch/Watch<td>active<td>1<");
+    assert_eq!(requests.matches("KV/Put<td>OK").count(), 10, "{requests}");
+    assert!(!requests.contains("secret"), "{requests}");
+    drop(watching);
+    page_with(url, "/debug/requests", "Active calls: 0");
+    let events = page_with(url, "/debug/events", "KV/Put<td>InvalidArgument");
+    assert!(!events.contains("<td>OK"), "{events}");
+    page_with(url, "/debug/pprof/", "200 OK");
+}
