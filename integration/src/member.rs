@@ -81,7 +81,7 @@ impl Member {
     }
 
     /// The member's entry in `--initial-cluster`.
-    pub(crate) fn listing(&self) -> String {
+    pub fn listing(&self) -> String {
         format!("{}={}", self.name, self.peer_url)
     }
 

@@ -140,12 +140,12 @@ impl Tools {
         Self { root }
     }
 
-    /// etcd's own `etcdctl` of an installed release: 3.4.23, 3.5.1 or 3.7.
+    /// etcd's own `etcdctl` of an installed release: 3.4.23, 3.5.1, 3.6 or 3.7.
     pub fn etcdctl(&self, version: &str) -> PathBuf {
         self.existing(&format!("etcd-{version}/bin/etcdctl"))
     }
 
-    /// etcd itself, of an installed release: 3.4.23 or 3.5.1.
+    /// etcd itself, of an installed release: 3.4.23, 3.5.1 or 3.6.
     pub fn etcd(&self, version: &str) -> PathBuf {
         self.existing(&format!("etcd-{version}/bin/etcd"))
     }

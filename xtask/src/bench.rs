@@ -7,6 +7,7 @@
 //! - `kubernetes` puts the load of a Kubernetes control plane on etcdd and etcd for half an hour,
 //!   and checks the guarantees on which clients rely. With `--dev` the programs are not optimized:
 //!   they build much faster, and the checks are the same.
+//! - `snapshot` saves and restores 10 GiB with etcd and with etcdd.
 //! - `profile` shows where a put, or another request, spends its instructions.
 //! - `counts` shows how many system calls and similar events a request causes.
 //! - `floor` measures the cost of the layers below a request.
@@ -26,6 +27,7 @@ use crate::build::{finish, target};
 pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     matrix [--quick] …: compare the parts of etcdd; \
     kubernetes …: half an hour of a control plane's load; \
+    snapshot …: save and restore a large database; \
     profile [put|get]: instructions by function; counts [put|get]: system calls and other events; \
     floor: the cost of the layers below a request";
 
@@ -34,6 +36,7 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
         Some((first, _)) if first == "versus" => (versus(arguments), "versus"),
         Some((first, _)) if first == "matrix" => (matrix(arguments), "matrix"),
         Some((first, rest)) if first == "kubernetes" => (kubernetes(rest), "kubernetes"),
+        Some((first, _)) if first == "snapshot" => (snapshot(arguments), "snapshot"),
         Some((first, rest)) if first == "profile" => (profile(rest), "profile"),
         Some((first, rest)) if first == "counts" => (counts(rest), "counts"),
         Some((first, [])) if first == "floor" => (floor(), "floor"),
@@ -41,6 +44,7 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
             eprintln!("usage: cargo xtask bench versus [arguments of etcdd-load versus]");
             eprintln!("       cargo xtask bench matrix [arguments of etcdd-load matrix]");
             eprintln!("       cargo xtask bench kubernetes [--dev] [arguments of etcdd-load]");
+            eprintln!("       cargo xtask bench snapshot [--mebibytes=N] [--alone]");
             eprintln!("       cargo xtask bench profile [put|get|serializable-get|txn|…]");
             eprintln!("       cargo xtask bench counts [put|get|… [PROGRAM]]");
             eprintln!("       cargo xtask bench floor");
@@ -99,6 +103,11 @@ fn load(programs: &Path, arguments: &[String], folder: &Path) -> Result<(), Stri
         load.arg(format!("--output={}", folder.display()));
     }
     finish(&mut load)
+}
+
+fn snapshot(arguments: &[String]) -> Result<(), String> {
+    build(&["etcdd-load", "etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], &[])?;
+    finish(Command::new(target()?.join("release/etcdd-load")).args(arguments))
 }
 
 fn profile(arguments: &[String]) -> Result<(), String> {

@@ -49,6 +49,7 @@ mod pool;
 mod recorder;
 mod report;
 mod request;
+pub mod snapshot;
 mod upkeep;
 mod usage;
 mod users;

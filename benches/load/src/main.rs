@@ -64,6 +64,12 @@ usage: etcdd-load versus [OPTION]…
              --updates-per-second=N   default: 500
              --output=FOLDER          folder for samples.csv, KUBERNETES.md and kubernetes.svg
              --publish=FOLDER         second folder for the table and the plot
+       etcdd-load snapshot [OPTION]…
+           Saves and restores a snapshot with etcd 3.7 and with etcdd, and prints times, memory and
+           the delay of puts. TMPDIR needs four times the size of the data.
+             --bin=[NAME=]PATH        the server to test, with etcdctl and etcdutl beside it
+             --alone                  leave out etcd
+             --mebibytes=N            size of the data; default: 10240
        etcdd-load LOAD --endpoints=URL,… [--pids=N,…] [OPTION]…
            Sends one load to running servers, and measures the processes with these ids.
              LOAD                     fill put get serializable-get mix txn page range, with
@@ -82,6 +88,7 @@ fn main() -> ExitCode {
         Some((name, rest)) if name == "versus" => versus(rest),
         Some((name, rest)) if name == "matrix" => matrix(rest),
         Some((name, rest)) if name == "kubernetes" => kubernetes(rest),
+        Some((name, rest)) if name == "snapshot" => snapshot(rest),
         Some((name, rest)) => drive(name, rest),
         None => Err("a command is missing".to_owned()),
     };
@@ -151,6 +158,15 @@ fn versus(arguments: &[String]) -> Result<ExitCode, String> {
 fn candidate(options: Options<'_>) -> Result<String, String> {
     let beside = env::current_exe().map_err(|error| error.to_string())?.with_file_name("etcdd");
     Ok(options.text("--bin").map_or_else(|| beside.display().to_string(), str::to_owned))
+}
+
+fn snapshot(arguments: &[String]) -> Result<ExitCode, String> {
+    let options = Options::parse(arguments, &["--alone", "--bin", "--mebibytes"])?;
+    let mut sides = if options.has("--alone") { Vec::new() } else { vec![side("3.7")?] };
+    sides.push(side(&candidate(options)?)?);
+    let table = load::snapshot::compare(&sides, options.number("--mebibytes", 10 << 10)?);
+    print!("{}", table.map_err(|error| error.to_string())?);
+    Ok(ExitCode::SUCCESS)
 }
 
 fn matrix(arguments: &[String]) -> Result<ExitCode, String> {

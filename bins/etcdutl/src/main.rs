@@ -1,24 +1,26 @@
-//! `etcdutl`: works on the data directories of stopped members.
+//! `etcdutl`: works on snapshot files and on the data directories of stopped members.
 //!
 //! ```text
-//!   arguments ─► cmdline: finds the command, reads the flags ─► convert ─► datadir::Conversion
+//!   arguments ─► cmdline: finds the command, reads the flags ─► a command ─► datadir
 //! ```
 //!
 //! The program reads arguments and data directories. It prints results to standard output, and
 //! progress and errors to standard error. Flags, output formats and exit codes follow `etcdutl` of
-//! etcd 3.7. It reads no environment variables and does not use the network.
+//! etcd 3.7. It reads no environment variables and opens no connections.
 //!
 //! # Invariants
 //!
-//! - A command that etcd's `etcdutl` has and this program does not support fails with an error that
-//!   says so.
+//! - Only `defrag` and `migrate` change existing data.
 //!
 //! # Where to start
 //!
-//! `tree.rs` is the table of all commands. `convert.rs` is the only command that works on data.
+//! `tree.rs` is the table of all commands.
 
+mod call;
 mod convert;
+mod snapshot;
 mod tree;
+mod upkeep;
 
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;

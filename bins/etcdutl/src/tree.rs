@@ -5,7 +5,7 @@ use cmdline::flags::{Flag, Kind, Parsed};
 use cmdline::{complete, help};
 use proto::ETCD_VERSION;
 
-use crate::convert;
+use crate::{convert, snapshot, upkeep};
 
 type Command = cmdline::command::Command<Parsed>;
 
@@ -21,7 +21,7 @@ static FLAGS: [Flag; 2] = [
         "time to wait for a data directory that is in use; 0 means no limit",
     )
     .default("10s"),
-    Flag::new("write-out", Kind::String, "output format: fields, json or simple")
+    Flag::new("write-out", Kind::String, "output format: fields, json, simple or table")
         .short('w')
         .default("simple"),
 ];
@@ -32,16 +32,31 @@ static DATA: [Command; 5] = [
     Command::new(
         "convert",
         "",
-        "Copies a data directory to another storage engine or raft log.\n\n\
+        "Copies a data directory to another storage engine or raft log, or for etcd.\n\n\
          The source is not changed. No member may use it during the conversion.\n\
          The disk needs free space for two copies.",
         convert::convert,
     )
     .flags(&convert::FLAGS),
-    Command::later("defrag"),
-    Command::later("hashkv"),
-    Command::later("migrate"),
-    Command::later("snapshot"),
+    Command::new("defrag", "", "Returns unused space to the file system.", upkeep::defrag)
+        .flags(&upkeep::DEFRAG_FLAGS),
+    Command::new("hashkv", "<filename>", "Hashes the keys in a snapshot file.", snapshot::hash_kv)
+        .flags(&snapshot::HASH_FLAGS),
+    Command::new("migrate", "", "Changes the storage version of etcd's data.", upkeep::migrate)
+        .flags(&upkeep::MIGRATE_FLAGS),
+    Command::group("snapshot", "Checks and restores snapshot files.", &[("Commands:", &SNAPSHOT)]),
+];
+
+static SNAPSHOT: [Command; 2] = [
+    Command::new(
+        "restore",
+        "<filename>",
+        "Creates the data directory of a member of a new cluster.\n\n\
+         Restore all members from the same file, with the same --initial-cluster and token.",
+        snapshot::restore,
+    )
+    .flags(&snapshot::RESTORE_FLAGS),
+    Command::new("status", "<filename>", "Checks a file and describes it.", snapshot::status),
 ];
 
 static OWN: [Command; 4] = [

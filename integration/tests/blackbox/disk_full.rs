@@ -100,7 +100,7 @@ fn three_members_whose_disks_fill_up() {
 
 /// Whether the tests can run. Only root can mount disks, and etcd itself does not survive a full
 /// disk.
-fn can_try() -> bool {
+pub(crate) fn can_try() -> bool {
     let root = rustix::process::geteuid().is_root();
     let etcdd = Server::under_test().is_etcdd();
     if !root || !etcdd {
@@ -131,16 +131,24 @@ fn reads_go_on(client: &mut Client) {
 
 /// A small disk in memory, which is unmounted when this value is dropped. It must be declared
 /// before the cluster that uses it, so that it is dropped after the members.
-struct Disk {
+pub(crate) struct Disk {
     dir: TempDir,
 }
 
 impl Disk {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
+        Self::of_size(&format!("{DISK_MIB}m"))
+    }
+
+    pub(crate) fn of_size(size: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let size = format!("size={DISK_MIB}m");
+        let size = format!("size={size}");
         run("mount", &["-t", "tmpfs", "-o", &size, "tmpfs"], dir.path());
         Self { dir }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.dir.path()
     }
 
     fn data_dir(&self) -> PathBuf {
@@ -153,7 +161,7 @@ impl Disk {
 
     /// Fills the free space with a file. This may take several attempts, because the members also
     /// write meanwhile.
-    fn fill(&self) {
+    pub(crate) fn fill(&self) {
         let file = File::create(self.filler()).expect("the filler's inode");
         loop {
             let room = statvfs(self.dir.path()).expect("statvfs");
@@ -169,7 +177,7 @@ impl Disk {
         }
     }
 
-    fn make_room(&self) {
+    pub(crate) fn make_room(&self) {
         fs::remove_file(self.filler()).expect("the filler exists");
     }
 }

@@ -563,11 +563,7 @@ impl Phase {
         assert_eq!(self.run(&["alarm", "list"]), "");
         assert_eq!(self.run(&["alarm", "disarm"]), "");
         let one = self.ctl.to(&self.live.endpoints[..1]);
-        if let Err(error) = one.attempt(&["snapshot", "save", &self.snapshot]) {
-            // A server that does not support snapshots of its database must say so.
-            assert!(error.contains("code = Unimplemented"), "{error}");
-            return;
-        }
+        one.run(&["snapshot", "save", &self.snapshot]);
         // etcd's own tool verifies the checksum of the file and counts its keys.
         let reader = Etcdctl { path: Tools::installed().etcdctl("3.5.1"), ..one };
         let answer = reader.json(&["snapshot", "status", &self.snapshot]);

@@ -210,6 +210,37 @@ fn changes_that_are_never_read() {
     flooded.check("unread changes", CHANGES_BYTES_MAX);
 }
 
+#[test]
+fn snapshots_that_are_never_read() {
+    if !is_limited() {
+        return;
+    }
+    const SENDING: &str = "sending database snapshot to client";
+    let mut flooded = Flooded::new(&[]);
+    let mut writer = flooded.cluster.client();
+    for _ in 0..8 {
+        writer.put("large", &"x".repeat(MIB)).expect("the member serves");
+    }
+    flooded.before = memory(&mut flooded.cluster, "VmHWM:");
+    let stall = |flooded: &mut Flooded, downloads: usize| {
+        let mut client = Frames::connect(flooded.url());
+        client.call("/etcdserverpb.Maintenance/Snapshot", &prefixed(&[]), 100);
+        integration::eventually(integration::PATIENCE, "downloads", || {
+            let lines = flooded.cluster.members[0].process().lines();
+            let begun = lines.iter().filter(|line| line.contains(SENDING)).count();
+            if begun >= downloads { Ok(()) } else { Err(begun) }
+        });
+        client
+    };
+    let client = stall(&mut flooded, 4);
+    // Four downloads run, each with its queues and some values.
+    flooded.check("unread snapshots", 4 * 10 * MIB);
+    // Interrupted downloads make room for others, and those do not keep the member from stopping.
+    drop(client);
+    let _client = stall(&mut flooded, 8);
+    assert!(flooded.cluster.terminate(0).success());
+}
+
 /// The connections of [`write_endlessly`].
 const CONNECTIONS: usize = 50;
 

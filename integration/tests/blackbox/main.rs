@@ -14,6 +14,7 @@ mod discovery;
 mod disk_full;
 mod downgrade;
 mod etcdctl;
+mod exchange;
 mod figures;
 mod flags;
 mod floods;

@@ -35,7 +35,7 @@ const LAYERS: &[Layer] = &[
     layer("crates/etcd/bolt", &[], &[]),
     layer("crates/etcd/srv", &["crates/etcd/go"], &[]),
     layer("crates/etcd/tls", &["crates/etcd/go"], &[]),
-    layer("crates/etcd/urls", &["crates/etcd/go"], &[]),
+    layer("crates/etcd/urls", &[UNITS, "crates/etcd/go"], &[]),
     layer("crates/etcd/locks", &["crates/etcd/proto"], &[]),
     // Contracts. `consensus` reads the log through the types of `raftlog`.
     layer("crates/backend/contract", &[UNITS], &[]),
@@ -214,6 +214,8 @@ const LAYERS: &[Layer] = &[
         &[
             UNITS,
             "crates/core/auth",
+            "crates/etcd/bolt",
+            "crates/etcd/go",
             "crates/etcd/locks",
             "crates/server/identity",
             "crates/server/host",
@@ -248,7 +250,10 @@ const LAYERS: &[Layer] = &[
             "crates/backend/sled",
             "crates/consensus/contract",
             "crates/core/state",
+            "crates/etcd/bolt",
             "crates/etcd/go",
+            "crates/etcd/proto",
+            "crates/etcd/urls",
             "crates/raftlog/contract",
             "crates/raftlog/rocksdb",
             "crates/raftlog/sled",
@@ -306,7 +311,7 @@ const LAYERS: &[Layer] = &[
     ),
     layer(
         "bins/etcdutl",
-        &["crates/client/cmdline", "crates/etcd/proto", "crates/server/datadir"],
+        &["crates/client/cmdline", "crates/etcd/go", "crates/etcd/proto", "crates/server/datadir"],
         &[],
     ),
     // Tests and benchmarks. They use the programs as clients do, or measure single crates.

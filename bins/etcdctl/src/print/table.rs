@@ -1,5 +1,6 @@
 //! The format `table`: a table with borders, for people.
 
+use cmdline::table::draw;
 use go::{format_duration, format_size};
 use proto::etcdserverpb::{HashKvResponse, Member, StatusResponse};
 
@@ -99,31 +100,4 @@ fn health_row(health: &Health) -> [String; 4] {
     let healthy = error.is_empty().to_string();
     // A message about alarms ends with a space, which the table leaves out.
     [endpoint.clone(), healthy, format_duration(*took), error.trim().to_owned()]
-}
-
-/// Draws a table. Titles are centred, cells are aligned to the right.
-fn draw<const N: usize>(titles: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
-    let rows: Vec<[String; N]> = rows.collect();
-    let width = |text: &str| text.chars().count();
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        let cells = rows.iter().map(|row| width(&row[column]));
-        cells.chain([width(titles[column])]).max().unwrap_or_default()
-    });
-    let border = |left: &str, middle: &str, right: &str| {
-        let pieces = widths.map(|width| "─".repeat(width + 2));
-        format!("{left}{}{right}\n", pieces.join(middle))
-    };
-    let line = |cells: [String; N]| format!("│ {} │\n", cells.join(" │ "));
-    let mut text = border("┌", "┬", "┐");
-    text.push_str(&line(std::array::from_fn(|column| {
-        format!("{:^1$}", titles[column], widths[column])
-    })));
-    text.push_str(&border("├", "┼", "┤"));
-    for row in &rows {
-        text.push_str(&line(std::array::from_fn(|column| {
-            format!("{:>1$}", row[column], widths[column])
-        })));
-    }
-    text.push_str(&border("└", "┴", "┘"));
-    text
 }

@@ -26,7 +26,7 @@ fn it_says_what_it_is() {
     for arguments in [&["--help"][..], &["help"], &[]] {
         let (code, help, _) = ours(arguments);
         assert!(code == Some(0) && help.contains("  convert "), "{help}");
-        assert!(!help.contains("migrate"), "help shows an unsupported command: {help}");
+        assert!(help.contains("  migrate "), "{help}");
     }
     let (code, help, _) = ours(&["help", "convert"]);
     assert!(code == Some(0) && help.contains("--output-dir string"), "{help}");
@@ -35,14 +35,7 @@ fn it_says_what_it_is() {
 }
 
 #[test]
-fn what_is_not_there_yet_fails() {
-    for arguments in
-        [&["defrag", "--data-dir=x"][..], &["hashkv", "x"], &["migrate"], &["snapshot", "restore"]]
-    {
-        let (code, out, err) = ours(arguments);
-        assert!(code == Some(4) && out.is_empty(), "{arguments:?}: {code:?} {out}");
-        assert!(err.ends_with("is not supported yet\n"), "{err}");
-    }
+fn an_unknown_command_fails() {
     let (code, _, err) = ours(&["bogus"]);
     assert!(code == Some(1) && err.starts_with("Error: unknown command \"bogus\""), "{err}");
 }
@@ -60,6 +53,8 @@ fn what_is_asked_wrongly_is_told_and_nothing_is_made() {
         (&["extra"], 128, "Error: convert command takes no arguments, only flags\n"),
         (&["-w", "table"], 4, "Error: table not supported as output format\n"),
         (&["-w", "bogus"], 4, "Error: unsupported output format\n"),
+        (&["--to=zk"], 128, "Error: --to=\"zk\": expected etcdd or etcd\n"),
+        (&["--to=etcd"], 1, nothing.as_str()),
         (&["--data-dir="], 1, "Error: required flag(s) \"data-dir\" not set\n"),
     ] {
         let arguments = [&["convert"], &flags[..], more].concat();
@@ -83,7 +78,10 @@ fn a_shell_completes_it() {
         out
     };
     assert_eq!(complete("conv"), "convert\n");
-    assert_eq!(complete("''"), "completion\nconvert\nhelp\noptions\nversion\n");
+    assert_eq!(
+        complete("''"),
+        "completion\nconvert\ndefrag\nhashkv\nhelp\nmigrate\noptions\nsnapshot\nversion\n"
+    );
     assert_eq!(complete("convert --data"), "--data-dir\n");
     assert_eq!(complete("convert --data-dir x --raft"), "--raft-log\n");
     let (code, _, err) = ours(&["completion", "tcsh"]);

@@ -25,6 +25,11 @@ use crate::memtable::Memtable;
 use memory::Memory;
 use run::Run;
 
+/// After so many bytes, a scan upwards adds no more blocks to the cache. A snapshot or a hash reads
+/// everything once, and would replace the blocks that requests need. A range over 100,000 small
+/// values stays below this.
+const CACHED_BYTES_MAX: usize = 36 << 20;
+
 /// A version of a key.
 #[derive(Clone, Copy)]
 struct Record<'a> {
@@ -91,13 +96,21 @@ impl<'a> Scan<'a> {
         // `last` is empty at the beginning. No key in the tree is empty, because each begins with
         // the table's number.
         let mut last = Vec::new();
+        let mut cacheable = Some(CACHED_BYTES_MAX);
         while let Some(record) = self.record() {
+            let bytes = record.key.len() + record.value.map_or(0, <[u8]>::len);
             let mut step = Step::Next;
             if record.seqno < self.seqno && record.key != last {
                 last.clear();
                 last.extend_from_slice(record.key);
                 if let Some(value) = record.value {
                     step = show(record.key, value);
+                }
+            }
+            if let Some(left) = cacheable {
+                cacheable = left.checked_sub(bytes);
+                if cacheable.is_none() {
+                    self.sources.iter_mut().for_each(Source::stop_caching);
                 }
             }
             match step {
@@ -232,6 +245,12 @@ impl Held {
 }
 
 impl Source<'_> {
+    fn stop_caching(&mut self) {
+        if let Self::Run(run) = self {
+            run.caches = false;
+        }
+    }
+
     fn record(&self, direction: Direction) -> Option<Record<'_>> {
         match self {
             Self::Memory(memory) => memory.record(),

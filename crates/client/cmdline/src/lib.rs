@@ -28,3 +28,4 @@ pub mod complete;
 pub mod failure;
 pub mod flags;
 pub mod help;
+pub mod table;

@@ -62,6 +62,8 @@ pub(crate) enum Turn {
     Buried,
     /// A living key is deleted.
     Died,
+    /// A tombstone is loaded whose earlier versions are compacted.
+    FoundDead,
     /// A deleted key that still has its tombstone is created again.
     Revived,
 }
@@ -153,6 +155,7 @@ impl Fences {
                 (fence.living, chunk.living) = (fence.living - 1, chunk.living - 1);
                 fence.dead += 1;
             }
+            Turn::FoundDead => fence.dead += 1,
             Turn::Revived => {
                 (fence.living, chunk.living) = (fence.living + 1, chunk.living + 1);
                 fence.dead -= 1;

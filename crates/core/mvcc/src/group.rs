@@ -300,7 +300,7 @@ impl Group {
     }
 
     /// Notes in `history` that the version in `head` is superseded.
-    fn supersede(&mut self, key: &[u8], head: &Head) {
+    pub(crate) fn supersede(&mut self, key: &[u8], head: &Head) {
         let tombstone = !head.lives();
         self.store.free(size::of_copy(head.bytes));
         self.overlay.put(HISTORY, history_key(key, head.at), history_value(tombstone));

@@ -16,6 +16,9 @@ pub struct RevisionKey {
 pub(crate) const REVISION_KEY_BYTES: usize = 12;
 
 impl RevisionKey {
+    /// The highest revision that a file may contain. It leaves room for any number of writes.
+    pub const MAIN_MAX: Revision = Revision(i64::MAX - (1 << 56));
+
     /// The first position in a revision.
     #[must_use]
     pub const fn first(main: Revision) -> Self {
@@ -58,11 +61,22 @@ impl RevisionKey {
     /// tombstone. Hashes of the keyspace include it. Returns the buffer and the length of the key
     /// in it.
     #[must_use]
-    pub(crate) fn etcd_key(self, tombstone: bool) -> ([u8; 18], usize) {
+    pub fn etcd_key(self, tombstone: bool) -> ([u8; 18], usize) {
         let mut bytes = [b't'; 18];
         bytes[..8].copy_from_slice(&self.main.0.to_be_bytes());
         bytes[8] = b'_';
         bytes[9..17].copy_from_slice(&u64::from(self.sub).to_be_bytes());
         (bytes, if tombstone { 18 } else { 17 })
+    }
+
+    /// Parses an [`etcd_key`](Self::etcd_key). Also returns whether it belongs to a tombstone.
+    #[must_use]
+    pub fn of_etcd_key(bytes: &[u8]) -> Option<(Self, bool)> {
+        let (main, rest) = bytes.split_first_chunk::<8>()?;
+        let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk::<8>()?;
+        let main = Revision(i64::from_be_bytes(*main));
+        let at = Self { main, sub: u64::from_be_bytes(*sub).try_into().ok()? };
+        let is_valid = (Revision(0)..=Self::MAIN_MAX).contains(&main) && matches!(mark, b"" | b"t");
+        is_valid.then_some((at, mark == b"t"))
     }
 }

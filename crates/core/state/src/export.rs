@@ -51,7 +51,10 @@ impl Export {
     /// Exports the published state. The export keeps its view until it is dropped.
     #[must_use]
     pub fn new(published: &Published) -> Self {
-        let view = published.snapshot.view().clone();
+        Self::of_view(published.snapshot.view().clone())
+    }
+
+    pub(crate) fn of_view(view: Arc<dyn View>) -> Self {
         Self { view, ahead: VecDeque::new(), tables: &TABLES, after: None }
     }
 

@@ -97,7 +97,7 @@ pub(crate) fn delete(group: &mut Group, keys: &Interval) -> Result<Vec<Former>, 
 }
 
 /// Moves a key from one lease to another. All changes of attached keys go through this function.
-fn attach(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseId) {
+pub(crate) fn attach(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseId) {
     if from == to {
         return;
     }

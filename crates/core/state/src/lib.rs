@@ -36,6 +36,7 @@
 extern crate alloc;
 
 pub mod check;
+pub mod database;
 pub mod describe;
 pub mod permit;
 pub mod read;

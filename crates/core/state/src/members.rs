@@ -18,6 +18,7 @@ use crate::outcome::Refusal;
 use crate::published::Published;
 use crate::tables::{
     CONF_STATE, MEMBERS, MEMBERS_REMOVED, META, damaged, each, encode_conf_state, member_key,
+    read_member_key,
 };
 
 /// A member, as etcd lists and stores it.
@@ -77,12 +78,33 @@ impl Members {
             Ok(())
         })?;
         each(view, MEMBERS_REMOVED, &mut |key, _| {
-            let id = str::from_utf8(key).ok().and_then(|text| u64::from_str_radix(text, 16).ok());
+            let id = read_member_key(key);
             let id = id.ok_or_else(|| damaged(MEMBERS_REMOVED, "a key is not a member's id"))?;
-            members.removed.insert(NodeId(id));
+            members.removed.insert(id);
             Ok(())
         })?;
         Ok(members)
+    }
+
+    /// Writes these members and their raft configuration into a state that has no members.
+    pub(crate) fn store(&self, tables: &mut Overlay) {
+        let mut state = ConfState::default();
+        for (id, member) in self.current.iter().filter(|(id, _)| !self.removed.contains(id)) {
+            insert(if member.is_learner { &mut state.learners } else { &mut state.voters }, *id);
+            write(tables, member);
+        }
+        self.removed.iter().for_each(|id| write_removed(tables, *id));
+        tables.put(META, CONF_STATE, encode_conf_state(&state));
+    }
+
+    /// Marks the members with these ids as learners. When etcd updates the URLs of a learner, it
+    /// lists it as a voter, although its raft configuration keeps it a learner.
+    #[must_use]
+    pub fn with_learners(mut self, ids: &[u64]) -> Self {
+        for member in self.current.values_mut() {
+            member.is_learner |= ids.contains(&member.id);
+        }
+        self
     }
 
     /// The number of voters.
@@ -190,8 +212,7 @@ pub(crate) fn apply_change(
             remove(&mut state.voters, id);
             members.current.remove(&id);
             members.removed.insert(id);
-            tables.delete(MEMBERS, member_key(id));
-            tables.put(MEMBERS_REMOVED, member_key(id), Bytes::from_static(b"removed"));
+            write_removed(tables, id);
         }
         MemberChange::Update { peer_urls, .. } => {
             let member = known.as_mut().expect("a known member is admitted");
@@ -313,6 +334,11 @@ impl MemberChange {
 fn write(tables: &mut Overlay, member: &Member) {
     let json = serde_json::to_vec(member).expect("a member is plain data");
     tables.put(MEMBERS, member_key(NodeId(member.id)), json);
+}
+
+fn write_removed(tables: &mut Overlay, id: NodeId) {
+    tables.delete(MEMBERS, member_key(id));
+    tables.put(MEMBERS_REMOVED, member_key(id), Bytes::from_static(b"removed"));
 }
 
 fn insert(nodes: &mut Vec<NodeId>, node: NodeId) {

@@ -168,3 +168,8 @@ pub(crate) fn lease_keys(view: &dyn View, id: LeaseId) -> Result<Vec<Bytes>, Fau
 pub(crate) fn member_key(id: NodeId) -> Bytes {
     format!("{:016x}", id.0).into()
 }
+
+/// The member that a key names, with or without leading zeros.
+pub(crate) fn read_member_key(key: &[u8]) -> Option<NodeId> {
+    u64::from_str_radix(str::from_utf8(key).ok()?, 16).ok().map(NodeId)
+}

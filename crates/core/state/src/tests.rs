@@ -4,6 +4,7 @@
 mod alarms;
 mod answers;
 mod crash;
+mod database;
 mod keys;
 mod leases;
 mod levels;

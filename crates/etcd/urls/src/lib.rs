@@ -3,7 +3,7 @@
 //! The texts come from flags, requests and answers. [`Urls`] are the URLs at which a member
 //! listens, or which it advertises to others. A [`Target`] is the server that an endpoint names.
 //! Errors about URLs of members have etcd's texts. This crate resolves no names and opens no
-//! connections.
+//! connections. [`ids`] computes the ids of members and clusters from their URLs.
 //!
 //! # Where to start
 //!
@@ -11,6 +11,7 @@
 
 mod components;
 mod endpoint;
+pub mod ids;
 mod members;
 
 #[cfg(test)]

@@ -2,21 +2,19 @@
 
 use std::time::Instant;
 
-use futures_util::stream;
 use host::Defragmented;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
     DowngradeInfo, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
-    MoveLeaderResponse, ResponseHeader, SnapshotRequest, SnapshotResponse, StatusRequest,
-    StatusResponse,
+    MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
 use state::{Command, Published, read};
 use tonic::Status;
 use units::{NodeId, Revision};
 
 use crate::caller::Caller;
-use crate::service::{Answers, Service, expect_outcome};
+use crate::service::{Service, expect_outcome};
 use crate::{VERSION, error};
 
 impl Service {
@@ -110,16 +108,6 @@ impl Service {
             compact_revision: hashed.compacted.0,
             hash_revision: hashed.revision.0,
         })
-    }
-
-    pub(crate) async fn snapshot(
-        &self,
-        _: &Caller,
-        _: SnapshotRequest,
-    ) -> Result<Answers<SnapshotResponse>, Status> {
-        // The stream begins and then fails, like a server that fails while it sends.
-        let refused = Err(Status::unimplemented("etcdd does not make snapshots for clients yet"));
-        Ok(Box::pin(stream::iter([refused])))
     }
 
     pub(crate) async fn move_leader(

@@ -10,7 +10,7 @@ use host::Handle;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
 use state::{Command, Fault, Outcome, Published, Quota, Refusal};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 use tracing::warn;
 use units::NodeId;
@@ -24,6 +24,7 @@ use crate::lease::Renewable;
 use crate::locks::Locks;
 use crate::metrics_page::Facts;
 use crate::monitor::{Extent, Monitor};
+use crate::snapshot::DOWNLOADS_MAX;
 use crate::trace::Tracer;
 use crate::{error, gate, http};
 
@@ -69,6 +70,8 @@ pub(crate) struct Service {
     pub(crate) ends: Ends,
     pub(crate) logins: Arc<Logins>,
     pub(crate) locks: Locks,
+    /// Permits for downloads of snapshots.
+    pub(crate) downloads: Arc<Semaphore>,
     pub(crate) renewable: Renewable,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) facts: Arc<Facts>,
@@ -88,8 +91,9 @@ impl Service {
         let ends = Ends::new(handle.clone(), options.election_timeout, stopping);
         let (logins, monitor) = (Arc::new(logins), Arc::new(Monitor::new(options.metrics)));
         let (locks, renewable) = (Locks::new(), Renewable::default());
+        let downloads = Arc::new(Semaphore::new(DOWNLOADS_MAX));
         let (facts, tracers) = (Arc::default(), Arc::default());
-        Self { handle, options, ends, logins, locks, renewable, monitor, facts, tracers }
+        Self { handle, options, ends, logins, locks, downloads, renewable, monitor, facts, tracers }
     }
 
     /// The member's state for the checks in `gate.rs`.

@@ -11,24 +11,23 @@
 //! also holds after a crash, and when the converted data differs from the source.
 
 mod keyspace;
-mod log;
-mod source;
 
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backend::Backend;
 use consensus::{Misfit, Start};
-use raftlog::{Marker, Opened};
+use raftlog::Opened;
+use state::Published;
 
 use self::keyspace::Keyspace;
-use self::log::Log;
-use self::source::Source;
-use crate::directory::{MODE, Names, log_folder, refused, sync_directory};
-use crate::{Chosen, Error, LogSite, Parts};
+use crate::directory::{Names, log_folder};
+use crate::etcd::adopted;
+use crate::log::Log;
+use crate::progress::Tell;
+use crate::source::Source;
+use crate::target::Target;
+use crate::{Chosen, Error, LogSite, Parts, Progress, Step, machine};
 
 /// A data directory to convert, its destination, and the new parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,32 +43,6 @@ pub struct Conversion {
     pub backend: Option<String>,
     /// The new raft log. `None` keeps the source's raft log.
     pub raft_log: Option<String>,
-}
-
-/// The progress of a conversion. It is reported often, so a program need not show every report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
-    /// The present step.
-    pub step: Step,
-    /// How much of the step is done, in the unit of the step.
-    pub done: u64,
-    /// The size of the whole step, if it is known.
-    pub total: Option<u64>,
-}
-
-/// The steps of a conversion, in their order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
-    /// Copies the source. The unit is bytes.
-    Copy,
-    /// Reads and hashes the copy. The unit is records.
-    Hash,
-    /// Writes the records with the new engine. The unit is records.
-    Move,
-    /// Writes the log's entries with the new raft log. The unit is entries.
-    MoveLog,
-    /// Reads and hashes the new directory. The unit is records.
-    Check,
 }
 
 /// The result of a conversion.
@@ -94,12 +67,9 @@ pub struct Converted {
     pub repaired: Option<String>,
 }
 
-/// Receives reports of progress.
-pub(crate) type Tell<'a> = &'a mut dyn FnMut(Progress);
-
 impl Conversion {
     /// Runs the conversion and reports its progress to `tell`. If it fails, its unfinished output
-    /// stays on disk. No server opens that output, and it can be removed.
+    /// stays on disk. No server opens that output, and the next attempt replaces it.
     ///
     /// # Errors
     ///
@@ -113,24 +83,32 @@ impl Conversion {
         tell: &mut dyn FnMut(Progress),
     ) -> Result<Converted, Error> {
         let parts = parts.into();
-        let member = self.data_dir.join("member");
-        let from = Names::of(&self.data_dir)?;
+        let stopped = Stopped::find(&parts, &self.data_dir, self.wal_dir.as_deref())?;
+        let from = stopped.chosen.names.clone();
         let to = Names {
             log: self.raft_log.clone().unwrap_or_else(|| from.log.clone()),
             engine: self.backend.clone().unwrap_or_else(|| from.engine.clone()),
         };
-        let (former, next) = (choose(&parts, &from)?, choose(&parts, &to)?);
+        let next = choose(&parts, &to)?;
         check_keeps(&next)?;
-        let log = self.wal_dir.clone().unwrap_or_else(|| member.join(log_folder(&from.log)));
-        let engine = member.join(&from.engine);
-        check_there(&former, &log, &engine)?;
         // The source is locked before anything is created, so that a refusal leaves no output.
-        let source = Source::hold([log, engine])?;
-        let target = Target::begin(&self.output_dir, &[&self.data_dir, source.log()], &to)?;
-        source.copy(&target.copy, tell)?;
-        let (before, repaired) = target.fill(&former, &next, tell)?;
+        let source = stopped.hold()?;
+        let target =
+            Target::begin(&self.output_dir, &[&self.data_dir, &stopped.root, source.log()])?;
+        let log = target.member.join(log_folder(&to.log));
+        let engine = target.member.join(&to.engine);
+        let (before, repaired) = {
+            let (opened, backend) = stopped.open_copy(&source, &target, tell)?;
+            let contents = Contents::read((&opened, &backend), (Step::Hash, None), tell)?;
+            contents.keyspace.pour(&backend, &*next.engine.open(&engine)?, tell)?;
+            contents.log.pour(&opened, next.log.create(&site(&log), opened.identity)?, tell)?;
+            (contents, opened.repaired)
+        };
         // The new directory is opened again, because only this shows what is on the disk.
-        let after = target.read_again(&next, before.keyspace.records, tell)?;
+        let after = {
+            let (opened, backend) = open(&next, &log, &engine)?;
+            Contents::read((&opened, &backend), (Step::Check, Some(before.keyspace.records)), tell)?
+        };
         before.compare(&after)?;
         target.finish(&to)?;
         // The source stays locked until the new directory is finished.
@@ -145,6 +123,47 @@ impl Conversion {
             entries: before.log.entries,
             repaired,
         })
+    }
+}
+
+/// The data of a member of etcdd that does not run.
+pub(crate) struct Stopped {
+    /// The data directory.
+    pub(crate) root: PathBuf,
+    /// The parts that wrote it.
+    pub(crate) chosen: Chosen,
+    log: PathBuf,
+    pub(crate) engine: PathBuf,
+}
+
+impl Stopped {
+    /// Finds the data that a member with this `--data-dir` and `--wal-dir` uses.
+    pub(crate) fn find(parts: &Parts, root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
+        let (root, wal_dir) = match adopted(root)? {
+            Some(adopted) => (adopted, None),
+            None => (root.to_owned(), wal_dir),
+        };
+        let (member, names) = (root.join("member"), Names::of(&root)?);
+        let log = wal_dir.map_or_else(|| member.join(log_folder(&names.log)), Path::to_owned);
+        Ok(Self { chosen: choose(parts, &names)?, log, engine: member.join(&names.engine), root })
+    }
+
+    /// Locks the log and the engine.
+    pub(crate) fn hold(&self) -> Result<Source, Error> {
+        check_there(&self.chosen, &self.log, &self.engine)?;
+        Source::hold([self.log.clone(), self.engine.clone()])
+    }
+
+    /// Copies the log and the engine to the target's temporary folder, and opens them there.
+    pub(crate) fn open_copy(
+        &self,
+        source: &Source,
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<(Opened, Arc<dyn Backend>), Error> {
+        let copies = ["log", "engine"].map(|name| target.scratch.join(name));
+        source.copy(&copies, tell)?;
+        open(&self.chosen, &copies[0], &copies[1])
     }
 }
 
@@ -167,7 +186,7 @@ fn choose(parts: &Parts, names: &Names) -> Result<Chosen, Error> {
     Ok(parts.choose(Some(&names.log), Some(&names.engine))?)
 }
 
-fn check_keeps(chosen: &Chosen) -> Result<(), Error> {
+pub(crate) fn check_keeps(chosen: &Chosen) -> Result<(), Error> {
     let Names { log, engine } = &chosen.names;
     let forgets = match (chosen.log.keeps(), chosen.engine.keeps()) {
         (false, _) => format!("--raft-log={log}"),
@@ -194,7 +213,7 @@ fn check_there(chosen: &Chosen, log: &Path, engine: &Path) -> Result<(), Error> 
 /// Opens the raft log and the engine. This locks both.
 fn open(chosen: &Chosen, log: &Path, engine: &Path) -> Result<(Opened, Arc<dyn Backend>), Error> {
     let opened = chosen.log.open(&site(log)).map_err(Error::Raftlog)?;
-    let backend = chosen.engine.open(engine).map_err(Error::Engine)?;
+    let backend = chosen.engine.open_for_tools(engine).map_err(Error::Engine)?;
     Ok((opened, backend))
 }
 
@@ -212,19 +231,8 @@ impl Contents {
         (step, total): (Step, Option<u64>),
         tell: Tell<'_>,
     ) -> Result<Self, Error> {
-        let published = keyspace::published(backend)?;
-        let (position, conf_state) = (published.applied, published.conf_state.as_ref().clone());
-        Start::of(opened, &Marker { position, conf_state }).map_err(|misfit| {
-            let how = match misfit {
-                Misfit::EngineAhead => "ends before",
-                Misfit::LogAhead => "begins after",
-            };
-            Error::DataDir(format!(
-                "the raft log {how} entry {}, the last one that the engine has applied: start the \
-                 member with its present raft log and engine, stop it, and convert it then",
-                position.index
-            ))
-        })?;
+        let published = machine::published(backend)?;
+        check_fit(opened, &published)?;
         let keyspace = Keyspace::read(&published, (step, total), tell)?;
         Ok(Self { keyspace, log: Log::read(opened)? })
     }
@@ -241,115 +249,22 @@ impl Contents {
     }
 }
 
-/// The data directory that a conversion creates.
-struct Target {
-    root: PathBuf,
-    member: PathBuf,
-    /// The copies of the source's log and engine.
-    copy: [PathBuf; 2],
-    log: PathBuf,
-    engine: PathBuf,
-}
-
-impl Target {
-    /// Creates the directory, with a note that keeps servers from opening it.
-    fn begin(root: &Path, sources: &[&Path], to: &Names) -> Result<Self, Error> {
-        check_empty(root)?;
-        for source in sources {
-            check_apart(root, source)?;
-        }
-        let (member, copying) = (root.join("member"), root.join("copy"));
-        for directory in [root, &member] {
-            make(directory)?;
-        }
-        Names::begin(&member)?;
-        make(&copying)?;
-        Ok(Self {
-            copy: [copying.join("log"), copying.join("engine")],
-            log: member.join(log_folder(&to.log)),
-            engine: member.join(&to.engine),
-            root: root.to_owned(),
-            member,
-        })
-    }
-
-    /// Opens the copy and writes its content with the new parts. Returns this content, and a
-    /// description of what the log's repair removed.
-    fn fill(
-        &self,
-        former: &Chosen,
-        next: &Chosen,
-        tell: Tell<'_>,
-    ) -> Result<(Contents, Option<String>), Error> {
-        let [log, engine] = &self.copy;
-        let (opened, from) = open(former, log, engine)?;
-        let contents = Contents::read((&opened, &from), (Step::Hash, None), tell)?;
-        let into = next.engine.open(&self.engine).map_err(Error::Engine)?;
-        contents.keyspace.pour(&from, &*into, tell)?;
-        let made = next.log.create(&site(&self.log), opened.identity).map_err(Error::Raftlog)?;
-        contents.log.pour(&opened, made, tell)?;
-        Ok((contents, opened.repaired))
-    }
-
-    fn read_again(&self, next: &Chosen, records: u64, tell: Tell<'_>) -> Result<Contents, Error> {
-        let (opened, backend) = open(next, &self.log, &self.engine)?;
-        Contents::read((&opened, &backend), (Step::Check, Some(records)), tell)
-    }
-
-    /// Removes the copy, and then marks the directory as finished. Servers can open it from then
-    /// on.
-    fn finish(&self, to: &Names) -> Result<(), Error> {
-        let copying = self.root.join("copy");
-        fs::remove_dir_all(&copying).map_err(|error| refused("removing", &copying, &error))?;
-        // Servers trust a finished directory. Its own name must therefore be durable before the
-        // note.
-        for directory in [Some(self.root.as_path()), parent(&self.root)].into_iter().flatten() {
-            sync_directory(directory).map_err(|error| refused("syncing", directory, &error))?;
-        }
-        to.finish(&self.member)
-    }
-}
-
-fn check_empty(root: &Path) -> Result<(), Error> {
-    let entries = match fs::read_dir(root) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(|error| refused("reading", root, &error))?,
-    };
-    if entries.count() == 0 {
-        return Ok(());
-    }
-    Err(Error::DataDir(format!("{} is not empty", root.display())))
-}
-
-/// Checks that the new directory is not inside the source, because creating it there would change
-/// the source.
-fn check_apart(root: &Path, source: &Path) -> Result<(), Error> {
-    let real = |path: &Path| path.canonicalize();
-    let source = real(source).map_err(|error| refused("resolving", source, &error))?;
-    let mut above =
-        std::path::absolute(root).map_err(|error| refused("resolving", root, &error))?;
-    // Only an existing path can be resolved, and the new directory may be missing.
-    while !above.exists() && above.pop() {}
-    let above = real(&above).map_err(|error| refused("resolving", &above, &error))?;
-    if above.starts_with(&source) {
-        let (root, source) = (root.display(), source.display());
-        return Err(Error::DataDir(format!(
-            "{root} is inside the source {source}: choose an output directory outside it"
-        )));
-    }
-    Ok(())
-}
-
-fn make(directory: &Path) -> Result<(), Error> {
-    let made = DirBuilder::new().recursive(true).mode(MODE).create(directory);
-    made.map_err(|error| refused("creating", directory, &error))
-}
-
-/// The directory that a path is in.
-fn parent(path: &Path) -> Option<&Path> {
-    path.parent().map(|parent| if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
-}
-
-fn site(directory: &Path) -> LogSite<'_> {
+pub(crate) fn site(directory: &Path) -> LogSite<'_> {
     LogSite { directory, skips_syncs: false }
+}
+
+/// Checks that a member could start from this log and this state.
+pub(crate) fn check_fit(opened: &Opened, published: &Published) -> Result<(), Error> {
+    Start::of(opened, &machine::marker(published)).map_err(|misfit| {
+        let how = match misfit {
+            Misfit::EngineAhead => "ends before",
+            Misfit::LogAhead => "begins after",
+        };
+        Error::DataDir(format!(
+            "the raft log {how} entry {}, the last one that the engine has applied: start the \
+                 member with its present raft log and engine, stop it, and convert it then",
+            published.applied.index
+        ))
+    })?;
+    Ok(())
 }

@@ -6,6 +6,7 @@
 //!   DIR/member/lsm      the engine of the part `lsm`; others use NAME
 //!   DIR/member/spool    snapshots that are being received
 //!   DIR/member/reserve  space that is freed when the disk is nearly full
+//!   DIR/member/origin   identifies the directory of etcd from which this one was converted
 //! ```
 
 mod note;
@@ -100,6 +101,8 @@ impl DataDir {
 
 /// Checks that the directory does not belong to a genuine etcd.
 fn check_ours(root: &Path, member: &Path) -> Result<(), Error> {
+    // An unfinished directory can have both folders below, and its own error says more.
+    Names::read(member)?;
     if member.exists() && root.join("proxy").exists() {
         return Err(Error::DataDir(
             "invalid datadir; both member and proxy directories exist".to_owned(),
@@ -107,8 +110,8 @@ fn check_ours(root: &Path, member: &Path) -> Result<(), Error> {
     }
     if member.join("snap").exists() {
         return Err(Error::DataDir(format!(
-            "{} contains the data of a genuine etcd ({} exists), which etcdd cannot read: \
-             choose another data directory",
+            "{} contains the data of a genuine etcd ({} exists): a member of etcdd with \
+             this --data-dir converts it, if its parts store data on disk",
             root.display(),
             member.join("snap").display()
         )));

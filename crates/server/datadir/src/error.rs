@@ -45,6 +45,24 @@ impl From<Unavailable> for Error {
     }
 }
 
+impl From<backend::Fault> for Error {
+    fn from(fault: backend::Fault) -> Self {
+        Self::Engine(fault)
+    }
+}
+
+impl From<raftlog::Fault> for Error {
+    fn from(fault: raftlog::Fault) -> Self {
+        Self::Raftlog(fault)
+    }
+}
+
+impl From<bolt::Error> for Error {
+    fn from(error: bolt::Error) -> Self {
+        Self::DataDir(error.to_string())
+    }
+}
+
 impl From<Halt> for Error {
     fn from(halt: Halt) -> Self {
         match halt {

@@ -18,18 +18,26 @@
 //!
 //! # What it does not know
 //!
-//! Flags, members and connections.
+//! Flags, running members and connections.
 //!
 //! # Where to start
 //!
-//! [`Parts`], then [`DataDir`] and [`Conversion`].
+//! [`Parts`], then [`DataDir`] and [`Conversion`]. [`etcd`] reads and writes snapshot files and
+//! the data directories of etcd.
 
 mod convert;
 mod directory;
 mod error;
+pub mod etcd;
+mod log;
+mod machine;
 mod parts;
+mod progress;
+mod source;
+mod target;
 
-pub use convert::{Conversion, Converted, Progress, Step};
+pub use convert::{Conversion, Converted};
 pub use directory::{DataDir, Names, Site, raise_descriptors_max};
 pub use error::{Error, Unavailable};
 pub use parts::{Choices, Chosen, EnginePart, Kind, LogPart, LogSite, Parts};
+pub use progress::{Progress, Step, throttled};

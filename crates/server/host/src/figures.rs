@@ -60,7 +60,7 @@ pub struct Figures {
     pub(crate) snapshots_sent: Transfers,
     pub(crate) snapshots_received: Transfers,
     /// Reading a snapshot from the engine and sending it.
-    pub(crate) exports: Histogram,
+    pub exports: Histogram,
     /// Storing a received snapshot.
     pub(crate) spooled: Histogram,
     pub(crate) snapshot_installs: Gauge,

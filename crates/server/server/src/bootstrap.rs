@@ -118,15 +118,7 @@ fn is_started(known: &Membership, id: NodeId) -> bool {
 
 /// The cluster that the flags describe. It is the same on every member with the same flags.
 fn founding(config: &Config) -> Origin {
-    let member = |(name, urls): (&String, &Urls)| Member {
-        id: ids::founding_member(urls, &config.initial_cluster_token).0,
-        peer_urls: urls.to_strings(),
-        is_learner: false,
-        name: name.clone(),
-        client_urls: Vec::new(),
-    };
-    let mut members: Vec<Member> = config.initial_cluster.iter().map(member).collect();
-    members.sort_by_key(|member| member.id);
+    let members = datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
     let own = members.iter().find(|member| member.name == config.name);
     let id = NodeId(own.expect("the name was looked up before").id);
     let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));

@@ -26,6 +26,7 @@
 //! [`run()`], the program's entry point, then [`Member`] and `parts.rs`. The [`guide`] explains how
 //! to build on this crate.
 
+mod adoption;
 mod ask;
 mod assemble;
 mod assembly;

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use units::NodeId;
 use urls::Urls;
 
+use crate::adoption::redirect;
 use crate::assemble::{AmongPeers, Plan};
 use crate::assembly::Settled;
 use crate::diagnostics::Diagnostics;
@@ -61,7 +62,7 @@ impl Member {
     }
 
     pub(crate) async fn assemble(settled: Settled) -> Result<Self, Error> {
-        let Settled { config, chosen, routes } = settled;
+        let Settled { mut config, chosen, routes } = settled;
         let logins = logins(&config)?;
         let diagnostics = Diagnostics::start(&config.diagnostics)?;
         info!(
@@ -80,6 +81,7 @@ impl Member {
         let pages = bind_if_any(config.http.listen_urls.as_ref(), ports).await?;
         let pages = pages.map(Bound::listen).transpose()?;
         let checks = bind_if_any(config.listen_metrics_urls.as_ref(), ports).await?;
+        redirect(&mut config, &chosen.stores).await?;
         let data = DataDir::look(&config.site(), &chosen.stores)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;

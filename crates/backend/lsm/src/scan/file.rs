@@ -34,7 +34,7 @@ impl<'a> Blocks<'a> {
         direction: Direction,
         from: Option<&[u8]>,
     ) -> Result<Self> {
-        let mut source = Source { table, id: (tree, table.id()).into(), file: None };
+        let mut source = Source { table, id: (tree, table.id()).into(), file: None, caches: true };
         let index = IndexBlock::new(source.load(table.regions.tli, BlockType::Index)?);
         let is_parted = table.regions.index.is_some();
         let top = Walk::new(index, direction, from);
@@ -63,6 +63,10 @@ impl<'a> Blocks<'a> {
         Ok(true)
     }
 
+    pub(super) fn stop_caching(&mut self) {
+        self.source.caches = false;
+    }
+
     fn enter_part(&mut self, from: Option<&[u8]>) -> Result<()> {
         self.part = match self.top.next(self.direction) {
             Some(handle) => {
@@ -81,6 +85,8 @@ struct Source<'a> {
     id: GlobalTableId,
     /// Opened when a block is not in the cache.
     file: Option<File>,
+    /// Whether blocks that are read from the file are added to the cache.
+    caches: bool,
 }
 
 impl Source<'_> {
@@ -103,7 +109,9 @@ impl Source<'_> {
         if found != kind {
             return Err(Error::InvalidTag(("BlockType", found.into())));
         }
-        cache.insert_block(self.id, handle.offset(), block.clone());
+        if self.caches {
+            cache.insert_block(self.id, handle.offset(), block.clone());
+        }
         Ok(block)
     }
 }

@@ -20,6 +20,8 @@ pub(super) struct Run<'a> {
     block: Unpacked,
     /// The indexes of the remaining records of the block. Empty only at the end of the run.
     records: Range<usize>,
+    /// Whether blocks that are read from files are added to the cache.
+    pub(super) caches: bool,
 }
 
 impl<'a> Run<'a> {
@@ -30,7 +32,7 @@ impl<'a> Run<'a> {
             return Ok(None);
         }
         let (block, records) = (Unpacked::default(), 0..0);
-        let mut this = Self { tree, files, file: None, block, records };
+        let mut this = Self { tree, files, file: None, block, records, caches: true };
         this.load(within)?;
         Ok(Some(this))
     }
@@ -81,6 +83,9 @@ impl<'a> Run<'a> {
     fn load(&mut self, within: &Within) -> Result<()> {
         loop {
             if let Some((_, blocks)) = &mut self.file {
+                if !self.caches {
+                    blocks.stop_caching();
+                }
                 if blocks.next(&mut self.block)? {
                     self.records = self.block.within(within);
                     // If the block has a record beyond the far bound, all later blocks and files

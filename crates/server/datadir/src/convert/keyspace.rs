@@ -1,20 +1,17 @@
 //! Copies the keyspace from one engine to another, and hashes it for comparison.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use backend::{Backend, Records, Table};
 use bytes::Bytes;
 use state::read::hash_kv;
-use state::{Export, Fault, LeaseConfig, Machine, Published};
-use units::{NodeId, Revision};
+use state::{Export, Fault, Published};
+use units::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Progress, Step, Tell};
-use crate::Error;
-
-/// Records between two reports of progress.
-const TOLD_EVERY: u64 = 4096;
+use crate::machine::published;
+use crate::progress::{TOLD_EVERY, Tell};
+use crate::{Error, Progress, Step};
 
 /// The content of an engine, for comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,27 +25,6 @@ pub(super) struct Keyspace {
     /// A digest of all tables. It includes the leases, the members and the applied position, which
     /// etcd's hash omits.
     digest: u128,
-}
-
-/// The state that a member would publish if it started with this engine. Nothing is written.
-pub(super) fn published(backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Error> {
-    // This machine applies no commands, so these settings have no effect.
-    let lease = LeaseConfig {
-        ttl_min_s: 1,
-        election_timeout: Duration::ZERO,
-        retry: Duration::ZERO,
-        checkpoint_every: None,
-    };
-    let config = state::Config {
-        node: NodeId(u64::MAX),
-        lease,
-        quota_bytes: None,
-        learners_max: 0,
-        store_checkpoints: false,
-        retention: None,
-        level: state::Level::NEWEST,
-    };
-    Ok(Machine::open(Arc::clone(backend), config)?.published().clone())
 }
 
 impl Keyspace {

@@ -52,7 +52,7 @@ impl Names {
         )))
     }
 
-    fn read(member: &Path) -> Result<Option<Self>, Error> {
+    pub(super) fn read(member: &Path) -> Result<Option<Self>, Error> {
         let path = member.join(FILE);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
@@ -63,8 +63,8 @@ impl Names {
         };
         if text == UNFINISHED {
             return Err(Error::DataDir(format!(
-                "{} belongs to a conversion that is not finished: remove it, and run the \
-                 conversion again",
+                "{} belongs to a conversion or a restore that is not finished: remove it, and run \
+                 the command again",
                 member.display()
             )));
         }
@@ -99,6 +99,27 @@ impl Names {
     /// Marks the directory as finished and written by these parts, atomically and durably.
     pub(crate) fn finish(&self, member: &Path) -> Result<(), Error> {
         replace(member, &self.text())
+    }
+
+    /// Whether the directory is marked as unfinished, or a crash has interrupted the marking.
+    pub(crate) fn is_unfinished(member: &Path) -> bool {
+        let temporary = format!("{FILE}.tmp-");
+        let is_temporary =
+            |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(&temporary);
+        match fs::read_to_string(member.join(FILE)) {
+            Ok(text) => text == UNFINISHED,
+            Err(_) => fs::read_dir(member)
+                .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_temporary))),
+        }
+    }
+
+    /// Removes the note, after all other names in the directory are durable.
+    pub(crate) fn withdraw(member: &Path) -> Result<(), Error> {
+        let path = member.join(FILE);
+        let removed = sync_directory(member)
+            .and_then(|()| fs::remove_file(&path))
+            .and_then(|()| sync_directory(member));
+        removed.map_err(|error| refused("removing", &path, &error))
     }
 
     fn text(&self) -> String {

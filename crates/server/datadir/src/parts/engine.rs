@@ -30,6 +30,16 @@ pub trait EnginePart: Send + Sync {
     /// When the engine's data cannot be read or is damaged, or when another process uses it.
     fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault>;
 
+    /// Like [`open`](Self::open), for a tool that reads or writes each record once. The engine
+    /// should then use little memory.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open).
+    fn open_for_tools(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
+        self.open(directory)
+    }
+
     /// Whether the directory contains an engine, empty or not.
     fn is_there(&self, directory: &Path) -> bool {
         directory.exists()
@@ -72,6 +82,11 @@ mod lsm {
     impl EnginePart for Lsm {
         fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
             Ok(Arc::new(LsmBackend::open(directory, Options::USUAL)?))
+        }
+
+        fn open_for_tools(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
+            let options = Options { cache_bytes: 8 << 20, memtable_bytes: 4 << 20 };
+            Ok(Arc::new(LsmBackend::open(directory, options)?))
         }
     }
 }

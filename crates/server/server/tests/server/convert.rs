@@ -231,9 +231,6 @@ async fn what_is_not_finished_is_opened_by_nobody() {
             let refused = Member::start(config).await.err().expect("it is not finished");
             assert!(refused.to_string().contains("is not finished: remove it"), "{refused}");
         }
-        let again = convert(&conversion).expect_err("the directory is not empty");
-        assert!(again.to_string().ends_with("is not empty"), "{again}");
-        fs::remove_dir_all(&output).expect("it can be removed");
         assert_eq!(convert(&conversion).expect("it is converted").hash, hashed);
     }
     assert!(files(&data_dir(&seat)) == before, "the source has changed");

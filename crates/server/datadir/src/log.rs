@@ -4,8 +4,8 @@ use raftlog::{Identity, LogReader, Marker, Opened, RaftLog, ReadError};
 use units::{Entry, HardState, Index, Position};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Progress, Step, Tell};
-use crate::Error;
+use crate::progress::Tell;
+use crate::{Error, Progress, Step};
 
 /// Limit of the entries in memory, in bytes.
 const CHUNK_BYTES: usize = 8 << 20;
@@ -14,20 +14,20 @@ const CHUNK_BYTES: usize = 8 << 20;
 /// even if they can still be read: they only serve peers that lag, and these can receive a snapshot
 /// instead.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Log {
+pub(crate) struct Log {
     identity: Identity,
     hard_state: HardState,
     marker: Marker,
     last: Position,
-    pub(super) entries: u64,
+    pub(crate) entries: u64,
     digest: u128,
 }
 
 impl Log {
-    pub(super) fn read(opened: &Opened) -> Result<Self, Error> {
+    pub(crate) fn read(opened: &Opened) -> Result<Self, Error> {
         let mut digest = Xxh3::new();
         let mut entries = 0;
-        each_chunk(opened, &mut |chunk| {
+        each_chunk(opened, opened.marker.position.index, &mut |chunk| {
             for entry in &chunk {
                 digest_entry(&mut digest, entry);
                 entries += 1;
@@ -46,24 +46,43 @@ impl Log {
 
     /// Writes the content of one log to another one, and makes it durable. The other log must be
     /// empty and belong to the same member.
-    pub(super) fn pour(&self, from: &Opened, into: Opened, tell: Tell<'_>) -> Result<(), Error> {
-        let mut log = into.log;
-        // The term and the vote come first. The commit index is set last, because it must not
-        // exceed the log's last index.
-        append(&mut *log, &[], Some(HardState { commit: Index(0), ..self.hard_state }))?;
-        // A new log begins with the default marker, so that one need not be installed.
-        if self.marker != Marker::default() {
-            log.install(&self.marker).map_err(Error::Raftlog)?;
-        }
+    pub(crate) fn pour(&self, from: &Opened, into: Opened, tell: Tell<'_>) -> Result<(), Error> {
         let mut done = 0;
-        each_chunk(from, &mut |chunk| {
-            append(&mut *log, &chunk, None)?;
-            done += chunk.len() as u64;
+        copy(from, into, &self.marker, &mut |entry| {
+            done += 1;
             tell(Progress { step: Step::MoveLog, done, total: Some(self.entries) });
-            Ok(())
-        })?;
-        append(&mut *log, &[], Some(self.hard_state))
+            Ok(entry)
+        })
     }
+}
+
+/// Writes the hard state and the entries after a marker to an empty log, durably. Each entry passes
+/// through `change`.
+pub(crate) fn copy(
+    from: &Opened,
+    into: Opened,
+    marker: &Marker,
+    change: &mut dyn FnMut(Entry) -> Result<Entry, Error>,
+) -> Result<(), Error> {
+    let mut log = into.log;
+    begin(&mut *log, from.hard_state, marker)?;
+    each_chunk(from, marker.position.index, &mut |chunk| {
+        let chunk: Result<Vec<_>, _> = chunk.into_iter().map(&mut *change).collect();
+        append(&mut *log, &chunk?, None)
+    })?;
+    // The commit index is set last, because it must not exceed the log's last index.
+    let commit = from.hard_state.commit.max(marker.position.index);
+    append(&mut *log, &[], Some(HardState { commit, ..from.hard_state }))
+}
+
+/// Gives an empty log a term and a vote, and lets it begin after a marker.
+pub(crate) fn begin(log: &mut dyn RaftLog, state: HardState, marker: &Marker) -> Result<(), Error> {
+    append(log, &[], Some(HardState { commit: Index(0), ..state }))?;
+    // A new log begins with the default marker, so that one need not be installed.
+    if *marker != Marker::default() {
+        log.install(marker)?;
+    }
+    Ok(())
 }
 
 fn append(
@@ -74,14 +93,15 @@ fn append(
     log.append(entries, hard_state).and_then(|()| log.sync()).map_err(Error::Raftlog)
 }
 
-/// Passes all entries after the marker to `visit`, in chunks.
-fn each_chunk(
+/// Passes all entries after an index to `visit`, in chunks.
+pub(crate) fn each_chunk(
     opened: &Opened,
+    after: Index,
     visit: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let reader = opened.log.reader();
     let last = opened.last.index;
-    let mut next = opened.marker.position.index.next();
+    let mut next = after.next();
     while next <= last {
         let chunk = read(&*reader, next, last)?;
         next = chunk.last().map_or(last, |entry| entry.index).next();

@@ -4,7 +4,7 @@
 use sha1::{Digest, Sha1};
 use units::{ClusterId, NodeId};
 
-use urls::Urls;
+use crate::Urls;
 
 /// A founding member's id, from its peer URLs and the cluster's token.
 #[must_use]
@@ -42,8 +42,8 @@ fn first_bytes(hash: Sha1) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use crate::Urls;
     use units::{ClusterId, NodeId};
-    use urls::Urls;
 
     use super::{added_member, cluster, founding_member};
 

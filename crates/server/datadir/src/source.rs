@@ -4,16 +4,16 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use super::{Progress, Step, Tell};
-use crate::Error;
 use crate::directory::refused;
+use crate::progress::Tell;
+use crate::{Error, Progress, Step};
 
 /// Bytes between two reports of progress.
 const CHUNK_BYTES: u64 = 8 << 20;
 
 /// The locked files of a raft log and an engine. Each file has every kind of lock that the parts
 /// use. This detects a server that has the directory open, and keeps others from opening it.
-pub(super) struct Source {
+pub(crate) struct Source {
     /// The log's directory, and the engine's.
     roots: [PathBuf; 2],
     files: Vec<Held>,
@@ -28,7 +28,7 @@ struct Held {
 
 impl Source {
     /// Locks all files, or returns [`Error::InUse`].
-    pub(super) fn hold(roots: [PathBuf; 2]) -> Result<Self, Error> {
+    pub(crate) fn hold(roots: [PathBuf; 2]) -> Result<Self, Error> {
         let mut files = Vec::new();
         for (root, path) in oldest_first(&roots)? {
             let whole = roots[root].join(&path);
@@ -49,23 +49,24 @@ impl Source {
     }
 
     /// The log's directory.
-    pub(super) fn log(&self) -> &Path {
+    pub(crate) fn log(&self) -> &Path {
         &self.roots[0]
     }
 
-    /// Copies both directories.
-    pub(super) fn copy(&self, targets: &[PathBuf; 2], tell: Tell<'_>) -> Result<(), Error> {
+    /// Copies the log's directory, and the engine's if there is a second target.
+    pub(crate) fn copy(&self, targets: &[PathBuf], tell: Tell<'_>) -> Result<(), Error> {
         for target in targets {
             fs::create_dir(target).map_err(|error| refused("making", target, &error))?;
         }
+        let files = || self.files.iter().filter(|held| held.root < targets.len());
         let mut total = 0;
-        for Held { root, path, file } in &self.files {
+        for Held { root, path, file } in files() {
             let length = file.metadata().map(|about| about.len());
             total += length
                 .map_err(|error| refused("measuring", &self.roots[*root].join(path), &error))?;
         }
         let mut done = 0;
-        for Held { root, path, file } in &self.files {
+        for Held { root, path, file } in files() {
             let target = targets[*root].join(path);
             copy(file, &target, &mut |bytes| {
                 done += bytes;

@@ -1,0 +1,171 @@
+//! Measures saving and restoring a snapshot of a large database, with each server's own tools.
+
+use std::error::Error;
+use std::fmt::Write;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use integration::{Client, Cluster, Etcdctl, Member, Process};
+
+use crate::versus::Side;
+use crate::{Histogram, Pool, Usage, fill};
+
+/// The size of each value. It cannot be compressed.
+const VALUE_BYTES: usize = 10 << 10;
+
+/// The pause between two puts whose time is measured.
+const PUT_PAUSE: Duration = Duration::from_millis(2);
+
+/// How long puts are measured without a snapshot.
+const CALM: Duration = Duration::from_secs(10);
+
+/// How often memory is sampled.
+const SAMPLE_EVERY: Duration = Duration::from_millis(50);
+
+/// The share of a processor below which a server has finished its work in the background.
+const IDLE_SHARE: f64 = 0.05;
+
+const MIB: f64 = 1024.0 * 1024.0;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Measures the servers one after the other. Returns a table.
+///
+/// # Errors
+///
+/// If a server or a tool fails, or if the restored data has another hash.
+pub fn compare(sides: &[Side], mebibytes: usize) -> Result<String, Failure> {
+    let mut columns = Vec::new();
+    for side in sides {
+        columns.push(measure(side, (mebibytes << 20) / VALUE_BYTES)?);
+        eprintln!("{}: {:?}", side.name, columns.last());
+    }
+    let names: Vec<&str> = sides.iter().map(|side| side.name.as_str()).collect();
+    let mut table = format!("| | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(sides.len()));
+    for (row, (name, _)) in columns[0].iter().enumerate() {
+        let cells: Vec<_> = columns.iter().map(|column| format!("{:.2}", column[row].1)).collect();
+        writeln!(table, "| {name} | {} |", cells.join(" | "))?;
+    }
+    Ok(table)
+}
+
+fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure> {
+    let folder = if side.server.is_etcdd() { "" } else { "bin/" };
+    let tool = |name| side.server.beside(&format!("{folder}{name}"));
+    let mut cluster = Cluster::prepare(&side.server, 1, &["--quota-backend-bytes=-1"]);
+    cluster.start_all();
+    let (file, endpoints) = (cluster.path().join("snapshot"), cluster.endpoints());
+    let member = &mut cluster.members[0];
+    let pid = member.process().pid();
+    eprintln!("{}: writing {keys} keys", side.name);
+    fill(&mut Pool::open(&endpoints, 1)?, 0, keys, VALUE_BYTES, &[pid])?;
+    wait_until_idle(pid)?;
+
+    let mut save = Command::new(tool("etcdctl"));
+    save.args(["--endpoints", &endpoints[0], "snapshot", "save"]).arg(&file);
+    let ((), calm) = with_puts(member.client(), || {
+        thread::sleep(CALM);
+        Ok(())
+    })?;
+    let (loaded, busy) = with_puts(member.client(), || run(&mut save, &[pid]))?;
+    fs::remove_file(&file)?;
+    let saved = run(&mut save, &[pid])?;
+    let flags = vec!["--command-timeout=1h".to_owned()];
+    let etcdctl = Etcdctl { path: tool("etcdctl"), endpoints, flags };
+    let hash = || etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].clone();
+    let before = hash();
+    member.kill();
+    member.wipe();
+    let restored = run(&mut restore(&tool("etcdutl"), &file, member), &[])?;
+    let began = Instant::now();
+    member.spawn();
+    member.process().wait_for_line(side.server.ready_line(), Duration::from_secs(3600))?;
+    let started = began.elapsed().as_secs_f64();
+    if hash() != before {
+        return Err(format!("{}: the restored data has another hash", side.name).into());
+    }
+    Ok(vec![
+        ("file, MiB", fs::metadata(&file)?.len() as f64 / MIB),
+        ("save, s", saved.seconds),
+        ("save beside puts, s", loaded.seconds),
+        ("p99 of puts before, ms", calm),
+        ("p99 of puts during the save, ms", busy),
+        ("growth of the server's memory, MiB", saved.server_mib.max(loaded.server_mib)),
+        ("memory of etcdctl, MiB", saved.tool_mib.max(loaded.tool_mib)),
+        ("restore, s", restored.seconds),
+        ("memory of etcdutl, MiB", restored.tool_mib),
+        ("start after the restore, s", started),
+    ])
+}
+
+fn restore(etcdutl: &Path, file: &Path, member: &Member) -> Command {
+    let mut command = Command::new(etcdutl);
+    command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(&member.data_dir);
+    command.args(["--name", &member.name, "--initial-cluster", &member.listing()]);
+    command.args(["--initial-advertise-peer-urls", &member.peer_url]);
+    command
+}
+
+fn wait_until_idle(pid: u32) -> Result<(), Failure> {
+    loop {
+        let before = Usage::of(&[pid])?.cpu_seconds;
+        thread::sleep(Duration::from_secs(1));
+        if Usage::of(&[pid])?.cpu_seconds - before < IDLE_SHARE {
+            return Ok(());
+        }
+    }
+}
+
+/// What one run of a tool has cost.
+struct Cost {
+    seconds: f64,
+    /// The most resident memory of the tool.
+    tool_mib: f64,
+    /// The most resident memory that the servers had in addition.
+    server_mib: f64,
+}
+
+fn run(command: &mut Command, servers: &[u32]) -> Result<Cost, Failure> {
+    let resident = |pids: &[u32]| Usage::of(pids).map(|usage| usage.resident_bytes as f64 / MIB);
+    let (began, before) = (Instant::now(), resident(servers)?);
+    let mut process = Process::spawn(command, None);
+    let (mut tool_mib, mut server_mib) = (0.0_f64, 0.0_f64);
+    while !process.has_ended() {
+        // The tool can end at any moment, and has no memory then.
+        tool_mib = tool_mib.max(resident(&[process.pid()]).unwrap_or_default());
+        server_mib = server_mib.max(resident(servers)? - before);
+        thread::sleep(SAMPLE_EVERY);
+    }
+    if !process.wait(CALM)?.success() {
+        return Err(format!("{command:?}: {}", process.tail(5)).into());
+    }
+    Ok(Cost { seconds: began.elapsed().as_secs_f64(), tool_mib, server_mib })
+}
+
+/// Sends one put after the other during some work. Returns their p99 in milliseconds.
+fn with_puts<T>(
+    mut client: Client,
+    work: impl FnOnce() -> Result<T, Failure>,
+) -> Result<(T, f64), Failure> {
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let puts = scope.spawn(|| {
+            let (mut times, value) = (Histogram::default(), "v".repeat(256));
+            while !is_done.load(Ordering::Relaxed) {
+                let began = Instant::now();
+                if let Err(failure) = client.put("steady", &value) {
+                    eprintln!("a put failed after {:?}: {failure}", began.elapsed());
+                }
+                times.note(began.elapsed());
+                thread::sleep(PUT_PAUSE);
+            }
+            times.quantile(0.99).as_secs_f64() * 1000.0
+        });
+        let result = work();
+        is_done.store(true, Ordering::Relaxed);
+        Ok((result?, puts.join().expect("the puts do not panic")))
+    })
+}

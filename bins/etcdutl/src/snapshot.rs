@@ -1,0 +1,139 @@
+//! The commands for snapshot files: `snapshot status`, `snapshot restore` and `hashkv`.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use cmdline::failure::{Exit, Failure, write_out};
+use cmdline::flags::{Flag, Kind, Parsed};
+use cmdline::table;
+use datadir::Parts;
+use datadir::etcd::{self, HashKv, Restore, Status};
+
+use crate::call::{Format, given, log, progress};
+
+/// The flags of `snapshot restore`, sorted by name.
+pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
+    Flag::new(
+        "backend",
+        Kind::String,
+        "storage engine: lsm (default), fjall, redb, rocksdb or sled",
+    ),
+    Flag::new(
+        "bump-revision",
+        Kind::Int,
+        "raise the revision by this much; needs --mark-compacted",
+    ),
+    Flag::new("data-dir", Kind::String, "data directory to create; if empty, <name>.etcd"),
+    Flag::new("initial-advertise-peer-urls", Kind::String, "peer URLs of this member")
+        .default("http://localhost:2380"),
+    Flag::new("initial-cluster", Kind::String, "names and peer URLs of all new members")
+        .default("default=http://localhost:2380"),
+    Flag::new("initial-cluster-token", Kind::String, "text from which the new ids are computed")
+        .default("etcd-cluster"),
+    Flag::new(
+        "initial-memory-map-size",
+        Kind::Int,
+        "no effect: the file is not mapped into memory",
+    )
+    .default("10737418240"),
+    Flag::new("mark-compacted", Kind::Bool, "compact all revisions below the raised one"),
+    Flag::new("name", Kind::String, "name of this member").default("default"),
+    Flag::new("raft-log", Kind::String, "raft log: wal (default), rocksdb or sled"),
+    Flag::new("skip-hash-check", Kind::Bool, "do not check the SHA-256; for a member/snap/db"),
+    Flag::new(
+        "wal-dir",
+        Kind::String,
+        "directory to create for the raft log, if not in --data-dir",
+    ),
+];
+
+pub(crate) static HASH_FLAGS: [Flag; 1] =
+    [Flag::new("rev", Kind::Int, "newest revision to hash; 0 means all")];
+
+pub(crate) fn status(call: &Parsed) -> Result<(), Failure> {
+    let path = file(call)
+        .ok_or_else(|| Failure::arguments("snapshot status requires exactly one argument"))?;
+    let format = Format::of(call)?;
+    let Status { hash, revision, keys, bytes, version } = etcd::status(path)?;
+    let version = version.map(|version| version.to_string()).unwrap_or_default();
+    let size = go::format_size(bytes);
+    let row = [format!("{hash:x}"), revision.to_string(), keys.to_string(), size, version.clone()];
+    let text = match format {
+        Format::Fields => format!(
+            "\"Hash\" : {hash}\n\"Revision\" : {revision}\n\"Keys\" : {keys}\n\"Size\" : {bytes}\n\
+             \"Version\" : {version}\n"
+        ),
+        Format::Json => format!(
+            "{{\"hash\":{hash},\"revision\":{revision},\"totalKey\":{keys},\"totalSize\":{bytes},\
+             \"version\":\"{version}\"}}\n"
+        ),
+        Format::Simple => row.join(", ") + "\n",
+        Format::Table => {
+            table::draw(["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"], [row])
+        }
+    };
+    write_out(text.as_bytes())
+}
+
+pub(crate) fn hash_kv(call: &Parsed) -> Result<(), Failure> {
+    let path = file(call).ok_or_else(|| {
+        Failure::new(Exit::Error, format!("accepts 1 arg(s), received {}", call.arguments.len()))
+    })?;
+    let format = Format::of(call)?;
+    let HashKv { hash, revision, compacted } = etcd::hash_kv(path, call.int("rev"))?;
+    let row = [hash.to_string(), revision.to_string(), compacted.to_string()];
+    let text = match format {
+        Format::Fields => format!(
+            "\"Hash\" : {hash}\n\"Hash revision\" : {revision}\n\
+             \"Compact revision\" : {compacted}\n"
+        ),
+        Format::Json => format!(
+            "{{\"hash\":{hash},\"hashRevision\":{revision},\"compactRevision\":{compacted}}}\n"
+        ),
+        Format::Simple => row.join(", ") + "\n",
+        Format::Table => table::draw(["HASH", "HASH REVISION", "COMPACT REVISION"], [row]),
+    };
+    write_out(text.as_bytes())
+}
+
+pub(crate) fn restore(call: &Parsed) -> Result<(), Failure> {
+    let path = file(call)
+        .ok_or_else(|| Failure::arguments("snapshot restore requires exactly one argument"))?;
+    let bump = call.int("bump-revision");
+    let bump = u64::try_from(bump).map_err(|_| {
+        let text =
+            format!("invalid argument \"{bump}\" for \"--bump-revision\" flag: it is negative");
+        Failure::new(Exit::Error, text)
+    })?;
+    if (bump > 0) != call.bool("mark-compacted") {
+        // The wrong name of the flag is etcd's.
+        return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0"));
+    }
+    let chosen = Parts::compiled_in().choose(given(call, "raft-log"), given(call, "backend"));
+    let chosen = chosen.map_err(datadir::Error::from)?;
+    let name = call.string("name");
+    let data_dir = given(call, "data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
+    let restore = Restore {
+        snapshot: path.to_owned(),
+        data_dir: PathBuf::from(&data_dir),
+        wal_dir: given(call, "wal-dir").map(PathBuf::from),
+        name: name.to_owned(),
+        peer_urls: call.string("initial-advertise-peer-urls").to_owned(),
+        cluster: call.string("initial-cluster").to_owned(),
+        token: call.string("initial-cluster-token").to_owned(),
+        skips_hash_check: call.bool("skip-hash-check"),
+        bump,
+    };
+    let fields = [("path", &*path.to_string_lossy()), ("data-dir", &data_dir)];
+    log("restoring snapshot", &fields);
+    restore.run(&chosen, &mut progress())?;
+    log("restored snapshot", &fields);
+    Ok(())
+}
+
+/// The only argument, as a path.
+fn file(call: &Parsed) -> Option<&Path> {
+    let [name] = &call.arguments[..] else { return None };
+    Some(Path::new(OsStr::from_bytes(name)))
+}

@@ -1,0 +1,65 @@
+//! The commands that change a data directory in place: `defrag` and `migrate`.
+
+use std::path::Path;
+
+use cmdline::failure::{Exit, Failure};
+use cmdline::flags::{Flag, Kind, Parsed};
+use datadir::Parts;
+use datadir::etcd::{Migrated, Migration, defragment};
+
+use crate::call::{log, require, when_unused};
+
+const DATA_DIR: Flag = Flag::new("data-dir", Kind::String, "data directory of etcdd or of etcd");
+
+pub(crate) static DEFRAG_FLAGS: [Flag; 1] = [DATA_DIR];
+
+pub(crate) static MIGRATE_FLAGS: [Flag; 3] = [
+    DATA_DIR,
+    Flag::new("force", Kind::Bool, "set the version even if the data may not suit it"),
+    Flag::new("target-version", Kind::String, "version of etcd as X.Y, at least 3.5"),
+];
+
+pub(crate) fn defrag(call: &Parsed) -> Result<(), Failure> {
+    require(call, &["data-dir"])?;
+    let root = call.string("data-dir");
+    when_unused(call, || defragment(&Parts::compiled_in(), Path::new(root))).map_err(|error| {
+        Failure::new(Exit::Error, format!("Failed to defragment etcd data[{root}] ({error})"))
+    })?;
+    log("finished defragmenting directory", &[("path", root)]);
+    Ok(())
+}
+
+pub(crate) fn migrate(call: &Parsed) -> Result<(), Failure> {
+    require(call, &["data-dir", "target-version"])?;
+    let version = call.string("target-version");
+    let migration = Migration {
+        data_dir: call.string("data-dir").into(),
+        target: target(version).map_err(Failure::arguments)?,
+        forces: call.bool("force"),
+    };
+    match when_unused(call, || migration.run(&Parts::compiled_in()))? {
+        Migrated::Unchanged => log("storage version up-to-date", &[("storage-version", version)]),
+        Migrated::Updated => {
+            log("updated storage version", &[("new-storage-version", &format!("{version}.0"))]);
+        }
+        Migrated::Forced(error) => {
+            log("normal migrate failed, trying with force", &[("error", &error.to_string())]);
+            log("forcefully set storage version", &[("storage-version", version)]);
+        }
+    }
+    Ok(())
+}
+
+fn target(text: &str) -> Result<(u16, u16), String> {
+    let [major, minor] = text.split('.').collect::<Vec<_>>()[..] else {
+        return Err(format!("wrong target version format, expected \"X.Y\", got {text:?}"));
+    };
+    let number = |text: &str| {
+        text.parse().map_err(|_| format!("failed to parse target version: {text:?} is no number"))
+    };
+    let target = (number(major)?, number(minor)?);
+    if target < (3, 5) {
+        return Err(format!("target version {text:?} not supported. Minimal \"3.5\""));
+    }
+    Ok(target)
+}

@@ -1,0 +1,140 @@
+//! Versions as the bucket `key` of etcd's database file stores them: reading the keyspace in that
+//! form, and building a keyspace from it.
+
+use core::ops::Bound;
+
+use backend::{Direction, Fault, Projection, Step};
+use bytes::Bytes;
+use units::{LeaseId, Revision};
+
+use crate::fences::Turn;
+use crate::group::Group;
+use crate::record::{KeyValue, Record};
+use crate::revision::RevisionKey;
+use crate::size;
+use crate::store::Snapshot;
+use crate::tables::{
+    COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, HEADS, Head, KEYSPACE, Life, REVISIONS, Version,
+    damaged, scan, write_dead_head, write_head, write_version,
+};
+
+/// A version in etcd's database file.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    /// Its position in the history.
+    pub at: RevisionKey,
+    /// Whether it is the deletion of its key.
+    pub tombstone: bool,
+    /// The record. It is `None` for the empty one with which etcd's `--bump-revision` raises the
+    /// revision.
+    pub record: Option<Record>,
+}
+
+/// The result of [`Group::insert`].
+#[derive(Debug)]
+pub struct Inserted {
+    /// The lease that the key was attached to before.
+    pub former_lease: LeaseId,
+    /// The table, key and value of the version. The group's batch does not contain it.
+    pub version: (backend::Table, Bytes, Bytes),
+}
+
+impl Stored {
+    /// Parses a record of the bucket `key`.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong with the record.
+    pub fn read(key: &[u8], value: Bytes) -> Result<Self, &'static str> {
+        let (at, tombstone) = RevisionKey::of_etcd_key(key).ok_or("its key is not a revision")?;
+        if value.is_empty() && !tombstone {
+            return Ok(Self { at, tombstone, record: None });
+        }
+        let record = Record::read(value).ok_or("its KeyValue is malformed")?;
+        if !tombstone && record.meta.modified != at.main {
+            return Err("its KeyValue belongs to another revision");
+        }
+        Ok(Self { at, tombstone, record: Some(record) })
+    }
+}
+
+impl Snapshot {
+    /// Passes all versions to the visitor, from old to new, as records of the bucket `key`.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn each_stored(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step) -> Result<(), Fault> {
+        let every = (Bound::Unbounded, Bound::Unbounded);
+        let how = (Direction::Ascending, Projection::Records);
+        scan(&**self.view(), REVISIONS, every, how, &mut |key, value| {
+            let at = RevisionKey::decode(key)
+                .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
+            let version = Version::read(value)?;
+            let (key, length) = at.etcd_key(version.tombstone);
+            Ok(visit(&key[..length], version.record()))
+        })
+    }
+}
+
+impl Group {
+    /// Adds a version at its own position, which must be after all others. A compaction may have
+    /// removed earlier versions of the key, so any version can be the first one.
+    ///
+    /// The group's cache of heads must be empty. Its store can only be used for further insertions:
+    /// open the keyspace again to read it.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn insert(&mut self, stored: &Stored) -> Result<Option<Inserted>, Fault> {
+        let Stored { at, tombstone, .. } = *stored;
+        self.store.revision = self.store.revision.max(at.main);
+        let Some(Record { bytes, meta }) = &stored.record else { return Ok(None) };
+        let key = meta.key(bytes);
+        let life = Life { create: meta.create, version: meta.version, lease: meta.lease };
+        let record =
+            KeyValue { value: meta.value(bytes), ..life.without_value(key, meta.modified) };
+        let head = self.reader().head(key)?;
+        let living = head.filter(Head::lives);
+        let (place, version) = write_version(at, tombstone, living.as_ref(), &record);
+        self.store.size += size::of_version(key.len(), record.len() as u64);
+        let written = if tombstone {
+            write_dead_head(key, at)
+        } else {
+            self.store.size += size::of_copy(record.len() as u64);
+            write_head(at, &record)
+        };
+        self.overlay.put(HEADS, written.0, written.1);
+        if let Some(head) = &head {
+            self.supersede(key, head);
+        }
+        let turn = match (head.map(|head| head.lives()), tombstone) {
+            (None, false) => Some(Turn::Born),
+            (None, true) => Some(Turn::FoundDead),
+            (Some(false), false) => Some(Turn::Revived),
+            (Some(true), true) => Some(Turn::Died),
+            (Some(false), true) | (Some(true), false) => None,
+        };
+        if let Some(turn) = turn {
+            self.store.fences.turn(&self.overlay, key, turn)?;
+        }
+        let former_lease = head.and_then(|head| head.life).map_or(LeaseId::NONE, |life| life.lease);
+        Ok(Some(Inserted { former_lease, version: (REVISIONS, place, version) }))
+    }
+
+    /// Sets the revisions of the scheduled and the finished compaction; −1 stands for none. The
+    /// newest revision rises to them, because a compaction can have removed the newest versions.
+    pub fn set_compacted(&mut self, scheduled: Revision, finished: Revision) {
+        let store = &mut self.store;
+        (store.compacted, store.finished) = (scheduled.max(finished), finished);
+        store.revision = store.revision.max(store.compacted);
+        for (name, revision) in [
+            (CURRENT, store.revision),
+            (COMPACT_SCHEDULED, store.compacted),
+            (COMPACT_FINISHED, store.finished),
+        ] {
+            self.overlay.put(KEYSPACE, name, revision.0.to_be_bytes().to_vec());
+        }
+    }
+}

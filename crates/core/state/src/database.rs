@@ -1,0 +1,195 @@
+//! The state as the buckets of etcd's database file, which is also the format of snapshot files.
+//!
+//! [`dump`] lists the buckets and records of a state, and [`load()`] fills an engine from them.
+//! This module does not know the pages of the file.
+//!
+//! One file must suit every etcd from 3.4 to 3.7, and etcd refuses data of a newer version. So a
+//! dump has no cluster version, which etcd then determines again, and the storage version 3.6,
+//! which has the same buckets as 3.7.
+
+mod load;
+
+use alloc::format;
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+use backend::{Direction, Fault, Projection, Step, Table};
+use mvcc::RevisionKey;
+use serde_json::json;
+use units::{NodeId, Revision};
+
+pub use self::load::{Bucket, Compactions, File, bump, load, set_members};
+use crate::published::Published;
+use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
+pub use mvcc::Stored;
+
+/// The bucket of the cluster's version.
+pub const CLUSTER: &str = "cluster";
+/// The bucket of all versions of all keys.
+pub const KEY: &str = "key";
+/// The bucket of the applied index, the compactions and the storage version.
+pub const META: &str = "meta";
+const MEMBERS: &str = "members";
+const MEMBERS_REMOVED: &str = "members_removed";
+
+/// In [`CLUSTER`]: the version that all members have.
+pub const CLUSTER_VERSION: &[u8] = crate::tables::CLUSTER_VERSION;
+/// In [`META`]: the index of the last applied entry.
+pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
+/// In [`META`], from etcd 3.6 on: the version of the file's schema.
+pub const STORAGE_VERSION: &[u8] = b"storageVersion";
+/// In [`META`], from etcd 3.5 on: the term of the last applied entry.
+pub const TERM: &[u8] = b"term";
+const CONF_STATE: &[u8] = b"confState";
+const FINISHED: &[u8] = b"finishedCompactRev";
+const SCHEDULED: &[u8] = b"scheduledCompactRev";
+
+/// Where the records of a bucket come from.
+#[derive(Clone, Copy)]
+enum Origin {
+    /// A table that has the same records.
+    Table(Table),
+    /// The keyspace.
+    Versions,
+    /// A few records that describe the cluster and the file.
+    Computed(fn(&Published) -> Pairs),
+}
+
+type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// All buckets, sorted by name.
+const BUCKETS: [(&str, Origin); 10] = [
+    ("alarm", Origin::Table(ALARMS)),
+    ("auth", Origin::Table(AUTH)),
+    ("authRoles", Origin::Table(AUTH_ROLES)),
+    ("authUsers", Origin::Table(AUTH_USERS)),
+    (CLUSTER, Origin::Computed(|_| Vec::new())),
+    (KEY, Origin::Versions),
+    ("lease", Origin::Table(LEASES)),
+    (MEMBERS, Origin::Computed(members)),
+    (MEMBERS_REMOVED, Origin::Computed(removed_members)),
+    (META, Origin::Computed(meta)),
+];
+
+/// An element of a [`dump`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Item<'a> {
+    /// The bucket with this name begins.
+    Bucket(&'static str),
+    /// The key and the value of a record in the current bucket.
+    Record(&'a [u8], &'a [u8]),
+}
+
+/// Passes all buckets and their records to the visitor, both in ascending order.
+///
+/// # Errors
+///
+/// A fault of the engine. The inner error is the visitor's first one, which ends the dump.
+pub fn dump<E>(
+    published: &Published,
+    visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+) -> Result<Result<(), E>, Fault> {
+    for (name, origin) in BUCKETS {
+        let mut result = visit(Item::Bucket(name));
+        if result.is_ok() {
+            result = origin.each(published, &mut |key, value| visit(Item::Record(key, value)))?;
+        }
+        if result.is_err() {
+            return Ok(result);
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// Compares the keys, leases, users, roles and alarms of a state with those of a file, record by
+/// record. Returns the number of records.
+///
+/// # Errors
+///
+/// A fault of the engine or of the file, or the first record that differs.
+pub fn compare(published: &Published, file: &File<'_>) -> Result<u64, Fault> {
+    let mut count = 0;
+    for (name, origin) in BUCKETS {
+        if matches!(origin, Origin::Computed(_)) {
+            continue;
+        }
+        let differs = |key: &[u8]| file.damaged(name, key, "it differs from its copy");
+        // The keyspace does not store the empty record of `--bump-revision`.
+        let mut theirs = (file.bucket)(name)?
+            .filter(|record| !matches!(record, Ok((_, value)) if name == KEY && value.is_empty()));
+        origin.each(published, &mut |key, value| {
+            count += 1;
+            match theirs.next().transpose()? {
+                Some(record) if record.0 == key && record.1 == value => Ok(()),
+                _ => Err(differs(key)),
+            }
+        })??;
+        if let Some((key, _)) = theirs.next().transpose()? {
+            return Err(differs(&key));
+        }
+    }
+    Ok(count)
+}
+
+type Visitor<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), E>;
+
+impl Origin {
+    fn each<E>(self, published: &Published, visit: Visitor<'_, E>) -> Result<Result<(), E>, Fault> {
+        let mut result = Ok(());
+        let mut step = |key: &[u8], value: &[u8]| {
+            result = visit(key, value);
+            if result.is_ok() { Step::Next } else { Step::Stop }
+        };
+        match self {
+            Self::Table(table) => {
+                let every = (Bound::Unbounded, Bound::Unbounded);
+                let view = published.snapshot.view();
+                view.scan(table, every, Direction::Ascending, Projection::Records, &mut step)?;
+            }
+            Self::Versions => published.snapshot.each_stored(&mut step)?,
+            Self::Computed(compute) => {
+                let mut pairs = compute(published);
+                pairs.sort_unstable();
+                return Ok(pairs.iter().try_for_each(|(key, value)| visit(key, value)));
+            }
+        }
+        Ok(result)
+    }
+}
+
+/// The key of a member in etcd's buckets. Unlike the keys of the tables, it has no leading zeros.
+fn member_key(id: NodeId) -> Vec<u8> {
+    format!("{:x}", id.0).into_bytes()
+}
+
+fn members(published: &Published) -> Pairs {
+    let json = |member| serde_json::to_vec(member).expect("a member is plain data");
+    published.members.current.iter().map(|(id, member)| (member_key(*id), json(member))).collect()
+}
+
+fn removed_members(published: &Published) -> Pairs {
+    published.members.removed.iter().map(|id| (member_key(*id), b"removed".to_vec())).collect()
+}
+
+fn meta(published: &Published) -> Pairs {
+    let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+    let conf_state = json!({
+        "voters": numbers(&published.conf_state.voters),
+        "learners": numbers(&published.conf_state.learners),
+        "auto_leave": false,
+    });
+    let mut pairs = alloc::vec![
+        (CONF_STATE.to_vec(), format!("{conf_state}").into_bytes()),
+        (CONSISTENT_INDEX.to_vec(), published.applied.index.0.to_be_bytes().to_vec()),
+        (STORAGE_VERSION.to_vec(), b"3.6.0".to_vec()),
+        (TERM.to_vec(), published.applied.term.0.to_be_bytes().to_vec()),
+    ];
+    let store = published.snapshot.store();
+    for (name, revision) in [(SCHEDULED, store.compacted), (FINISHED, store.finished)] {
+        if revision >= Revision(0) {
+            let (key, length) = RevisionKey::first(revision).etcd_key(false);
+            pairs.push((name.to_vec(), key[..length].to_vec()));
+        }
+    }
+    pairs
+}

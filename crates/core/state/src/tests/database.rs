@@ -1,0 +1,159 @@
+//! A state that is dumped and loaded behaves like the original.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use backend::{Fault, MemBackend, MemDisk};
+use bytes::Bytes;
+use fastrand::Rng;
+use prost::Message;
+use proto::etcdserverpb::{PutRequest, RangeRequest};
+use proto::mvccpb::KeyValue;
+use units::Revision;
+
+use super::world::{CONFIG, World, all, delete, op, put, range};
+use crate::database::{Bucket, File, Item, KEY, compare, dump, load, set_members};
+use crate::{Budget, Machine, Members, read};
+
+type Buckets = BTreeMap<String, Vec<(Bytes, Bytes)>>;
+
+fn dumped(world: &World) -> Buckets {
+    let (mut buckets, mut current) = (Buckets::new(), "");
+    let result = dump::<()>(world.published(), &mut |item| {
+        match item {
+            Item::Bucket(name) => current = name,
+            Item::Record(key, value) => {
+                let record = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+                buckets.entry(current.into()).or_default().push(record);
+            }
+        }
+        Ok(())
+    });
+    assert_eq!(result, Ok(Ok(())));
+    buckets
+}
+
+fn file<'a>(buckets: &'a Buckets) -> File<'a> {
+    let bucket = |name: &str| -> Result<Bucket<'a>, Fault> {
+        Ok(Box::new(buckets.get(name).into_iter().flatten().cloned().map(Ok)))
+    };
+    File { name: "file".into(), bucket: Box::new(bucket) }
+}
+
+fn loaded(buckets: &Buckets) -> Result<World, Fault> {
+    let engine = || MemBackend::open(&MemDisk::new()).expect("no faults");
+    let into = engine();
+    load(&file(buckets), &engine(), &into)?;
+    set_members(&into, &Members::default(), units::Position::default())?;
+    Ok(World { machine: Machine::open(Arc::new(into), CONFIG).expect("no faults"), ..World::new() })
+}
+
+/// Writes a history. Its compactions make only some steps, so that it may end in the middle of one.
+fn write(world: &mut World, seed: u64) {
+    let mut random = Rng::with_seed(seed);
+    for _ in 0..40 {
+        let [key, other] = [(); 2].map(|()| format!("k{}", random.u8(..8)));
+        match random.u8(..10) {
+            0 | 1 => _ = world.txn(all([op(delete(&key, &other))])).expect("it is valid"),
+            2 => {
+                let to = world.revision() - random.i64(0..3);
+                if to > world.published().snapshot.compacted().0 {
+                    world.compact(to).expect("the revision exists");
+                }
+            }
+            3 => {
+                let budget = Budget { versions_max: 3, bytes_max: usize::MAX };
+                world.machine.compaction_step(budget).expect("no faults");
+            }
+            _ => {
+                let value = "v".repeat(random.usize(..1000));
+                let leased = PutRequest { lease: random.i64(0..2), ..put(&key, &value) };
+                world.txn(all([op(delete(&other, "")), op(leased)])).expect("it is valid");
+            }
+        }
+    }
+}
+
+fn assert_equal(one: &World, other: &World) {
+    let oldest = one.published().snapshot.compacted().0.max(1);
+    for revision in oldest - 1..=one.revision() + 1 {
+        let request = RangeRequest { revision, ..range("k", "l") };
+        assert_eq!(one.range(&request), other.range(&request));
+        let hash = |world: &World| read::hash_kv(world.published(), Revision(revision));
+        assert_eq!(hash(one), hash(other));
+    }
+    assert_eq!(one.lease_keys(1), other.lease_keys(1));
+    assert_eq!(one.published().size(), other.published().size());
+}
+
+fn random_world(seed: u64) -> World {
+    let mut world = World::new();
+    world.grant(1, 100).expect("the id is free");
+    write(&mut world, seed);
+    world
+}
+
+#[test]
+fn a_loaded_state_continues_like_the_original() {
+    for seed in 0..100 {
+        let mut original = random_world(seed);
+        let mut copy = loaded(&dumped(&original)).expect("no faults");
+        assert_equal(&original, &copy);
+        for world in [&mut original, &mut copy] {
+            write(world, !seed);
+            while world.machine.has_compaction() {
+                world.finish_compaction();
+            }
+        }
+        assert_equal(&original, &copy);
+        compare(copy.published(), &file(&dumped(&original))).expect("both have the same records");
+    }
+}
+
+#[test]
+fn keys_are_counted_over_many_batches() {
+    let mut world = World::new();
+    let puts = (0..6000).map(|nth| op(put(&format!("k{}", nth * 7 % 6000), "v")));
+    world.txn(all(puts)).expect("it is valid");
+    world.txn(all([op(delete("k2", "k4"))])).expect("it is valid");
+    world.compact(3).expect("the revision exists");
+    world.finish_compaction();
+    let copy = loaded(&dumped(&world)).expect("no faults");
+    let count = RangeRequest { count_only: true, ..range("k1", "k5") };
+    assert_eq!(copy.range(&count).expect("it is valid").count, 2222);
+}
+
+#[test]
+fn changed_records_are_found_and_cause_no_panic() {
+    let world = random_world(1);
+    let (sound, mut random) = (dumped(&world), Rng::with_seed(1));
+    for _ in 0..500 {
+        let mut buckets = sound.clone();
+        let versions = buckets.get_mut(KEY).expect("there are keys");
+        let (key, value) = random.choice(versions).expect("there are keys");
+        let changed = if random.bool() { key } else { value };
+        let mut bytes = changed.to_vec();
+        bytes[random.usize(..changed.len().min(18))] ^= 1 << random.u8(..8);
+        *changed = bytes.into();
+        compare(world.published(), &file(&buckets)).expect_err("a record differs");
+        match loaded(&buckets) {
+            Ok(mut copy) => _ = copy.finish_compaction(),
+            Err(fault) => assert!(fault.to_string().starts_with("file is damaged: bucket key, ")),
+        }
+    }
+}
+
+#[test]
+fn a_key_that_is_too_long_is_named() {
+    let mut world = World::new();
+    world.put("short", "");
+    let mut buckets = dumped(&world);
+    let long = KeyValue { key: "x".repeat(40_000).into(), mod_revision: 2, ..KeyValue::default() };
+    buckets.get_mut(KEY).expect("there is a key")[0].1 = long.encode_to_vec().into();
+    let error = loaded(&buckets).err().expect("the key is too long").to_string();
+    assert!(error.contains("revision 2") && error.contains("xx…\" has 40000"), "{error}");
+}

@@ -1,0 +1,49 @@
+//! Snapshot files, and the data directories of etcd 3.4 to 3.7.
+//!
+//! ```text
+//!   snapshot file ──► Restore ──► directory of etcdd, for a new cluster
+//!   etcd's directory ──► adopt ──► directory of etcdd ──► Conversion::to_etcd ──► etcd's
+//! ```
+//!
+//! A directory of etcd has its raft log in `member/wal`, its database in `member/snap/db`, and its
+//! members in the `.snap` files beside that. A snapshot file is such a database, followed by its
+//! SHA-256.
+
+mod adopt;
+mod database;
+mod entries;
+mod inspect;
+mod leave;
+mod restore;
+mod snap;
+mod upkeep;
+
+use std::path::{Path, PathBuf};
+
+pub(crate) use self::adopt::adopted;
+pub use self::adopt::{Adoption, adopt};
+pub use self::inspect::{HashKv, Status, hash_kv, status};
+pub use self::restore::{Restore, founders};
+pub use self::upkeep::{Migrated, Migration, defragment};
+use crate::Names;
+
+/// The name of the raft log part that has etcd's format.
+const WAL: &str = "wal";
+
+/// The name of the database in its folder.
+const DB: &str = "db";
+
+/// The folder of the database and the `.snap` files.
+fn snap_folder(root: &Path) -> PathBuf {
+    root.join("member/snap")
+}
+
+/// The folder of the raft log, without `--wal-dir`.
+fn wal_folder(root: &Path) -> PathBuf {
+    root.join("member/wal")
+}
+
+/// Whether this is a data directory of etcd.
+fn is_of_etcd(root: &Path) -> bool {
+    snap_folder(root).exists() && !Names::is_unfinished(&root.join("member"))
+}

@@ -1,0 +1,159 @@
+//! A database file of etcd: opening it, copying it to an engine, and writing one.
+
+use std::cell::{Cell, RefCell};
+use std::fs::{self, File};
+use std::io::{self, BufWriter};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use backend::{Backend, Fault};
+use bolt::{Reader, Writer};
+use state::database::{self, Bucket, KEY, META, STORAGE_VERSION};
+use state::{Published, Version};
+
+use crate::directory::refused;
+use crate::progress::{TOLD_EVERY, Tell};
+use crate::target::{Target, remove};
+use crate::{Chosen, Error, Progress, Step, machine};
+
+/// A release of etcd 3.
+pub(super) const fn release(minor: u16) -> Version {
+    Version { major: 3, minor, patch: 0 }
+}
+
+/// The newest storage version that can be read.
+pub(super) const NEWEST: Version = release(7);
+
+/// An open database or snapshot file.
+pub(super) struct Database {
+    path: PathBuf,
+    pub(super) reader: Reader,
+}
+
+impl Database {
+    /// Opens a file, and checks that a known version of etcd could have written it.
+    pub(super) fn open(path: &Path) -> Result<Self, Error> {
+        let database = Self::of_any_version(path)?;
+        match database.version(META, STORAGE_VERSION)? {
+            Some(version) if version > NEWEST => Err(Error::DataDir(format!(
+                "{}: version \"{version}\" is not supported; downgrade its cluster to {NEWEST}",
+                path.display()
+            ))),
+            _ => Ok(database),
+        }
+    }
+
+    /// Opens a file without looking at its storage version.
+    pub(super) fn of_any_version(path: &Path) -> Result<Self, Error> {
+        fs::metadata(path).map_err(|error| refused("stat", path, &error))?;
+        let reader = Reader::open(path)?;
+        let buckets = reader.buckets()?;
+        for name in [KEY, META] {
+            if !buckets.iter().any(|bucket| bucket == name) {
+                return Err(Error::DataDir(format!(
+                    "{} is not a database of etcd: it has no bucket \"{name}\"",
+                    path.display()
+                )));
+            }
+        }
+        Ok(Self { path: path.to_owned(), reader })
+    }
+
+    /// A version that is stored as text.
+    pub(super) fn version(&self, bucket: &str, key: &[u8]) -> Result<Option<Version>, Error> {
+        Ok(self.file().value(bucket, key, |text| str::from_utf8(text).ok()?.parse().ok())?)
+    }
+
+    /// The buckets, for the crate `state`.
+    pub(super) fn file(&self) -> database::File<'_> {
+        self.observed(&|| {})
+    }
+
+    /// The same, with a function that is called for each version of a key.
+    fn observed<'a>(&'a self, observe: &'a dyn Fn()) -> database::File<'a> {
+        let fault = |error: bolt::Error| Fault::Io {
+            doing: "reading the database".to_owned(),
+            error: error.to_string(),
+        };
+        let bucket = move |name: &str| -> Result<Bucket<'a>, Fault> {
+            let records = self.reader.records(name.as_bytes()).map_err(fault)?;
+            let records = records.map(move |record| record.map_err(fault));
+            Ok(if name == KEY {
+                Box::new(records.inspect(move |_| observe()))
+            } else {
+                Box::new(records)
+            })
+        };
+        database::File { name: self.path.display().to_string(), bucket: Box::new(bucket) }
+    }
+
+    /// Runs a step that reads all versions, and reports its progress. Returns their number.
+    fn step<T>(
+        &self,
+        (step, total): (Step, Option<u64>),
+        tell: Tell<'_>,
+        read: impl FnOnce(&database::File<'_>) -> Result<T, Fault>,
+    ) -> Result<u64, Error> {
+        let (count, tell) = (Cell::new(0_u64), RefCell::new(tell));
+        read(&self.observed(&|| {
+            let done = count.replace(count.get() + 1);
+            if done.is_multiple_of(TOLD_EVERY) {
+                tell.borrow_mut()(Progress { step, done, total });
+            }
+        }))?;
+        let done = count.get();
+        tell.borrow_mut()(Progress { step, done, total: Some(done) });
+        Ok(done)
+    }
+
+    /// Compares the file with a state, record by record. Returns the number of versions.
+    pub(super) fn compare(
+        &self,
+        published: &Published,
+        versions: Option<u64>,
+        tell: Tell<'_>,
+    ) -> Result<u64, Error> {
+        self.step((Step::Check, versions), tell, |file| database::compare(published, file))
+    }
+
+    /// Creates the target's engine with the content of the file, and verifies it. The state has no
+    /// members yet.
+    pub(super) fn load(
+        &self,
+        chosen: &Chosen,
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<Arc<dyn Backend>, Error> {
+        let open = |path: &Path| chosen.engine.open_for_tools(path);
+        let engine = target.member.join(&chosen.names.engine);
+        let scratch = target.scratch.join("engine");
+        let versions = self.step((Step::Move, None), tell, |file| {
+            database::load(file, &*open(&scratch)?, &*open(&engine)?)
+        })?;
+        remove(&scratch)?;
+        // The engine is opened again, because only this shows what is on the disk.
+        let backend = open(&engine)?;
+        // Leases, users and alarms are parsed here for the first time.
+        let published = machine::published(&backend)
+            .map_err(|error| Error::DataDir(format!("{}: {error}", self.path.display())))?;
+        self.compare(&published, Some(versions), tell)?;
+        Ok(backend)
+    }
+}
+
+/// Creates a file that only its owner can read, or empties an existing one.
+pub(super) fn create(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Writes a database file durably. `fill` wraps errors of its source with [`io::Error::other`].
+pub(super) fn write(
+    path: &Path,
+    fill: impl FnOnce(&mut Writer<BufWriter<&File>>) -> io::Result<()>,
+) -> Result<(), Error> {
+    match create(path).and_then(|file| bolt::write_file(&file, fill)) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(refused("writing", path, &error)),
+    }
+}

@@ -1,0 +1,202 @@
+//! Translates the entries of a raft log between etcd and etcdd.
+//!
+//! The result depends only on the entry, so all members of a cluster get equal logs. An entry keeps
+//! its index and its term. If the other program has no use for its command, it becomes empty.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb::RequestOp;
+use proto::etcdserverpb::request_op::Request;
+use state::auth::ROOT;
+use state::{Auth, Command};
+use units::{Entry, EntryKind, Index};
+
+use super::snap::{self, HAS_V2_KEYS};
+use crate::Error;
+
+/// Why an entry whose [effect depends on the version](depends_on_version) is not converted.
+const NOT_SETTLED: &str = "versions of etcd apply it differently, and it is not in the database \
+    yet; start the cluster with its present program and without clients, write any key, and stop \
+    it with SIGTERM";
+
+/// A request of the v2 API. etcd 3.4 and 3.5 also publish names and versions with them.
+#[derive(Message)]
+struct V2Request {
+    #[prost(string, tag = "2")]
+    method: String,
+    #[prost(bytes = "bytes", tag = "3")]
+    path: Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    value: Bytes,
+}
+
+/// The request of the v2 API in an entry, if it has one. Commands have no field 2.
+fn v2_request(entry: &Entry) -> Option<V2Request> {
+    V2Request::decode(entry.data.clone()).ok().filter(|request| !request.method.is_empty())
+}
+
+/// The command in an entry of either program. It is empty for all other entries.
+pub(super) fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
+    if entry.kind != EntryKind::Normal || v2_request(entry).is_some() {
+        return Ok(Command::default());
+    }
+    state::decode(entry.data.clone()).map_err(|error| failed(entry, log, &error.to_string()))
+}
+
+/// Translates an entry of etcd. Up to the index `stored`, the database has the effects of all
+/// commands, so only the changes of members remain.
+pub(super) fn of_etcd(
+    entry: Entry,
+    stored: Index,
+    auth: &Auth,
+    log: &Path,
+) -> Result<Entry, Error> {
+    if entry.kind != EntryKind::Normal {
+        return Ok(entry);
+    }
+    let command = match v2_request(&entry) {
+        Some(request) => of_v2(&request).map_err(|why| failed(&entry, log, why))?,
+        None => command(&entry, log)?,
+    };
+    let is_stored = entry.index <= stored && command.cluster_member_attr_set.is_none();
+    if is_stored || is_about_the_program(&command) {
+        return Ok(Entry { data: Bytes::new(), ..entry });
+    }
+    // Only etcd 3.4 has passwords in its entries.
+    let has_password = password(&command).is_some_and(|(plain, _)| !plain.is_empty());
+    if has_password || depends_on_version(&command, auth) {
+        return Err(failed(&entry, log, NOT_SETTLED));
+    }
+    Ok(Entry { data: state::encode(&command), ..entry })
+}
+
+/// Translates an entry of etcdd for every etcd from 3.4 on.
+pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, Error> {
+    if entry.kind != EntryKind::Normal {
+        return Ok(entry);
+    }
+    let mut command = command(&entry, log)?;
+    // etcd 3.4 does not know this command, and members of etcd publish their names at each start.
+    if command.cluster_member_attr_set.is_some() || is_about_the_program(&command) {
+        return Ok(Entry { data: Bytes::new(), ..entry });
+    }
+    // etcd 3.4 would ignore the hash, and set an empty password.
+    let has_hash = password(&command).is_some_and(|(_, hashed)| !hashed.is_empty());
+    if has_hash || depends_on_version(&command, auth) {
+        return Err(failed(&entry, log, NOT_SETTLED));
+    }
+    // The expiry of a lease has no revision of users and roles, which etcd 3.5 would refuse.
+    let expiry = command.header.as_mut().filter(|_| command.lease_revoke.is_some());
+    if let Some(header) =
+        expiry.filter(|header| header.username == ROOT && header.auth_revision == 0)
+    {
+        header.auth_revision = u64::MAX;
+    }
+    Ok(Entry { data: command.encode_to_vec().into(), ..entry })
+}
+
+fn of_v2(request: &V2Request) -> Result<Command, &'static str> {
+    let mut command = Command::default();
+    if !matches!(request.method.as_str(), "PUT" | "POST") {
+        return Ok(command);
+    }
+    let path = String::from_utf8_lossy(&request.path);
+    if path.starts_with("/1") {
+        return Err(HAS_V2_KEYS);
+    }
+    let id = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
+    if let Some(id) = id {
+        let member = snap::member(id, &[&String::from_utf8_lossy(&request.value)]);
+        let member = member.ok_or("the attributes of a member are malformed")?;
+        let set = command.cluster_member_attr_set.get_or_insert_default();
+        set.member_id = member.id;
+        let attributes = set.member_attributes.get_or_insert_default();
+        (attributes.name, attributes.client_urls) = (member.name, member.client_urls);
+    }
+    Ok(command)
+}
+
+/// Whether the command is about versions or tokens, which do not outlast a change of the program.
+fn is_about_the_program(command: &Command) -> bool {
+    command.cluster_version_set.is_some()
+        || command.downgrade_info_set.is_some()
+        || command.downgrade_version_test.is_some()
+        || command.authenticate.is_some()
+}
+
+/// Whether one member may have permitted the command, and another one would refuse it after the
+/// conversion. In transactions, etcd 3.5.1 does not check leases, `prev_kv` and nested ones.
+fn depends_on_version(command: &Command, auth: &Auth) -> bool {
+    let is_unchecked = |op: &RequestOp| match &op.request {
+        Some(Request::RequestPut(put)) => put.prev_kv || put.lease != 0,
+        request => matches!(request, Some(Request::RequestTxn(_))),
+    };
+    let mut ops = command.txn.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
+    auth.is_enabled()
+        && command.header.as_ref().is_none_or(|header| header.username != ROOT)
+        && ops.any(is_unchecked)
+}
+
+/// The password and the hash in a command that sets a user's password.
+fn password(command: &Command) -> Option<(&String, &String)> {
+    let added = command.auth_user_add.as_ref().map(|user| (&user.password, &user.hashed_password));
+    let changed = command.auth_user_change_password.as_ref();
+    added.or(changed.map(|user| (&user.password, &user.hashed_password)))
+}
+
+fn failed(entry: &Entry, log: &Path, why: &str) -> Error {
+    let (index, log) = (entry.index, log.display());
+    Error::DataDir(format!("entry {index} of the raft log in {log} cannot be converted: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::etcdserverpb::{PutRequest, RequestHeader, TxnRequest};
+    use units::Term;
+
+    use super::*;
+
+    /// The commands that an entry becomes for etcdd and for etcd, if authentication is enabled.
+    fn translated(data: Bytes) -> [Result<Command, Error>; 2] {
+        let entry = Entry { kind: EntryKind::Normal, term: Term(2), index: Index(9), data };
+        let (auth, log) = (Auth::open(true, 5, vec![], vec![]).unwrap(), Path::new("wal"));
+        [of_etcd(entry.clone(), Index(8), &auth, log), for_etcd(entry, &auth, log)]
+            .map(|entry| command(&entry?, log))
+    }
+
+    fn by(user: &str) -> Command {
+        let header = RequestHeader { username: user.to_owned(), ..RequestHeader::default() };
+        Command { header: Some(header), ..Command::default() }
+    }
+
+    #[test]
+    fn entries_that_versions_apply_differently_are_refused() {
+        let passes = |command: &Command| translated(state::encode(command)).map(|one| one.is_ok());
+        for (user, lease, expected) in [("ann", 0, true), ("ann", 7, false), ("root", 7, true)] {
+            let request = Some(Request::RequestPut(PutRequest { lease, ..PutRequest::default() }));
+            let txn = TxnRequest { failure: vec![RequestOp { request }], ..TxnRequest::default() };
+            assert_eq!(passes(&Command { txn: Some(txn), ..by(user) }), [expected; 2]);
+        }
+        let (mut plain, mut hashed) = (by("root"), by("root"));
+        plain.auth_user_add.get_or_insert_default().password = "secret".to_owned();
+        hashed.auth_user_add.get_or_insert_default().hashed_password = "aGFzaA==".to_owned();
+        assert_eq!((passes(&plain), passes(&hashed)), ([false, true], [true, false]));
+    }
+
+    #[test]
+    fn etcd_accepts_the_expiry_of_a_lease() {
+        let mut expiry = by("root");
+        expiry.lease_revoke.get_or_insert_default().id = 7;
+        let [_, translated] = translated(state::encode(&expiry));
+        assert_eq!(translated.unwrap().header.unwrap().auth_revision, u64::MAX);
+    }
+
+    #[test]
+    fn keys_of_the_v2_api_are_not_dropped() {
+        let put = V2Request { method: "PUT".to_owned(), path: "/1/a".into(), value: "b".into() };
+        let [refused, _] = translated(put.encode_to_vec().into());
+        assert!(refused.unwrap_err().to_string().ends_with(HAS_V2_KEYS));
+    }
+}

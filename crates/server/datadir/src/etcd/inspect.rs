@@ -1,0 +1,192 @@
+//! The status and the hash of a database or snapshot file. The file is only read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use bolt::digest::{self, Verdict};
+use crc32c::{crc32c, crc32c_append};
+use state::Version;
+use state::database::{Compactions, File, KEY, META, STORAGE_VERSION, Stored};
+use units::Revision;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::database::Database;
+use crate::Error;
+
+/// What `etcdutl snapshot status` shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// The CRC-32C of all names, keys and values.
+    pub hash: u32,
+    /// The revision of the newest version; 0 if there is none.
+    pub revision: i64,
+    /// The number of keys that exist at this revision.
+    pub keys: u64,
+    /// The size of the database, in bytes.
+    pub bytes: u64,
+    /// The storage version. Files of etcd 3.5 and earlier have none.
+    pub version: Option<Version>,
+}
+
+/// The hash of a keyspace, as `Maintenance.HashKV` computes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HashKv {
+    /// The hash.
+    pub hash: u32,
+    /// The newest revision that it covers.
+    pub revision: i64,
+    /// The revision of the last compaction; −1 if there was none.
+    pub compacted: i64,
+}
+
+/// Checks all pages of a file, and its SHA-256 if it has one, and describes it.
+///
+/// # Errors
+///
+/// The file cannot be read, is damaged, or is not a database of etcd.
+pub fn status(path: &Path) -> Result<Status, Error> {
+    let database = Database::of_any_version(path)?;
+    let (reader, file) = (&database.reader, database.file());
+    reader.check()?;
+    let mut census = Census::new(file.compactions()?);
+    let (mut hash, mut revision) = (0, 0);
+    for bucket in reader.buckets()? {
+        hash = crc32c_append(hash, &bucket);
+        for record in reader.records(&bucket)? {
+            let (key, value) = record?;
+            hash = crc32c_append(crc32c_append(hash, &key), &value);
+            if bucket == KEY {
+                let stored = file.stored(&key, value)?;
+                census.count(&stored);
+                revision = stored.at.main.0;
+            }
+        }
+    }
+    check_digest(path)?;
+    let version = database.version(META, STORAGE_VERSION)?;
+    Ok(Status { hash, revision, keys: census.living(), bytes: reader.size(), version })
+}
+
+/// Fails if the file ends with a wrong SHA-256. Returns whether it ends with one.
+pub(super) fn check_digest(path: &Path) -> Result<bool, Error> {
+    let listed = |digest: [u8; 32]| digest.map(|byte| byte.to_string()).join(" ");
+    match digest::verify(path)? {
+        Verdict::Matches => Ok(true),
+        Verdict::Missing => Ok(false),
+        Verdict::Differs { stored, computed } => Err(Error::DataDir(format!(
+            "expected sha256 [{}], got [{}] ({})",
+            listed(stored),
+            listed(computed),
+            path.display()
+        ))),
+    }
+}
+
+/// Hashes the keyspace in a file at a revision; 0 is the newest. It needs memory for each key that
+/// was changed or deleted since the last compaction.
+///
+/// # Errors
+///
+/// The file cannot be read or is damaged, or the revision is compacted or in the future.
+pub fn hash_kv(path: &Path, asked: i64) -> Result<HashKv, Error> {
+    let database = Database::open(path)?;
+    let file = database.file();
+    let compactions = file.compactions()?;
+    let compacted = compactions.scheduled;
+    let newest = match database.reader.last(KEY.as_bytes())? {
+        Some((key, value)) => file.stored(&key, value)?.at.main,
+        None => Revision(1),
+    };
+    let revision = match Revision(asked) {
+        Revision(0) => newest.max(compacted),
+        asked if asked.0 > 0 && asked < compacted => {
+            return Err(Error::DataDir("mvcc: required revision has been compacted".to_owned()));
+        }
+        asked if asked > newest.max(compacted) => {
+            return Err(Error::DataDir("mvcc: required revision is a future revision".to_owned()));
+        }
+        asked => asked,
+    };
+    // Up to the compacted revision, only the versions that are current at `revision` count. Unlike
+    // an engine, the file does not link a version to the one that it supersedes.
+    let (mut census, mut changed) = (Census::new(compactions), BTreeMap::new());
+    if compacted.0 > 0 {
+        each_version(&file, revision, |stored, _| {
+            census.count(stored);
+            if stored.at.main > compactions.finished && !creates(stored) {
+                changed.insert(digest_of_key(stored), stored.at);
+            }
+        })?;
+    }
+    let mut hash = crc32c(KEY.as_bytes());
+    each_version(&file, revision, |stored, (key, value)| {
+        let is_superseded = changed.get(&digest_of_key(stored)).is_some_and(|at| *at > stored.at);
+        if stored.at.main > compacted
+            || !stored.tombstone && (!is_superseded || census.living() == 0)
+        {
+            hash = crc32c_append(crc32c_append(hash, key), value);
+        }
+    })?;
+    Ok(HashKv { hash, revision: revision.0, compacted: compacted.0 })
+}
+
+/// Passes the versions up to a revision to the visitor, with their keys and values in the file.
+fn each_version(
+    file: &File<'_>,
+    last: Revision,
+    mut visit: impl FnMut(&Stored, (&[u8], &[u8])),
+) -> Result<(), Error> {
+    for record in (file.bucket)(KEY)? {
+        let (key, value) = record?;
+        let stored = file.stored(&key, value.clone())?;
+        if stored.at.main > last {
+            break;
+        }
+        visit(&stored, (&key, &value));
+    }
+    Ok(())
+}
+
+/// Counts the living keys in a history. It remembers keys only if a compaction is unfinished.
+struct Census {
+    compactions: Compactions,
+    /// The living keys in the part of the history that is being compacted. Any of their versions
+    /// may be missing there.
+    uncertain: BTreeSet<u128>,
+    /// The creations minus the deletions in the other parts.
+    balance: i64,
+}
+
+impl Census {
+    fn new(compactions: Compactions) -> Self {
+        Self { compactions, uncertain: BTreeSet::new(), balance: 0 }
+    }
+
+    fn count(&mut self, stored: &Stored) {
+        let Compactions { scheduled, finished } = self.compactions;
+        if stored.at.main > scheduled {
+            self.balance += i64::from(creates(stored)) - i64::from(stored.tombstone);
+        } else if scheduled == finished {
+            // A compaction leaves one version of each key.
+            self.balance += i64::from(!stored.tombstone);
+        } else if stored.tombstone {
+            self.uncertain.remove(&digest_of_key(stored));
+        } else {
+            self.uncertain.insert(digest_of_key(stored));
+        }
+    }
+
+    fn living(&self) -> u64 {
+        (self.uncertain.len() as u64).saturating_add_signed(self.balance)
+    }
+}
+
+/// Whether the version is the first one of a generation.
+fn creates(stored: &Stored) -> bool {
+    stored.record.as_ref().is_some_and(|record| record.meta.version == 1)
+}
+
+/// Stands for the version's key, in less memory.
+fn digest_of_key(stored: &Stored) -> u128 {
+    stored.record.as_ref().map_or(0, |record| xxh3_128(&record.key()))
+}

@@ -1,0 +1,167 @@
+//! Creates the data directory of a member of a new cluster from a snapshot file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::ToSocketAddrs;
+use std::path::PathBuf;
+
+use raftlog::Identity;
+use state::{Member, Members, database};
+use units::{HardState, Index, NodeId, Position, Term};
+use urls::{Url, Urls, ids};
+
+use super::database::Database;
+use super::inspect::check_digest;
+use crate::convert::{check_keeps, site};
+use crate::directory::log_folder;
+use crate::progress::Tell;
+use crate::target::{Target, make, parent, remove};
+use crate::{Chosen, Error, Progress, log, machine};
+
+/// A snapshot file, and the member that is to start with its content. The fields are the flags of
+/// `etcdutl snapshot restore`.
+#[derive(Clone, Debug)]
+pub struct Restore {
+    /// The snapshot file. It is only read.
+    pub snapshot: PathBuf,
+    /// The new data directory. It must be empty or missing.
+    pub data_dir: PathBuf,
+    /// The new directory of the raft log, if this is not in the data directory. It must be missing.
+    pub wal_dir: Option<PathBuf>,
+    /// The name of the member.
+    pub name: String,
+    /// Its peer URLs, separated by commas.
+    pub peer_urls: String,
+    /// The names and peer URLs of all members, as in `--initial-cluster`.
+    pub cluster: String,
+    /// The token from which the new ids are computed.
+    pub token: String,
+    /// Whether the file may lack its SHA-256 or have a wrong one.
+    pub skips_hash_check: bool,
+    /// By how much the revision is raised. Unless this is 0, all older revisions are compacted.
+    pub bump: u64,
+}
+
+/// The members of a new cluster, sorted by id.
+#[must_use]
+pub fn founders(cluster: &BTreeMap<String, Urls>, token: &str) -> Vec<Member> {
+    let member = |(name, urls): (&String, &Urls)| Member {
+        id: ids::founding_member(urls, token).0,
+        peer_urls: urls.to_strings(),
+        is_learner: false,
+        name: name.clone(),
+        client_urls: Vec::new(),
+    };
+    let mut members: Vec<Member> = cluster.iter().map(member).collect();
+    members.sort_by_key(|member| member.id);
+    members
+}
+
+impl Restore {
+    /// Writes the directory with these parts, and compares it with the file. If this fails, nothing
+    /// is left. If it is interrupted, no server opens the directory, and it can be run again.
+    ///
+    /// # Errors
+    ///
+    /// The flags contradict each other, the file is damaged, a directory exists, or the disk fails.
+    pub fn run(&self, chosen: &Chosen, tell: &mut dyn FnMut(Progress)) -> Result<(), Error> {
+        check_keeps(chosen)?;
+        let (identity, members) = self.membership().map_err(Error::DataDir)?;
+        if Target::is_free(&self.data_dir) != Ok(true) {
+            let path = &self.data_dir;
+            return Err(Error::DataDir(format!(
+                "data-dir {path:?} not empty or could not be read"
+            )));
+        }
+        if let Some(path) = self.wal_dir.as_ref().filter(|path| path.exists()) {
+            return Err(Error::DataDir(format!("wal-dir {path:?} exists")));
+        }
+        let database = Database::open(&self.snapshot)?;
+        if !self.skips_hash_check && !check_digest(&self.snapshot)? {
+            return Err(Error::DataDir(format!(
+                "snapshot missing hash but --skip-hash-check=false ({})",
+                self.snapshot.display()
+            )));
+        }
+        let target = Target::begin(&self.data_dir, &[])?;
+        target
+            .undo_on_error(|| self.write(&database, (identity, &members), (chosen, &target), tell))
+    }
+
+    fn write(
+        &self,
+        database: &Database,
+        (identity, members): (Identity, &Members),
+        (chosen, target): (&Chosen, &Target),
+        tell: Tell<'_>,
+    ) -> Result<(), Error> {
+        let backend = database.load(chosen, target, tell)?;
+        // As in etcd, the log continues as if one entry had added each member.
+        let applied = Position { term: Term(1), index: Index(members.current.len() as u64) };
+        database::set_members(&*backend, members, applied)?;
+        if self.bump > 0 && database::bump(&*backend, self.bump)?.is_none() {
+            let text = format!("--bump-revision={}: the revision would be too large", self.bump);
+            return Err(Error::DataDir(text));
+        }
+        let mut machine = machine::open(&backend, 0)?;
+        machine::compact(&mut machine)?;
+        backend.sync()?;
+        let in_member = || target.member.join(log_folder(&chosen.names.log));
+        let folder = self.wal_dir.clone().unwrap_or_else(in_member);
+        parent(&folder).map_or(Ok(()), make)?;
+        let mut opened = chosen.log.create(&site(&folder), identity)?;
+        let state = HardState { term: applied.term, ..HardState::default() };
+        // The log begins after the marker, so members that join later receive the whole state.
+        let begun = log::begin(&mut *opened.log, state, &machine::marker(machine.published()));
+        drop((opened, machine, backend));
+        // The log may be outside the target. It is removed only here, where this call has made it.
+        let finished = begun.and_then(|()| target.finish(&chosen.names));
+        finished.or_else(|error| remove(&folder).and(Err(error)))
+    }
+
+    /// The ids and the members that the flags describe. The errors are etcd's.
+    fn membership(&self) -> Result<(Identity, Members), String> {
+        let advertised = Urls::parse_list(&self.peer_urls).map_err(|error| error.to_string())?;
+        let cluster = urls::parse_cluster(&self.cluster).map_err(|error| error.to_string())?;
+        let name = &self.name;
+        let own = cluster.get(name).ok_or_else(|| {
+            format!("couldn't find local name {name:?} in the initial cluster configuration")
+        })?;
+        let missing = |all: &Urls, from: &Urls| {
+            all.iter().find(|url| !from.iter().any(|other| is_same_place(url, other))).cloned()
+        };
+        if let Some(url) = missing(own, &advertised) {
+            return Err(format!(
+                "--initial-cluster has {name}={url} but missing from \
+                 --initial-advertise-peer-urls={}",
+                self.peer_urls
+            ));
+        }
+        if let Some(url) = missing(&advertised, own) {
+            return Err(format!(
+                "--initial-advertise-peer-urls has {url} but missing from --initial-cluster={}",
+                self.cluster
+            ));
+        }
+        let mut seen = BTreeSet::new();
+        if !cluster.values().flat_map(Urls::iter).all(|url| seen.insert(url.as_str())) {
+            return Err(format!("initial cluster {} has duplicate url", self.cluster));
+        }
+        let founders = founders(&cluster, &self.token).into_iter();
+        let current: BTreeMap<_, _> = founders.map(|member| (NodeId(member.id), member)).collect();
+        let node = ids::founding_member(own, &self.token);
+        let identity = Identity { node, cluster: ids::cluster(current.keys().copied()) };
+        Ok((identity, Members { current, removed: BTreeSet::new() }))
+    }
+}
+
+/// Whether two URLs are equal, literally or after their host names are resolved.
+fn is_same_place(one: &Url, other: &Url) -> bool {
+    // A name that cannot be resolved has no address, so it equals only itself.
+    let addresses = |url: &Url| -> BTreeSet<_> {
+        (url.host(), url.port()).to_socket_addrs().into_iter().flatten().collect()
+    };
+    one.as_str() == other.as_str()
+        || (one.scheme(), one.port()) == (other.scheme(), other.port())
+            && !one.is_unix()
+            && !addresses(one).is_disjoint(&addresses(other))
+}

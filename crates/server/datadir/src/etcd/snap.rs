@@ -1,0 +1,139 @@
+//! The `.snap` files of etcd. Each contains the v2 store as JSON, in which etcd 3.4 and 3.5 keep
+//! the members of the cluster.
+//!
+//! ```text
+//!   /0/members/ID/raftAttributes   {"peerURLs": […], "isLearner": true}
+//!   /0/members/ID/attributes       {"name": …, "clientURLs": […]}
+//!   /0/removed_members/ID          empty
+//!   /1/…                           the keys of the v2 API
+//! ```
+
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use prost::Message;
+use proto::{raftpb, snappb};
+use serde_json::{Map, Value, json};
+use state::{Member, Members, Published};
+use units::{NodeId, Position};
+
+use super::database::create;
+use crate::Error;
+use crate::directory::refused;
+
+/// Why data with keys of the v2 API is not converted.
+pub(super) const HAS_V2_KEYS: &str = "it contains keys of the v2 API, which etcdd does not have; \
+    to move without them, restore a snapshot with etcdutl snapshot restore";
+
+fn path_of(folder: &Path, position: Position) -> PathBuf {
+    folder.join(format!("{:016x}-{:016x}.snap", position.term.0, position.index.0))
+}
+
+/// Reads the members at a marker of the log.
+pub(super) fn read(folder: &Path, position: Position) -> Result<Members, Error> {
+    if position == Position::default() {
+        return Ok(Members::default());
+    }
+    let path = path_of(folder, position);
+    let bytes = fs::read(&path).map_err(|error| refused("reading", &path, &error))?;
+    let failed = |why| Error::DataDir(format!("{} cannot be converted: {why}", path.display()));
+    let (store, learners) = decode(bytes.into()).ok_or_else(|| failed("it is damaged"))?;
+    let top = &store["Root"]["Children"];
+    if has_values(&top["1"]) {
+        return Err(failed(HAS_V2_KEYS));
+    }
+    let members = members(&top["0"]["Children"]);
+    Ok(members.ok_or_else(|| failed("its members are malformed"))?.with_learners(&learners))
+}
+
+/// The store, and the learners of the raft configuration.
+fn decode(bytes: Bytes) -> Option<(Value, Vec<u64>)> {
+    let file = snappb::Snapshot::decode(bytes).ok()?;
+    let data = file.data.filter(|data| Some(crc32c::crc32c(data)) == file.crc)?;
+    let raftpb::Snapshot { data, metadata } = raftpb::Snapshot::decode(data).ok()?;
+    Some((serde_json::from_slice(&data?).ok()?, metadata?.conf_state?.learners))
+}
+
+fn children(node: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    node["Children"].as_object().into_iter().flatten()
+}
+
+/// Whether a directory of the store contains more than empty directories.
+fn has_values(directory: &Value) -> bool {
+    children(directory).any(|(_, child)| child["Children"].is_null() || has_values(child))
+}
+
+fn members(cluster: &Value) -> Option<Members> {
+    let mut members = Members::default();
+    for (id, node) in children(&cluster["members"]) {
+        let texts: Option<Vec<_>> =
+            children(node).map(|(_, part)| part["Value"].as_str()).collect();
+        let member = member(id, &texts?)?;
+        members.current.insert(NodeId(member.id), member);
+    }
+    for (id, _) in children(&cluster["removed_members"]) {
+        members.removed.insert(NodeId(u64::from_str_radix(id, 16).ok()?));
+    }
+    Some(members).filter(|members| !members.current.is_empty())
+}
+
+/// Builds a member from its hexadecimal id and from JSON objects with some of its fields.
+pub(super) fn member(id: &str, objects: &[&str]) -> Option<Member> {
+    let mut fields = Map::new();
+    for text in objects {
+        fields.extend(serde_json::from_str::<Map<_, _>>(text).ok()?);
+    }
+    fields.insert("id".to_owned(), u64::from_str_radix(id, 16).ok()?.into());
+    serde_json::from_value(fields.into()).ok()
+}
+
+/// Writes the file for the applied position of a state, durably.
+pub(super) fn write(folder: &Path, published: &Published) -> Result<(), Error> {
+    let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+    let conf_state = raftpb::ConfState {
+        voters: numbers(&published.conf_state.voters),
+        learners: numbers(&published.conf_state.learners),
+        ..raftpb::ConfState::default()
+    };
+    let Position { term, index } = published.applied;
+    let (conf_state, term, index) = (Some(conf_state), Some(term.0), Some(index.0));
+    let snapshot = raftpb::Snapshot {
+        data: Some(store(&published.members).to_string().into()),
+        metadata: Some(raftpb::SnapshotMetadata { conf_state, index, term }),
+    };
+    let data = snapshot.encode_to_vec();
+    let content = snappb::Snapshot { crc: Some(crc32c::crc32c(&data)), data: Some(data.into()) };
+    let path = path_of(folder, published.applied);
+    let written = create(&path).and_then(|mut file| {
+        file.write_all(&content.encode_to_vec())?;
+        file.sync_all()
+    });
+    written.map_err(|error| refused("writing", &path, &error))
+}
+
+fn store(members: &Members) -> Value {
+    let mut tree = json!({"0": {"members": {}, "removed_members": {}}, "1": {}});
+    for member in members.current.values() {
+        let raft = json!({"peerURLs": member.peer_urls, "isLearner": member.is_learner});
+        let others = json!({"name": member.name, "clientURLs": member.client_urls});
+        tree["0"]["members"][format!("{:x}", member.id)] =
+            json!({"raftAttributes": raft.to_string(), "attributes": others.to_string()});
+    }
+    for id in &members.removed {
+        tree["0"]["removed_members"][format!("{:x}", id.0)] = "".into();
+    }
+    json!({"Root": node("/", &tree), "CurrentIndex": 0, "CurrentVersion": 2})
+}
+
+/// A directory of the store for an object, and a key for a text.
+fn node(path: &str, content: &Value) -> Value {
+    let Some(directory) = content.as_object() else {
+        return json!({"Path": path, "Value": content});
+    };
+    let child = |(name, content): (&String, &Value)| {
+        (name.clone(), node(&format!("{}/{name}", path.trim_end_matches('/')), content))
+    };
+    json!({"Path": path, "Children": directory.iter().map(child).collect::<Map<_, _>>()})
+}

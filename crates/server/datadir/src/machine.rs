@@ -1,0 +1,55 @@
+//! The state machine of a member that does not run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backend::Backend;
+use raftlog::Marker;
+use state::{Budget, LeaseConfig, Machine, Published};
+use units::NodeId;
+
+use crate::Error;
+
+/// The limits of one step of a compaction. No request waits for it, so they only bound memory.
+const BUDGET: Budget = Budget { versions_max: 4096, bytes_max: 16 << 20 };
+
+/// The shortest TTL with etcd's default timeouts, in seconds.
+const TTL_MIN_S: i64 = 2;
+
+/// Opens the machine. Nothing is written. `learners_max` matters only if the machine applies an
+/// entry that adds a learner.
+pub(crate) fn open(backend: &Arc<dyn Backend>, learners_max: usize) -> Result<Machine, Error> {
+    // This machine never leads, so it has no deadlines.
+    let lease = LeaseConfig {
+        ttl_min_s: TTL_MIN_S,
+        election_timeout: Duration::ZERO,
+        retry: Duration::ZERO,
+        checkpoint_every: None,
+    };
+    let config = state::Config {
+        node: NodeId(u64::MAX),
+        lease,
+        quota_bytes: None,
+        learners_max,
+        store_checkpoints: false,
+        retention: None,
+        level: state::Level::NEWEST,
+    };
+    Ok(Machine::open(Arc::clone(backend), config)?)
+}
+
+/// The state that a member would publish if it started with this engine.
+pub(crate) fn published(backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Error> {
+    Ok(open(backend, 0)?.published().clone())
+}
+
+/// Finishes the compaction that is due, if there is one.
+pub(crate) fn compact(machine: &mut Machine) -> Result<(), Error> {
+    while machine.compaction_step(BUDGET)?.is_some() {}
+    Ok(())
+}
+
+/// The place in the log after which a member with this state continues.
+pub(crate) fn marker(published: &Published) -> Marker {
+    Marker { position: published.applied, conf_state: published.conf_state.as_ref().clone() }
+}

@@ -1,0 +1,72 @@
+//! Reports of the progress of long work on data directories.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+/// The shortest interval between two shown reports of the same step.
+const SHOWN_EVERY: Duration = Duration::from_secs(1);
+
+/// Records between two reports.
+pub(crate) const TOLD_EVERY: u64 = 4096;
+
+/// The progress of a conversion. It is reported often, so a program need not show every report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// The present step.
+    pub step: Step,
+    /// How much of the step is done, in the unit of the step.
+    pub done: u64,
+    /// The size of the whole step, if it is known.
+    pub total: Option<u64>,
+}
+
+/// The steps of a conversion, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    /// Copies the source. The unit is bytes.
+    Copy,
+    /// Reads and hashes the copy. The unit is records.
+    Hash,
+    /// Writes the records with the new engine. The unit is records.
+    Move,
+    /// Writes the log's entries with the new raft log. The unit is entries.
+    MoveLog,
+    /// Reads and hashes the new directory. The unit is records.
+    Check,
+}
+
+/// Receives reports of progress.
+pub(crate) type Tell<'a> = &'a mut dyn FnMut(Progress);
+
+/// Passes on the start and the end of each step, and one report a second between them.
+pub fn throttled(mut show: impl FnMut(Progress)) -> impl FnMut(Progress) {
+    let mut shown: Option<(Step, Instant)> = None;
+    move |progress| {
+        let Progress { step, done, total } = progress;
+        let is_recent = shown.is_some_and(|(last, at)| last == step && at.elapsed() < SHOWN_EVERY);
+        if !is_recent || total == Some(done) {
+            shown = Some((step, Instant::now()));
+            show(progress);
+        }
+    }
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { step, done, total } = *self;
+        let (doing, unit) = match step {
+            Step::Copy => ("copying the source", "bytes"),
+            Step::Hash => ("hashing the source", "records"),
+            Step::Move => ("writing the new database", "records"),
+            Step::MoveLog => ("writing the new raft log", "entries"),
+            Step::Check => ("verifying the new directory", "records"),
+        };
+        match total {
+            Some(total) => {
+                let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100);
+                write!(f, "{doing}: {done} of {total} {unit} ({percent} %)")
+            }
+            None => write!(f, "{doing}: {done} {unit}"),
+        }
+    }
+}

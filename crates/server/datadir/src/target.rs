@@ -1,0 +1,163 @@
+//! A data directory that is being created. Neither etcdd nor etcd opens it before it is finished,
+//! also not after a crash.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use crate::Error;
+use crate::directory::{MODE, Names, refused, sync_directory};
+
+/// The folder for temporary files. etcd does not know the note in an unfinished directory, but it
+/// refuses a directory that has a folder of this name beside `member`.
+const SCRATCH: &str = "proxy";
+
+/// A new data directory.
+pub(crate) struct Target {
+    root: PathBuf,
+    pub(crate) member: PathBuf,
+    /// A folder for temporary files.
+    pub(crate) scratch: PathBuf,
+    /// Whether the root existed before.
+    existed: bool,
+    /// Keeps a second process from taking the directory for an interrupted one.
+    _lock: File,
+}
+
+impl Target {
+    /// Whether the directory is missing or empty, or has only what an interrupted attempt has left.
+    pub(crate) fn is_free(root: &Path) -> Result<bool, Error> {
+        let mut entries = match fs::read_dir(root) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+            entries => entries.map_err(|error| refused("reading", root, &error))?,
+        };
+        let is_interrupted = Names::is_unfinished(&root.join("member"));
+        let is_ours =
+            |entry: fs::DirEntry| ["member", SCRATCH].iter().any(|name| entry.file_name() == *name);
+        Ok(entries.all(|entry| is_interrupted && entry.is_ok_and(is_ours)))
+    }
+
+    /// Creates the directory, which must be outside the sources.
+    pub(crate) fn begin(root: &Path, sources: &[&Path]) -> Result<Self, Error> {
+        let check_free = || {
+            let occupied = || Error::DataDir(format!("{} is not empty", root.display()));
+            Self::is_free(root)?.then_some(()).ok_or_else(occupied)
+        };
+        check_free()?;
+        for source in sources {
+            check_apart(root, source)?;
+        }
+        let existed = root.exists();
+        make(root)?;
+        let lock = File::open(root).map_err(|error| refused("opening", root, &error))?;
+        // Other errors mean that the file system cannot lock directories, as on NFS.
+        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+            return Err(Error::InUse(root.to_owned()));
+        }
+        // Another process may have finished the directory before this one got the lock.
+        check_free()?;
+        let (member, scratch) = (root.join("member"), root.join(SCRATCH));
+        let target = Self { root: root.to_owned(), member, scratch, existed, _lock: lock };
+        target.undo_on_error(|| {
+            make(&target.member)?;
+            target.clear()?;
+            Names::begin(&target.member)?;
+            make(&target.scratch)
+        })?;
+        Ok(target)
+    }
+
+    /// Runs a step, and removes the new directory if it fails.
+    pub(crate) fn undo_on_error<T>(
+        &self,
+        step: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        step().map_err(|error| {
+            let top = if self.existed { &self.member } else { &self.root };
+            match self.clear().and_then(|()| remove(top)) {
+                Ok(()) => error,
+                Err(also) => Error::DataDir(format!("{error}; then {also}")),
+            }
+        })
+    }
+
+    /// Marks the directory as finished and written by these parts.
+    pub(crate) fn finish(&self, names: &Names) -> Result<(), Error> {
+        self.remove_scratch()?;
+        names.finish(&self.member)
+    }
+
+    /// Finishes a directory for etcd, which has no note.
+    pub(crate) fn finish_for_etcd(&self) -> Result<(), Error> {
+        // Removing the copies takes long, and a later attempt needs the note if it is interrupted.
+        remove_folders(&self.scratch)?;
+        // The note goes next. Otherwise etcd could use a directory that a later attempt removes.
+        Names::withdraw(&self.member)?;
+        self.remove_scratch()
+    }
+
+    fn remove_scratch(&self) -> Result<(), Error> {
+        remove(&self.scratch)?;
+        // Servers trust a finished directory, so its own name must be durable too.
+        for directory in [Some(self.root.as_path()), parent(&self.root)].into_iter().flatten() {
+            sync_directory(directory).map_err(|error| refused("syncing", directory, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Removes all data. The note stays, so that a crash leaves a directory that is unfinished.
+    fn clear(&self) -> Result<(), Error> {
+        remove_folders(&self.member)?;
+        remove(&self.scratch)
+    }
+}
+
+/// Removes all folders in a directory, and leaves its files.
+fn remove_folders(directory: &Path) -> Result<(), Error> {
+    let failed = |error| refused("reading", directory, &error);
+    for entry in fs::read_dir(directory).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        if path.is_dir() {
+            remove(&path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes a directory with its content, if it exists.
+pub(crate) fn remove(directory: &Path) -> Result<(), Error> {
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(|error| refused("removing", directory, &error)),
+    }
+}
+
+/// Checks that the new directory is not inside the source, because creating it there would change
+/// the source.
+fn check_apart(root: &Path, source: &Path) -> Result<(), Error> {
+    let real = |path: &Path| path.canonicalize();
+    let source = real(source).map_err(|error| refused("resolving", source, &error))?;
+    let mut above =
+        std::path::absolute(root).map_err(|error| refused("resolving", root, &error))?;
+    // Only an existing path can be resolved, and the new directory may be missing.
+    while !above.exists() && above.pop() {}
+    let above = real(&above).map_err(|error| refused("resolving", &above, &error))?;
+    if above.starts_with(&source) {
+        let (root, source) = (root.display(), source.display());
+        return Err(Error::DataDir(format!(
+            "{root} is inside the source {source}: choose an output directory outside it"
+        )));
+    }
+    Ok(())
+}
+
+pub(crate) fn make(directory: &Path) -> Result<(), Error> {
+    let made = DirBuilder::new().recursive(true).mode(MODE).create(directory);
+    made.map_err(|error| refused("creating", directory, &error))
+}
+
+/// The directory that a path is in.
+pub(crate) fn parent(path: &Path) -> Option<&Path> {
+    path.parent().map(|parent| if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
+}

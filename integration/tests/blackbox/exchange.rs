@@ -1,0 +1,246 @@
+//! Data moves from each release of etcd to etcdd and back, as a snapshot file and as a data
+//! directory. The histories are random; `ETCDD_HISTORIES` sets their number.
+
+mod files;
+mod history;
+mod refusals;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::hash::{DefaultHasher, Hasher};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use fastrand::Rng;
+use integration::{Cluster, Etcdctl, Member, Server, Tools};
+use serde_json::{Value, json};
+
+use self::history::{AS_ROOT, Session};
+
+/// With a low snapshot count, etcd writes `.snap` files during a history.
+const FLAGS: [&str; 3] =
+    ["--bcrypt-cost=4", "--snapshot-count=50", "--strict-reconfig-check=false"];
+
+macro_rules! releases {
+    ($($module:ident $release:literal;)*) => {$(
+        mod $module {
+            #[test]
+            fn snapshots_in_both_directions() {
+                super::seeds().for_each(|seed| super::snapshots($release, seed));
+            }
+
+            #[test]
+            fn data_directories_in_both_directions() {
+                super::seeds().for_each(|seed| super::directories($release, seed));
+            }
+        }
+    )*};
+}
+
+releases! {
+    etcd_3_4 "3.4.23";
+    etcd_3_5 "3.5.1";
+    etcd_3_6 "3.6";
+    etcd_3_7 "3.7";
+}
+
+fn seeds() -> impl Iterator<Item = u64> {
+    0..std::env::var("ETCDD_HISTORIES").map_or(1, |count| count.parse().expect("it is a number"))
+}
+
+/// The programs of etcdd or of a release of etcd.
+struct Programs {
+    server: Server,
+    etcdctl: PathBuf,
+    etcdutl: PathBuf,
+}
+
+impl Programs {
+    fn ours() -> Self {
+        let server = Server::under_test().clone();
+        Self { etcdctl: server.beside("etcdctl"), etcdutl: server.beside("etcdutl"), server }
+    }
+
+    fn of(release: &str) -> Self {
+        let tools = Tools::installed();
+        let server = if release == "3.7" { tools.etcd_3_7() } else { tools.etcd(release) };
+        let etcdctl = tools.etcdctl(release);
+        // In etcd 3.4, `etcdctl` has the commands for files.
+        let name = if release == "3.4.23" { "etcdctl" } else { "etcdutl" };
+        Self { server: Server::at(server), etcdutl: etcdctl.with_file_name(name), etcdctl }
+    }
+
+    /// Starts a cluster that has users.
+    fn start(&self, members: usize) -> Cluster {
+        let mut cluster = Cluster::prepare(&self.server, members, &FLAGS);
+        cluster.start_all();
+        Session::new(&cluster.members[0]).enable_users();
+        cluster
+    }
+
+    fn save(&self, cluster: &Cluster) -> String {
+        let file = cluster.path().join("snapshot").display().to_string();
+        let (path, endpoints) = (self.etcdctl.clone(), cluster.endpoints()[..1].to_vec());
+        Etcdctl { path, endpoints, flags: vec![AS_ROOT.to_owned()] }
+            .run(&["snapshot", "save", &file]);
+        file
+    }
+
+    /// Restores a new cluster, without starting it.
+    fn restore(&self, file: &str, members: usize, flags: &[&str]) -> Cluster {
+        let cluster = Cluster::prepare(&self.server, members, &FLAGS);
+        let listing: Vec<String> = cluster.members.iter().map(Member::listing).collect();
+        for member in &cluster.members {
+            let own = [
+                &format!("--name={}", member.name),
+                &flag("data-dir", &member.data_dir),
+                &format!("--initial-cluster={}", listing.join(",")),
+                &*format!("--initial-advertise-peer-urls={}", member.peer_url),
+            ];
+            self.run(&[&["snapshot", "restore", file], &own[..], flags].concat());
+        }
+        cluster
+    }
+
+    /// Runs `etcdutl`. Returns its output, or its exit code and its error.
+    fn attempt(&self, arguments: &[&str]) -> Result<String, (Option<i32>, String)> {
+        let output = Command::new(&self.etcdutl).args(arguments).output().expect("it starts");
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        if output.status.success() {
+            return Ok(text(&output.stdout));
+        }
+        let stderr = text(&output.stderr);
+        let error = stderr.lines().find(|line| line.starts_with("Error: ")).unwrap_or(&stderr);
+        Err((output.status.code(), error.to_owned()))
+    }
+
+    #[track_caller]
+    fn run(&self, arguments: &[&str]) -> String {
+        self.attempt(arguments).unwrap_or_else(|error| panic!("etcdutl {arguments:?}: {error:?}"))
+    }
+}
+
+fn flag(name: &str, path: &Path) -> String {
+    format!("--{name}={}", path.display())
+}
+
+fn random_of(programs: &Programs, seed: u64) -> Rng {
+    println!("history {seed}");
+    Rng::with_seed(seed * 10 + u64::from(programs.server.version.1))
+}
+
+/// Writes a history, and returns the cluster's content.
+fn write(cluster: &Cluster, random: &mut Rng) -> Value {
+    let session = Session::of_root(&cluster.members[0]);
+    session.write(random);
+    session.content()
+}
+
+/// Starts the cluster, and checks the content of each member.
+#[track_caller]
+fn check(cluster: &mut Cluster, expected: &Value) {
+    cluster.start_all();
+    for member in &cluster.members {
+        let found = Session::of_root(member).content();
+        for (name, expected) in expected.as_object().expect("a content has fields") {
+            assert!(
+                found[name] == *expected,
+                "{}: {name}: {:.300}",
+                member.name,
+                found[name].to_string()
+            );
+        }
+    }
+}
+
+fn check_by_bbolt(file: &Path) {
+    let bbolt = Tools::installed().etcdctl("3.7").with_file_name("bbolt");
+    let checked = Command::new(bbolt).arg("check").arg(file).output().expect("it starts");
+    assert_eq!(checked.stdout, b"OK\n", "{checked:?}");
+}
+
+fn snapshots(release: &str, seed: u64) {
+    let (ours, theirs) = (Programs::ours(), Programs::of(release));
+    let mut random = random_of(&theirs, seed);
+    let first = theirs.start(1);
+    let content = write(&first, &mut random);
+    let mut second = ours.restore(&ours.save(&first), 3, &[]);
+    check(&mut second, &content);
+
+    let content = write(&second, &mut random);
+    let file = theirs.save(&second);
+    check_by_bbolt(file.as_ref());
+    theirs.run(&["snapshot", "status", &file]);
+    let mut third = theirs.restore(&file, 1, &[]);
+    check(&mut third, &content);
+    write(&third, &mut random);
+}
+
+fn directories(release: &str, seed: u64) {
+    let (ours, theirs) = (Programs::ours(), Programs::of(release));
+    let mut random = random_of(&theirs, seed);
+    let mut cluster = theirs.start(3);
+    let membership = |cluster: &Cluster| Session::of_root(&cluster.members[0]).membership();
+    let add_learner = |cluster: &Cluster| {
+        let url = format!("http://{}", integration::free_address());
+        let request = json!({"peerURLs": [url], "isLearner": true});
+        Session::of_root(&cluster.members[0]).call("cluster/member/add", &request)
+    };
+    let removed = json!({"ID": add_learner(&cluster)["member"]["ID"]});
+    let content = write(&cluster, &mut random);
+    check(&mut cluster, &content);
+    Session::of_root(&cluster.members[0]).call("cluster/member/remove", &removed);
+    add_learner(&cluster);
+    let members = membership(&cluster);
+    let content = stop(&mut cluster, &mut random);
+    let old = cluster.members[0].data_dir.clone();
+    let before = digests(&old);
+    cluster.members.iter_mut().for_each(|member| member.replace_program(&ours.server));
+    check(&mut cluster, &content);
+    assert_eq!(membership(&cluster), members);
+
+    let content = stop(&mut cluster, &mut random);
+    assert_eq!(digests(&old), before, "etcd's directory has changed");
+    for member in &mut cluster.members {
+        let back = member.data_dir.with_extension("back");
+        let (from, to) = (flag("data-dir", &member.data_dir), flag("output-dir", &back));
+        ours.run(&["convert", "--to", "etcd", &from, &to]);
+        check_by_bbolt(&back.join("member/snap/db"));
+        member.data_dir = back;
+        member.replace_program(&theirs.server);
+    }
+    check(&mut cluster, &content);
+    assert_eq!(membership(&cluster), members);
+    let content = write(&cluster, &mut random);
+    check(&mut cluster, &content);
+}
+
+/// Stops one member, writes a history that it misses, and kills the others, whose databases then
+/// lack the last entries of their logs. Returns the content.
+fn stop(cluster: &mut Cluster, random: &mut Rng) -> Value {
+    cluster.terminate(2);
+    let content = write(cluster, random);
+    cluster.members.iter_mut().for_each(Member::kill);
+    content
+}
+
+/// A digest of each file below a directory.
+fn digests(directory: &Path) -> BTreeMap<PathBuf, u64> {
+    let mut all = BTreeMap::new();
+    for entry in fs::read_dir(directory).expect("it can be read") {
+        let path = entry.expect("it can be read").path();
+        if path.is_dir() {
+            all.extend(digests(&path));
+        } else {
+            // Most of a segment of the log is zeros, and hashing is slow in tests.
+            let (content, mut hasher) = (fs::read(&path).expect("it opens"), DefaultHasher::new());
+            content
+                .chunks(4096)
+                .filter(|page| *page != [0; 4096])
+                .for_each(|page| hasher.write(page));
+            hasher.write_usize(content.len());
+            all.insert(path, hasher.finish());
+        }
+    }
+    all
+}

@@ -1,0 +1,123 @@
+//! The commands of `etcdutl`, beside those of etcd 3.7.
+
+use std::fs;
+
+use fastrand::Rng;
+use integration::{Member, Server};
+use serde_json::json;
+
+use super::history::Session;
+use super::{Programs, check, check_by_bbolt, flag, write};
+
+#[test]
+fn etcdutl_prints_what_etcds_prints() {
+    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+    for writer in [&ours, &theirs] {
+        let cluster = writer.start(1);
+        write(&cluster, &mut Rng::with_seed(1));
+        let (saved, folder) = (theirs.save(&cluster), cluster.path().display());
+        let file = format!("{saved}.copy");
+        let mut lines = Vec::new();
+        for format in ["simple", "json", "fields", "table", "protobuf"] {
+            lines.push(format!("snapshot status {file} -w {format}"));
+            lines.push(format!("hashkv {file} -w {format}"));
+        }
+        lines.extend([2, 45, 50, 1000].map(|revision| format!("hashkv {file} --rev={revision}")));
+        let restore = format!("snapshot restore {file} --data-dir={folder}");
+        lines.extend([
+            format!("snapshot status {folder}/missing"),
+            format!("{restore}/new --name=other"),
+            format!("{restore}/new --initial-advertise-peer-urls=nonsense"),
+            format!("{restore}/new --bump-revision=5"),
+            format!("{restore}/new --mark-compacted"),
+            format!("{restore}/new --wal-dir={folder}"),
+            restore,
+        ]);
+        let others = ["snapshot status", "snapshot restore", "hashkv", "defrag", "migrate"];
+        lines.extend(others.map(str::to_owned));
+        lines.extend(["3", "3.4"].map(|to| format!("migrate --data-dir=x --target-version={to}")));
+        for line in lines {
+            // etcd's `hashkv` changes the file.
+            fs::copy(&saved, &file).expect("there is room");
+            let words: Vec<&str> = line.split(' ').collect();
+            assert_eq!(ours.attempt(&words), theirs.attempt(&words), "{line}");
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_is_restored_with_every_engine() {
+    let ours = Programs::ours();
+    let source = ours.start(1);
+    let content = write(&source, &mut Rng::with_seed(2));
+    let file = ours.save(&source);
+    let apart = flag("wal-dir", &source.path().join("apart/wal"));
+    for parts in [
+        ["--backend=fjall", &apart],
+        ["--backend=redb", "--raft-log=wal"],
+        ["--backend=sled", "--raft-log=sled"],
+        ["--backend=rocksdb", "--raft-log=rocksdb"],
+    ] {
+        if Server::with_parts(&parts[..1]).is_some() {
+            let mut cluster = ours.restore(&file, 1, &parts);
+            ours.run(&["defrag", &flag("data-dir", &cluster.members[0].data_dir)]);
+            parts.iter().for_each(|part| cluster.members[0].add_flag((*part).to_owned()));
+            check(&mut cluster, &content);
+        }
+    }
+}
+
+#[test]
+fn a_raised_revision_survives_further_moves() {
+    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+    let mut cluster = ours.start(1);
+    let before = write(&cluster, &mut Rng::with_seed(3));
+    let mut revision: u64 = before["revision"].as_str().unwrap().parse().unwrap();
+    let bump = ["--bump-revision=1000", "--mark-compacted"];
+    for (programs, flags) in [(&theirs, &bump[..]), (&ours, &[]), (&ours, &bump), (&theirs, &[])] {
+        cluster = programs.restore(&ours.save(&cluster), 1, flags);
+        revision += if flags.is_empty() { 0 } else { 1000 };
+        cluster.start_all();
+        let after = Session::of_root(&cluster.members[0]).content();
+        let expected = json!(revision.to_string());
+        assert_eq!((&after["revision"], &after["hash"][1]), (&expected, &expected));
+        assert!(after["keys"][1] == before["keys"][1] && after["leases"] == before["leases"]);
+    }
+}
+
+#[test]
+fn a_directory_of_etcd_is_defragmented_and_migrated() {
+    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+    let mut cluster = theirs.start(1);
+    let (dir, db) = {
+        let root = &cluster.members[0].data_dir;
+        (flag("data-dir", root), root.join("member/snap/db"))
+    };
+    let refusal = |arguments: &[&str]| ours.attempt(arguments).expect_err("it is refused").1;
+    assert!(refusal(&["defrag", &dir, "--timeout=1ms"]).contains("in use by another process"));
+    integration::eventually(integration::PATIENCE, "a storage version", || {
+        let status = Session::of_root(&cluster.members[0]).call("maintenance/status", &json!({}));
+        (status["storageVersion"] == "3.7.0").then_some(()).ok_or(status)
+    });
+    cluster.terminate(0);
+    for target in ["--target-version=3.6", "--target-version=3.8"] {
+        let arguments = ["migrate", &dir, target];
+        assert_eq!(refusal(&arguments), theirs.attempt(&arguments).expect_err("it is refused").1);
+    }
+
+    // The history moves the log's marker past the entry with the cluster's version.
+    cluster.start_all();
+    let content = write(&cluster, &mut Rng::with_seed(4));
+    cluster.members.iter_mut().for_each(Member::kill);
+    let size = || fs::metadata(&db).expect("it exists").len();
+    let before = size();
+    ours.run(&["defrag", &dir]);
+    assert!(size() < before / 2, "{} of {before}", size());
+    check_by_bbolt(&db);
+    let status = || theirs.run(&["snapshot", "status", db.to_str().unwrap()]);
+    for (target, shown) in [("3.6", "3.6.0"), ("3.5", ""), ("3.7", "3.7.0")] {
+        ours.run(&["migrate", &dir, "--target-version", target]);
+        assert!(status().ends_with(&format!(", {shown}\n")), "{}", status());
+    }
+    check(&mut cluster, &content);
+}

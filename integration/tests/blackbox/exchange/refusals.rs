@@ -1,0 +1,178 @@
+//! Damaged files, full disks and interruptions lose nothing and leave nothing that a server opens.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use fastrand::Rng;
+use integration::{Cluster, Member, PATIENCE, Process};
+
+use super::{Programs, check, digests, flag, write};
+use crate::disk_full::{Disk, can_try};
+
+/// Starts a member that must end with this text in its log.
+#[track_caller]
+fn refused(member: &mut Member, text: &str) {
+    member.spawn();
+    member.process().wait_for_line(text, PATIENCE).expect("the start is refused");
+    assert!(!member.wait_for_end().success());
+}
+
+#[test]
+fn bad_files_are_named_and_leave_nothing() {
+    let ours = Programs::ours();
+    let cluster = ours.start(1);
+    write(&cluster, &mut Rng::with_seed(5));
+    let file = ours.save(&cluster);
+    let sound = fs::read(&file).expect("it was saved");
+    let changed = |from: &[u8], to: &[u8]| {
+        let at = sound.windows(from.len()).rposition(|bytes| bytes == from).expect("it is there");
+        [&sound[..at], to, &sound[at + to.len()..]].concat()
+    };
+    let mut zeroed = sound.clone();
+    zeroed[2 * 4096..sound.len() / 2].fill(0);
+    let (checked, unchecked) = ("--skip-hash-check=false", "--skip-hash-check");
+    let target = cluster.path().join("new");
+    for (content, check, expected) in [
+        (Vec::new(), unchecked, "empty"),
+        (b"no database\n".repeat(1000), unchecked, "not a"),
+        (sound[..sound.len() / 2].to_vec(), unchecked, "truncated"),
+        (sound[..sound.len() - 32].to_vec(), checked, "snapshot missing hash"),
+        (changed(b"last", b"lost"), checked, "expected sha256"),
+        (changed(b"\x0a\x04last", b"\x0a\x7f"), unchecked, "its KeyValue is malformed"),
+        (changed(b"3.6.0", b"3.9.0"), unchecked, "version \"3.9.0\" is not supported"),
+        (zeroed, unchecked, "page "),
+    ] {
+        fs::write(&file, content).expect("there is room");
+        let arguments = ["snapshot", "restore", &file, check, &flag("data-dir", &target)];
+        let (code, error) = ours.attempt(&arguments).expect_err(expected);
+        assert!(code == Some(1) && error.contains(expected) && error.contains(&file), "{error}");
+        assert!(!target.exists(), "{error}");
+    }
+}
+
+#[test]
+fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
+    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+    let mut random = Rng::with_seed(6);
+    let mut cluster = theirs.start(1);
+    let content = write(&cluster, &mut random);
+    let old = cluster.members[0].data_dir.clone();
+    let new = old.with_extension("etcdd");
+    let mut second = Cluster::prepare(&ours.server, 1, &[]);
+    second.members[0].data_dir.clone_from(&old);
+    refused(&mut second.members[0], "is in use by another process");
+    cluster.terminate(0);
+
+    cluster.members[0].replace_program(&ours.server);
+    for name in ["snap/db", "wal/0000000000000000-0000000000000000.wal"] {
+        let path = old.join("member").join(name);
+        let sound = fs::read(&path).expect("etcd wrote it");
+        let mut damaged = sound.clone();
+        damaged[8192..200_000].fill(0x55);
+        fs::write(&path, damaged).expect("there is room");
+        refused(&mut cluster.members[0], path.to_str().unwrap());
+        assert!(!new.exists());
+        fs::write(&path, sound).expect("there is room");
+    }
+    for step in ["copying the source", "writing the new database", "verifying"] {
+        let member = &mut cluster.members[0];
+        member.spawn();
+        member.process().wait_for_line(step, PATIENCE).expect("progress is logged");
+        member.kill();
+        check(&mut cluster, &content);
+        cluster.members[0].kill();
+        fs::remove_dir_all(&new).expect("the member has made it");
+    }
+    cluster.start_all();
+    let later = write(&cluster, &mut random);
+    cluster.members[0].kill();
+    check(&mut cluster, &later);
+
+    // After etcd has run again, the two directories have different histories.
+    cluster.members[0].kill();
+    cluster.members[0].replace_program(&theirs.server);
+    check(&mut cluster, &content);
+    cluster.terminate(0);
+    cluster.members[0].replace_program(&ours.server);
+    refused(&mut cluster.members[0], "was changed or removed after it was converted");
+    cluster.members[0].wipe();
+    refused(&mut cluster.members[0], "was changed or removed after it was converted");
+    fs::rename(&new, &old).expect("it can be renamed");
+    check(&mut cluster, &later);
+}
+
+#[test]
+fn an_interrupted_command_is_refused_by_both_servers_and_can_be_repeated() {
+    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+    let mut cluster = ours.start(1);
+    let content = write(&cluster, &mut Rng::with_seed(7));
+    let file = ours.save(&cluster);
+    cluster.terminate(0);
+    let (from, new) = (flag("data-dir", &cluster.members[0].data_dir), cluster.path().join("new"));
+    cluster.members[0].data_dir.clone_from(&new);
+    for (arguments, owner) in [
+        (["snapshot", "restore", &file, &flag("data-dir", &new)], &ours),
+        (["convert", "--to=etcd", &from, &flag("output-dir", &new)], &theirs),
+    ] {
+        integration::eventually(PATIENCE, "a kill in the middle", || {
+            let mut process = Process::spawn(Command::new(&ours.etcdutl).args(arguments), None);
+            process.wait_for_line("writing the new database", PATIENCE).expect("it shows progress");
+            process.kill();
+            if new.join("proxy").exists() && new.join("member/parts").exists() {
+                return Ok(());
+            }
+            fs::remove_dir_all(&new).expect("it was made");
+            Err("the command had ended")
+        });
+        for (programs, text) in [(&ours, "is not finished"), (&theirs, "invalid datadir")] {
+            cluster.members[0].replace_program(&programs.server);
+            refused(&mut cluster.members[0], text);
+        }
+        ours.run(&arguments);
+        assert!(ours.attempt(&arguments).expect_err("it exists").1.contains("not empty"));
+        cluster.members[0].replace_program(&owner.server);
+        check(&mut cluster, &content);
+        cluster.members[0].kill();
+        cluster.members[0].wipe();
+    }
+}
+
+#[test]
+fn a_disk_that_fills_keeps_nothing_half_made() {
+    if !can_try() {
+        return;
+    }
+    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+    let (volume, small) = (Disk::new(), Disk::of_size("40k"));
+    let mut cluster = Cluster::prepare(&theirs.server, 1, &super::FLAGS);
+    volume.path().clone_into(&mut cluster.members[0].data_dir);
+    cluster.start_all();
+    super::Session::new(&cluster.members[0]).enable_users();
+    let content = write(&cluster, &mut Rng::with_seed(8));
+    let file = ours.save(&cluster);
+    cluster.terminate(0);
+
+    // The directory is a mount point, so the new one is made inside it.
+    let (old, new) = (volume.path().join("member"), volume.path().join("etcdd"));
+    let (before, from) = (digests(&old), flag("data-dir", volume.path()));
+    volume.fill();
+    assert!(ours.attempt(&["defrag", &from]).expect_err("it is full").1.contains("no space left"));
+    cluster.members[0].replace_program(&ours.server);
+    refused(&mut cluster.members[0], "no space left");
+    assert!(!new.exists() && digests(&old) == before);
+    volume.make_room();
+    check(&mut cluster, &content);
+    assert!(new.exists());
+    cluster.terminate(0);
+
+    let is_empty = |path: &Path| fs::read_dir(path).expect("it exists").next().is_none();
+    for arguments in [
+        ["snapshot", "restore", &file, &flag("data-dir", small.path())],
+        ["convert", "--to=etcd", &from, &flag("output-dir", small.path())],
+    ] {
+        let (_, error) = ours.attempt(&arguments).expect_err("the disk is too small");
+        assert!(error.contains(small.path().to_str().unwrap()), "{error}");
+        assert!(is_empty(small.path()), "{error}");
+    }
+}
