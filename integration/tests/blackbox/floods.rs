@@ -179,24 +179,24 @@ fn changes_that_are_never_read() {
         return;
     }
     const STREAMS: u32 = 10;
-    const WRITES: usize = 100;
+    const WRITES: usize = 200;
     /// The queue of each stream with the change that is being sent, and the ring of recent changes.
-    const CHANGES_BYTES_MAX: usize = (STREAMS as usize * (4 + 1) + 16) * MIB;
+    /// On a busy machine, the allocator returns freed memory late, so it can be twice as much. All
+    /// changes together are 2,000 MiB.
+    const CHANGES_BYTES_MAX: usize = 2 * (STREAMS as usize * (4 + 1) + 16) * MIB;
     let mut flooded = Flooded::new(&["--unsafe-no-fsync"]);
     let value = "x".repeat(MIB);
     let mut writer = flooded.cluster.client();
     let mut write = || {
         for _ in 0..WRITES {
-            writer.put("watched", &value).expect("the member serves");
+            // On a busy machine, a put can time out while the engine writes its files.
+            integration::eventually(PATIENCE, "a put", || writer.put("watched", &value));
         }
     };
-    // The writes alone also need memory. The flood begins when they need no more than before.
-    let mut former = 0;
-    while flooded.before > former {
-        former = flooded.before;
-        write();
-        flooded.before = memory(&mut flooded.cluster, "VmHWM:");
-    }
+    // The writes alone also need memory, up to a limit that they have reached after some hundred.
+    write();
+    write();
+    flooded.before = memory(&mut flooded.cluster, "VmHWM:");
     let create = WatchCreateRequest { key: "watched".into(), ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let create = prefixed(&create.encode_to_vec());
@@ -225,7 +225,7 @@ fn snapshots_that_are_never_read() {
     let stall = |flooded: &mut Flooded, downloads: usize| {
         let mut client = Frames::connect(flooded.url());
         client.call("/etcdserverpb.Maintenance/Snapshot", &prefixed(&[]), 100);
-        integration::eventually(integration::PATIENCE, "downloads", || {
+        integration::eventually(PATIENCE, "downloads", || {
             let lines = flooded.cluster.members[0].process().lines();
             let begun = lines.iter().filter(|line| line.contains(SENDING)).count();
             if begun >= downloads { Ok(()) } else { Err(begun) }

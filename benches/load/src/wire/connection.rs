@@ -38,6 +38,8 @@ pub(crate) struct StreamId(u32);
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Broken(pub(crate) String);
 
+impl std::error::Error for Broken {}
+
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

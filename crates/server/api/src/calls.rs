@@ -138,7 +138,10 @@ macro_rules! seldom {
 macro_rules! stream {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {{
         let (service, caller) = ($routes.service.clone(), $caller.clone());
-        let answer = |request| async move { service.$handler(&caller, request).await };
+        let answer = move |request| async move {
+            service.admit($method, &caller).await?;
+            service.$handler(&caller, request).await
+        };
         $routes.stream($method, $request, answer).await
     }};
 }
@@ -147,7 +150,10 @@ macro_rules! stream {
 macro_rules! talk {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {{
         let (service, caller) = ($routes.service.clone(), $caller.clone());
-        let answer = |requests| async move { service.$handler(&caller, requests).await };
+        let answer = move |requests| async move {
+            service.admit($method, &caller).await?;
+            service.$handler(&caller, requests).await
+        };
         $routes.talk($method, $caller, $request, answer).await
     }};
 }

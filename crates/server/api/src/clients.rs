@@ -175,10 +175,6 @@ impl Routes {
         caller.traces = Traces::begin(tracers, method, request.headers(), &caller.connection);
         let mut call = monitor.begin(method, request.headers(), caller.traces.clone());
         let admitted = gate::admit(method, caller, request.headers(), self.service.standing());
-        let admitted = match admitted {
-            Ok(()) => self.service.admit(method, caller).await,
-            Err(status) => Err(status),
-        };
         let answer = match admitted {
             Ok(()) => {
                 caller.connection.room.to_send(Kind::Answer).await;
@@ -209,7 +205,8 @@ impl Routes {
         }
     }
 
-    /// Reads the message of a request.
+    /// Reads the message of a request, and then checks the caller's permission. A client can delay
+    /// the message for any time, so an earlier check could be outdated.
     pub(crate) async fn message<M, B>(
         &self,
         method: Method,
@@ -225,6 +222,7 @@ impl Routes {
         let (message, bytes) =
             unary::request(request.into_body(), bytes_max, &caller.connection.room).await?;
         self.service.monitor.received(method, bytes);
+        self.service.admit(method, caller).await?;
         Ok(message)
     }
 

@@ -57,18 +57,23 @@ impl Service {
         if !request.serializable {
             self.linearize().await?;
         }
-        // All chunks show the same revision, so the permission is checked once.
         let identity = self.identify(caller).await?;
         let permitted = permit::range(&self.handle.published(), identity.caller(), &request);
         permitted.map_err(error::of_refusal)?;
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
+        // The first chunk fixes the revision of all chunks, and the client can delay it. So its
+        // read checks the permission again.
+        let mut unchecked = Some((identity, request));
         let chunks = stream::try_unfold((Some(range), None), move |(range, unsent)| {
+            let unchecked = unchecked.take();
             let (service, connection) = (service.clone(), Arc::clone(&connection));
             async move {
                 // The former chunk counts until the client has room for the next one.
                 drop(unsent);
                 let _place = connection.room.for_a_long_answer().await;
-                let Some((chunk, rest)) = service.chunk(range).await? else { return Ok(None) };
+                let Some((chunk, rest)) = service.chunk(range, unchecked).await? else {
+                    return Ok(None);
+                };
                 let unsent = Unsent::new(&connection, Kind::Answer, chunk.encoded_len());
                 Ok(Some((chunk, (rest, unsent))))
             }
@@ -204,10 +209,18 @@ impl Service {
     async fn chunk(
         &self,
         range: Option<RangeStream>,
+        unchecked: Option<(Identity, RangeRequest)>,
     ) -> Result<Option<(RangeStreamResponse, Option<RangeStream>)>, Status> {
         let Some(mut range) = range else { return Ok(None) };
-        let (chunk, range) =
-            self.read(move |state| Ok(range.next(state)?.map(|chunk| (chunk, range)))).await?;
+        let read = self.read(move |state| {
+            if let Some((identity, request)) = &unchecked
+                && let Err(refusal) = permit::range(state, identity.caller(), request)
+            {
+                return Ok(Err(refusal));
+            }
+            Ok(range.next(state)?.map(|chunk| (chunk, range)))
+        });
+        let (chunk, range) = read.await?;
         let Some(mut chunk) = chunk else { return Ok(None) };
         let is_last = chunk.header.is_some();
         if is_last {

@@ -66,6 +66,7 @@ impl Service {
             requests,
             changes: self.handle.watch().map_err(error::of_host)?,
             creating: 0,
+            denied: None,
             encoded: VecDeque::new(),
             unsent: None,
         })
@@ -82,6 +83,9 @@ struct Watching {
     end: StreamEnd,
     /// Watchers that are asked for and neither created nor refused.
     creating: usize,
+    /// The refusal of a watcher, until all earlier watchers are answered. Clients match the answers
+    /// to their requests by their order.
+    denied: Option<WatchResponse>,
     /// The messages of a response that wait to be sent.
     encoded: VecDeque<WatchResponse>,
     /// Counts the message that is being sent.
@@ -103,16 +107,18 @@ impl Watching {
         // The client has room for the next message, so it has received most of the former one.
         self.unsent = None;
         loop {
+            self.encoded.extend(self.denied.take_if(|_| self.creating == 0));
             if let Some(response) = self.encoded.pop_front() {
                 let connection = &self.caller.connection;
                 connection.room.to_send(Kind::Changes).await;
                 self.unsent = Unsent::new(connection, Kind::Changes, response.encoded_len());
                 return Ok(response);
             }
+            let accepts = self.creating < CREATING_MAX && self.denied.is_none();
             // `select!` drops the branches that lose. No message is lost, because each branch takes
             // its message only when it completes.
             tokio::select! {
-                request = said(&mut self.requests), if self.creating < CREATING_MAX => {
+                request = said(&mut self.requests), if accepts => {
                     let broken = &self.service.monitor.watches_broken;
                     match request.map_err(|status| note_broken(words::of_etcd(status), broken))? {
                         Some(request) => self.take(request).await?,
@@ -132,7 +138,7 @@ impl Watching {
         if let Some(RequestUnion::CreateRequest(request)) = &request.request_union
             && let Err(status) = self.permit(request).await
         {
-            self.encoded.push_back(encode::denied(&status, self.service.header()));
+            self.denied = Some(encode::denied(&status, self.service.header()));
             return Ok(());
         }
         self.pass_on(request).map_err(error::of_host)

@@ -191,7 +191,7 @@ async fn watchers_are_refused_in_their_stream() {
             ..WatchCreateRequest::default()
         })),
     };
-    let requests = futures_util::stream::iter([create("z"), create("a")]);
+    let requests = futures_util::stream::iter(["z", "a"].repeat(20).into_iter().map(create));
     let answers = world.watch().watch(with(&ann, requests)).await.expect("it is opened");
     let mut answers = answers.into_inner();
     let refused = within("an answer", answers.message()).await.expect("the stream goes on");
@@ -201,6 +201,38 @@ async fn watchers_are_refused_in_their_stream() {
     assert_eq!(refused.cancel_reason, reason);
     let created = within("an answer", answers.message()).await.expect("the stream goes on");
     assert!(created.is_some_and(|created| created.created && !created.canceled));
+    for is_denied in [true, false].repeat(19) {
+        let answer = within("an answer", answers.message()).await.expect("the stream goes on");
+        assert_eq!(answer.map(|answer| answer.canceled), Some(is_denied), "in their order");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_call_needs_the_permission_when_it_runs() {
+    let (world, root, ann) = secured().await;
+    let chunks = world.kv().range_stream(with(&ann, get("a", "b"))).await.expect("it is permitted");
+    let revoke = AuthRoleRevokePermissionRequest {
+        role: "some".into(),
+        key: "a".into(),
+        range_end: "b".into(),
+    };
+    world.auth().role_revoke_permission(with(&root, revoke)).await.expect("the role has it");
+    chunks.into_inner().message().await.expect_err("the first chunk is read after the revocation");
+
+    for method in ["Snapshot", "Hash"] {
+        let root = log_in(&world, "root", "root-password").await.expect("the password is right");
+        world.auth().auth_disable(with(&root, AuthDisableRequest {})).await.expect("root may");
+        let mut auth = world.auth();
+        let message = futures_util::stream::once(async move {
+            auth.auth_enable(AuthEnableRequest {}).await.map(|_| vec![0_u8; 5])
+        });
+        let request = axum::http::Request::post(format!("/etcdserverpb.Maintenance/{method}"))
+            .header("content-type", "application/grpc")
+            .body(axum::body::Body::from_stream(message));
+        let (answer, _) = world.page(request.expect("it is valid")).await;
+        let status = tonic::Status::from_header_map(answer.headers()).expect("it is refused");
+        assert_eq!(status.message(), UNKNOWN);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
