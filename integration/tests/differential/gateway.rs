@@ -17,8 +17,8 @@ const TEXTS: [&str; 12] =
     ["", " ", "{", "}", "[]", "null", "1", "\"x\"", "nonsense", "{\"x\":1}x", "{\"x\"}", "{x:1}"];
 
 /// After an empty or malformed request, etcd's streams wait for the next one or end without an
-/// error. An empty request for a lock waits for ever if it is repeated. The other calls are not
-/// supported yet.
+/// error. An empty request for a lock waits for ever if it is repeated. The snapshots of two
+/// servers differ.
 const OTHERS: [&str; 6] = [
     "/v3/election/campaign",
     "/v3/election/observe",

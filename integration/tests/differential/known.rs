@@ -76,13 +76,12 @@ pub(crate) const ETCDD_AND_3_7: [Known; 10] = [
     },
     Known {
         what: "snapshots of the database",
-        reason: "etcdd reports that it does not support them; the files of two servers with the \
-                 same data differ anyway",
+        reason: "the files of two servers with the same data differ",
         measure: Measure::Level(|step, ours, theirs| {
-            let is_missing = ours.refusal.as_ref().is_some_and(|one| one.code == UNIMPLEMENTED);
-            let is_sent = step.calls("Maintenance.Snapshot") && ours.refusal.is_none();
-            let is_called = step.calls("Maintenance.Snapshot");
-            if is_called && (is_missing || is_sent) && theirs.refusal.is_none() {
+            if step.calls("Maintenance.Snapshot")
+                && ours.refusal.is_none()
+                && theirs.refusal.is_none()
+            {
                 ours.clone_from(theirs);
             }
         }),
@@ -234,7 +233,6 @@ pub(crate) const ETCD_3_7_AND_3_5: [Known; 14] = [
 const HISTORY_LEN_MIN: usize = 1 << 20;
 
 /// The gRPC status code of methods that a server does not have.
-const UNIMPLEMENTED: i32 = 12;
 
 /// The errors for callers without permission.
 const DENIED: [&str; 5] = [
