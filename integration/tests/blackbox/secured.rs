@@ -114,7 +114,7 @@ fn own_etcdctl(cluster: &Cluster) -> Etcdctl {
 }
 
 #[test]
-fn a_production_cluster_serves_whoever_has_a_certificate() {
+fn a_production_cluster_serves_clients_with_certificates() {
     let certificates = Certificates::new();
     let cluster = prepare(&certificates, 3, &[]);
     serve_clients_with_certificates(&certificates, cluster);
@@ -205,7 +205,7 @@ fn who_does_not_fit_is_refused_and_logged_with_the_reason() {
 }
 
 #[test]
-fn those_who_speak_something_else_hold_up_nobody() {
+fn connections_with_other_protocols_delay_no_client() {
     let certificates = Certificates::new();
     let mut cluster = prepare(&certificates, 1, &[]);
     cluster.start_all();

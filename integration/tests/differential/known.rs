@@ -232,8 +232,6 @@ pub(crate) const ETCD_3_7_AND_3_5: [Known; 14] = [
 /// split alike.
 const HISTORY_LEN_MIN: usize = 1 << 20;
 
-/// The gRPC status code of methods that a server does not have.
-
 /// The errors for callers without permission.
 const DENIED: [&str; 5] = [
     "etcdserver: invalid auth token",

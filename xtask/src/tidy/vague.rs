@@ -4,8 +4,8 @@ use super::{Complaint, source::Source, workspace::Workspace};
 
 const WORDS: [&str; 5] = ["whoever", "nobody", "somebody", "anybody", "whatever"];
 
-/// How often `WORDS` may occur in the whole workspace. A few sentences are clearer with them.
-const LIMIT: usize = 30;
+/// How often `WORDS` may occur in the whole workspace. `CONTRIBUTING.md` has one example.
+const LIMIT: usize = 1;
 
 /// This file is not counted, because it has to contain the words.
 const THIS_FILE: &str = "xtask/src/tidy/vague.rs";

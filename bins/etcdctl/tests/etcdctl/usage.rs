@@ -123,7 +123,7 @@ fn what_is_not_there_yet_says_so() {
 }
 
 #[test]
-fn nobody_is_there() {
+fn no_member_listens() {
     let timeout = "--command-timeout=200ms";
     let outcome = ours(&["get", "k", "--endpoints=127.0.0.1:1", timeout]);
     let (logged, said) = outcome.err.split_once('\n').expect("standard error has two lines");

@@ -15,8 +15,8 @@ use crate::leading::RoleState;
 use crate::membership;
 use crate::outbox::Outbox;
 use crate::quorum;
-use crate::reads::Question;
-use crate::replication::Asked;
+use crate::reads::PendingRead;
+use crate::replication::LogReads;
 
 /// A member of a cluster. See the [crate]'s documentation and [`Consensus`].
 ///
@@ -44,7 +44,7 @@ pub struct Raft {
     pub(crate) applying: Applying,
     /// The snapshot that is being installed.
     pub(crate) installing: Option<Marker>,
-    pub(crate) asked: Asked,
+    pub(crate) asked: LogReads,
     pub(crate) timer: ElectionTimer,
     /// The last acknowledgement to the leader of a term, sent or waiting for its write.
     pub(crate) accepted: Position,
@@ -94,7 +94,7 @@ impl Raft {
             outbox: Outbox::new(config.id),
             applying: Applying::new(start.applied),
             installing: None,
-            asked: Asked::default(),
+            asked: LogReads::default(),
             accepted: Position::default(),
             timer: ElectionTimer { random, span: Duration::ZERO, at: now, ignore_candidates_until },
             told: Leadership { term: state.term, leader: None, role: Role::Follower },
@@ -290,7 +290,7 @@ impl Raft {
         // The contract allows a forwarded request to be lost, so a member that does not lead drops
         // it.
         if self.role.is_leader() {
-            self.ask(Question { ticket, peer: Some(from) });
+            self.ask(PendingRead { ticket, peer: Some(from) });
         }
     }
 }
@@ -336,7 +336,7 @@ impl Consensus for Raft {
     fn read_index(&mut self, now: Time, ticket: ReadTicket) -> Result<(), Refused> {
         self.advance(now);
         if self.role.is_leader() {
-            self.ask(Question { ticket, peer: None });
+            self.ask(PendingRead { ticket, peer: None });
             return Ok(());
         }
         let leader = self.leader.ok_or(Refused::NoLeader)?;

@@ -32,7 +32,7 @@ const WAITING_MAX: usize = 65_536;
 
 /// A read request. `peer` is the member that forwarded it, or `None` if it came from this node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Question {
+pub(crate) struct PendingRead {
     pub(crate) ticket: ReadTicket,
     pub(crate) peer: Option<NodeId>,
 }
@@ -47,9 +47,9 @@ pub(crate) struct Question {
 pub(crate) struct Reads {
     /// Requests received before an entry of the term was committed. Until then the leader does not
     /// know the commit index (§6.4, step 1).
-    early: Vec<Question>,
+    early: Vec<PendingRead>,
     /// Each request with the round that confirms it and the commit index at its arrival.
-    waiting: VecDeque<(u64, Index, Question)>,
+    waiting: VecDeque<(u64, Index, PendingRead)>,
     /// The newest round that was sent.
     round: u64,
     lease: Option<Lease>,
@@ -127,7 +127,7 @@ impl Reads {
         }
     }
 
-    fn confirmed(&mut self, round: u64, span: Duration) -> Vec<(Index, Question)> {
+    fn confirmed(&mut self, round: u64, span: Duration) -> Vec<(Index, PendingRead)> {
         if let Some(lease) = &mut self.lease {
             while lease.begun.front().is_some_and(|(begun, _)| *begun <= round) {
                 let (_, at) = lease.begun.pop_front().expect("the loop has checked the front");
@@ -147,7 +147,7 @@ impl Reads {
 
 impl Raft {
     /// Handles a read request on the leader.
-    pub(crate) fn ask(&mut self, question: Question) {
+    pub(crate) fn ask(&mut self, question: PendingRead) {
         let RoleState::Leader(leading) = &mut self.role else { return };
         let reads = &mut leading.reads;
         if reads.early.len() + reads.waiting.len() >= WAITING_MAX {
@@ -194,7 +194,7 @@ impl Raft {
         }
     }
 
-    fn answer(&mut self, question: Question, index: Index) {
+    fn answer(&mut self, question: PendingRead, index: Index) {
         let ticket = question.ticket;
         match question.peer {
             None => self.outbox.push(Effect::ReadReady { ticket, index }),

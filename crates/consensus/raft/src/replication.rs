@@ -20,13 +20,13 @@ struct Feeder<'a> {
     log: &'a Log,
     limits: &'a Limits,
     outbox: &'a mut Outbox,
-    asked: &'a mut Asked,
+    asked: &'a mut LogReads,
 }
 
 /// Requests to the node that are not answered yet. They belong to the member and not to its term as
 /// leader, because answers also arrive after it has stepped down.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Asked {
+pub(crate) struct LogReads {
     /// The first index of each read of the log for a peer.
     reads: BTreeSet<Index>,
     pub(crate) snapshots: BTreeSet<NodeId>,

@@ -31,12 +31,12 @@ pub(crate) struct Store {
     offered: Option<(NodeId, Snapshot)>,
     /// The entries of the last read for a peer.
     fetched: Vec<Entry>,
-    asked: RefCell<Vec<Asked>>,
+    asked: RefCell<Vec<PeerRead>>,
     wanted: RefCell<Vec<NodeId>>,
 }
 
 /// A read of the log for a peer.
-struct Asked {
+struct PeerRead {
     read: Read,
     /// Whether the read was returned by [`Store::reads`].
     told: bool,
@@ -138,7 +138,7 @@ impl Store {
         let mut asked = self.asked.borrow_mut();
         let known = asked.iter().any(|asked| asked.read.first == read.first);
         if !known && asked.len() < ASKED_MAX {
-            asked.push(Asked { read, told: false, context });
+            asked.push(PeerRead { read, told: false, context });
         }
     }
 }

@@ -38,6 +38,7 @@ mod arena;
 mod change;
 mod compaction;
 mod count;
+mod counter;
 mod crc;
 mod database;
 mod fences;
@@ -54,7 +55,6 @@ mod size;
 mod store;
 mod stretch;
 mod tables;
-mod tally;
 
 #[cfg(test)]
 mod tests;
@@ -62,6 +62,7 @@ mod tests;
 pub use arena::Arena;
 pub use change::{Changes, Event, EventKind, Previous};
 pub use compaction::{Budget, Compaction};
+pub use counter::Counter;
 pub use crc::Crc32c;
 pub use database::{Inserted, Stored};
 pub use group::{Group, Operations};
@@ -74,4 +75,3 @@ pub use record::{Meta, Record};
 pub use revision::RevisionKey;
 pub use store::{Snapshot, Store};
 pub use tables::{KEY_BYTES_MAX, KEY_TABLES};
-pub use tally::Tally;

@@ -6,7 +6,7 @@ use core::ops::ControlFlow;
 
 use backend::{Direction, Fault, Projection};
 use bytes::Bytes;
-use mvcc::{Arena, Found, Interval, Meta, Reader, Record, Tally, Walk};
+use mvcc::{Arena, Counter, Found, Interval, Meta, Reader, Record, Walk};
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::spliced::{RangeResponse, Records};
@@ -33,9 +33,9 @@ pub(crate) fn range(
     }
     let query = Query::new(request, keys);
     let page = query.read(reader, at)?;
-    response.count = wire(match (page.seen, &page.tally) {
+    response.count = wire(match (page.seen, &page.counter) {
         (Some(seen), _) => seen,
-        (None, Some(tally)) => reader.count_on(&query.keys, tally)?,
+        (None, Some(counter)) => reader.count_on(&query.keys, counter)?,
         (None, None) => reader.count(&query.keys, at)?,
     });
     (response.kvs, response.more) = (page.kvs, page.more);
@@ -93,8 +93,8 @@ struct Page<'a> {
     more: bool,
     /// The number of keys in the interval, if the scan has read all of them.
     seen: Option<u64>,
-    /// The tally of the keys that the scan has read, from which the others can be counted.
-    tally: Option<Tally<'a>>,
+    /// The counter of the keys that the scan has read, from which the others can be counted.
+    counter: Option<Counter<'a>>,
 }
 
 impl<'a> Query<'a> {
@@ -131,7 +131,7 @@ impl<'a> Query<'a> {
             None => self.in_order(reader, at),
             Some(target) => {
                 let (records, more, seen) = self.sorted(reader, at, target)?;
-                Ok(Page { kvs: self.all_shown(&records), more, seen, tally: None })
+                Ok(Page { kvs: self.all_shown(&records), more, seen, counter: None })
             }
         }
     }
@@ -139,21 +139,21 @@ impl<'a> Query<'a> {
     fn single(&self, record: Option<Record>) -> Page<'static> {
         let seen = Some(u64::from(record.is_some()));
         let wanted = record.filter(|record| self.wants(&record.meta));
-        Page { kvs: self.all_shown(wanted.as_slice()), more: false, seen, tally: None }
+        Page { kvs: self.all_shown(wanted.as_slice()), more: false, seen, counter: None }
     }
 
     /// Reads in the order of keys, which is the engine's order.
     fn in_order<'r>(&self, reader: &'r Reader<'_>, at: Revision) -> Result<Page<'r>, Fault> {
         let mut page = Page::default();
         let mut seen = 0;
-        // A tally saves work only if a limit can end the scan. It needs the keys in ascending
+        // A counter saves work only if a limit can end the scan. It needs the keys in ascending
         // order.
         let pages = self.limit < usize::MAX && self.order == Direction::Ascending;
-        let mut tally = if pages { reader.tally(&self.keys, at) } else { None };
+        let mut counter = if pages { reader.counter(&self.keys, at) } else { None };
         let walk = Walk { order: self.order, projection: self.projection, ahead: self.ahead() };
         reader.scan(&self.keys, at, walk, &mut |found| {
-            if let Some(tally) = &mut tally {
-                tally.meet(found.key());
+            if let Some(counter) = &mut counter {
+                counter.meet(found.key());
             }
             if self.wants(&found.meta) {
                 if page.kvs.len() == self.limit {
@@ -167,7 +167,7 @@ impl<'a> Query<'a> {
             ControlFlow::Continue(())
         })?;
         page.seen = (!page.more).then_some(seen);
-        page.tally = tally;
+        page.counter = counter;
         Ok(page)
     }
 

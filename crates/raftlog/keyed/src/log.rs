@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Instant;
 
-use home::{Home, Tally};
+use home::{Home, Watermark};
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
 use units::{Entry, HardState, Index, Position};
 
@@ -30,7 +30,7 @@ const GROUP_BYTES_MAX: usize = 16 << 20;
 /// - After a fault, nothing is written.
 pub struct KeyedLog<S: Store> {
     shared: Arc<Shared<S>>,
-    tally: Tally,
+    watermark: Watermark,
     /// The number of the last written group.
     count: u64,
     marker: Marker,
@@ -91,13 +91,13 @@ impl<S: Store> KeyedLog<S> {
     }
 
     fn opened(start: Start<S>) -> Opened {
-        let Start { identity, hard_state, marker, count, contents, tally, store, files, home } =
+        let Start { identity, hard_state, marker, count, contents, watermark, store, files, home } =
             start;
         let (runs, last, end) = (contents.runs(), contents.last(), contents.unwritten());
         let contents = Mutex::new(contents);
         let log = Self {
             shared: Arc::new(Shared { store, files, contents, _home: home }),
-            tally,
+            watermark,
             count,
             marker: marker.clone(),
             hard_state,
@@ -166,9 +166,9 @@ impl<S: Store> KeyedLog<S> {
         self.shared.store.write(group)?;
         // The store writes and syncs in one step.
         self.last_write = Some(WriteCost { bytes, writing: None, syncing: began.elapsed() });
-        // If the tally were ahead of the store after a crash, the next start would report a lost
-        // group.
-        self.tally.note(count)?;
+        // If the watermark were ahead of the store after a crash, the next start would report a
+        // lost group.
+        self.watermark.note(count)?;
         self.count = count;
         self.changed = false;
         Ok(())

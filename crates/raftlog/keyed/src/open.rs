@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use home::{Fault, Home, Tally, sync_below};
+use home::{Fault, Home, Watermark, sync_below};
 use raftlog::{Identity, Marker};
 use units::{HardState, Index, Position};
 
@@ -22,7 +22,7 @@ pub(crate) struct Start<S> {
     pub(crate) marker: Marker,
     pub(crate) count: u64,
     pub(crate) contents: Contents,
-    pub(crate) tally: Tally,
+    pub(crate) watermark: Watermark,
     pub(crate) store: S,
     /// The directory of the store.
     pub(crate) files: PathBuf,
@@ -50,12 +50,12 @@ pub(crate) fn create<S: Store>(
     ];
     store.write(Group { puts, gone: None })?;
     sync_below(&files)?;
-    let tally = Tally::create(&place.path().join(SYNCED), FIRST)?;
+    let watermark = Watermark::create(&place.path().join(SYNCED), FIRST)?;
     // This call makes the content valid, so everything in it must be durable before.
     home.advance()?;
     let contents = Contents::empty(generation, Position::default());
     let (hard_state, count) = (HardState::default(), FIRST);
-    Ok(Start { identity, hard_state, marker, count, contents, tally, store, files, home })
+    Ok(Start { identity, hard_state, marker, count, contents, watermark, store, files, home })
 }
 
 /// Opens a log and checks it.
@@ -68,17 +68,17 @@ pub(crate) fn open<S: Store>(directory: &Path, options: &S::Options) -> Result<S
     let Some(place) = home.content() else {
         return Err(foreign(directory, "it contains no log"));
     };
-    let tally = Tally::open(&place.path().join(SYNCED))?;
+    let watermark = Watermark::open(&place.path().join(SYNCED))?;
     let files = place.path().join(FILES);
     let store = S::open(&files, options)?;
-    let facts = Facts::read(&store, &files, &tally)?;
+    let facts = Facts::read(&store, &files, &watermark)?;
     let contents = entries(&store, &files, &facts)?;
     let Facts { count, identity, marker, hard_state, .. } = facts;
     check(&contents, &marker, hard_state).map_err(|what| Fault::corrupt(&files, what))?;
     // Remove entries of earlier generations that an interrupted install left.
     let start = Index(0);
     store.remove(codec::key(Generation::default(), start)..codec::key(facts.generation, start))?;
-    Ok(Start { identity, hard_state, marker, count, contents, tally, store, files, home })
+    Ok(Start { identity, hard_state, marker, count, contents, watermark, store, files, home })
 }
 
 fn foreign(directory: &Path, what: &str) -> Fault {
@@ -95,8 +95,8 @@ struct Facts {
 }
 
 impl Facts {
-    fn read(store: &impl Store, files: &Path, tally: &Tally) -> Result<Self, Fault> {
-        let count = tally.check(files, store.get(codec::COUNT)?.as_deref())?;
+    fn read(store: &impl Store, files: &Path, watermark: &Watermark) -> Result<Self, Fault> {
+        let count = watermark.check(files, store.get(codec::COUNT)?.as_deref())?;
         let gone = |name: &[u8]| {
             let name = String::from_utf8_lossy(name);
             Fault::corrupt(files, format!("its record `{name}` is missing"))

@@ -66,7 +66,7 @@ impl Service {
         requests: Streaming<LeaseKeepAliveRequest>,
     ) -> Result<Answers<LeaseKeepAliveResponse>, Status> {
         let (end, monitor) = (self.ends.of(caller), Arc::clone(&self.monitor));
-        let asked = Asked { end, requests, monitor };
+        let asked = KeepAlives { end, requests, monitor };
         let asked = stream::try_unfold(asked, |mut asked| async move {
             Ok(asked.next().await?.map(|id| (id, asked)))
         });
@@ -145,13 +145,13 @@ impl Service {
 }
 
 /// The requests of a stream of keep-alives.
-struct Asked {
+struct KeepAlives {
     requests: Streaming<LeaseKeepAliveRequest>,
     end: StreamEnd,
     monitor: Arc<Monitor>,
 }
 
-impl Asked {
+impl KeepAlives {
     /// The lease of the next request; `None` when the client sends no more.
     async fn next(&mut self) -> Result<Option<LeaseId>, Status> {
         let request = tokio::select! {

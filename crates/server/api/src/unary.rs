@@ -40,9 +40,9 @@ const WHOLE_BYTES_MAX: usize = 16 << 10;
 const HEADER_BYTES: usize = 48;
 
 /// The body of an answer.
-pub struct Body(Content);
+pub struct Body(Payload);
 
-enum Content {
+enum Payload {
     /// A message with its prefix, followed by the status OK.
     Message(Data),
     /// The status OK is still to be sent.
@@ -57,14 +57,14 @@ enum Content {
 /// An empty body.
 impl Default for Body {
     fn default() -> Self {
-        Self(Content::Done)
+        Self(Payload::Done)
     }
 }
 
 impl Body {
     /// Counts a message as unsent until the client has received it.
     pub(crate) fn counted(mut self, connection: &Arc<Connection>) -> Self {
-        if let Self(Content::Message(data)) = &mut self {
+        if let Self(Payload::Message(data)) = &mut self {
             data.count(Unsent::new(connection, Kind::Answer, data.remaining()));
         }
         self
@@ -72,13 +72,13 @@ impl Body {
 
     /// A response that this module has not framed.
     pub(crate) fn other(response: impl IntoResponse) -> Response<Self> {
-        response.into_response().map(|body| Self(Content::Other(body)))
+        response.into_response().map(|body| Self(Payload::Other(body)))
     }
 
     /// The same body, if it is a stream. The call ends when the stream does.
     pub(crate) fn monitored(self, call: Call<Arc<Monitor>>) -> Self {
         match self.0 {
-            Content::Other(body) => Self(Content::Stream(body, call)),
+            Payload::Other(body) => Self(Payload::Stream(body, call)),
             content => Self(content),
         }
     }
@@ -86,7 +86,7 @@ impl Body {
     /// The length of the message, if the body consists of one.
     pub(crate) fn message_bytes(&self) -> usize {
         match &self.0 {
-            Content::Message(message) => message.remaining() - PREFIX_BYTES,
+            Payload::Message(message) => message.remaining() - PREFIX_BYTES,
             _ => 0,
         }
     }
@@ -101,9 +101,9 @@ impl HttpBody for Body {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Data>, axum::Error>>> {
         let Self(content) = &mut *self;
-        if let Content::Other(body) | Content::Stream(body, _) = content {
+        if let Payload::Other(body) | Payload::Stream(body, _) = content {
             let frame = ready!(Pin::new(body).poll_frame(context));
-            if let (Some(Ok(frame)), Content::Stream(_, call)) = (&frame, content)
+            if let (Some(Ok(frame)), Payload::Stream(_, call)) = (&frame, content)
                 && let Some(trailers) = frame.trailers_ref()
             {
                 let status = trailers.get("grpc-status").map(HeaderValue::as_bytes);
@@ -111,34 +111,34 @@ impl HttpBody for Body {
             }
             return Poll::Ready(frame.map(|frame| Ok(frame?.map_data(Data::from))));
         }
-        let frame = match std::mem::replace(content, Content::Done) {
-            Content::Message(message) => {
-                *content = Content::WentWell;
+        let frame = match std::mem::replace(content, Payload::Done) {
+            Payload::Message(message) => {
+                *content = Payload::WentWell;
                 Some(Frame::data(message))
             }
-            Content::WentWell => {
+            Payload::WentWell => {
                 let status = (header::HeaderName::from_static("grpc-status"), WELL);
                 Some(Frame::trailers(HeaderMap::from_iter([status])))
             }
-            Content::Done | Content::Other(_) | Content::Stream(..) => None,
+            Payload::Done | Payload::Other(_) | Payload::Stream(..) => None,
         };
         Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Content::Message(_) | Content::WentWell => false,
-            Content::Done => true,
-            Content::Other(body) | Content::Stream(body, _) => body.is_end_stream(),
+            Payload::Message(_) | Payload::WentWell => false,
+            Payload::Done => true,
+            Payload::Other(body) | Payload::Stream(body, _) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
-            Content::Other(body) | Content::Stream(body, _) => body.size_hint(),
+            Payload::Other(body) | Payload::Stream(body, _) => body.size_hint(),
             // If the length were known, the server would send it in a header that etcd does not
             // send.
-            Content::Message(_) | Content::WentWell | Content::Done => SizeHint::default(),
+            Payload::Message(_) | Payload::WentWell | Payload::Done => SizeHint::default(),
         }
     }
 }
@@ -240,7 +240,7 @@ fn prefixed(length: usize, room: usize) -> Result<BytesMut, Status> {
 }
 
 fn sent(message: Data) -> Response<Body> {
-    let mut response = Response::new(Body(Content::Message(message)));
+    let mut response = Response::new(Body(Payload::Message(message)));
     response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
     response
 }

@@ -209,7 +209,7 @@ mod tests {
     /// A server creates a file and then locks it. It would fail if a conversion locked the file
     /// first.
     #[test]
-    fn whoever_is_there_is_found_by_what_was_there_first() {
+    fn a_running_server_is_found_by_its_oldest_file() {
         let folder = TempDir::new().expect("there is room");
         let files = [("log/0.tmp", 0), ("log/0.wal", 60), ("engine/lock", 3600)];
         let (roots, held) = roots(&folder, &files);

@@ -28,13 +28,13 @@ mod authority;
 mod gathering;
 mod guard;
 mod head_timer;
-mod homes;
 mod requests;
 mod serve;
 mod socket;
 mod streams;
+mod workers;
 
 pub use guard::Guard;
-pub use homes::Homes;
 pub use serve::{Bound, Client, Keepalive, Listening, Options, for_all_clients};
 pub use socket::{Passage, Ports, Unbound, Visitors};
+pub use workers::Workers;

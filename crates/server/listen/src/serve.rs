@@ -24,10 +24,10 @@ use crate::authority::Tolerant;
 use crate::gathering::{Gathering, TURN_BYTES_MAX};
 use crate::guard::Guard;
 use crate::head_timer::HeadTimer;
-use crate::homes::{Homes, Key};
 use crate::requests::{Limited, REQUESTS_MAX, Requests};
 use crate::socket::{Encryption, Listener, Ports, Socket, Stream, Unbound, Visitors};
 use crate::streams::Streams;
+use crate::workers::{Key, Workers};
 
 /// How long to wait when the system has no descriptor for a new connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
@@ -220,13 +220,13 @@ impl Listening {
         self.listeners.first()?.0.tcp_address()
     }
 
-    /// Serves connections on the threads of `homes` until `stop` is true. `service` makes the
+    /// Serves connections on the threads of `workers` until `stop` is true. `service` makes the
     /// service of each connection. After `stop`, unfinished requests have the time `drain` to
     /// complete. If the returned future is dropped, all connections end at once.
     pub async fn serve<S, B>(
         self,
         service: impl Fn(Client) -> S + Clone + Send + 'static,
-        homes: Homes,
+        workers: Workers,
         options: Options,
         stop: watch::Receiver<bool>,
         drain: Duration,
@@ -236,38 +236,39 @@ impl Listening {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let kept = DESCRIPTORS_KEPT + homes.descriptors_max();
+        let kept = DESCRIPTORS_KEPT + workers.descriptors_max();
         let places = Arc::new(Semaphore::new(connections_max(kept)));
-        let homes = Arc::new(homes);
+        let workers = Arc::new(workers);
         let requests = Requests::new(options.requests_max);
         let serving = self.listeners.into_iter().map(|(listener, encryption)| {
             let mut options = options.clone();
             let is_plain = encryption == Encryption::Never;
             options.guard = options.guard.filter(|_| !is_plain);
             assert!(is_plain || options.guard.is_some(), "a listener with TLS has a guard");
-            let (homes, places) = (Arc::clone(&homes), Arc::clone(&places));
-            let door = Door { listener, encryption, homes, places, requests: requests.clone() };
-            door.serve(service.clone(), options, stop.clone(), drain)
+            let (workers, places) = (Arc::clone(&workers), Arc::clone(&places));
+            let endpoint =
+                Endpoint { listener, encryption, workers, places, requests: requests.clone() };
+            endpoint.serve(service.clone(), options, stop.clone(), drain)
         });
         serving.collect::<JoinSet<()>>().join_all().await;
         // All listeners have ended, so this is the last reference.
-        if let Some(homes) = Arc::into_inner(homes) {
-            homes.end().await;
+        if let Some(workers) = Arc::into_inner(workers) {
+            workers.end().await;
         }
     }
 }
 
 /// Accepts and serves the connections of one listener.
-struct Door {
+struct Endpoint {
     listener: Listener,
     encryption: Encryption,
-    homes: Arc<Homes>,
+    workers: Arc<Workers>,
     /// One permit for each connection that may still be accepted.
     places: Arc<Semaphore>,
     requests: Requests,
 }
 
-impl Door {
+impl Endpoint {
     async fn serve<S, B>(
         self,
         service: impl Fn(Client) -> S + Clone + Send + 'static,
@@ -289,7 +290,7 @@ impl Door {
                 accepted = self.next() => accepted,
                 _ = stop.wait_for(|stop| *stop) => break,
             };
-            let Arrival { stream, from, home, place } = match accepted {
+            let Arrival { stream, from, worker, place } = match accepted {
                 Ok(arrival) => arrival,
                 Err(error) => {
                     tracing::warn!("error" = %error, "failed to accept a connection");
@@ -297,11 +298,11 @@ impl Door {
                     continue;
                 }
             };
-            let runtime = home.runtime.clone();
+            let runtime = worker.runtime.clone();
             let streams = Streams::new(self.requests.share());
             let builder = builder(&options, streams.clone());
             let watcher = graceful.watcher();
-            let connection = Connection { builder, streams, watcher, _held: (home, place) };
+            let connection = Connection { builder, streams, watcher, _held: (worker, place) };
             // There are two kinds of tasks, so that those without TLS do not reserve memory for it.
             match options.guard.clone() {
                 None => {
@@ -316,14 +317,14 @@ impl Door {
                 }
             };
         }
-        let Self { listener, homes, .. } = self;
+        let Self { listener, workers, .. } = self;
         // The kernel refuses new connections from here on, so that clients turn to another member.
         drop(listener);
         if time::timeout(drain, graceful.shutdown()).await.is_err() && !drain.is_zero() {
             tracing::warn!("took" = ?drain, "stopped before all requests were answered");
         }
         connections.shutdown().await;
-        drop(homes);
+        drop(workers);
     }
 
     /// Accepts the next connection and assigns it to a thread.
@@ -332,9 +333,9 @@ impl Door {
         // descriptors.
         let place = Arc::clone(&self.places).acquire_owned().await.map_err(io::Error::other)?;
         let (stream, from) = self.listener.accept().await?;
-        let home = self.homes.enter()?;
-        let stream = stream.move_to(&home.runtime)?;
-        Ok(Arrival { stream, from, home, place })
+        let worker = self.workers.enter()?;
+        let stream = stream.move_to(&worker.runtime)?;
+        Ok(Arrival { stream, from, worker, place })
     }
 }
 
@@ -342,7 +343,7 @@ impl Door {
 struct Arrival {
     stream: Stream,
     from: Option<SocketAddr>,
-    home: Key,
+    worker: Key,
     place: OwnedSemaphorePermit,
 }
 

@@ -29,7 +29,7 @@ use crate::Error;
 pub use self::cluster::ClusterConfig;
 pub use self::compaction::AutoCompaction;
 pub use self::diagnostics::{DiagnosticsConfig, TracingConfig};
-pub(crate) use self::flags::{Asked, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse};
+pub(crate) use self::flags::{Invocation, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse};
 pub use self::http::HttpConfig;
 pub(crate) use self::logging::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
 
@@ -367,8 +367,8 @@ impl Config {
     /// When a flag is invalid, or asks for the help or the version.
     pub fn from_flags<'a>(flags: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
         match parse(flags.into_iter().map(str::to_owned), []) {
-            Ok(Asked::Run(settings)) => Ok(Self::from_settings(&settings)?),
-            Ok(Asked::Help | Asked::Version) => Err(Error::Usage(USAGE.to_owned())),
+            Ok(Invocation::Run(settings)) => Ok(Self::from_settings(&settings)?),
+            Ok(Invocation::Help | Invocation::Version) => Err(Error::Usage(USAGE.to_owned())),
             Err(misuse) => Err(Error::Usage(misuse.to_string())),
         }
     }

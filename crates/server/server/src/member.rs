@@ -7,7 +7,7 @@ use api::{Access, Api, Clients, Connection, Extent, Facts, Gateway, Logins, Offe
 use datadir::DataDir;
 use host::{Ending, Handle};
 use identity::{AuthToken, Passwords};
-use listen::{Bound, Client, Homes, Listening, Options, Ports, for_all_clients};
+use listen::{Bound, Client, Listening, Options, Ports, Workers, for_all_clients};
 use raftlog::Identity;
 use tls::Acceptor;
 use tokio::sync::watch;
@@ -89,7 +89,7 @@ impl Member {
         let config = &plan.config;
         let begun = begin(&plan).await?;
         let (identity, is_restarted) = (begun.log.identity, begun.is_restarted);
-        let (homes, runtime) = Homes::thread("peers").map_err(|error| {
+        let (workers, runtime) = Workers::thread("peers").map_err(|error| {
             Error::System(format!("the thread for peers cannot be started: {error}"))
         })?;
         let among_peers = AmongPeers { runtime, sockets };
@@ -97,7 +97,7 @@ impl Member {
             Ok(started) => started,
             Err(error) => {
                 // The transport may have sockets on that thread. They are free when this returns.
-                homes.end().await;
+                workers.end().await;
                 return Err(error);
             }
         };
@@ -113,7 +113,7 @@ impl Member {
         let stop_peers = watch::Sender::new(false);
         let serving = peers.listen()?.and(carried.visitors).serve(
             for_all_clients(carried.served.merge(api.peers())),
-            homes,
+            workers,
             Options::peers(plan.security.peers.clone()),
             stop_peers.subscribe(),
             // Streams to peers never end by themselves, so there is no point in waiting for them.
@@ -254,7 +254,7 @@ fn serve_clients(
         routes.on(Connection { address, certificate, is_secure, room: Room::default() })
     };
     let (told, drain) = (stop.subscribe(), config.request_timeout());
-    let serving = listening.serve(answers, Homes::threads(), options, told, drain);
+    let serving = listening.serve(answers, Workers::threads(), options, told, drain);
     Serving::begin(stop, serving)
 }
 
@@ -268,9 +268,9 @@ fn serve_checks(bound: Bound, api: &Api, plan: &Plan) -> Result<Serving, Error> 
     let stop = watch::Sender::new(false);
     let told = stop.subscribe();
     let options = clients_options(config, plan.security.metrics.clone());
-    let homes = Homes::threads();
+    let workers = Workers::threads();
     let serving =
-        listening.serve(for_all_clients(api.checks()), homes, options, told, Duration::ZERO);
+        listening.serve(for_all_clients(api.checks()), workers, options, told, Duration::ZERO);
     Ok(Serving::begin(stop, serving))
 }
 

@@ -13,7 +13,7 @@ use tracing::{Dispatch, info, warn};
 
 use crate::assembly::Settled;
 use crate::config::{
-    Asked, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse,
+    Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse,
 };
 use crate::log::{Log, last_word};
 use crate::{Assembly, BadConfig, Config, Error, LeaseCheckpoints, Member, notify};
@@ -46,9 +46,9 @@ pub fn run_of(
     let notify = variables.iter().find(|(name, _)| name == notify::VARIABLE);
     let notify = notify.map(|(_, socket)| socket.clone());
     let settings = match parse(arguments.iter().cloned(), variables) {
-        Ok(Asked::Help) => return write_out(&help()),
-        Ok(Asked::Version) => return write_out(&version()),
-        Ok(Asked::Run(settings)) => settings,
+        Ok(Invocation::Help) => return write_out(&help()),
+        Ok(Invocation::Version) => return write_out(&version()),
+        Ok(Invocation::Run(settings)) => settings,
         Err(Misuse::Syntax(text)) => {
             eprint!("{text}\n{USAGE}");
             return ExitCode::from(EXIT_SYNTAX);

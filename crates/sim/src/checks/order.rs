@@ -25,7 +25,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use calls::{Call, Calls};
-pub(crate) use object::{Asked, Seen};
+pub(crate) use object::{Operation, Seen};
 
 use object::State;
 
@@ -212,7 +212,7 @@ impl<'a> History<'a> {
         let states = match step {
             Step::Known(one) => begun.state.after(&self.calls[one].asked, &self.calls[one].seen),
             Step::Unknown(one) => begun.state.after(&self.calls[one].asked, &Seen::Nothing),
-            Step::Ends(lease) => begun.state.after(&Asked::Revoke(lease), &Seen::Nothing),
+            Step::Ends(lease) => begun.state.after(&Operation::Revoke(lease), &Seen::Nothing),
         };
         // A step that changes nothing is needed only if a client saw its answer.
         let matters = |state: &State| matches!(step, Step::Known(_)) || *state != begun.state;

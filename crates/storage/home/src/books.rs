@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use backend::flat::Flat;
 
-use crate::{Fault, Place, Tally};
+use crate::{Fault, Place, Watermark};
 
 /// The file with the number of the last synced batch.
 const SYNCED: &str = "synced";
@@ -15,7 +15,7 @@ const SYNCED: &str = "synced";
 /// were synced, it is damaged.
 #[derive(Debug)]
 pub struct Books {
-    tally: Tally,
+    watermark: Watermark,
     written: AtomicU64,
 }
 
@@ -35,8 +35,8 @@ impl Books {
     ///
     /// [`Fault::Full`], [`Fault::Io`].
     pub fn create(place: &Place) -> Result<Self, Fault> {
-        let tally = Tally::create(&place.path().join(SYNCED), Self::FIRST)?;
-        Ok(Self { tally, written: AtomicU64::new(Self::FIRST) })
+        let watermark = Watermark::create(&place.path().join(SYNCED), Self::FIRST)?;
+        Ok(Self { watermark, written: AtomicU64::new(Self::FIRST) })
     }
 
     /// Opens the numbers of a content. This must come before the store is opened, because a store
@@ -46,8 +46,8 @@ impl Books {
     ///
     /// [`Fault::Corrupt`] if the file is missing or damaged, [`Fault::Io`].
     pub fn open(place: &Place) -> Result<Self, Fault> {
-        let tally = Tally::open(&place.path().join(SYNCED))?;
-        Ok(Self { tally, written: AtomicU64::new(0) })
+        let watermark = Watermark::open(&place.path().join(SYNCED))?;
+        Ok(Self { watermark, written: AtomicU64::new(0) })
     }
 
     /// Compares the numbers with `count`, the store's value for [`COUNT`](Self::COUNT).
@@ -56,7 +56,7 @@ impl Books {
     ///
     /// [`Fault::Corrupt`] if the store has lost synced batches.
     pub fn check(&mut self, store: &Path, count: Option<&[u8]>) -> Result<(), Fault> {
-        *self.written.get_mut() = self.tally.check(store, count)?;
+        *self.written.get_mut() = self.watermark.check(store, count)?;
         Ok(())
     }
 
@@ -83,6 +83,6 @@ impl Books {
     ///
     /// [`Fault::Full`], [`Fault::Io`].
     pub fn synced(&self, number: u64) -> Result<(), Fault> {
-        self.tally.raise(number)
+        self.watermark.raise(number)
     }
 }

@@ -25,7 +25,7 @@
 //!   leaves the old or the new content, and the next opening removes all others.
 //! - When a directory and its parents are created, their names are durable before anything inside
 //!   them is used.
-//! - A [`Tally`] never records more batches than were synced.
+//! - A [`Watermark`] never records more batches than were synced.
 //!
 //! # What it does not know
 //!
@@ -41,14 +41,14 @@ mod engine;
 mod fault;
 mod home;
 mod place;
-mod tally;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod tidier;
+mod watermark;
 
 pub use books::Books;
 pub use engine::{Content, Engine, hold};
 pub use fault::{Fault, guarded, is_of_content};
 pub use home::{Home, Kind};
 pub use place::{Place, sync_below, sync_directory};
-pub use tally::Tally;
+pub use watermark::Watermark;

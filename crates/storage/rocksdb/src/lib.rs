@@ -8,7 +8,7 @@
 //! - Every file has checksums, and every read verifies them.
 //! - After a crash, RocksDB reads its journal up to the first incomplete record, so a prefix
 //!   survives. It also stops at a damaged record. A crate that must notice missing records keeps a
-//!   [`Tally`](home::Tally).
+//!   [`Watermark`](home::Watermark).
 //!
 //! # Known limits
 //!

@@ -241,7 +241,7 @@ fn the_newest_view_pins_nothing_that_is_merged() {
 }
 
 #[test]
-fn what_was_merged_is_gone_though_nobody_writes_any_more() {
+fn merged_files_are_removed_without_further_writes() {
     let mut world = World::new(9);
     for step in 1..20 * FLUSH_EVERY {
         world.change(step);

@@ -84,7 +84,7 @@ async fn a_write_that_was_not_looked_at_goes_to_another_member() {
 }
 
 #[tokio::test]
-async fn learners_are_passed_over_unless_there_is_nobody_else() {
+async fn learners_are_used_only_without_voters() {
     let learner = || Answer::Refuse(Status::failed_precondition(LEARNER));
     let members = [Member::start(), Member::start()];
     members[0].will(learner());
@@ -97,7 +97,7 @@ async fn learners_are_passed_over_unless_there_is_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_read_is_repeated_whatever_happened_to_the_first() {
+async fn a_read_is_repeated_after_any_failure() {
     let answers = [
         Answer::Vanish,
         Answer::Refuse(Status::unavailable("etcdserver: leader changed")),
@@ -143,7 +143,7 @@ async fn time_is_up_for_a_member_that_says_nothing_and_others_are_asked_next() {
 }
 
 #[tokio::test]
-async fn when_nobody_is_there_time_is_up_with_the_reason() {
+async fn a_timeout_without_members_names_the_reason() {
     let mut member = Member::start();
     member.vanish();
     let client = client_of(&[&member]).with_timeout(Some(Duration::from_millis(200)));

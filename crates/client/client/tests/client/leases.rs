@@ -65,7 +65,7 @@ async fn a_keeper_renews_over_members_until_the_lease_ends() {
 }
 
 #[tokio::test]
-async fn a_keeper_whom_nobody_answers_says_so_when_the_lease_may_be_over() {
+async fn a_keeper_without_answers_reports_a_possible_expiry() {
     let mut member = Member::start();
     let client = client_of(&[&member]);
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {

@@ -15,7 +15,7 @@ fn make(now: Time, config: Config, start: Start) -> Box<dyn Consensus> {
 }
 
 #[test]
-fn whatever_happens_nothing_committed_is_lost() {
+fn no_fault_loses_a_committed_entry() {
     random::nothing_committed_is_lost(make);
 }
 

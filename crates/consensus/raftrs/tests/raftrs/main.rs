@@ -39,12 +39,12 @@ mod mixed {
 }
 
 #[test]
-fn whatever_happens_nothing_committed_is_lost() {
+fn no_fault_loses_a_committed_entry() {
     random::nothing_committed_is_lost(make);
 }
 
 #[test]
-fn whoever_takes_part_nothing_committed_is_lost() {
+fn mixed_clusters_lose_no_committed_entry() {
     random::nothing_committed_is_lost(make_either);
 }
 

@@ -86,7 +86,7 @@ fn check_reads(dice: &mut Dice, world: &World, model: &Model, at: i64) {
     let count = u64::try_from(expected.len()).expect("small");
     assert_eq!(world.count(&keys, at), count);
     let read = usize::try_from(dice.roll(30)).expect("small");
-    assert_eq!(world.tally(&keys, at, read).unwrap_or(count), count, "after {read}");
+    assert_eq!(world.counter(&keys, at, read).unwrap_or(count), count, "after {read}");
     let some = world.scan_some(&keys, at, Direction::Ascending, 2);
     assert_eq!(some[..], expected[..expected.len().min(2)]);
     assert_eq!(world.get(&start, at).as_ref(), model.at(at).get(&start));

@@ -245,14 +245,14 @@ fn kv_2_3_9_a_count_spans_many_blocks() {
         let newest = world.snapshot.revision().0;
         assert_eq!(world.count(&keys, newest), expected, "{from}..{to}");
         for read in [0, 1, 5, 20, 400] {
-            let tallied = world.tally(&keys, newest, read);
+            let tallied = world.counter(&keys, newest, read);
             assert_eq!(tallied.unwrap_or(expected), expected, "{from}..{to} after {read}");
         }
         assert_eq!(world.count(&keys, 501), u64::from(to.abs_diff(from)), "{from}..{to}");
     }
     let every = interval("", "\0");
     assert!(
-        world.tally(&every, world.snapshot.revision().0, 20).is_some(),
+        world.counter(&every, world.snapshot.revision().0, 20).is_some(),
         "there are many blocks"
     );
     // Deletes all keys, which removes all fences but the first.
@@ -393,7 +393,7 @@ fn no_key_is_too_long_to_be_asked_for() {
                 }
             }
             assert_eq!(world.count(&keys, at), expected.len() as u64);
-            if let Some(count) = world.tally(&keys, at, 1) {
+            if let Some(count) = world.counter(&keys, at, 1) {
                 assert_eq!(count, expected.len() as u64);
             }
         }

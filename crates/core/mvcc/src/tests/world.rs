@@ -156,15 +156,15 @@ impl World {
         self.snapshot.reader().count(keys, Revision(at)).expect("no faults")
     }
 
-    /// Like [`count`](Self::count), but with a tally that has seen the first `read` keys. `None` if
-    /// there is no tally for this interval.
-    pub(super) fn tally(&self, keys: &Interval, at: i64, read: usize) -> Option<u64> {
+    /// Like [`count`](Self::count), but with a counter that has seen the first `read` keys. `None`
+    /// if there is no counter for this interval.
+    pub(super) fn counter(&self, keys: &Interval, at: i64, read: usize) -> Option<u64> {
         let reader = self.snapshot.reader();
-        let mut tally = reader.tally(keys, Revision(at))?;
+        let mut counter = reader.counter(keys, Revision(at))?;
         for kv in self.scan_some(keys, at, Direction::Ascending, read) {
-            tally.meet(&kv.key);
+            counter.meet(&kv.key);
         }
-        Some(reader.count_on(keys, &tally).expect("no faults"))
+        Some(reader.count_on(keys, &counter).expect("no faults"))
     }
 
     /// The events that a watcher from this revision on receives, as text.

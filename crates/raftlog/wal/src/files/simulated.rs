@@ -9,7 +9,7 @@ use std::path::{Component, Path};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{File, Files};
-use node::{Change, Content, Directory, Node, Random, Sector};
+use node::{Change, Directory, FileData, Node, Random, Sector};
 
 const ROOT: u64 = 0;
 
@@ -167,12 +167,12 @@ impl SimulatedDisk {
     pub fn is_damaged(&self) -> bool {
         let disk = self.disk();
         let mut files = disk.nodes.values().filter_map(Node::file);
-        files.any(Content::is_damaged)
+        files.any(FileData::is_damaged)
     }
 
     /// Declares the current content correct, so that the disk has no damage.
     pub fn forget_damage(&self) {
-        self.disk().nodes.values_mut().filter_map(Node::file_mut).for_each(Content::accept);
+        self.disk().nodes.values_mut().filter_map(Node::file_mut).for_each(FileData::accept);
     }
 
     /// Returns a copy of the disk without the damage, on which no failures are scheduled. Returns
@@ -183,7 +183,7 @@ impl SimulatedDisk {
             return None;
         }
         let mut disk = self.disk().clone();
-        disk.nodes.values_mut().filter_map(Node::file_mut).for_each(Content::mend);
+        disk.nodes.values_mut().filter_map(Node::file_mut).for_each(FileData::mend);
         disk.capacity = u64::MAX;
         disk.end_programs();
         Some(Self(Arc::new(Mutex::new(disk))))
@@ -248,7 +248,7 @@ impl Files for SimulatedDisk {
         let node = match there {
             Some(node) => node,
             None => {
-                let node = disk.add(Node::File(Content::default()));
+                let node = disk.add(Node::File(FileData::default()));
                 let added = Some((name, node));
                 disk.directory(parent)?.change(Change { removed: None, added });
                 node
@@ -413,7 +413,7 @@ impl Handle {
 
     fn with<T>(
         &self,
-        act: impl FnOnce(&mut Random, &mut Content) -> io::Result<T>,
+        act: impl FnOnce(&mut Random, &mut FileData) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut disk = self.disk.disk();
         disk.check_boot(self.boot)?;
@@ -621,7 +621,7 @@ impl Disk {
         }
     }
 
-    fn content(&mut self, node: u64) -> io::Result<&mut Content> {
+    fn content(&mut self, node: u64) -> io::Result<&mut FileData> {
         match self.nodes.get_mut(&node) {
             Some(Node::File(content)) => Ok(content),
             _ => Err(failed(io::ErrorKind::IsADirectory, "not a file")),

@@ -144,7 +144,7 @@ impl Sink for Deaf {
 /// Commands that cannot be decoded are kept out of the log, with all others in the same frame. The
 /// others are accepted in a frame of their own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_proposes_what_nobody_can_read_stops_nobody() {
+async fn a_malformed_proposal_of_a_peer_stops_no_member() {
     let mut world = World::new(3);
     let leader = world.leader().await;
     let broken = world.other_than(leader);

@@ -28,7 +28,7 @@ async fn grant_with_key(world: &World, at: NodeId, ttl_s: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_nobody_renews_takes_its_keys_along() {
+async fn an_expired_lease_deletes_its_keys() {
     let world = World::new(3);
     let leader = world.leader().await;
     let granted = Instant::now();

@@ -151,7 +151,7 @@ async fn what_waits_for_a_leader_is_done_when_there_is_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_are_told_to_whoever_asked() {
+async fn refusals_reach_their_caller() {
     let world = World::new(1);
     let member = world.member(ONE);
     let mut revoke = Command::default();

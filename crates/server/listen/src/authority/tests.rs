@@ -13,7 +13,7 @@ use super::{
     BLOCK_BYTES_MAX, CONTINUATION, END_HEADERS, FRAME_BYTES_MAX, Frame, HEADERS, PADDED, PREFACE,
     PRIORITY, Rewriter, Stage, Tolerant, put_string,
 };
-use crate::{Bound, Homes, Options, Ports, for_all_clients};
+use crate::{Bound, Options, Ports, Workers, for_all_clients};
 
 const DATA: u8 = 0;
 const RST_STREAM: u8 = 3;
@@ -252,7 +252,7 @@ async fn serve_authorities(stop: watch::Receiver<bool>) -> SocketAddr {
     let router = Router::new().fallback(answer);
     tokio::spawn(bound.serve(
         for_all_clients(router),
-        Homes::here(),
+        Workers::here(),
         Options::PEERS,
         stop,
         Duration::ZERO,

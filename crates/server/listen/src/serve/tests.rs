@@ -7,7 +7,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 use urls::Urls;
 
-use super::{Bound, Homes, Listening, Options, for_all_clients};
+use super::{Bound, Listening, Options, Workers, for_all_clients};
 use crate::{Keepalive, Ports, Unbound};
 
 mod limits;
@@ -40,7 +40,7 @@ async fn requests_under_way_are_answered_before_the_end() {
     let router = Router::new().route("/", get(answer));
     let serving = tokio::spawn(bound.serve(
         for_all_clients(router),
-        Homes::threads(),
+        Workers::threads(),
         Options::PEERS,
         stopped,
         PATIENCE,
@@ -70,7 +70,7 @@ async fn a_connection_that_does_not_answer_a_ping_is_closed() {
     let (_stop, stopped) = watch::channel(false);
     let serving = bound.serve(
         for_all_clients(Router::new()),
-        Homes::threads(),
+        Workers::threads(),
         options,
         stopped,
         Duration::ZERO,
@@ -118,7 +118,7 @@ async fn the_file_of_a_unix_socket_exists_as_long_as_the_server_listens() {
     let (stop, stopped) = watch::channel(false);
     let serving = tokio::spawn(bound.serve(
         for_all_clients(router),
-        Homes::threads(),
+        Workers::threads(),
         Options::PEERS,
         stopped,
         PATIENCE,

@@ -1,6 +1,6 @@
 use axum::Router;
 use axum::routing::get;
-use listen::{Bound, Homes, Options, Ports, for_all_clients};
+use listen::{Bound, Options, Ports, Workers, for_all_clients};
 use state::Member;
 use tls::Connector;
 use tokio::sync::watch;
@@ -8,12 +8,12 @@ use units::{ClusterId, NodeId};
 
 use super::{Origin, Refused, origin};
 use crate::ask::Reach;
-use crate::config::{Asked, Settings, parse};
+use crate::config::{Invocation, Settings, parse};
 use crate::{Config, Parts};
 
 fn settings(arguments: &[&str]) -> Settings {
     match parse(arguments.iter().map(|text| (*text).to_owned()), []) {
-        Ok(Asked::Run(settings)) => settings,
+        Ok(Invocation::Run(settings)) => settings,
         other => panic!("{arguments:?}: {other:?}"),
     }
 }
@@ -50,7 +50,7 @@ async fn peer(members: impl FnOnce(&str) -> Vec<Member>) -> (String, watch::Send
     let router = Router::new().route("/members", get(answer));
     tokio::spawn(bound.serve(
         for_all_clients(router),
-        Homes::threads(),
+        Workers::threads(),
         Options::PEERS,
         stopped,
         std::time::Duration::ZERO,

@@ -17,7 +17,7 @@ use super::value::{Kind, Value};
 
 /// What the command line asks for.
 #[derive(Debug)]
-pub(crate) enum Asked {
+pub(crate) enum Invocation {
     /// Show the help.
     Help,
     /// Show the version.
@@ -107,13 +107,13 @@ pub(crate) const SHADOWED: &str = "conflicting environment variable is shadowed 
 pub(crate) fn parse(
     arguments: impl IntoIterator<Item = String>,
     variables: impl IntoIterator<Item = (String, String)>,
-) -> Result<Asked, Misuse> {
+) -> Result<Invocation, Misuse> {
     let mut settings = Settings::defaults();
     if let Some(Stop::Help) = settings.take_arguments(arguments)? {
-        return Ok(Asked::Help);
+        return Ok(Invocation::Help);
     }
     if settings.bool("version") {
-        return Ok(Asked::Version);
+        return Ok(Invocation::Version);
     }
     let variables = variables.into_iter().filter(|(name, _)| name.starts_with(PREFIX));
     let variables: BTreeMap<String, String> = variables.collect();
@@ -124,7 +124,7 @@ pub(crate) fn parse(
         None => settings.take_variables(variables)?,
     }
     settings.remark_idle();
-    Ok(Asked::Run(settings))
+    Ok(Invocation::Run(settings))
 }
 
 /// Why the arguments were not read to their end.

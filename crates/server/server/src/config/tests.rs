@@ -2,13 +2,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{
-    Asked, AutoCompaction, BadConfig, Config, Keepalive, LeaseCheckpoints, LogConfig, LogFormat,
-    LogLevel, LogOutput, Settings, parse,
+    AutoCompaction, BadConfig, Config, Invocation, Keepalive, LeaseCheckpoints, LogConfig,
+    LogFormat, LogLevel, LogOutput, Settings, parse,
 };
 
 fn settings(arguments: &[&str]) -> Settings {
     match parse(arguments.iter().map(|text| (*text).to_owned()), []) {
-        Ok(Asked::Run(settings)) => settings,
+        Ok(Invocation::Run(settings)) => settings,
         other => panic!("{arguments:?}: {other:?}"),
     }
 }
@@ -193,7 +193,7 @@ fn the_retention_of_history_has_many_forms() {
             variable("ETCD_AUTO_COMPACTION_MODE", mode),
             variable("ETCD_AUTO_COMPACTION_RETENTION", retention),
         ];
-        let Ok(Asked::Run(settings)) = parse([], variables) else { panic!("{retention}") };
+        let Ok(Invocation::Run(settings)) = parse([], variables) else { panic!("{retention}") };
         let config = Config::from_settings(&settings).expect("the variables are valid");
         assert_eq!(config.auto_compaction, compaction);
         let fields = config.shown(false);

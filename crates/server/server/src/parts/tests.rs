@@ -113,7 +113,7 @@ fn peer_urls(parts: &Parts, flags: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn peer_urls_that_nobody_has_given_follow_the_transport() {
+fn default_peer_urls_follow_the_transport() {
     let mut parts = Parts::compiled_in();
     assert_eq!(peer_urls(&parts, &[]), ["http://localhost:2380"; 3]);
     let over_quic = ["quic://localhost:2380"; 3];

@@ -205,7 +205,7 @@ async fn a_converted_member_goes_on_among_others() {
 struct Abandoned(Step);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_finished_is_opened_by_nobody() {
+async fn no_server_opens_an_unfinished_directory() {
     let (seat, hashed) = filled("wal", "lsm").await;
     let before = files(&data_dir(&seat));
     let mut steps = Vec::new();

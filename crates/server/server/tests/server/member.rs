@@ -33,7 +33,7 @@ async fn a_data_directory_has_one_user() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_belongs_to_somebody_else_is_left_alone() {
+async fn an_incomplete_directory_of_etcd_is_left_alone() {
     let seat = Seat::new("one");
     let config = seat.config(&seat.listing(), &[]);
     let snap = config.data_dir.join("member/snap");

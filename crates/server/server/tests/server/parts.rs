@@ -81,7 +81,7 @@ async fn again(config: &impl Fn() -> Config) -> Member {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_members_agree_whatever_they_are_made_of() {
+async fn three_members_agree_with_any_parts() {
     for choice in choices(|name| name != "solo") {
         three_members_agree(&choice).await;
     }

@@ -72,8 +72,7 @@ pub(crate) fn version() -> Option<String> {
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     let commit = git(&["rev-parse", "--short", "HEAD"])?;
-    // A line that an earlier soak has added to the ledger does not count as a change.
-    let changed = git(&["status", "--porcelain", "--", "../../crates", ":(exclude)LEDGER.md"])?;
+    let changed = git(&["status", "--porcelain", "--", "../../crates"])?;
     let changed = !changed.is_empty();
     Some(if changed { format!("{commit}+") } else { commit })
 }

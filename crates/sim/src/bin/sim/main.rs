@@ -30,7 +30,7 @@ options for one and for many seeds:
 const EVENTS: u64 = 2_000;
 
 /// The parsed arguments.
-struct Asked {
+struct Arguments {
     seed: Option<u64>,
     shrink: bool,
     first: Option<u64>,
@@ -54,15 +54,15 @@ fn main() -> ExitCode {
         Some(seed) if asked.shrink => shrink::run_and_tell(seed, asked.options),
         Some(seed) => replay(seed, asked.options),
         None => {
-            let Asked { until, ledger, options, .. } = asked;
+            let Arguments { until, ledger, options, .. } = asked;
             let first = asked.first.unwrap_or_else(soak::random_seed);
             Soak { first, until, ledger, options }.run()
         }
     }
 }
 
-fn parse(arguments: &[String]) -> Option<Asked> {
-    let mut asked = Asked {
+fn parse(arguments: &[String]) -> Option<Arguments> {
+    let mut asked = Arguments {
         seed: None,
         shrink: false,
         first: None,

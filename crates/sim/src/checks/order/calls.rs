@@ -7,7 +7,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::spliced::Response;
 use state::{Command, Outcome, Refusal};
 
-use super::object::{Asked, Seen};
+use super::object::{Operation, Seen};
 use crate::workload::{Answer, Query, Wanted};
 
 /// The maximum number of calls in a history. Later calls are left out. Calls that return later have
@@ -17,7 +17,7 @@ const CALLS_MAX: usize = 2_000;
 /// A call of a client.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    pub(crate) asked: Asked,
+    pub(crate) asked: Operation,
     pub(crate) seen: Seen,
     /// When the call was made, and when it returned, if it did. These are logical times.
     pub(crate) called: u64,
@@ -79,24 +79,24 @@ impl Calls {
 }
 
 /// The request, or `None` if it says nothing about the current keyspace.
-fn asked(wanted: &Wanted) -> Option<Asked> {
+fn asked(wanted: &Wanted) -> Option<Operation> {
     match wanted {
         Wanted::Read(Query::Range(range)) => {
-            Some(Asked::Keys(Request::RequestRange(range.clone())))
+            Some(Operation::Keys(Request::RequestRange(range.clone())))
         }
-        Wanted::Read(Query::Txn(txn)) => Some(Asked::Keys(Request::RequestTxn(txn.clone()))),
+        Wanted::Read(Query::Txn(txn)) => Some(Operation::Keys(Request::RequestTxn(txn.clone()))),
         Wanted::Hash(_) | Wanted::KeepAlive(_) | Wanted::ReadOld(_) => None,
         Wanted::Write(command) => written(command),
     }
 }
 
-fn written(command: &Command) -> Option<Asked> {
+fn written(command: &Command) -> Option<Operation> {
     let put = command.put.clone().map(Request::RequestPut);
     let delete = command.delete_range.clone().map(Request::RequestDeleteRange);
     let txn = command.txn.clone().map(Request::RequestTxn);
-    let grant = command.lease_grant.as_ref().map(|grant| Asked::Grant(grant.id));
-    let revoke = command.lease_revoke.as_ref().map(|revoke| Asked::Revoke(revoke.id));
-    put.or(delete).or(txn).map(Asked::Keys).or(grant).or(revoke)
+    let grant = command.lease_grant.as_ref().map(|grant| Operation::Grant(grant.id));
+    let revoke = command.lease_revoke.as_ref().map(|revoke| Operation::Revoke(revoke.id));
+    put.or(delete).or(txn).map(Operation::Keys).or(grant).or(revoke)
 }
 
 impl Seen {

@@ -32,7 +32,7 @@ const FIRST_REVISION: i64 = 2;
 
 /// A request of a client.
 #[derive(Clone, Debug)]
-pub(crate) enum Asked {
+pub(crate) enum Operation {
     Grant(i64),
     Keys(Request),
     Revoke(i64),
@@ -106,7 +106,7 @@ impl State {
 
     /// The states to which this request can lead if the client saw this answer. If that is
     /// impossible, the error is the number of details that differ.
-    pub(super) fn after(&self, asked: &Asked, seen: &Seen) -> Result<Vec<Self>, usize> {
+    pub(super) fn after(&self, asked: &Operation, seen: &Seen) -> Result<Vec<Self>, usize> {
         let (mut ways, mut found, mut best) = (Ways::default(), Vec::new(), usize::MAX);
         for _ in 0..WAYS_MAX {
             let mut now = self.clone();
@@ -137,20 +137,20 @@ impl State {
         if found.is_empty() { Err(best) } else { Ok(found) }
     }
 
-    fn run(&mut self, asked: &Asked, seen: &Seen, ways: &mut Ways) -> Result<(), Not> {
+    fn run(&mut self, asked: &Operation, seen: &Seen, ways: &mut Ways) -> Result<(), Not> {
         match asked {
-            Asked::Grant(lease) if !self.leases.insert(*lease) => {
+            Operation::Grant(lease) if !self.leases.insert(*lease) => {
                 Err(Not::Refused(Refusal::LeaseExists))
             }
-            Asked::Revoke(lease) if !self.leases.remove(lease) => {
+            Operation::Revoke(lease) if !self.leases.remove(lease) => {
                 Err(Not::Refused(Refusal::LeaseNotFound))
             }
-            Asked::Revoke(lease) => {
+            Operation::Revoke(lease) => {
                 self.keys.retain(|_, held| held.lease != *lease);
                 Ok(())
             }
-            Asked::Grant(_) => Ok(()),
-            Asked::Keys(request) => {
+            Operation::Grant(_) => Ok(()),
+            Operation::Keys(request) => {
                 let answer = match seen {
                     Seen::Answer(answer) => Some(answer),
                     _ => None,
@@ -350,7 +350,7 @@ impl Held {
     }
 }
 
-impl Asked {
+impl Operation {
     /// Whether the request can change the keyspace.
     pub(super) fn writes(&self) -> bool {
         match self {
@@ -391,10 +391,12 @@ impl Asked {
 /// Whether the remaining calls can produce what a range shows and the state does not have.
 pub(super) fn may_show<'a, I>(state: &State, call: &Call, left: impl Fn() -> I) -> bool
 where
-    I: Iterator<Item = &'a Asked>,
+    I: Iterator<Item = &'a Operation>,
 {
-    let (Asked::Keys(Request::RequestRange(asked)), Seen::Answer(Response::ResponseRange(shown))) =
-        (&call.asked, &call.seen)
+    let (
+        Operation::Keys(Request::RequestRange(asked)),
+        Seen::Answer(Response::ResponseRange(shown)),
+    ) = (&call.asked, &call.seen)
     else {
         return true;
     };
@@ -435,10 +437,10 @@ impl Touches {
 const KEY_MARKS: usize = 96;
 
 /// The keys and leases that each request uses.
-pub(super) fn touches<'a>(calls: impl Iterator<Item = &'a Asked> + Clone) -> Vec<Touches> {
-    let requests = |asked: &'a Asked| match asked {
-        Asked::Keys(request) => flat(request),
-        Asked::Grant(_) | Asked::Revoke(_) => Vec::new(),
+pub(super) fn touches<'a>(calls: impl Iterator<Item = &'a Operation> + Clone) -> Vec<Touches> {
+    let requests = |asked: &'a Operation| match asked {
+        Operation::Keys(request) => flat(request),
+        Operation::Grant(_) | Operation::Revoke(_) => Vec::new(),
     };
     let put = |request: &'a Request| match request {
         Request::RequestPut(put) => Some(&put.key),
@@ -460,12 +462,14 @@ pub(super) fn touches<'a>(calls: impl Iterator<Item = &'a Asked> + Clone) -> Vec
             all.fold(0, |marks, one| marks | one)
         }
     };
-    let touched = |asked: &'a Asked| Touches {
+    let touched = |asked: &'a Operation| Touches {
         marks: match asked {
-            Asked::Grant(id) => lease(*id),
+            Operation::Grant(id) => lease(*id),
             // Revoking a lease deletes all of its keys, which are not known here.
-            Asked::Revoke(_) => u128::MAX,
-            Asked::Keys(request) => flat(request).into_iter().fold(0, |all, one| all | marks(one)),
+            Operation::Revoke(_) => u128::MAX,
+            Operation::Keys(request) => {
+                flat(request).into_iter().fold(0, |all, one| all | marks(one))
+            }
         },
         reads_only: !asked.writes(),
     };

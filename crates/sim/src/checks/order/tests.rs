@@ -13,20 +13,20 @@ use proto::spliced::{
 };
 use state::Refusal;
 
-use super::{Asked, Call, Seen, Verdict, WORK_MAX, search};
+use super::{Call, Operation, Seen, Verdict, WORK_MAX, search};
 
 /// A history, written like a drawing: each line is a call, from its first to its last column.
 #[derive(Default)]
 struct Drawn(Vec<Call>);
 
 impl Drawn {
-    fn call(mut self, (called, returned): (u64, u64), asked: Asked, seen: Seen) -> Self {
+    fn call(mut self, (called, returned): (u64, u64), asked: Operation, seen: Seen) -> Self {
         // Two calls overlap if one begins in the column in which the other returns.
         self.0.push(Call { asked, seen, called: 2 * called, returned: Some(2 * returned + 1) });
         self
     }
 
-    fn unknown(mut self, called: u64, asked: Asked) -> Self {
+    fn unknown(mut self, called: u64, asked: Operation) -> Self {
         self.0.push(Call { asked, seen: Seen::Nothing, called: 2 * called, returned: None });
         self
     }
@@ -72,22 +72,30 @@ fn put_request(key: &str, value: &str) -> PutRequest {
     PutRequest { key: bytes(key), value: bytes(value), ..PutRequest::default() }
 }
 
-fn put(key: &str, value: &str) -> Asked {
-    Asked::Keys(Request::RequestPut(put_request(key, value)))
+fn put(key: &str, value: &str) -> Operation {
+    Operation::Keys(Request::RequestPut(put_request(key, value)))
 }
 
-fn leased(key: &str, value: &str, lease: i64) -> Asked {
-    Asked::Keys(Request::RequestPut(PutRequest { lease, ..put_request(key, value) }))
+fn leased(key: &str, value: &str, lease: i64) -> Operation {
+    Operation::Keys(Request::RequestPut(PutRequest { lease, ..put_request(key, value) }))
 }
 
-fn range(key: &str, end: &str) -> Asked {
+fn range(key: &str, end: &str) -> Operation {
     let (key, range_end) = (bytes(key), bytes(end));
-    Asked::Keys(Request::RequestRange(RangeRequest { key, range_end, ..RangeRequest::default() }))
+    Operation::Keys(Request::RequestRange(RangeRequest {
+        key,
+        range_end,
+        ..RangeRequest::default()
+    }))
 }
 
-fn delete(key: &str, end: &str) -> Asked {
+fn delete(key: &str, end: &str) -> Operation {
     let (key, range_end) = (bytes(key), bytes(end));
-    Asked::Keys(Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false }))
+    Operation::Keys(Request::RequestDeleteRange(DeleteRangeRequest {
+        key,
+        range_end,
+        prev_kv: false,
+    }))
 }
 
 fn stored() -> Response {
@@ -104,7 +112,7 @@ fn shown(found: &[(&str, &str)]) -> Response {
 }
 
 /// Puts one value if the key was last changed in a certain revision, and otherwise another.
-fn swap(key: &str, then: &str, otherwise: &str) -> Asked {
+fn swap(key: &str, then: &str, otherwise: &str) -> Operation {
     let op = |value| RequestOp { request: Some(Request::RequestPut(put_request(key, value))) };
     let compare = Compare {
         result: CompareResult::Equal.into(),
@@ -114,7 +122,7 @@ fn swap(key: &str, then: &str, otherwise: &str) -> Asked {
         target_union: Some(TargetUnion::ModRevision(7)),
     };
     let (success, failure) = (vec![op(then)], vec![op(otherwise)]);
-    Asked::Keys(Request::RequestTxn(TxnRequest { compare: vec![compare], success, failure }))
+    Operation::Keys(Request::RequestTxn(TxnRequest { compare: vec![compare], success, failure }))
 }
 
 fn swapped(succeeded: bool) -> Seen {
@@ -203,7 +211,7 @@ fn a_transaction_is_one_step() {
     let pair = |key| {
         let op = |key| RequestOp { request: Some(Request::RequestPut(put_request(key, "9"))) };
         let success = vec![op(key), op("z")];
-        Asked::Keys(Request::RequestTxn(TxnRequest { success, ..TxnRequest::default() }))
+        Operation::Keys(Request::RequestTxn(TxnRequest { success, ..TxnRequest::default() }))
     };
     let begun = || Drawn::default().unknown(1, pair("a"));
     begun().list((2, 3), &[("a", "9"), ("z", "9")]).explained();
@@ -229,7 +237,7 @@ fn a_comparison_with_a_revision_came_out_as_it_was_seen() {
 #[test]
 fn leases_live_until_they_end() {
     let begun = || {
-        let granted = Drawn::default().call((1, 2), Asked::Grant(7), Seen::Done);
+        let granted = Drawn::default().call((1, 2), Operation::Grant(7), Seen::Done);
         granted.call((3, 4), leased("a", "1", 7), Seen::Answer(stored()))
     };
     let held = KeyValue { key: bytes("a"), value: bytes("1"), lease: 7, ..KeyValue::default() };
@@ -243,9 +251,9 @@ fn leases_live_until_they_end() {
     // A lease may end at any time. Its keys are deleted with it and do not return.
     begun().get((5, 6), "a", None).explained();
     begun().get((5, 6), "a", None).call((7, 8), range("a", ""), held()).unexplained(3);
-    begun().call((5, 6), Asked::Grant(7), Seen::Refused(Refusal::LeaseExists)).explained();
-    begun().call((5, 6), Asked::Grant(7), Seen::Done).get((7, 8), "a", None).explained();
-    let again = begun().call((5, 6), Asked::Grant(7), Seen::Done);
+    begun().call((5, 6), Operation::Grant(7), Seen::Refused(Refusal::LeaseExists)).explained();
+    begun().call((5, 6), Operation::Grant(7), Seen::Done).get((7, 8), "a", None).explained();
+    let again = begun().call((5, 6), Operation::Grant(7), Seen::Done);
     again.call((7, 8), range("a", ""), held()).unexplained(3);
     let refused = Seen::Refused(Refusal::LeaseNotFound);
     Drawn::default().call((1, 2), leased("a", "1", 7), refused).explained();
@@ -266,7 +274,7 @@ fn what_is_too_hard_is_said_to_be() {
         count_only: true,
         ..RangeRequest::default()
     };
-    let count = Asked::Keys(Request::RequestRange(count));
+    let count = Operation::Keys(Request::RequestRange(count));
     let drawn = drawn.call((2, 3), count, Seen::Answer(Response::ResponseRange(shown)));
     assert!(drawn.0.len() < WORK_MAX, "the number of calls alone does not exceed the limit");
     assert_eq!(search(&drawn.0), Verdict::TooHard);

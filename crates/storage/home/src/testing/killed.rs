@@ -173,9 +173,9 @@ fn leaves_a_prefix(module: &str, child: &str, kills: usize, open: Open<'_>) {
 }
 
 /// The records of a replacement: its number, and the number of records returned so far.
-struct Content(u32, u32);
+struct Replacement(u32, u32);
 
-impl Records for Content {
+impl Records for Replacement {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         let Self(content, at) = self;
         *at += 1;
@@ -201,7 +201,7 @@ pub fn child_replaces(open: Open<'_>) {
     let mut content = read_number(&*engine.view(), "content");
     loop {
         content += 1;
-        engine.replace(&mut Content(content, 0)).expect("it is replaced");
+        engine.replace(&mut Replacement(content, 0)).expect("it is replaced");
         println!("\nsynced {content}");
         let mut batch = Batch::new();
         put_number(&mut batch, "added", content);

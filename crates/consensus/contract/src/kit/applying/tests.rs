@@ -44,7 +44,7 @@ fn what_was_read_for_others_is_not_handed_out() {
 }
 
 #[test]
-fn an_answer_that_nobody_waits_for_is_nothing() {
+fn an_unexpected_answer_is_ignored() {
     let log = cold();
     let mut applying = Applying::new(Index(1));
     assert!(applying.next(Index(5), &log, 1 << 20).is_some());

@@ -63,7 +63,7 @@ fn check(log: &Log, model: &Model) {
 }
 
 #[test]
-fn whatever_is_done_terms_are_as_in_a_list() {
+fn terms_always_match_a_simple_list() {
     for seed in 1..200_u64 {
         let mut bits = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut roll = |sides: u64| {

@@ -27,18 +27,18 @@ pub(super) struct Sector {
 #[derive(Clone)]
 pub(super) enum Node {
     Directory(Directory),
-    File(Content),
+    File(FileData),
 }
 
 impl Node {
-    pub(super) fn file(&self) -> Option<&Content> {
+    pub(super) fn file(&self) -> Option<&FileData> {
         match self {
             Self::Directory(_) => None,
             Self::File(content) => Some(content),
         }
     }
 
-    pub(super) fn file_mut(&mut self) -> Option<&mut Content> {
+    pub(super) fn file_mut(&mut self) -> Option<&mut FileData> {
         match self {
             Self::Directory(_) => None,
             Self::File(content) => Some(content),
@@ -62,7 +62,7 @@ pub(super) struct Change {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Content {
+pub(super) struct FileData {
     pub(super) len: u64,
     durable_len: u64,
     durable: BTreeMap<u64, Sector>,
@@ -146,7 +146,7 @@ impl Sector {
     }
 }
 
-impl Content {
+impl FileData {
     /// Damages a byte in every layer that contains it. Returns `false` if the file has no such
     /// byte.
     pub(super) fn rot(&mut self, offset: u64, bits: u8) -> bool {

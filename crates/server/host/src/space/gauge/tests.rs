@@ -42,7 +42,7 @@ fn the_reserve_is_given_back_when_nearly_full_and_made_when_that_leaves_it_ample
 
 /// A disk that other programs fill up and empty again, with a check at each step.
 #[test]
-fn whatever_is_free_the_reserve_and_the_level_fit() {
+fn reserve_and_level_fit_any_free_space() {
     for total in [400 * MIB, 2 * GIB, 100 * GIB] {
         let (mut gauge, mut kept) = (Gauge::default(), false);
         let steps = 1000;

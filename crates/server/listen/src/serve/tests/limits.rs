@@ -15,7 +15,7 @@ use tokio::time;
 use tonic::transport::Endpoint;
 use tower_service::Service;
 
-use super::{Homes, Options, PATIENCE, for_all_clients, listening};
+use super::{Options, PATIENCE, Workers, for_all_clients, listening};
 use crate::requests::FEW;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -61,7 +61,7 @@ async fn serve_with(router: Router, options: Options) -> SocketAddr {
     let stop = watch::Sender::new(false);
     let stopped = stop.subscribe();
     tokio::spawn(async move {
-        listening.serve(for_all_clients(router), Homes::here(), options, stopped, PATIENCE).await;
+        listening.serve(for_all_clients(router), Workers::here(), options, stopped, PATIENCE).await;
         drop(stop);
     });
     address

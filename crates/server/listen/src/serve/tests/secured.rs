@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::super::Client;
-use super::{Homes, Options, PATIENCE, listening_at};
+use super::{Options, PATIENCE, Workers, listening_at};
 
 /// More than the buffers of sockets hold, so that the server has to wait for the reader.
 const LARGE_BYTES: usize = 16 << 20;
@@ -50,7 +50,7 @@ async fn serving(url: impl FnOnce(&TempDir) -> String) -> World {
         let name = format!("{:?}", connection.certificate);
         router.clone().route("/name", get(async move || name))
     };
-    let serving = bound.serve(service, Homes::threads(), options, stopped, PATIENCE);
+    let serving = bound.serve(service, Workers::threads(), options, stopped, PATIENCE);
     let serving = tokio::spawn(serving);
     World { address, connector, settings, stop, serving, directory }
 }

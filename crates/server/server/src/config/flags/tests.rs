@@ -1,13 +1,13 @@
 use std::collections::BTreeSet;
 
-use super::{Asked, Misuse, Remark, Settings, help, parse};
+use super::{Invocation, Misuse, Remark, Settings, help, parse};
 use crate::config::table::FLAGS;
 
 fn settings(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Misuse> {
     let arguments = arguments.iter().map(|text| (*text).to_owned());
     let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     match parse(arguments, variables)? {
-        Asked::Run(settings) => Ok(settings),
+        Invocation::Run(settings) => Ok(settings),
         other => panic!("asked for {other:?}"),
     }
 }
@@ -223,7 +223,7 @@ fn the_table_is_sound() {
         assert!(help().contains(&format!("  --{} '{}'", flag.name, flag.default)));
     }
     let read = |argument: &str| parse([argument.to_owned()], []);
-    assert!(matches!(read("--help"), Ok(Asked::Help)));
-    assert!(matches!(read("-h"), Ok(Asked::Help)));
-    assert!(matches!(read("--version"), Ok(Asked::Version)));
+    assert!(matches!(read("--help"), Ok(Invocation::Help)));
+    assert!(matches!(read("-h"), Ok(Invocation::Help)));
+    assert!(matches!(read("--version"), Ok(Invocation::Version)));
 }

@@ -1,11 +1,11 @@
 use std::time::Duration;
 
-use super::super::flags::{Asked, parse};
+use super::super::flags::{Invocation, parse};
 use super::{BadConfig, LogConfig, LogOutput, Rotation};
 
 fn log(arguments: &[&str]) -> Result<LogConfig, BadConfig> {
     match parse(arguments.iter().map(|text| (*text).to_owned()), []) {
-        Ok(Asked::Run(settings)) => LogConfig::from_settings(&settings),
+        Ok(Invocation::Run(settings)) => LogConfig::from_settings(&settings),
         other => panic!("{arguments:?}: {other:?}"),
     }
 }

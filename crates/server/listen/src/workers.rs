@@ -34,13 +34,13 @@ const DESCRIPTORS_EACH: u64 = 4;
 
 /// Threads that serve connections.
 #[derive(Debug)]
-pub struct Homes {
-    homes: Mutex<Vec<Home>>,
-    homes_max: NonZeroUsize,
+pub struct Workers {
+    workers: Mutex<Vec<Worker>>,
+    workers_max: NonZeroUsize,
 }
 
 #[derive(Debug)]
-struct Home {
+struct Worker {
     runtime: Handle,
     /// Each connection on this thread holds a clone, so that they can be counted.
     key: Arc<()>,
@@ -64,52 +64,52 @@ pub(crate) struct Key {
     _key: Arc<()>,
 }
 
-impl Homes {
+impl Workers {
     /// One thread for each processor. A thread starts when there are connections for it.
     #[must_use]
     pub fn threads() -> Self {
-        let homes_max = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-        Self { homes: Mutex::default(), homes_max }
+        let workers_max = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
+        Self { workers: Mutex::default(), workers_max }
     }
 
     /// Starts one thread with this name. Also returns its runtime, on which the caller can start
     /// further tasks. The thread ends when the returned value is dropped.
     pub fn thread(name: &str) -> io::Result<(Self, Handle)> {
-        let home = Home::open(name.to_owned())?;
-        let runtime = home.runtime.clone();
-        Ok((Self { homes: Mutex::new(vec![home]), homes_max: NonZeroUsize::MIN }, runtime))
+        let worker = Worker::open(name.to_owned())?;
+        let runtime = worker.runtime.clone();
+        Ok((Self { workers: Mutex::new(vec![worker]), workers_max: NonZeroUsize::MIN }, runtime))
     }
 
     /// Uses the current runtime instead of threads.
     #[cfg(test)]
     pub fn here() -> Self {
-        let home = Home { runtime: Handle::current(), key: Arc::default(), thread: None };
-        Self { homes: Mutex::new(vec![home]), homes_max: NonZeroUsize::MIN }
+        let worker = Worker { runtime: Handle::current(), key: Arc::default(), thread: None };
+        Self { workers: Mutex::new(vec![worker]), workers_max: NonZeroUsize::MIN }
     }
 
     /// Assigns a connection to the thread that has the fewest.
     pub(crate) fn enter(&self) -> io::Result<Key> {
         // The list stays consistent even after a panic, so poisoning is ignored.
-        let mut homes = self.homes.lock().unwrap_or_else(PoisonError::into_inner);
-        let any_is_empty = homes.iter().any(|home| home.connections() == 0);
-        if !any_is_empty && homes.len() < self.homes_max.get() {
-            match Home::open(format!("clients-{}", homes.len())) {
-                Ok(home) => homes.push(home),
-                Err(error) if homes.is_empty() => return Err(error),
+        let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let any_is_empty = workers.iter().any(|worker| worker.connections() == 0);
+        if !any_is_empty && workers.len() < self.workers_max.get() {
+            match Worker::open(format!("clients-{}", workers.len())) {
+                Ok(worker) => workers.push(worker),
+                Err(error) if workers.is_empty() => return Err(error),
                 Err(error) => {
                     // The connection can still use one of the other threads.
                     tracing::warn!("error" = %error, "failed to start a thread for connections");
                 }
             }
         }
-        let emptiest = homes.iter().min_by_key(|home| home.connections());
+        let emptiest = workers.iter().min_by_key(|worker| worker.connections());
         Ok(emptiest.expect("a thread was started if there was none").enter())
     }
 
     /// Stops the threads with all their tasks, and waits until they have ended.
     pub async fn end(self) {
-        let homes = self.homes.into_inner().unwrap_or_else(PoisonError::into_inner);
-        for Thread { open, ended } in homes.into_iter().filter_map(|home| home.thread) {
+        let workers = self.workers.into_inner().unwrap_or_else(PoisonError::into_inner);
+        for Thread { open, ended } in workers.into_iter().filter_map(|worker| worker.thread) {
             drop(open);
             // This waits until the thread drops the sender. Nothing is ever sent.
             drop(ended.await);
@@ -118,11 +118,11 @@ impl Homes {
 
     /// The most file descriptors that the threads use.
     pub(crate) fn descriptors_max(&self) -> u64 {
-        self.homes_max.get() as u64 * DESCRIPTORS_EACH
+        self.workers_max.get() as u64 * DESCRIPTORS_EACH
     }
 }
 
-impl Home {
+impl Worker {
     /// How many connections this thread has.
     fn connections(&self) -> usize {
         Arc::strong_count(&self.key) - 1

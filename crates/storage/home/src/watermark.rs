@@ -24,7 +24,7 @@ const SUM_BYTES: usize = 8;
 /// - The greater number is never overwritten.
 /// - A number is written only after that many batches are durable, so it is never too high.
 #[derive(Debug)]
-pub struct Tally {
+pub struct Watermark {
     path: PathBuf,
     file: File,
     newest: Mutex<Place>,
@@ -36,8 +36,8 @@ struct Place {
     number: u64,
 }
 
-impl Tally {
-    /// Creates a tally with this number. It is durable, except for the name of the file.
+impl Watermark {
+    /// Creates a watermark with this number. It is durable, except for the name of the file.
     ///
     /// # Errors
     ///
@@ -54,7 +54,7 @@ impl Tally {
         Ok(this)
     }
 
-    /// Opens an existing tally.
+    /// Opens an existing watermark.
     ///
     /// # Errors
     ///

@@ -2,11 +2,11 @@ use std::num::NonZeroUsize;
 use std::sync::Mutex;
 use std::thread::{self, ThreadId};
 
-use super::{Homes, Key};
+use super::{Key, Workers};
 
-fn homes(most: usize) -> Homes {
-    let homes_max = NonZeroUsize::new(most).expect("there is one");
-    Homes { homes: Mutex::default(), homes_max }
+fn workers(most: usize) -> Workers {
+    let workers_max = NonZeroUsize::new(most).expect("there is one");
+    Workers { workers: Mutex::default(), workers_max }
 }
 
 async fn thread_of(key: &Key) -> ThreadId {
@@ -16,8 +16,8 @@ async fn thread_of(key: &Key) -> ThreadId {
 
 #[tokio::test]
 async fn a_connection_gets_the_thread_with_the_fewest() {
-    let homes = homes(2);
-    let enter = || homes.enter().expect("there is a thread");
+    let workers = workers(2);
+    let enter = || workers.enter().expect("there is a thread");
     let (one, other) = (enter(), enter());
     let (first, second) = (thread_of(&one).await, thread_of(&other).await);
     assert_ne!(first, second);
@@ -36,18 +36,18 @@ async fn a_connection_gets_the_thread_with_the_fewest() {
 
 #[tokio::test]
 async fn no_further_thread_starts_while_one_is_empty() {
-    let homes = homes(8);
+    let workers = workers(8);
     for _ in 0..3 {
-        drop(homes.enter().expect("there is a thread"));
+        drop(workers.enter().expect("there is a thread"));
     }
-    assert_eq!(homes.homes.lock().expect("nothing panicked").len(), 1);
+    assert_eq!(workers.workers.lock().expect("nothing panicked").len(), 1);
 }
 
 #[tokio::test]
 async fn tasks_end_with_their_thread() {
-    let homes = homes(1);
-    let key = homes.enter().expect("there is a thread");
+    let workers = workers(1);
+    let key = workers.enter().expect("there is a thread");
     let task = key.runtime.spawn(std::future::pending::<()>());
-    drop(homes);
+    drop(workers);
     assert!(task.await.expect_err("it does not end by itself").is_cancelled());
 }

@@ -13,7 +13,7 @@ use crate::reader::Reader;
 /// Counts an interval with the help of a scan that reads its first keys in order. The scan reports
 /// each key by [`meet`](Self::meet). Once it has passed the first fence, the count does not read
 /// the first block again.
-pub struct Tally<'a> {
+pub struct Counter<'a> {
     /// The block after that of the first key.
     second: Block<'a>,
     /// The block that contains the interval's end, if the interval has one.
@@ -25,7 +25,7 @@ pub struct Tally<'a> {
     passed: bool,
 }
 
-impl Tally<'_> {
+impl Counter<'_> {
     /// Reports the next living key of the interval. No key may be left out.
     pub fn meet(&mut self, key: &[u8]) {
         if self.passed {
@@ -41,10 +41,10 @@ impl Tally<'_> {
 }
 
 impl Reader<'_> {
-    /// Starts a tally of an interval at a [resolved](Self::resolve) revision. Returns `None` if it
-    /// would not save work.
+    /// Starts a counter of an interval at a [resolved](Self::resolve) revision. Returns `None` if
+    /// it would not save work.
     #[must_use]
-    pub fn tally(&self, keys: &Interval, at: Revision) -> Option<Tally<'_>> {
+    pub fn counter(&self, keys: &Interval, at: Revision) -> Option<Counter<'_>> {
         if at < self.newest() || keys.as_single().is_some() {
             return None;
         }
@@ -58,16 +58,16 @@ impl Reader<'_> {
             return None;
         }
         let second = fences.after(&first)?;
-        Some(Tally { second, last, met: 0, newest: Vec::new(), passed: false })
+        Some(Counter { second, last, met: 0, newest: Vec::new(), passed: false })
     }
 
-    /// Returns the same number as [`count`](Self::count) for the tally's interval.
+    /// Returns the same number as [`count`](Self::count) for the counter's interval.
     ///
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn count_on(&self, keys: &Interval, tally: &Tally<'_>) -> Result<u64, Fault> {
-        let Tally { second, last, met, newest, passed } = tally;
+    pub fn count_on(&self, keys: &Interval, counter: &Counter<'_>) -> Result<u64, Fault> {
+        let Counter { second, last, met, newest, passed } = counter;
         let begun = if *passed {
             *met
         } else if *met == 0 {
