@@ -80,13 +80,14 @@ impl Segment {
         // Zeroed memory takes no physical space until it is written, and most of a segment that was
         // allocated ahead consists of zeros. So only chunks with other bytes are copied.
         let mut image = vec![0; length];
+        let zeros = vec![0; IMAGE_PART_BYTES.min(length)];
         let mut at = 0;
         while at < length {
             let part = self.read(at as u64, IMAGE_PART_BYTES.min(length - at))?;
             if part.is_empty() {
                 break;
             }
-            if part.iter().any(|byte| *byte != 0) {
+            if part[..] != zeros[..part.len()] {
                 image[at..at + part.len()].copy_from_slice(&part);
             }
             at += part.len();

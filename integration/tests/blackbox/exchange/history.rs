@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use fastrand::Rng;
-use integration::{Member, PATIENCE, eventually};
+use integration::{Etcdctl, Member, PATIENCE, Tools, eventually};
 use serde_json::{Value, json};
 use ureq::Agent;
 
@@ -85,8 +85,12 @@ impl Session {
     pub(super) fn content(&self) -> Value {
         let all = |revision: i64| json!({"key": "AA==", "range_end": "AA==", "revision": revision});
         let newest = self.call("kv/range", &all(0));
-        let hashed = self.call("maintenance/hashkv", &json!({}));
-        let oldest = self.call("kv/range", &all(number(&hashed["compact_revision"])));
+        // The gateways of etcd 3.4 and 3.5 have no path for this hash.
+        let (path, endpoints) = (Tools::installed().etcdctl("3.7"), vec![self.url.clone()]);
+        let etcdctl = Etcdctl { path, endpoints, flags: vec![AS_ROOT.to_owned()] };
+        let hashed = &etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
+        let compacted = hashed["compact_revision"].as_i64().expect("a history has a compaction");
+        let oldest = self.call("kv/range", &all(compacted));
         let lease = |lease: Value| {
             let lease = self.call("lease/timetolive", &json!({"ID": lease["ID"], "keys": true}));
             json!([lease["ID"], lease["grantedTTL"], sorted(&lease["keys"])])
@@ -94,7 +98,7 @@ impl Session {
         let leases = sorted(&self.call("lease/leases", &json!({}))["leases"]);
         json!({
             "revision": newest["header"]["revision"],
-            "hash": [hashed["hash"], hashed["compact_revision"]],
+            "hash": [hashed["hash"], compacted.to_string()],
             "keys": [newest["count"], newest["kvs"], oldest["count"], oldest["kvs"]],
             "leases": leases.into_iter().map(lease).collect::<Vec<_>>(),
             "users": self.call("auth/user/list", &json!({}))["users"],
