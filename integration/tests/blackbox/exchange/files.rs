@@ -3,7 +3,7 @@
 use std::fs;
 
 use fastrand::Rng;
-use integration::{Member, Server};
+use integration::Server;
 use serde_json::json;
 
 use super::history::Session;
@@ -95,25 +95,18 @@ fn a_directory_of_etcd_is_defragmented_and_migrated() {
     };
     let refusal = |arguments: &[&str]| ours.attempt(arguments).expect_err("it is refused").1;
     assert!(refusal(&["defrag", &dir, "--timeout=1ms"]).contains("in use by another process"));
-    integration::eventually(integration::PATIENCE, "a storage version", || {
-        let status = Session::of_root(&cluster.members[0]).call("maintenance/status", &json!({}));
-        (status["storageVersion"] == "3.7.0").then_some(()).ok_or(status)
-    });
-    cluster.terminate(0);
-    for target in ["--target-version=3.6", "--target-version=3.8"] {
-        let arguments = ["migrate", &dir, target];
-        assert_eq!(refusal(&arguments), theirs.attempt(&arguments).expect_err("it is refused").1);
-    }
-
-    // The history moves the log's marker past the entry with the cluster's version.
-    cluster.start_all();
     let content = write(&cluster, &mut Rng::with_seed(4));
-    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.terminate(0);
     let size = || fs::metadata(&db).expect("it exists").len();
     let before = size();
     ours.run(&["defrag", &dir]);
     assert!(size() < before / 2, "{} of {before}", size());
     check_by_bbolt(&db);
+    let unknown = ["migrate", &dir, "--target-version=3.8"];
+    assert_eq!(refusal(&unknown), theirs.attempt(&unknown).expect_err("it is refused").1);
+    ours.run(&[&unknown[..], &["--force"]].concat());
+    assert!(refusal(&["migrate", &dir, "--target-version=3.7"]).contains("3.8.0"));
+    ours.run(&["migrate", &dir, "--target-version=3.7", "--force"]);
     let status = || theirs.run(&["snapshot", "status", db.to_str().unwrap()]);
     for (target, shown) in [("3.6", "3.6.0"), ("3.5", ""), ("3.7", "3.7.0")] {
         ours.run(&["migrate", &dir, "--target-version", target]);

@@ -133,7 +133,7 @@ fn hold(root: &Path, wal: PathBuf) -> Result<Source, Error> {
 }
 
 /// Copies the log of etcd and opens the copy, because opening a log changes its files.
-pub(super) fn open_log(source: &Source, copy: PathBuf, tell: Tell<'_>) -> Result<Opened, Error> {
+fn open_log(source: &Source, copy: PathBuf, tell: Tell<'_>) -> Result<Opened, Error> {
     let (_, part) = Parts::compiled_in().logs.choose(Some(WAL))?;
     source.copy(std::slice::from_ref(&copy), tell)?;
     part.open(&site(&copy)).map_err(|fault| {

@@ -38,7 +38,7 @@ fn v2_request(entry: &Entry) -> Option<V2Request> {
 }
 
 /// The command in an entry of either program. It is empty for all other entries.
-pub(super) fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
+fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
     if entry.kind != EntryKind::Normal || v2_request(entry).is_some() {
         return Ok(Command::default());
     }

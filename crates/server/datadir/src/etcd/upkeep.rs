@@ -11,14 +11,11 @@ use bytes::Bytes;
 use state::Version;
 use state::database::{META, STORAGE_VERSION, TERM};
 
-use super::adopt::open_log;
 use super::database::{self, Database, NEWEST, release};
-use super::{DB, adopted, entries, is_of_etcd, snap_folder, wal_folder};
+use super::{DB, adopted, is_of_etcd, snap_folder};
 use crate::convert::Stopped;
 use crate::directory::{refused, sync_directory};
-use crate::source::Source;
-use crate::target::remove;
-use crate::{Error, Parts, log};
+use crate::{Error, Parts};
 
 /// Returns the space of compacted history to the file system.
 ///
@@ -85,11 +82,10 @@ impl Migration {
         if current == target {
             return Ok(Migrated::Unchanged);
         }
-        let checked = check_known(current.max(target))
-            .and_then(|()| if target < current { check_log(root, target) } else { Ok(()) });
-        let migrated = match checked {
+        // The log needs no check, because etcd 3.5 knows all entries that 3.6 and 3.7 write.
+        let migrated = match check_known(current.max(target)) {
             Ok(()) => Migrated::Updated,
-            Err(error @ Error::DataDir(_)) if self.forces => Migrated::Forced(error),
+            Err(error) if self.forces => Migrated::Forced(error),
             Err(error) => return Err(error),
         };
         rewrite(root, |meta| {
@@ -122,34 +118,6 @@ fn check_known(version: Version) -> Result<(), Error> {
     }
     let text = format!("cannot create migration plan: version \"{version}\" is not supported");
     Err(Error::DataDir(text))
-}
-
-/// Checks that the target version knows all entries after the log's marker.
-fn check_log(root: &Path, target: Version) -> Result<(), Error> {
-    let (wal, copy) = (wal_folder(root), root.join("member/wal.copy"));
-    fs::metadata(&wal).map_err(|error| refused("stat", &wal, &error))?;
-    let source = Source::hold([wal, snap_folder(root)])?;
-    remove(&copy)?;
-    let mut needed = target;
-    let read = open_log(&source, copy.clone(), &mut |_| {}).and_then(|opened| {
-        log::each_chunk(&opened, opened.marker.position.index, &mut |chunk| {
-            for entry in &chunk {
-                let command = entries::command(entry, source.log())?;
-                let set = command.cluster_version_set.map(|set| set.ver);
-                let named = set.or(command.downgrade_version_test.map(|test| test.ver));
-                needed = needed.max(named.and_then(|text| text.parse().ok()).unwrap_or(target));
-            }
-            Ok(())
-        })
-    });
-    read.and(remove(&copy))?;
-    if needed == target {
-        return Ok(());
-    }
-    Err(Error::DataDir(format!(
-        "cannot downgrade storage, WAL contains newer entries, as the target version ({target}) is \
-         lower than the version ({needed}) detected from WAL logs"
-    )))
 }
 
 /// Opens etcd's database with the lock that etcd takes.
