@@ -160,6 +160,11 @@ impl Tools {
         self.existing("python/bin/python")
     }
 
+    /// A Python that can import `botocore`.
+    pub fn python_for_s3(&self) -> PathBuf {
+        self.existing("python-for-s3/bin/python")
+    }
+
     /// A Python with the clients that use the JSON gateway: `etcd3gw`, `tooz` and `patroni`.
     pub fn python_over_json(&self) -> PathBuf {
         self.existing("python-over-json/bin/python")

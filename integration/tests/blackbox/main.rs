@@ -2,6 +2,7 @@
 //! that are killed, paused, replaced and upgraded.
 
 mod accounts;
+mod backup;
 mod certificates;
 mod chaos;
 mod clients;

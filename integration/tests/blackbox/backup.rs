@@ -1,0 +1,315 @@
+//! Saves backups with `etcdctl backup`, and starts members from them.
+
+mod files;
+mod s3;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use integration::{Cluster, Etcdctl, Load, PATIENCE, Process, Server, Tools};
+use serde_json::Value;
+
+/// A cluster, our `etcdctl`, and the target of its backups.
+struct Site {
+    cluster: Cluster,
+    ctl: Etcdctl,
+    etcdutl: PathBuf,
+    target: String,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl Site {
+    fn start() -> Option<Self> {
+        Self::of(Server::under_test(), 1)
+    }
+
+    fn of_etcd(program: PathBuf) -> Option<Self> {
+        let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
+        Some(Self { etcdutl, ..Self::of(&Server::at(program), 1)? })
+    }
+
+    fn of(server: &Server, members: usize) -> Option<Self> {
+        if !Server::under_test().is_etcdd() {
+            println!("not tested: these tests need the etcdctl of etcdd");
+            return None;
+        }
+        let mut cluster = Cluster::prepare(server, members, &[]);
+        cluster.start_all();
+        fs::create_dir(cluster.path().join("tmp")).expect("created");
+        let [path, etcdutl] = ["etcdctl", "etcdutl"].map(|name| Server::under_test().beside(name));
+        let ctl = Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() };
+        Some(Self { cluster, ctl, etcdutl, target: "backups".into(), variables: Vec::new() })
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.cluster.path().join(name).display().to_string()
+    }
+
+    fn names(&self, folder: &str) -> Vec<String> {
+        let entries = fs::read_dir(self.path(folder)).expect("the folder exists");
+        let mut names: Vec<_> =
+            entries.map(|entry| entry.expect("listed").file_name().display().to_string()).collect();
+        names.sort();
+        names
+    }
+
+    /// Runs commands that are separated by semicolons, and returns their output.
+    fn run(&self, commands: &str) -> String {
+        let run = |command: &str| self.ctl.run(&Vec::from_iter(command.split_whitespace()));
+        commands.split(';').map(run).collect()
+    }
+
+    /// A program that gets no settings or credentials from the environment of the test.
+    fn program(&self, path: PathBuf) -> Command {
+        let mut command = Command::new(path);
+        command.env_clear().envs(self.variables.clone()).env("TMPDIR", self.path("tmp"));
+        command.env("ETCDCTL_ENDPOINTS", self.ctl.endpoints.join(","));
+        command.env("ETCDCTL_COMMAND_TIMEOUT", "30s").env("ETCDCTL_DIAL_TIMEOUT", "30s");
+        command.current_dir(self.cluster.path());
+        command
+    }
+
+    /// A subcommand of `backup`. The target is inserted after its first word.
+    fn command(&self, line: &str) -> Command {
+        let (mut command, mut words) =
+            (self.program(self.ctl.path.clone()), line.split_whitespace());
+        command.arg("backup").args(words.next()).arg(&self.target).args(words).arg("-wjson");
+        command.args(&self.ctl.flags);
+        command
+    }
+
+    #[track_caller]
+    fn attempt(&self, line: &str) -> Result<Vec<Value>, String> {
+        let output = self.command(line).output().expect("etcdctl runs");
+        assert_eq!(self.names("tmp"), [""; 0], "{line} leaves temporary files");
+        let answer = output.status.success().then(|| objects(&output.stdout));
+        answer.ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+
+    #[track_caller]
+    fn backup(&self, line: &str) -> Vec<Value> {
+        self.attempt(line).expect(line)
+    }
+
+    #[track_caller]
+    fn refuses(&self, line: &str, expected: &str) {
+        let error = self.attempt(line).expect_err(line);
+        assert!(error.contains(expected), "{line}: {error}");
+    }
+
+    #[track_caller]
+    fn save(&self, kind: &str) -> Value {
+        let saved = self.backup("save").remove(0);
+        assert_eq!(saved["kind"], kind);
+        saved
+    }
+
+    #[track_caller]
+    fn verify(&self, flags: &str) {
+        assert_eq!(self.backup(&format!("verify {flags}"))[0]["hash_compared"], true);
+    }
+
+    fn numbers(&self) -> Vec<Value> {
+        self.backup("list").iter().map(|backup| backup["number"].clone()).collect()
+    }
+
+    /// The revision, the compacted revision and the hash of the first member.
+    fn state(&self) -> [Value; 3] {
+        let answer = &self.ctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
+        [&answer["header"]["revision"], &answer["compact_revision"], &answer["hash"]]
+            .map(Value::clone)
+    }
+
+    fn compact(&self) {
+        self.run(&format!("compaction --physical {}", self.state()[0]));
+    }
+
+    /// Replaces the data of the only member with a backup.
+    fn roll_back(&mut self, flags: &str) -> Value {
+        let restored = self.backup(&format!("restore restored {flags}")).remove(0);
+        self.restart_from("restored");
+        fs::remove_file(self.path("restored")).expect("removed");
+        restored
+    }
+
+    /// Replaces the data of the only member with a snapshot. The cluster keeps its ID.
+    fn restart_from(&mut self, file: &str) {
+        let mut restore = self.program(self.etcdutl.clone());
+        let member = &mut self.cluster.members[0];
+        member.kill();
+        member.wipe();
+        restore.args(["snapshot", "restore", file, "--initial-cluster-token=integration"]);
+        restore.args(["--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url]);
+        restore.arg(format!("--initial-cluster={}={}", member.name, member.peer_url));
+        let output = restore.arg("--data-dir").arg(&member.data_dir).output().expect("runs");
+        assert!(output.status.success(), "{output:?}");
+        member.start();
+    }
+}
+
+fn objects(lines: &[u8]) -> Vec<Value> {
+    let objects = serde_json::Deserializer::from_slice(lines).into_iter();
+    objects.collect::<Result<_, _>>().expect("the output is JSON")
+}
+
+fn restore_each_moment(mut site: Site) {
+    site.run("put a 1; put b 1");
+    let before_snapshot = site.state();
+    site.run("put a 2; put c 1");
+    site.save("first");
+    site.ctl.run_with_input(&["txn"], "\nput z 1\ndel a c\nput d \"\"\n\n\n");
+    let between_backups = site.state();
+    site.run("put a 3; del z");
+    let (second, at_second) = (site.save("changes"), site.state());
+    site.compact();
+    site.save("changes");
+    site.verify("");
+    site.run("put a 4; put e 1");
+    site.save("changes");
+    site.verify("");
+
+    for (flags, expected) in [
+        (String::new(), site.state()),
+        (format!("--time={}", second["time"].as_str().expect("a time")), at_second),
+        (format!("--rev={}", between_backups[0]), between_backups),
+        (format!("--rev={}", before_snapshot[0]), before_snapshot),
+    ] {
+        site.roll_back(&flags);
+        assert_eq!(site.state(), expected, "{flags}");
+    }
+    site.refuses("restore tmp/out --rev=99", "has no backup with revision 99");
+    site.refuses("restore tmp/out --time=2001-01-01T00:00:00Z", "has no backup from 2001");
+    site.refuses("restore tmp/out --time=noon", "is not a time");
+    site.refuses("restore tmp/out --rev=2 --number=1", "only one of");
+}
+
+#[test]
+fn a_restored_member_has_the_hash_of_that_moment() {
+    let Some(site) = Site::start() else { return };
+    restore_each_moment(site);
+}
+
+#[test]
+fn etcd_itself_is_saved_and_restored() {
+    let Some(site) = Site::of_etcd(Tools::installed().etcd_3_7()) else { return };
+    restore_each_moment(site);
+}
+
+#[test]
+fn older_releases_of_etcd_are_saved() {
+    for (release, kind) in [("3.4.23", "auth_unknown"), ("3.5.1", "changes")] {
+        let Some(site) = Site::of_etcd(Tools::installed().etcd(release)) else { return };
+        site.save("first");
+        site.run("put a 1; put b 1; del a");
+        site.save(kind);
+        site.verify("");
+    }
+}
+
+#[test]
+fn a_chain_continues_under_load_and_from_another_member() {
+    let Some(mut site) = Site::of(Server::under_test(), 3) else { return };
+    let load = Load::start("load", site.cluster.endpoints(), 2);
+    for kind in ["first", "changes", "changes"] {
+        load.wait_for_more(100);
+        site.save(kind);
+        site.ctl.endpoints.rotate_left(1);
+    }
+    load.finish();
+    site.verify("");
+}
+
+#[test]
+fn every_restored_key_has_its_lease() {
+    let Some(mut site) = Site::start() else { return };
+    let lease = |ttl: &str| {
+        let id = site.ctl.json(&["lease", "grant", ttl])["ID"].as_i64().expect("an ID");
+        site.run(&format!("put {ttl} v --lease={id:x}"));
+        format!("{id:x}")
+    };
+    let old = lease("1000");
+    site.save("first");
+    let (new, brief) = (lease("2000"), lease("3000"));
+    site.run(&format!("lease revoke {old}; lease revoke {brief}"));
+    site.save("changes");
+
+    assert_eq!(site.roll_back("")["unknown_leases"], 0);
+    assert_eq!(site.run("lease list"), format!("found 1 leases\n{new:0>16}\n"));
+    assert_eq!(site.roll_back("--rev=4 --lease-ttl=500")["unknown_leases"], 1);
+    for (id, ttl, key) in [(old, 1000, "[1000]"), (new, 2000, "[2000]"), (brief, 500, "[3000]")] {
+        let shown = site.run(&format!("lease timetolive --keys {id}"));
+        assert!(shown.contains(&format!("TTL({ttl}s)")) && shown.contains(key), "{shown}");
+    }
+}
+
+#[test]
+fn changes_of_users_begin_a_new_chain() {
+    let Some(mut site) = Site::start() else { return };
+    site.save("first");
+    site.run("user add root:secret; role add root; user grant-role root root");
+    site.save("auth_changed");
+    site.run("auth enable");
+    site.refuses("save", "user name is empty");
+    site.ctl.flags = vec!["--user=root:secret".into()];
+    site.save("auth_changed");
+    site.run("put k v --dial-timeout=30s");
+    site.save("changes");
+    site.ctl.flags.clear();
+    site.verify("");
+    site.roll_back("");
+    assert!(site.ctl.attempt(&["get", "k"]).is_err());
+    assert_eq!(site.run("get k --user=root:secret --dial-timeout=30s"), "k\nv\n");
+}
+
+#[test]
+fn histories_are_not_mixed() {
+    let Some(mut site) = Site::start() else { return };
+    site.run("put a 1; put b 1; put c 1");
+    site.save("first");
+    // These requests advance the raft index, so that only the data shows the restore.
+    let rewrite = |site: &mut Site, commands: &str, requests: usize| {
+        site.roll_back("--rev=2");
+        site.run(&format!("{commands}{}", "; del absent".repeat(requests)));
+    };
+    rewrite(&mut site, "put b 2; put c 1", 10);
+    site.save("new_history");
+    rewrite(&mut site, "put b 2; put c 2; compaction 2", 20);
+    site.save("new_history");
+    assert_eq!(site.backup("restore out --rev=4")[0]["number"], 3);
+    // This restore is hidden from `save`, because the last key is equal and the hashes are not
+    // comparable. `verify` finds it.
+    rewrite(&mut site, "put b 3; put c 2; compaction 3", 30);
+    site.save("changes");
+    site.refuses("verify", "backup 4 differs from the cluster");
+
+    let Some(mut other) = Site::start() else { return };
+    other.target = site.path("backups");
+    other.refuses("save", "pass --new-cluster");
+    assert_eq!(other.backup("save --new-cluster")[0]["kind"], "new_history");
+}
+
+#[test]
+fn retention_deletes_whole_chains() {
+    let Some(site) = Site::start() else { return };
+    site.save("first");
+    site.save("changes");
+    site.run("put a 1; put b 1; del a");
+    site.compact();
+    site.save("compacted");
+    site.refuses("restore out --rev=3", "has no backup with revision 3");
+    site.save("changes");
+    assert_eq!(site.backup("save --full-every=1ns")[0]["kind"], "due");
+    site.save("changes");
+    fs::write(site.path("backups/backup-0000000001.notes"), "foreign").expect("written");
+
+    site.refuses("prune", "needs --keep or --keep-for");
+    site.refuses("prune --keep=0", "must be positive");
+    assert_eq!(site.backup("prune --keep=1 --keep-for=1h")[0]["deleted"], 0);
+    site.backup("prune --keep=2");
+    assert_eq!(site.numbers(), [3, 4, 5, 6]);
+    site.verify("--number=3");
+    site.backup("prune --keep-for=1ns");
+    assert_eq!(site.numbers(), [5, 6]);
+    assert_eq!(site.names("backups").len(), 5);
+}
