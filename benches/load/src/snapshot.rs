@@ -16,6 +16,12 @@ use crate::{Histogram, Pool, Usage, fill};
 /// The size of each value. It cannot be compressed.
 const VALUE_BYTES: usize = 10 << 10;
 
+/// The keys that are written at once, and again after a failure.
+const STEP_KEYS: usize = 1000;
+
+/// How long a server may take to start or to accept writes.
+const PATIENCE: Duration = Duration::from_secs(600);
+
 /// The pause between two puts whose time is measured.
 const PUT_PAUSE: Duration = Duration::from_millis(2);
 
@@ -61,7 +67,12 @@ fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure
     let member = &mut cluster.members[0];
     let pid = member.process().pid();
     eprintln!("{}: writing {keys} keys", side.name);
-    fill(&mut Pool::open(&endpoints, 1)?, 0, keys, VALUE_BYTES, &[pid])?;
+    for from in (0..keys).step_by(STEP_KEYS) {
+        let to = keys.min(from + STEP_KEYS);
+        let step = || fill(&mut Pool::open(&endpoints, 1)?, from, to, VALUE_BYTES, &[pid]);
+        // Requests time out when the disk stalls, or while etcd enlarges its memory map.
+        integration::eventually(PATIENCE, "writing keys", step);
+    }
     wait_until_idle(pid)?;
 
     let mut save = Command::new(tool("etcdctl"));
@@ -82,7 +93,7 @@ fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure
     let restored = run(&mut restore(&tool("etcdutl"), &file, member), &[])?;
     let began = Instant::now();
     member.spawn();
-    member.process().wait_for_line(side.server.ready_line(), Duration::from_secs(3600))?;
+    member.process().wait_for_line(side.server.ready_line(), PATIENCE)?;
     let started = began.elapsed().as_secs_f64();
     if hash() != before {
         return Err(format!("{}: the restored data has another hash", side.name).into());
