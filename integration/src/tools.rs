@@ -226,6 +226,11 @@ impl Tools {
             finish(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source));
             let mut cargo = Command::new("cargo");
             cargo.current_dir(&source).env("CARGO_TARGET_DIR", root.join("target"));
+            // With the same intermediate folder and profile, most libraries are compiled already.
+            let programs = built_etcdd();
+            let shared = programs.ancestors().nth(2).expect("programs are in target/<profile>");
+            cargo.env("CARGO_BUILD_BUILD_DIR", shared).env("CARGO_INCREMENTAL", "0");
+            cargo.args(["--config", "profile.dev.debug=false"]);
             finish(cargo.args(["build", "--locked", "--bin", "etcdd"]));
         }
         server

@@ -59,7 +59,8 @@ fn suite(tests: &[&str]) -> Result<(), String> {
     let engine = Engine::find(&folder)?;
     finish(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
     let mut suite = engine.configure(Command::new(env!("CARGO")));
-    suite.args(["test", "--package", "etcdd-integration", "--test", "containers", "--"]);
+    suite.args(["test", "--package", "etcdd-integration", "--features", "containers"]);
+    suite.args(["--test", "containers", "--"]);
     // The tests run one after the other, because each of them starts three members.
     suite.args(["--nocapture", "--test-threads=1"]).args(tests).env("ETCDD_IMAGE", tag()?);
     report(&mut suite, &engine, &folder.join("report.md"))

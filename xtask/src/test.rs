@@ -9,7 +9,7 @@ use std::thread;
 
 use cargo_metadata::Message;
 
-use crate::build::{finish, output, top};
+use crate::build::{finish, output, target, top};
 use crate::scratch::Scratch;
 
 pub(crate) const DOES: &str =
@@ -82,24 +82,30 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
         command
     };
     let mut others = with_scratch(parts.everywhere("test"));
-    others.arg(feature).args(arguments);
+    others.arg(&feature).args(arguments);
+    let mut compile = parts.everywhere("test");
+    compile.args([&feature, "--no-run"]);
     // This example is outside the workspace, so `cargo test --workspace` does not include it.
-    let mut example = cargo();
+    let mut example = with_scratch(cargo());
     example.args(["test", "--locked", "--manifest-path", "integration/custom/Cargo.toml"]);
-    example.args(arguments);
+    example.args(arguments).env("CARGO_TARGET_DIR", target()?).current_dir(top());
     let mut black_box = with_scratch(Command::new(black_box));
-    black_box.args(for_programs(arguments));
-    let beside = Beside::start(black_box)?;
-    let others = finish(&mut others).and_then(|()| finish(&mut example));
-    beside.finish().and(others)
+    // Cargo also starts tests in the folder of their package.
+    black_box.args(for_programs(arguments)).current_dir(top().join("integration"));
+    let black_box = Beside::start(BLACK_BOX, black_box)?;
+    // The example waits until the other tests are compiled, because Cargo compiles one at a time.
+    let others = finish(&mut compile).and_then(|()| {
+        let example = Beside::start("integration/custom", example)?;
+        finish(&mut others).and(example.finish())
+    });
+    black_box.finish().and(others)
 }
 
 /// Builds all programs, and the tests that start them. `cargo test` then uses the same libraries.
 /// Returns the path of the black-box tests.
 fn build(parts: Parts, feature: &str) -> Result<PathBuf, String> {
     let mut cargo = parts.everywhere("build");
-    // The pattern also selects tests that `cargo test` does not run.
-    cargo.args(["--bins", "--test", "*", feature]);
+    cargo.args(["--bins", "--test", BLACK_BOX, feature]);
     let messages = output(cargo.arg("--message-format=json-render-diagnostics"))?;
     let programs = Message::parse_stream(messages.as_bytes()).filter_map(|message| match message {
         Ok(Message::CompilerArtifact(built)) if built.target.name == BLACK_BOX => built.executable,
@@ -123,28 +129,29 @@ const BLACK_BOX: &str = "blackbox";
 
 /// A program that runs in the background. Its output is shown when it has ended.
 struct Beside {
+    name: &'static str,
     program: Child,
     printed: File,
 }
 
 impl Beside {
-    fn start(mut command: Command) -> Result<Self, String> {
-        let explained = |error| format!("{BLACK_BOX} cannot be run: {error}");
+    fn start(name: &'static str, mut command: Command) -> Result<Self, String> {
+        let explained = |error| format!("{name} cannot be run: {error}");
         let printed = tempfile::tempfile().map_err(explained)?;
         let copy = || printed.try_clone().map_err(explained);
-        // Cargo also starts tests in the folder of their package.
-        command.current_dir(top().join("integration")).stdout(copy()?).stderr(copy()?);
-        Ok(Self { program: command.spawn().map_err(explained)?, printed })
+        command.stdout(copy()?).stderr(copy()?);
+        Ok(Self { name, program: command.spawn().map_err(explained)?, printed })
     }
 
     fn finish(mut self) -> Result<(), String> {
-        let status = self.program.wait().map_err(|error| format!("{BLACK_BOX}: {error}"))?;
+        let name = self.name;
+        let status = self.program.wait().map_err(|error| format!("{name}: {error}"))?;
         let shown = self.printed.rewind().and_then(|()| {
-            println!("\n{BLACK_BOX}, which ran beside the other tests:");
+            println!("\n{name}, which ran beside the other tests:");
             io::copy(&mut self.printed, &mut io::stdout())
         });
-        shown.map_err(|error| format!("the output of {BLACK_BOX} cannot be shown: {error}"))?;
-        if status.success() { Ok(()) } else { Err(format!("{BLACK_BOX}: {status}")) }
+        shown.map_err(|error| format!("the output of {name} cannot be shown: {error}"))?;
+        if status.success() { Ok(()) } else { Err(format!("{name}: {status}")) }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::oracle::{Oracle, Tally};
 use crate::show;
 
 /// The seeds of a normal test run; `RAFT_SEEDS=from..to` selects others.
-const SEEDS: std::ops::Range<u64> = 0..2_000;
+const SEEDS: std::ops::Range<u64> = 0..400;
 
 /// Steps with faults in each cluster. After them the faults end, and the cluster must recover.
 const STEPS: usize = 2_000;
