@@ -181,7 +181,7 @@ fn restore_each_moment(mut site: Site) {
     site.refuses("restore tmp/out --rev=99", "has no backup with revision 99");
     site.refuses("restore tmp/out --time=2001-01-01T00:00:00Z", "has no backup from 2001");
     site.refuses("restore tmp/out --time=noon", "is not a time");
-    site.refuses("restore tmp/out --rev=2 --number=1", "only one of");
+    site.refuses("restore tmp/out --rev=2 --time=noon", "does not go with");
 }
 
 #[test]
@@ -272,10 +272,14 @@ fn histories_are_not_mixed() {
         site.roll_back("--rev=2");
         site.run(&format!("{commands}{}", "; del absent".repeat(requests)));
     };
+    let save_new = |site: &Site| {
+        site.refuses("save --keep=1", "pass --new-cluster");
+        assert_eq!(site.backup("save --new-cluster")[0]["kind"], "new_history");
+    };
     rewrite(&mut site, "put b 2; put c 1", 10);
-    site.save("new_history");
+    save_new(&site);
     rewrite(&mut site, "put b 2; put c 2; compaction 2", 20);
-    site.save("new_history");
+    save_new(&site);
     assert_eq!(site.backup("restore out --rev=4")[0]["number"], 3);
     // This restore is hidden from `save`, because the last key is equal and the hashes are not
     // comparable. `verify` finds it.
@@ -285,8 +289,17 @@ fn histories_are_not_mixed() {
 
     let Some(mut other) = Site::start() else { return };
     other.target = site.path("backups");
-    other.refuses("save", "pass --new-cluster");
-    assert_eq!(other.backup("save --new-cluster")[0]["kind"], "new_history");
+    save_new(&other);
+    other.refuses("restore out --rev=3", "has no backup with revision 3");
+    assert_eq!(other.backup("restore out --rev=3 --number=2")[0]["number"], 2);
+
+    let alarm = serde_json::json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": other.cluster.member_id(0).to_string()});
+    let agent = ureq::Agent::config_builder().proxy(None).build().new_agent();
+    agent
+        .post(format!("{}/v3/maintenance/alarm", other.ctl.endpoints[0]))
+        .send_json(alarm)
+        .expect("it is raised");
+    other.refuses("save", "the alarm CORRUPT is active");
 }
 
 #[test]
@@ -306,6 +319,12 @@ fn retention_deletes_whole_chains() {
     site.refuses("prune", "needs --keep or --keep-for");
     site.refuses("prune --keep=0", "must be positive");
     assert_eq!(site.backup("prune --keep=1 --keep-for=1h")[0]["deleted"], 0);
+    let newest = site.backup("list")[4]["file"].as_str().map(|name| format!("backups/{name}"));
+    let newest = site.path(&newest.expect("a backup has a file"));
+    let sound = fs::read(&newest).expect("read");
+    fs::write(&newest, &sound[1..]).expect("written");
+    site.refuses("prune --keep=1", "nothing is deleted");
+    fs::write(&newest, sound).expect("written");
     site.backup("prune --keep=2");
     assert_eq!(site.numbers(), [3, 4, 5, 6]);
     site.verify("--number=3");

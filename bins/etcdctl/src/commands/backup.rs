@@ -27,7 +27,7 @@ pub(crate) static SAVE_FLAGS: [Flag; 5] = [
         .default("24h"),
     KEEP,
     KEEP_FOR,
-    Flag::new("new-cluster", Kind::Bool, "accept a target with the backups of another cluster"),
+    Flag::new("new-cluster", Kind::Bool, "accept a cluster that was restored or replaced"),
 ];
 pub(crate) static PRUNE_FLAGS: [Flag; 2] = [KEEP, KEEP_FOR];
 pub(crate) static RESTORE_FLAGS: [Flag; 4] = [
@@ -190,11 +190,13 @@ fn moment(call: &Call) -> Result<Moment, Failure> {
     match (positive(call, "number")?, positive(call, "rev")?, time) {
         (None, None, None) => Ok(Moment::Newest),
         (Some(number), None, None) => Ok(Moment::Number(number.unsigned_abs())),
-        (None, Some(revision), None) => Ok(Moment::Revision(revision)),
+        (number, Some(revision), None) => {
+            Ok(Moment::Revision(revision, number.map(i64::unsigned_abs)))
+        }
         (None, None, Some(time)) => time.parse().map(Moment::Time).map_err(|_| {
             Failure::arguments(format!("--time {time:?} is not a time like 2026-01-31T15:04:05Z"))
         }),
-        _ => Err(Failure::arguments("only one of --number, --rev and --time can be set")),
+        _ => Err(Failure::arguments("--time does not go with --number or --rev")),
     }
 }
 

@@ -21,8 +21,8 @@ pub enum Moment {
     Newest,
     /// The backup with this number.
     Number(u64),
-    /// Exactly this revision. If several histories have it, the newest history is used.
-    Revision(i64),
+    /// Exactly this revision, in the history of the backup with this number, or of the newest one.
+    Revision(i64, Option<u64>),
     /// The newest backup that was made at or before this time.
     Time(Timestamp),
 }
@@ -45,17 +45,26 @@ pub async fn list(store: &Store) -> Result<Vec<Result<Manifest, Error>>, Error> 
 /// Deletes the chains that are not to be kept. Returns the number of deleted backups.
 pub async fn prune(store: &Store, retention: Retention) -> Result<usize, Error> {
     let catalog = Catalog::read(store).await?;
-    let (mut kept_from, mut chains) = (u64::MAX, 0);
+    let (mut kept_from, mut chains, mut newest) = (u64::MAX, 0, 0);
     loop {
         let Some(last) = catalog.numbers.range(..kept_from).next_back() else { return Ok(0) };
         let last = catalog.manifest(*last).await?;
         kept_from = last.chain.first;
         // A chain that cannot be restored must not displace one that can.
         if catalog.is_complete(&last) {
-            chains += 1;
+            (chains, newest) = (chains + 1, newest.max(last.number));
             if chains >= retention.chains && age(last.chain.began) >= retention.period {
                 break;
             }
+        }
+    }
+    if catalog.numbers.range(..kept_from).next().is_some() {
+        // Only the content of the files shows that a backup remains that can be restored.
+        for backup in catalog.chain(Moment::Number(newest)).await? {
+            store
+                .open(&backup)
+                .await
+                .map_err(|error| Error(format!("nothing is deleted: {error}")))?;
         }
     }
     // In this order, all backups that remain after an interruption can be restored.
@@ -127,28 +136,29 @@ impl<'a> Catalog<'a> {
     }
 
     async fn find(&self, moment: Moment) -> Result<Option<Manifest>, Error> {
-        let mut newest_first = self.each(self.numbers.iter().rev().copied());
-        let revision = match moment {
+        let newest_first = |last: u64| self.each(self.numbers.range(..=last).rev().copied());
+        let (revision, last) = match moment {
             Moment::Newest => return self.newest().await,
             Moment::Number(number) => {
                 return self.each(self.numbers.get(&number).copied()).try_next().await;
             }
             Moment::Time(time) => {
                 let in_time = |backup: &Manifest| std::future::ready(backup.time <= time);
-                return newest_first.try_filter(in_time).try_next().await;
+                return newest_first(u64::MAX).try_filter(in_time).try_next().await;
             }
-            Moment::Revision(revision) => revision,
+            Moment::Revision(revision, number) => (revision, number.unwrap_or(u64::MAX)),
         };
+        let mut backups = newest_first(last);
         // The oldest backup with the revision has the users and leases that are closest to it.
         let mut found = None;
-        while let Some(backup) = newest_first.try_next().await? {
+        while let Some(backup) = backups.try_next().await? {
             let is_last = backup.kind == Kind::NewHistory || backup.revision < revision;
             if (backup.oldest_revision..=backup.revision).contains(&revision)
                 && (found.is_none() || self.is_complete(&backup))
             {
                 found = Some(backup);
             }
-            if is_last && found.is_some() {
+            if is_last {
                 break;
             }
         }
@@ -181,7 +191,12 @@ impl fmt::Display for Moment {
         match self {
             Self::Newest => write!(f, "backup"),
             Self::Number(number) => write!(f, "backup {number}"),
-            Self::Revision(revision) => write!(f, "backup with revision {revision}"),
+            Self::Revision(revision, None) => {
+                write!(f, "backup with revision {revision} in its newest history")
+            }
+            Self::Revision(revision, Some(number)) => {
+                write!(f, "backup with revision {revision} up to backup {number}")
+            }
             Self::Time(time) => write!(f, "backup from {time} or earlier"),
         }
     }

@@ -62,7 +62,8 @@ pub(crate) async fn merge(
 ) -> Result<Restored, Error> {
     let chain = Catalog::read(store).await?.chain(moment).await?;
     let backup = chain.last().expect("a chain has a full backup").clone();
-    let revision = if let Moment::Revision(revision) = moment { revision } else { backup.revision };
+    let revision =
+        if let Moment::Revision(revision, _) = moment { revision } else { backup.revision };
     let snapshot = store.open(&chain[0]).await?;
     let mut buckets = BTreeSet::from_iter(snapshot.reader.buckets()?);
     buckets.extend([KEY, LEASE, META].map(Bytes::from_static));

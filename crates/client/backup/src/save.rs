@@ -21,7 +21,7 @@ const CHANGES_BYTES_ALLOWED: u64 = 64 << 20;
 pub struct SaveOptions {
     /// The backup is full if the last full one is at least this old.
     pub full_every: Duration,
-    /// Whether to continue if the newest backup is from a cluster with another ID.
+    /// Whether to continue if the newest backup is from another cluster or another history.
     pub allow_new_cluster: bool,
 }
 
@@ -38,15 +38,18 @@ pub async fn save(
     let source = Source::choose(cluster).await?;
     let mut kind = Kind::First;
     if let Some(previous) = catalog.newest().await? {
-        let (stored, current) = (&previous.origin.cluster_id, &source.origin.cluster_id);
-        if stored != current && !options.allow_new_cluster {
+        kind = next_kind(&source, &catalog, &previous, options).await?;
+        // A cluster that has lost its data keeps its ID. Its backups must not displace the good
+        // ones.
+        if kind == Kind::NewHistory && !options.allow_new_cluster {
+            let (stored, current) = (&previous.origin.cluster_id, &source.origin.cluster_id);
             return Err(Error(format!(
-                "{} has backups of cluster {stored:?}, and the endpoint belongs to cluster \
-                 {current:?}; choose another target, or pass --new-cluster",
+                "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the \
+                 endpoint does not continue them; if it was restored or replaced on purpose, \
+                 pass --new-cluster",
                 store.describe("")
             )));
         }
-        kind = next_kind(&source, &catalog, &previous, options).await?;
         if kind == Kind::Changes {
             if let Some(contents) = source.changes(&data, &previous).await? {
                 let mut backup = describe(catalog.next_number(), kind, source, contents, &data)?;

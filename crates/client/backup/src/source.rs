@@ -62,7 +62,14 @@ impl Source {
             Err(client::Error::Refused { code: Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error.into()),
         };
-        let raft_index = client.status().await?.raft_index;
+        let status = client.status().await?;
+        // An alarm without a member means that no majority has the same data.
+        let own = format!("memberID:{} ", header.member_id);
+        let mut alarms = status.errors.iter().filter(|alarm| alarm.contains("alarm:CORRUPT"));
+        if alarms.any(|alarm| alarm.contains(&own) || !alarm.contains("memberID:")) {
+            return Err(Error("the alarm CORRUPT is active for this member's data".to_owned()));
+        }
+        let raft_index = status.raft_index;
         let origin = Origin { cluster_id: format!("{:x}", header.cluster_id), raft_index, auth };
         Ok(Self { client, revision: header.revision, origin })
     }
