@@ -95,6 +95,11 @@ impl Member {
         self.flags.retain(|flag| !flag.starts_with(beginning));
     }
 
+    /// Appends the member's command to this one, from the next start on.
+    pub fn run_by(&mut self, prefix: &[&str]) {
+        self.prefix = prefix.iter().map(|&word| word.to_owned()).collect();
+    }
+
     /// Runs another server program from the next start on.
     pub fn replace_program(&mut self, server: &Server) {
         self.server = server.clone();

@@ -1,5 +1,5 @@
-//! Measures consensus, and the library of a part: the time from proposals until all members have
-//! applied them. Disks and networks take no time.
+//! Measures each consensus part, and the library `raft` alone: the time from proposals until all
+//! members have applied them. Disks and networks take no time.
 
 use std::time::Duration;
 

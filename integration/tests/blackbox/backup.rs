@@ -293,7 +293,8 @@ fn histories_are_not_mixed() {
     other.refuses("restore out --rev=3", "has no backup with revision 3");
     assert_eq!(other.backup("restore out --rev=3 --number=2")[0]["number"], 2);
 
-    let alarm = serde_json::json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": other.cluster.member_id(0).to_string()});
+    let id = other.cluster.member_id(0).to_string();
+    let alarm = serde_json::json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": id});
     let agent = ureq::Agent::config_builder().proxy(None).build().new_agent();
     agent
         .post(format!("{}/v3/maintenance/alarm", other.ctl.endpoints[0]))

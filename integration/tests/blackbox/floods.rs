@@ -290,3 +290,29 @@ fn heads_and_handshakes_that_never_end() {
     flooded.check("endless heads", 3 * CONNECTIONS * HEAD_BYTES_MAX);
     drop((in_text, in_frames, in_handshakes, silent));
 }
+
+#[test]
+fn more_connections_than_descriptors() {
+    const DESCRIPTORS: usize = 700;
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    cluster.members[0].run_by(&["prlimit", &format!("--nofile={DESCRIPTORS}")]);
+    cluster.start_all();
+    let mut flooded = Flooded::of(cluster);
+    let mut earlier = flooded.cluster.client();
+    earlier.put("before", "flood").expect("the member serves");
+    let (_, address) = flooded.url().split_once("://").expect("the URL has a scheme");
+    let address = address.parse().expect("the host is a number");
+    // Beyond the limit, connections wait in the kernel's queue, until that is full too.
+    let connect = |_| TcpStream::connect_timeout(&address, std::time::Duration::from_secs(3)).ok();
+    let connections: Vec<_> = (0..DESCRIPTORS).map_while(connect).collect();
+    // The engine needs new files for these values.
+    for _ in 0..20 {
+        earlier.put("during", &"x".repeat(MIB)).expect("the member has descriptors left");
+    }
+    let pid = flooded.cluster.members[0].process().pid();
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("the member runs").count();
+    assert!(open < DESCRIPTORS - 100, "{open} descriptors for {} connections", connections.len());
+    drop(connections);
+    // The values are in the engine, in the log's cache and in the ring of recent changes.
+    flooded.check("idle connections", 4 * 20 * MIB);
+}

@@ -14,6 +14,27 @@ const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/alerts
 /// The alerts for lost members. Whether the others are raised depends on the speed of the machine.
 const LOST_MEMBERS: [&str; 3] = ["etcdMembersDown", "etcdInsufficientMembers", "etcdNoLeader"];
 
+/// The series that the panels of etcd's Grafana dashboard read.
+const DASHBOARD: [&str; 17] = [
+    "etcd_disk_backend_commit_duration_seconds_bucket",
+    "etcd_disk_wal_fsync_duration_seconds_bucket",
+    "etcd_mvcc_db_total_size_in_bytes",
+    "etcd_network_client_grpc_received_bytes_total",
+    "etcd_network_client_grpc_sent_bytes_total",
+    "etcd_network_peer_received_bytes_total",
+    "etcd_network_peer_sent_bytes_total",
+    "etcd_network_peer_round_trip_time_seconds_bucket",
+    "etcd_server_has_leader",
+    "etcd_server_leader_changes_seen_total",
+    r#"grpc_server_handled_total{grpc_service="etcdserverpb.Lease",grpc_type="bidi_stream"}"#,
+    r#"grpc_server_handled_total{grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}"#,
+    r#"grpc_server_started_total{grpc_service="etcdserverpb.Lease",grpc_type="bidi_stream"}"#,
+    r#"grpc_server_started_total{grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}"#,
+    r#"grpc_server_handled_total{grpc_type="unary",grpc_code="Unavailable"}"#,
+    r#"grpc_server_started_total{grpc_type="unary"}"#,
+    "process_resident_memory_bytes",
+];
+
 /// The timeout for values of all alerts. etcd measures the round trips between members every 30 s,
 /// and a rate needs two measurements.
 const VALUES_TIMEOUT: Duration = PATIENCE.saturating_mul(3);
@@ -38,6 +59,11 @@ fn alerts_have_values_and_report_lost_members() {
             });
             println!("{}: {values:?} in {comparison}", rule.alert);
         }
+    }
+    for series in DASHBOARD {
+        eventually(PATIENCE, series, || {
+            prometheus.compare(&format!("{series} >= 0"), clients.len())
+        });
     }
 
     let expect = |expected: &[&str]| {

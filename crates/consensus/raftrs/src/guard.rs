@@ -168,7 +168,8 @@ impl Raftrs {
     }
 
     /// Whether the snapshot can replace this member's log. Its configuration must be valid and
-    /// contain this member, and it must agree with the committed entries.
+    /// contain this member, and it must agree with the committed entries. A snapshot below the
+    /// commit index passes with any configuration.
     fn can_hold(&self, marker: &Marker) -> bool {
         let Marker { position: Position { term, index }, conf_state } = marker;
         let log = &self.raw.raft.raft_log;

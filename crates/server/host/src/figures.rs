@@ -47,9 +47,9 @@ pub struct Figures {
     pub(crate) engine: Engine,
     pub(crate) keyspace: Keyspace,
     pub(crate) leases: Leases,
-    /// The events that watch streams have received.
+    /// The events that were taken from the queues of watch streams.
     pub(crate) events: Counter,
-    /// Those that wait until their client takes them.
+    /// The events that are still in these queues.
     pub(crate) events_pending: Gauge,
     pub(crate) compactions: Compactions,
     /// Hashing everything that is stored.

@@ -1,4 +1,4 @@
-//! Batch numbers for engines whose store may lose its last batches without noticing.
+//! Numbers the batches, so that an engine detects when its store has lost the last ones.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -153,7 +153,7 @@ impl Laid {
             return;
         }
         self.close();
-        // Doubles the total capacity, as a vector does.
+        // The new piece is as large as all earlier ones together, within the limits.
         let piece = match self.bytes {
             0 => 0,
             gathered => gathered.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX),

@@ -247,7 +247,11 @@ impl Settings {
                 Err(error) => wrong = Some(format!("invalid value {value:?} for {name}: {error}")),
             }
         }
-        let unknown = variables.into_iter().map(|(name, value)| format!("{name}={value}"));
+        let unknown = variables.into_iter().map(|(name, value)| {
+            // Images of etcd have variables of their own, such as `ETCD_ROOT_PASSWORD`.
+            let is_secret = ["PASS", "SECRET"].iter().any(|word| name.contains(word));
+            format!("{name}={}", if is_secret { HIDDEN } else { &value })
+        });
         self.remarks.extend(unknown.map(Remark::UnknownVariable));
         wrong.map_or(Ok(()), |wrong| Err(Misuse::Refused(wrong)))
     }

@@ -227,3 +227,10 @@ fn the_table_is_sound() {
     assert!(matches!(read("-h"), Ok(Invocation::Help)));
     assert!(matches!(read("--version"), Ok(Invocation::Version)));
 }
+
+#[test]
+fn unknown_variables_show_no_password() {
+    let variable = ("ETCD_ROOT_PASSWORD".to_owned(), "secret".to_owned());
+    let Ok(Invocation::Run(settings)) = parse([], [variable]) else { panic!("it only warns") };
+    assert_eq!(settings.remarks, [Remark::UnknownVariable("ETCD_ROOT_PASSWORD=(hidden)".into())]);
+}
