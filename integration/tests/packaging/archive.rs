@@ -11,7 +11,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 32] = [
+const CONTENTS: [&str; 34] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -30,8 +30,10 @@ const CONTENTS: [&str; 32] = [
     "completions/etcdutl.zsh",
     "docs/authentication.md",
     "docs/backup.md",
+    "docs/clustering.md",
     "docs/compatibility.md",
     "docs/decisions.md",
+    "docs/diagnostics.md",
     "docs/embedding.md",
     "docs/install.md",
     "docs/operations.md",

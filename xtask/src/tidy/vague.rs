@@ -73,7 +73,7 @@ mod tests {
     fn words_above_the_limit_are_reported() {
         let comments = "// Whoever\n".repeat(LIMIT - 1);
         assert_eq!(places(&comments, "nobody"), [""; 0]);
-        let places = places(&comments, "nobody\n(Somebody)");
+        let places = places(&"// Whoever\n".repeat(LIMIT), "\n(Somebody)");
         assert_eq!(places.len(), LIMIT + 1);
         assert_eq!((places[0].as_str(), places[LIMIT].as_str()), ("a.rs:1", "b.md:2"));
     }
