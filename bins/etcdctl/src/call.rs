@@ -46,6 +46,11 @@ impl Call {
         self.logged_in(self.session()?.client.clone())
     }
 
+    /// A client of another cluster. It has logged in.
+    pub(crate) fn client_with(&self, settings: &Settings) -> Result<Client, Failure> {
+        self.logged_in(new_client(settings, &self.session()?.runtime)?)
+    }
+
     /// The settings that all commands share.
     pub(crate) fn settings(&self) -> Result<&Settings, Failure> {
         Ok(&self.session()?.settings)
@@ -124,23 +129,25 @@ impl Session {
             .enable_all()
             .build()
             .map_err(|error| Failure::new(Exit::BadConnection, error.to_string()))?;
-        let options = Options {
-            endpoints: settings.endpoints.clone(),
-            tls: settings.tls.clone(),
-            credentials: settings.credentials.clone(),
-            connect_timeout: settings.dial_timeout,
-            timeout: Some(settings.command_timeout),
-            keep_alive_every: settings.keep_alive_every,
-            keep_alive_timeout: settings.keep_alive_timeout,
-            receive_bytes_max: settings.receive_bytes_max,
-            send_bytes_max: settings.send_bytes_max,
-        };
-        let on_runtime = runtime.enter();
-        let client = Client::new(options).map_err(no_client)?;
-        // This guard borrows the runtime, which moves into the session.
-        drop(on_runtime);
+        let client = new_client(&settings, &runtime)?;
         Ok(Self { settings, runtime, client })
     }
+}
+
+fn new_client(settings: &Settings, runtime: &Runtime) -> Result<Client, Failure> {
+    let options = Options {
+        endpoints: settings.endpoints.clone(),
+        tls: settings.tls.clone(),
+        credentials: settings.credentials.clone(),
+        connect_timeout: settings.dial_timeout,
+        timeout: Some(settings.command_timeout),
+        keep_alive_every: settings.keep_alive_every,
+        keep_alive_timeout: settings.keep_alive_timeout,
+        receive_bytes_max: settings.receive_bytes_max,
+        send_bytes_max: settings.send_bytes_max,
+    };
+    let _on_runtime = runtime.enter();
+    Client::new(options).map_err(no_client)
 }
 
 /// The failure if the client cannot be created.

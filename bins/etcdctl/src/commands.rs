@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod concurrency;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;
+pub(crate) mod inspect;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;

@@ -3,6 +3,7 @@
 use cmdline::complete;
 
 use crate::call::Call;
+use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
     auth, backup, concurrency, downgrade, endpoint, kv, lease, maintenance, member, own, role,
     snapshot, txn, user, watch,
@@ -19,8 +20,9 @@ pub(crate) static ROOT: Command = Command::group(
 )
 .shared(&FLAGS);
 
-static GROUPS: [(&str, &[Command]); 5] = [
+static GROUPS: [(&str, &[Command]); 6] = [
     ("Keys and leases:", &KEYS),
+    ("Inspecting and copying keys:", &INSPECT),
     ("Cluster and members:", &CLUSTER),
     ("Locks and elections:", &CONCURRENCY),
     ("Users and roles:", &AUTH),
@@ -112,6 +114,58 @@ static LEASE: [Command; 5] = [
         lease::timetolive,
     )
     .flags(&lease::TIMETOLIVE_FLAGS),
+];
+
+static INSPECT: [Command; 6] = [
+    Command::new(
+        "diff",
+        "[prefix]",
+        "Lists the keys that differ between two revisions or two clusters.\n\n\
+         The signs are + for an added key, - for a removed one, and ~ for another value or lease.",
+        diff::diff,
+    )
+    .flags(&diff::FLAGS),
+    Command::new(
+        "du",
+        "[prefix]",
+        "Shows the keys and bytes below each prefix, sorted by size.\n\n\
+         The numbers of keys are exact. Sizes with ~ are estimated from a sample.",
+        usage::du,
+    )
+    .flags(&usage::DU_FLAGS),
+    Command::new(
+        "export",
+        "[prefix]",
+        "Writes keys with their values and leases as JSON lines.",
+        export::export,
+    )
+    .flags(&export::FLAGS),
+    Command::new(
+        "import",
+        "<filename>",
+        "Writes the keys from a file of JSON lines; - means standard input.\n\n\
+         A line looks like {\"key\":\"a\",\"value\":\"1\"}. All lines are checked first. Only\n\
+         keys that differ are written, so the command is safe to repeat.",
+        import::import,
+    )
+    .flags(&import::FLAGS),
+    Command::new(
+        "top",
+        "",
+        "Shows the prefixes and clients with the most requests, bytes or watchers.\n\n\
+         It sums the traffic of all endpoints. It needs etcdd, and the role root.",
+        top::top,
+    )
+    .flags(&top::FLAGS)
+    .shared(&endpoint::CLUSTER_FLAG),
+    Command::new(
+        "tree",
+        "[prefix]",
+        "Draws the prefixes and keys as a tree, with their sizes.\n\n\
+         The numbers of keys are exact. Sizes with ~ are estimated from a sample.",
+        usage::tree,
+    )
+    .flags(&usage::TREE_FLAGS),
 ];
 
 static CLUSTER: [Command; 8] = [

@@ -9,7 +9,7 @@ use prost_build::{Config, Service, ServiceGenerator};
 use protox::prost::Message;
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
     "authpb/auth.proto",
     "etcdserverpb/etcdserver.proto",
     "etcdserverpb/raft_internal.proto",
@@ -24,6 +24,8 @@ const FILES: [&str; 14] = [
     "v3lockpb/v3lock.proto",
     "versionpb/version.proto",
     "walpb/record.proto",
+    // etcdd's own services come last, so that the methods of etcd keep their numbers.
+    "etcdd/inspect/v1/inspect.proto",
 ];
 
 /// The files whose messages are also sent as JSON.

@@ -21,6 +21,7 @@ mod flags;
 mod floods;
 mod frames;
 mod gateway;
+mod inspect;
 mod lagging;
 mod membership;
 mod paths;

@@ -140,7 +140,7 @@ pub(crate) fn script(proof: Proof) -> Script {
     add(ACCOUNTS);
     add(SIGN_IN);
     add(DATA);
-    for method in Method::all() {
+    for method in Method::all().filter(|method| !method.path().starts_with("/etcdd.")) {
         let name = name_of(method);
         let requests = requests(&name);
         for (number, caller) in proof.callers().iter().enumerate() {

@@ -11,7 +11,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 34] = [
+const CONTENTS: [&str; 35] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -35,6 +35,7 @@ const CONTENTS: [&str; 34] = [
     "docs/decisions.md",
     "docs/diagnostics.md",
     "docs/embedding.md",
+    "docs/inspecting.md",
     "docs/install.md",
     "docs/operations.md",
     "docs/performance.md",

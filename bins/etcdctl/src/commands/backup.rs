@@ -46,7 +46,7 @@ const REVISION: Flag = Flag::new("rev", Kind::Int, "use exactly this revision");
 const TIME: Flag = Flag::new("time", Kind::String, "use the last backup up to this RFC 3339 time");
 
 /// etcd's limit for the TTL of a lease.
-const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
+pub(super) const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
 pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     let (store, retention) = (only_store(call, "save")?, retention(call)?);

@@ -9,6 +9,7 @@ use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::watch_client::WatchClient;
+use proto::inspectpb::inspect_client::InspectClient;
 use tls::Connector;
 use tonic::transport::{Channel, Endpoint};
 use urls::Target;
@@ -165,6 +166,12 @@ impl Link {
 
     pub(crate) fn cluster(&self) -> ClusterClient<Channel> {
         ClusterClient::new(self.channel.clone())
+            .max_decoding_message_size(self.receive_bytes_max)
+            .max_encoding_message_size(self.send_bytes_max)
+    }
+
+    pub(crate) fn inspect(&self) -> InspectClient<Channel> {
+        InspectClient::new(self.channel.clone())
             .max_decoding_message_size(self.receive_bytes_max)
             .max_encoding_message_size(self.send_bytes_max)
     }

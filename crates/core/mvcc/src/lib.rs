@@ -55,6 +55,7 @@ mod size;
 mod store;
 mod stretch;
 mod tables;
+mod usage;
 
 #[cfg(test)]
 mod tests;
@@ -75,3 +76,4 @@ pub use record::{Meta, Record};
 pub use revision::RevisionKey;
 pub use store::{Snapshot, Store};
 pub use tables::{KEY_BYTES_MAX, KEY_TABLES};
+pub use usage::Usage;

@@ -5,8 +5,9 @@ use core::mem;
 
 use backend::Fault;
 use bytes::Bytes;
-use mvcc::{Crc32c, HashScope};
+use mvcc::{Crc32c, HashScope, Interval, Usage};
 use proto::etcdserverpb::{HashKvResponse, RangeRequest, TxnRequest};
+use proto::inspectpb::{UsageRequest, UsageResponse};
 use proto::spliced::{RangeResponse, TxnResponse};
 use units::{LeaseId, Revision};
 
@@ -24,6 +25,24 @@ pub fn range(
     request: &RangeRequest,
 ) -> Result<Result<RangeResponse, Refusal>, Fault> {
     crate::range::range(&published.snapshot.reader(), request)
+}
+
+/// Measures an interval of keys.
+///
+/// # Errors
+///
+/// A fault of the engine. The inner error is a revision that cannot be read.
+pub fn usage(
+    published: &Published,
+    request: &UsageRequest,
+) -> Result<Result<UsageResponse, Refusal>, Fault> {
+    let reader = published.snapshot.reader();
+    let interval = Interval::new(request.key.clone(), request.range_end.clone());
+    let Usage { keys, bytes, estimated } = match reader.resolve(Revision(request.revision)) {
+        Ok(at) => reader.usage(&interval, at)?,
+        Err(refused) => return Ok(Err(refused.into())),
+    };
+    Ok(Ok(UsageResponse { header: header(reader.newest()), keys, bytes, estimated }))
 }
 
 /// Answers a transaction that [only reads](crate::is_read_only) and has passed

@@ -21,6 +21,16 @@ pub mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
 }
 
+/// The nesting follows the name of the package, because generated paths are relative.
+pub(crate) mod etcdd {
+    pub(crate) mod inspect {
+        /// etcdd's own service for sizes and traffic, package `etcdd.inspect.v1`.
+        pub mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/etcdd.inspect.v1.rs"));
+        }
+    }
+}
+
 /// Leases: the stored form, and the requests about them between members.
 pub mod leasepb {
     include!(concat!(env!("OUT_DIR"), "/leasepb.rs"));

@@ -11,7 +11,7 @@
 //! # Invariants
 //!
 //! - `proto/` and etcd 3.7 agree in every name, number, type, label, default and presence. A test
-//!   compares them with a table of etcd's own descriptors.
+//!   compares them with a table of etcd's own descriptors. Only `proto/etcdd/` is an addition.
 //! - No decoded message is nested so deeply that it overflows a stack. Messages with deeper nesting
 //!   are rejected.
 //! - No message shows a password, the hash of one, or a token in its `Debug` output.
@@ -37,9 +37,11 @@ mod nesting;
 mod reason;
 mod secrets;
 pub mod spliced;
+mod traffic;
 mod version;
 
 pub use gateway::DESCRIPTORS;
+pub use generated::etcdd::inspect::v1 as inspectpb;
 pub use generated::{
     authpb, etcdserverpb, health, leasepb, membershippb, mvccpb, raftpb, snappb, v3electionpb,
     v3lockpb, walpb,

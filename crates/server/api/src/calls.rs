@@ -142,7 +142,7 @@ macro_rules! stream {
             service.admit($method, &caller).await?;
             service.$handler(&caller, request).await
         };
-        $routes.stream($method, $request, answer).await
+        $routes.stream($method, $caller, $request, answer).await
     }};
 }
 
@@ -220,6 +220,9 @@ calls! {
 
     LockLock voter Keys seldom(lock);
     LockUnlock voter Keys seldom(unlock);
+
+    InspectUsage voter Keys seldom(usage);
+    InspectTop any Root stream(top);
 }
 
 /// Whether this is one of etcd's services.

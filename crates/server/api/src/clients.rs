@@ -20,6 +20,7 @@ use tower_service::Service as Tower;
 use tracing::warn;
 
 use crate::access::Access;
+use crate::activity::{received, sent};
 use crate::caller::{Caller, Connection};
 use crate::calls::{Streams, streams};
 use crate::codec::Counted;
@@ -193,7 +194,9 @@ impl Routes {
         }
         match answer {
             Ok(answer) if streams(method) == Streams::None => {
-                monitor.sent(method, answer.body().message_bytes());
+                let bytes = answer.body().message_bytes();
+                monitor.sent(method, bytes);
+                self.service.activity.count_client(&caller.connection, || sent(bytes));
                 call.end(Code::Ok);
                 answer.map(|body| body.counted(&caller.connection))
             }
@@ -222,6 +225,7 @@ impl Routes {
         let (message, bytes) =
             unary::request(request.into_body(), bytes_max, &caller.connection.room).await?;
         self.service.monitor.received(method, bytes);
+        self.service.activity.count_client(&caller.connection, || received(bytes));
         self.service.admit(method, caller).await?;
         Ok(message)
     }
@@ -230,6 +234,7 @@ impl Routes {
     pub(crate) fn stream<M, A, B, F>(
         &self,
         method: Method,
+        caller: &Caller,
         request: Request<B>,
         answer: impl FnOnce(M) -> F + Send + 'static,
     ) -> Answering
@@ -240,7 +245,7 @@ impl Routes {
         B::Error: Into<axum::BoxError>,
         F: Future<Output = Result<Answers<A>, Status>> + Send + 'static,
     {
-        let mut grpc = self.grpc(method);
+        let mut grpc = self.grpc(method, caller);
         let (answer, request) = (Handler(Some(answer)), boxed(request));
         Box::pin(async move { begun(grpc.server_streaming(answer, request).await) })
     }
@@ -260,19 +265,19 @@ impl Routes {
         B::Error: Into<axum::BoxError>,
         F: Future<Output = Result<Answers<A>, Status>> + Send + 'static,
     {
-        let mut grpc = self.grpc(method);
+        let mut grpc = self.grpc(method, caller);
         let request = boxed(request).map(|body| Messages::new(body, &caller.connection));
         let answer = Handler(Some(answer));
         Box::pin(async move { begun(grpc.streaming(answer, request).await) })
     }
 
-    fn grpc<A, M>(&self, method: Method) -> Grpc<Counted<ProstCodec<A, M>>>
+    fn grpc<A, M>(&self, method: Method, caller: &Caller) -> Grpc<Counted<ProstCodec<A, M>>>
     where
         A: Message + 'static,
         M: Message + Default + 'static,
     {
         let bytes_max = self.service.options.message_bytes_max();
-        let codec = Counted::new(ProstCodec::default(), &self.service.monitor, method);
+        let codec = Counted::new(ProstCodec::default(), &self.service, method, caller);
         Grpc::new(codec).apply_max_message_size_config(Some(bytes_max), None)
     }
 }

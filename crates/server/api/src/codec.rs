@@ -7,18 +7,34 @@ use proto::Method;
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
+use crate::activity::{Activity, received, sent};
+use crate::caller::{Caller, Connection};
 use crate::monitor::Monitor;
+use crate::service::Service;
 
 /// A codec, or one half of it, whose messages are counted.
 pub(crate) struct Counted<C> {
     codec: C,
     monitor: Arc<Monitor>,
+    activity: Arc<Activity>,
+    connection: Arc<Connection>,
     method: Method,
 }
 
 impl<C> Counted<C> {
-    pub(crate) fn new(codec: C, monitor: &Arc<Monitor>, method: Method) -> Self {
-        Self { codec, monitor: Arc::clone(monitor), method }
+    pub(crate) fn new(codec: C, service: &Service, method: Method, caller: &Caller) -> Self {
+        let (monitor, activity) = (Arc::clone(&service.monitor), Arc::clone(&service.activity));
+        Self { codec, monitor, activity, connection: Arc::clone(&caller.connection), method }
+    }
+
+    fn half<H>(&mut self, of: impl FnOnce(&mut C) -> H) -> Counted<H> {
+        Counted {
+            codec: of(&mut self.codec),
+            monitor: Arc::clone(&self.monitor),
+            activity: Arc::clone(&self.activity),
+            connection: Arc::clone(&self.connection),
+            method: self.method,
+        }
     }
 }
 
@@ -29,11 +45,11 @@ impl<C: Codec> Codec for Counted<C> {
     type Decoder = Counted<C::Decoder>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        Counted::new(self.codec.encoder(), &self.monitor, self.method)
+        self.half(C::encoder)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        Counted::new(self.codec.decoder(), &self.monitor, self.method)
+        self.half(C::decoder)
     }
 }
 
@@ -44,7 +60,9 @@ impl<E: Encoder<Error = Status>> Encoder for Counted<E> {
     fn encode(&mut self, item: E::Item, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
         let room = buffer.remaining_mut();
         self.codec.encode(item, buffer)?;
-        self.monitor.streamed_out(self.method, room - buffer.remaining_mut());
+        let bytes = room - buffer.remaining_mut();
+        self.monitor.streamed_out(self.method, bytes);
+        self.activity.count_client(&self.connection, || sent(bytes));
         Ok(())
     }
 
@@ -59,6 +77,7 @@ impl<D: Decoder<Error = Status>> Decoder for Counted<D> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<D::Item>, Status> {
         self.monitor.streamed_in(self.method, buffer.remaining());
+        self.activity.count_client(&self.connection, || received(buffer.remaining()));
         self.codec.decode(buffer)
     }
 

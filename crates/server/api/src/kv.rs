@@ -15,6 +15,7 @@ use state::{Command, Published, RangeStream, StreamRefusal, check, permit, read}
 use tonic::Status;
 use units::Revision;
 
+use crate::activity::{received, sent};
 use crate::caller::Caller;
 use crate::error;
 use crate::identify::Identity;
@@ -39,6 +40,7 @@ impl Service {
         reading.end_range(&request, &answer);
         let mut response = answer?;
         self.complete(&mut response.header);
+        self.activity.count(&request.key, &request, &response);
         Ok(response)
     }
 
@@ -60,12 +62,14 @@ impl Service {
         let identity = self.identify(caller).await?;
         let permitted = permit::range(&self.handle.published(), identity.caller(), &request);
         permitted.map_err(error::of_refusal)?;
+        let key = request.key.clone();
+        self.activity.count_key(&key, || received(request.encoded_len()));
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
         // The first chunk fixes the revision of all chunks, and the client can delay it. So its
         // read checks the permission again.
         let mut unchecked = Some((identity, request));
         let chunks = stream::try_unfold((Some(range), None), move |(range, unsent)| {
-            let unchecked = unchecked.take();
+            let (unchecked, key) = (unchecked.take(), key.clone());
             let (service, connection) = (service.clone(), Arc::clone(&connection));
             async move {
                 // The former chunk counts until the client has room for the next one.
@@ -74,6 +78,7 @@ impl Service {
                 let Some((chunk, rest)) = service.chunk(range, unchecked).await? else {
                     return Ok(None);
                 };
+                service.activity.count_key(&key, || sent(chunk.encoded_len()));
                 let unsent = Unsent::new(&connection, Kind::Answer, chunk.encoded_len());
                 Ok(Some((chunk, (rest, unsent))))
             }
@@ -88,10 +93,14 @@ impl Service {
     ) -> Result<PutResponse, Status> {
         check::put(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("put", &request);
+        let kept = self.activity.keep(&request);
         let header = self.identify(caller).await?.header();
         let proposed = self.propose(Command { header, put: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Put);
         self.complete(&mut response.header);
+        if let Some(request) = kept {
+            self.activity.count(&request.key, &request, &response);
+        }
         Ok(response)
     }
 
@@ -102,10 +111,14 @@ impl Service {
     ) -> Result<DeleteRangeResponse, Status> {
         check::delete_range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("delete_range", &request);
+        let kept = self.activity.keep(&request);
         let (header, delete_range) = (self.identify(caller).await?.header(), Some(request));
         let proposed = self.propose(Command { header, delete_range, ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, DeleteRange);
         self.complete(&mut response.header);
+        if let Some(request) = kept {
+            self.activity.count(&request.key, &request, &response);
+        }
         Ok(response)
     }
 
@@ -116,6 +129,7 @@ impl Service {
     ) -> Result<TxnResponse, Status> {
         check::txn(&request, self.options.txn_ops_max).map_err(error::of_invalid)?;
         let _step = caller.traces.step("txn", &request);
+        let kept = self.activity.keep(&request);
         let mut response = if state::is_read_only(&request) {
             let reading = Reading::begin(self.handle.figures(), self.options.slow_read);
             let answer = self.read_txn(caller, &request).await;
@@ -128,6 +142,9 @@ impl Service {
             expect_outcome!(proposed.await?, Txn)
         };
         self.complete(&mut response.header);
+        if let Some(request) = kept {
+            self.activity.count_txn(&request, &response);
+        }
         Ok(response)
     }
 

@@ -31,6 +31,7 @@
 //! [`Api`], then `calls.rs` and `kv.rs`. The error texts are in `error.rs`.
 
 mod access;
+mod activity;
 mod caller;
 mod calls;
 mod clients;
@@ -45,6 +46,7 @@ mod gateway;
 mod health;
 mod http;
 mod identify;
+mod inspect;
 mod kv;
 mod lease;
 mod locks;

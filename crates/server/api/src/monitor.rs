@@ -379,8 +379,9 @@ impl Calls {
     fn show(&self, page: &mut Page, method: Method) {
         let (service, name) = method.path()[1..].split_once('/').expect("a path has two parts");
         let started = self.counts.sum(|counts| counts.started.get());
-        // As in etcd, these services appear with their first call.
-        if started == 0 && matches!(service, "v3lockpb.Lock" | "v3electionpb.Election") {
+        // As in etcd, these services appear with their first call. So do etcdd's own.
+        let is_late = matches!(service, "v3lockpb.Lock" | "v3electionpb.Election");
+        if started == 0 && (is_late || service.starts_with("etcdd.")) {
             return;
         }
         let kind = match streams(method) {

@@ -17,6 +17,7 @@ use units::NodeId;
 use urls::Scheme;
 
 use crate::access::Access;
+use crate::activity::Activity;
 use crate::clients::Clients;
 use crate::ends::Ends;
 use crate::identify::Logins;
@@ -74,6 +75,7 @@ pub(crate) struct Service {
     pub(crate) downloads: Arc<Semaphore>,
     pub(crate) renewable: Renewable,
     pub(crate) monitor: Arc<Monitor>,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) facts: Arc<Facts>,
     pub(crate) tracers: Arc<[Arc<dyn Tracer>]>,
 }
@@ -92,8 +94,20 @@ impl Service {
         let (logins, monitor) = (Arc::new(logins), Arc::new(Monitor::new(options.metrics)));
         let (locks, renewable) = (Locks::new(), Renewable::default());
         let downloads = Arc::new(Semaphore::new(DOWNLOADS_MAX));
-        let (facts, tracers) = (Arc::default(), Arc::default());
-        Self { handle, options, ends, logins, locks, downloads, renewable, monitor, facts, tracers }
+        let (activity, facts, tracers) = Default::default();
+        Self {
+            handle,
+            options,
+            ends,
+            logins,
+            locks,
+            downloads,
+            renewable,
+            monitor,
+            activity,
+            facts,
+            tracers,
+        }
     }
 
     /// The member's state for the checks in `gate.rs`.

@@ -18,6 +18,7 @@ use tonic::{Status, Streaming};
 use units::Revision;
 use watch::{Body, Create, Filters, Picked, WatchId};
 
+use crate::activity::{Watchers, received};
 use crate::caller::Caller;
 use crate::ends::StreamEnd;
 use crate::monitor::{Sent, note_broken};
@@ -65,7 +66,7 @@ impl Service {
             end: self.ends.of(caller),
             requests,
             changes: self.handle.watch().map_err(error::of_host)?,
-            creating: 0,
+            watchers: Watchers::new(&self.activity, &caller.connection),
             denied: None,
             encoded: VecDeque::new(),
             unsent: None,
@@ -81,8 +82,7 @@ struct Watching {
     requests: Option<Streaming<WatchRequest>>,
     changes: WatchStream,
     end: StreamEnd,
-    /// Watchers that are asked for and neither created nor refused.
-    creating: usize,
+    watchers: Watchers,
     /// The refusal of a watcher, until all earlier watchers are answered. Clients match the answers
     /// to their requests by their order.
     denied: Option<WatchResponse>,
@@ -107,14 +107,16 @@ impl Watching {
         // The client has room for the next message, so it has received most of the former one.
         self.unsent = None;
         loop {
-            self.encoded.extend(self.denied.take_if(|_| self.creating == 0));
+            self.encoded.extend(self.denied.take_if(|_| self.watchers.creating() == 0));
             if let Some(response) = self.encoded.pop_front() {
                 let connection = &self.caller.connection;
                 connection.room.to_send(Kind::Changes).await;
-                self.unsent = Unsent::new(connection, Kind::Changes, response.encoded_len());
+                let bytes = response.encoded_len();
+                self.watchers.count_sent(WatchId(response.watch_id), bytes);
+                self.unsent = Unsent::new(connection, Kind::Changes, bytes);
                 return Ok(response);
             }
-            let accepts = self.creating < CREATING_MAX && self.denied.is_none();
+            let accepts = self.watchers.creating() < CREATING_MAX && self.denied.is_none();
             // `select!` drops the branches that lose. No message is lost, because each branch takes
             // its message only when it completes.
             tokio::select! {
@@ -163,6 +165,7 @@ impl Watching {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 let _step = self.caller.traces.step("watch", &request);
+                self.service.activity.count_key(&request.key, || received(request.encoded_len()));
                 let filtered = |kind| request.filters.contains(&i32::from(kind));
                 self.changes.create(Create {
                     id: WatchId(request.watch_id),
@@ -170,14 +173,14 @@ impl Watching {
                         puts: filtered(FilterType::Noput),
                         deletes: filtered(FilterType::Nodelete),
                     },
-                    key: request.key,
+                    key: request.key.clone(),
                     range_end: request.range_end,
                     start: Revision(request.start_revision),
                     previous: request.prev_kv,
                     progress: request.progress_notify,
                     fragment: request.fragment,
                 })?;
-                self.creating += 1;
+                self.watchers.requested(request.key);
                 Ok(())
             }
             Some(RequestUnion::CancelRequest(request)) => {
@@ -189,9 +192,7 @@ impl Watching {
     }
 
     async fn encode(&mut self, response: watch::Response) -> Result<(), Status> {
-        if matches!(response.body, Body::Created | Body::Refused(_)) {
-            self.creating -= 1;
-        }
+        self.watchers.answered(response.id, &response.body);
         let (began, sent) = (Instant::now(), Sent::of(&response));
         let handle = &self.service.handle;
         let header = self.service.header_without_revision();

@@ -226,6 +226,7 @@ fn facts_of_proto() -> Facts {
     compiler.open_files(protos(root.as_ref())).expect("the files compile");
     let pool = compiler.descriptor_pool();
     let files = pool.files().filter(|file| file.package_name() != "google.protobuf");
+    let files = files.filter(|file| !file.name().starts_with("etcdd/"));
     facts_of_table(&Table { files: files.map(|file| read_file(&pool, &file)).collect() })
 }
 

@@ -24,7 +24,12 @@ fn a_learner_answers_few_calls() {
     let none = HeaderMap::new();
     let answered = Method::all().filter(|method| admit(*method, &none, learner).is_ok());
     // Only serializable ranges are answered. `Service::range` checks that.
-    let own = [Method::KvRange, Method::MaintenanceStatus, Method::MaintenanceSnapshot];
+    let own = [
+        Method::KvRange,
+        Method::MaintenanceStatus,
+        Method::MaintenanceSnapshot,
+        Method::InspectTop,
+    ];
     assert_eq!(answered.collect::<Vec<_>>(), own);
     let status = admit(Method::KvPut, &none, learner).expect_err("it is a learner");
     assert_eq!(status.code(), Code::FailedPrecondition);

@@ -1,0 +1,73 @@
+//! The commands that inspect and copy keys. etcd's `etcdctl` does not have them.
+
+pub(crate) mod diff;
+pub(crate) mod export;
+pub(crate) mod import;
+pub(crate) mod top;
+pub(crate) mod usage;
+
+mod cursor;
+mod kubernetes;
+mod lines;
+mod report;
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use client::{Code, Error};
+
+use crate::call::Call;
+use crate::failure::Failure;
+use crate::flags::{Flag, Kind};
+
+const SEPARATOR: Flag =
+    Flag::new("separator", Kind::String, "character that ends each level of a key").default("/");
+
+/// The largest `--depth`. It bounds the recursion of `du` and `tree`.
+const DEPTH_MAX: i64 = 64;
+
+/// The argument of a command; empty if there is none.
+fn prefix(call: &Call, command: &str) -> Result<Bytes, Failure> {
+    match call.arguments() {
+        [] => Ok(Bytes::new()),
+        [prefix] => Ok(prefix.clone().into()),
+        _ => Err(Failure::arguments(format!("{command} expects at most one argument [prefix]"))),
+    }
+}
+
+fn separator(call: &Call) -> Result<u8, Failure> {
+    match call.flags.string("separator").as_bytes() {
+        [separator] => Ok(*separator),
+        _ => Err(Failure::arguments("--separator must be one ASCII character")),
+    }
+}
+
+/// The value of a flag that must be within a range.
+fn number<T: TryFrom<i64>>(
+    call: &Call,
+    flag: &str,
+    range: RangeInclusive<i64>,
+) -> Result<T, Failure> {
+    let value = Some(call.flags.int(flag)).filter(|value| range.contains(value));
+    value.and_then(|value| T::try_from(value).ok()).ok_or_else(|| {
+        Failure::arguments(match range.into_inner() {
+            (min, i64::MAX) => format!("--{flag} must be at least {min}"),
+            (min, max) => format!("--{flag} must be {min} to {max}"),
+        })
+    })
+}
+
+/// The value of a flag for which 0 means no limit.
+fn limit(call: &Call, flag: &str) -> Result<usize, Failure> {
+    number(call, flag, 0..=i64::MAX).map(|limit| if limit == 0 { usize::MAX } else { limit })
+}
+
+/// Whether the server does not have the service `Inspect`.
+fn is_unimplemented(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: Code::Unimplemented, .. })
+}
+
+/// Begins the message of a failure with what has failed.
+fn explained(what: &str, failure: Failure) -> Failure {
+    Failure { message: failure.message.map(|why| format!("{what}: {why}")), ..failure }
+}

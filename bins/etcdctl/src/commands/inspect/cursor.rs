@@ -1,0 +1,104 @@
+//! Reads keys in order, page by page, at one revision.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use client::{Client, Get, Keys, prefix_end};
+use proto::etcdserverpb::RangeResponse;
+use proto::mvccpb::KeyValue;
+
+use super::explained;
+use crate::call::Call;
+use crate::failure::Failure;
+
+/// Keys in a page. Kubernetes lists with the same limit.
+const PAGE_KEYS_MAX: usize = 500;
+/// The intended size of a page. A range has no limit in bytes, so the sizes in each page decide the
+/// number of keys in the next.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// The keys of a cluster at one revision.
+pub(super) struct View<'a> {
+    pub(super) call: &'a Call,
+    pub(super) client: Client,
+    pub(super) revision: i64,
+}
+
+/// A position among the keys with a prefix.
+pub(super) struct Cursor<'a> {
+    view: &'a View<'a>,
+    page: VecDeque<KeyValue>,
+    /// Where the next page starts; `None` after the last page.
+    start: Option<Bytes>,
+    prefix: Bytes,
+    page_keys: usize,
+}
+
+/// The keys with a prefix, from `start` on.
+pub(super) fn rest(prefix: &[u8], start: &Bytes) -> Keys {
+    if start.is_empty() { Keys::all() } else { Keys::range(start.clone(), prefix_end(prefix)) }
+}
+
+/// The length of a key and its value.
+pub(super) fn size(record: &KeyValue) -> usize {
+    record.key.len() + record.value.len()
+}
+
+impl<'a> View<'a> {
+    /// Checks that the prefix can be read at the revision; 0 means the current one.
+    pub(super) fn open(
+        call: &'a Call,
+        client: Client,
+        prefix: &Bytes,
+        revision: i64,
+    ) -> Result<Self, Failure> {
+        let mut view = Self { call, client, revision };
+        let header = view.get(Get::new(rest(prefix, prefix)).count_only())?.header;
+        if revision == 0 {
+            view.revision = header.unwrap_or_default().revision;
+        }
+        Ok(view)
+    }
+
+    pub(super) fn get(&self, get: Get) -> Result<RangeResponse, Failure> {
+        self.call.answer(self.client.get(get.revision(self.revision))).map_err(|failure| {
+            let endpoints = self.client.endpoints().join(",");
+            let what = match self.revision {
+                0 => format!("cannot read from {endpoints}"),
+                revision => format!("cannot read revision {revision} from {endpoints}"),
+            };
+            explained(&what, failure)
+        })
+    }
+
+    /// A cursor before the first key with this prefix.
+    pub(super) fn cursor(&self, prefix: &Bytes) -> Cursor<'_> {
+        let (start, prefix) = (Some(prefix.clone()), prefix.clone());
+        Cursor { view: self, page: VecDeque::new(), start, prefix, page_keys: 1 }
+    }
+}
+
+impl Cursor<'_> {
+    pub(super) fn next(&mut self) -> Result<Option<KeyValue>, Failure> {
+        if let Some(start) = self.start.take_if(|_| self.page.is_empty()) {
+            let get = Get::new(rest(&self.prefix, &start)).limit(self.page_keys as i64);
+            let RangeResponse { kvs, more, .. } = self.view.get(get)?;
+            let last = kvs.last().filter(|_| more);
+            self.start = last.map(|last| [&last.key[..], b"\0"].concat().into());
+            let fitting = PAGE_BYTES * kvs.len() / kvs.iter().map(size).sum::<usize>().max(1);
+            self.page_keys = fitting.min(self.page_keys * 4).clamp(1, PAGE_KEYS_MAX);
+            self.page = kvs.into();
+        }
+        Ok(self.page.pop_front())
+    }
+
+    /// Skips all keys before `key`.
+    pub(super) fn seek(&mut self, key: Bytes) {
+        self.page.drain(..self.page.partition_point(|record| record.key < key));
+        if let Some(start) = self.start.as_mut().filter(|start| **start < key) {
+            *start = key;
+            // Most keys of a larger page would probably be skipped, too.
+            self.page_keys = 1;
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! `diff`: the keys that differ between two revisions or two clusters.
+
+use std::cmp::Ordering;
+
+use client::Client;
+use go::format_size;
+use proto::mvccpb::KeyValue;
+
+use super::cursor::View;
+use super::report::{Cell, Report, escape};
+use super::{explained, kubernetes, number, prefix};
+use crate::call::Call;
+use crate::failure::{Exit, Failure};
+use crate::flags::{Flag, Kind, Parsed};
+use crate::global::{self, Settings};
+use crate::password;
+
+pub(crate) static FLAGS: [Flag; 11] = [
+    Flag::new("exit-code", Kind::Bool, "exit with 1 if there are differences"),
+    Flag::new("from-rev", Kind::Int, "revision of the old side; 0 means the current one"),
+    Flag::new("ignore-leases", Kind::Bool, "compare only keys and values"),
+    Flag::new("to-cacert", Kind::String, "like --cacert, for --to-endpoints"),
+    Flag::new("to-cert", Kind::String, "like --cert, for --to-endpoints"),
+    Flag::new("to-endpoints", Kind::String, "cluster of the new side; by default --endpoints"),
+    Flag::new("to-key", Kind::String, "like --key, for --to-endpoints"),
+    Flag::new("to-password", Kind::String, "like --password, for --to-endpoints"),
+    Flag::new("to-rev", Kind::Int, "revision of the new side; 0 means the current one"),
+    Flag::new("to-user", Kind::String, "like --user, for --to-endpoints"),
+    Flag::new("values", Kind::Bool, "also print the old and the new value"),
+];
+
+/// The global flags that have a twin for the other cluster.
+const CONNECTION: [&str; 6] = ["cacert", "cert", "endpoints", "key", "password", "user"];
+
+const COLUMNS: [&str; 9] = [
+    "change",
+    "key",
+    "object",
+    "old_bytes",
+    "new_bytes",
+    "old_lease",
+    "new_lease",
+    "old_value",
+    "new_value",
+];
+
+pub(crate) fn diff(call: &Call) -> Result<(), Failure> {
+    let prefix = prefix(call, "diff")?;
+    let [from, to] = ["from-rev", "to-rev"].map(|flag| number(call, flag, 0..=i64::MAX));
+    let (from, to) = (from?, to?);
+    if (from, to) == (0, 0) && !call.flags.given("to-endpoints") {
+        return Err(Failure::arguments("diff needs --from-rev, --to-rev or --to-endpoints"));
+    }
+    let mut report = Report::new(call, COLUMNS)?;
+    let other = new_side(call)?;
+    let from = View::open(call, call.client()?, &prefix, from)?;
+    let to = View::open(call, other, &prefix, to)?;
+    let (mut olds, mut news) = (from.cursor(&prefix), to.cursor(&prefix));
+    let (mut old, mut new) = (olds.next()?, news.next()?);
+    let (ignores_leases, mut differs) = (call.flags.bool("ignore-leases"), false);
+    loop {
+        let (order, key) = match (&old, &new) {
+            (Some(old), Some(new)) => (old.key.cmp(&new.key), (&old.key).min(&new.key)),
+            (Some(old), None) => (Ordering::Less, &old.key),
+            (None, Some(new)) => (Ordering::Greater, &new.key),
+            (None, None) => break,
+        };
+        let sides = [&old, &new].map(|side| side.as_ref().filter(|record| record.key == key));
+        let is_equal = matches!(sides, [Some(old), Some(new)]
+            if old.value == new.value && (ignores_leases || old.lease == new.lease));
+        if !is_equal {
+            differs = true;
+            show(call, &mut report, key, sides)?;
+        }
+        if order.is_le() {
+            old = olds.next()?;
+        }
+        if order.is_ge() {
+            new = news.next()?;
+        }
+    }
+    report.finish()?;
+    if differs && call.flags.bool("exit-code") { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+}
+
+/// The client for the new side. Another cluster never receives the credentials of the first.
+fn new_side(call: &Call) -> Result<Client, Failure> {
+    let is_other = call.flags.given("to-endpoints");
+    let mut flags = Parsed::new(&global::FLAGS);
+    for name in CONNECTION {
+        let twin = format!("to-{name}");
+        if call.flags.given(&twin) {
+            if !is_other {
+                return Err(Failure::arguments(format!("--{twin} needs --to-endpoints")));
+            }
+            flags.assign(name, call.flags.string(&twin)).map_err(Failure::arguments)?;
+        }
+    }
+    if !is_other {
+        return call.client();
+    }
+    let client = Settings::read(&flags, [], password::ask).and_then(|other| {
+        let Settings { endpoints, tls, credentials, .. } = other;
+        call.client_with(&Settings { endpoints, tls, credentials, ..call.settings()?.clone() })
+    });
+    client.map_err(|failure| explained("--to-endpoints", failure))
+}
+
+/// Prints a key with its old and its new record.
+fn show(
+    call: &Call,
+    report: &mut Report<9>,
+    key: &[u8],
+    sides: [Option<&KeyValue>; 2],
+) -> Result<(), Failure> {
+    let (sign, change) = match sides {
+        [None, _] => ('+', "added"),
+        [_, None] => ('-', "removed"),
+        _ => ('~', "changed"),
+    };
+    let object = sides.iter().rev().flatten().find_map(|side| kubernetes::describe(&side.value));
+    let values = sides.map(|side| side.filter(|_| call.flags.bool("values")));
+    let leases = sides
+        .map(|side| side.filter(|side| side.lease != 0).map(|side| format!("{:016x}", side.lease)));
+    let summaries = sides.iter().zip(&leases).filter_map(|(side, lease)| {
+        let lease = lease.as_ref().map(|lease| format!(", lease {lease}")).unwrap_or_default();
+        side.map(|side| format_size(side.value.len() as u64) + &lease)
+    });
+    let mut simple = format!("{sign} {}", report.key(key));
+    simple.extend(object.iter().map(|object| format!("  ({})", escape(object.as_bytes()))));
+    simple += &format!("  [{}]", summaries.collect::<Vec<_>>().join(" -> "));
+    for (sign, side) in ['-', '+'].into_iter().zip(values) {
+        simple.extend(side.map(|side| format!("\n    {sign} {}", report.key(&side.value))));
+    }
+    let [old_bytes, new_bytes] =
+        sides.map(|side| side.map_or(Cell::Absent, |side| Cell::Number(side.value.len() as u64)));
+    let [object, old_lease, new_lease] = [&object, &leases[0], &leases[1]]
+        .map(|text| text.as_deref().map_or(Cell::Absent, Cell::Text));
+    let [old, new] = values.map(|side| side.map_or(Cell::Absent, |side| Cell::Bytes(&side.value)));
+    let (change, key) = (Cell::Text(change), Cell::Bytes(key));
+    report.row(&simple, [change, key, object, old_bytes, new_bytes, old_lease, new_lease, old, new])
+}

@@ -1,0 +1,75 @@
+//! Recognizes the values that the API server of Kubernetes stores.
+
+use bytes::Bytes;
+use prost::Message;
+use serde::Deserialize;
+
+/// Longer descriptions are not from Kubernetes, whose names have at most 253 bytes.
+const DESCRIPTION_BYTES_MAX: usize = 512;
+
+/// Kubernetes' `runtime.Unknown`, the envelope of every object in protobuf.
+#[derive(Message)]
+struct Envelope {
+    #[prost(message, required, tag = "1")]
+    type_meta: TypeMeta,
+    #[prost(bytes = "bytes", tag = "2")]
+    raw: Bytes,
+}
+
+#[derive(Message)]
+struct TypeMeta {
+    #[prost(string, tag = "2")]
+    kind: String,
+}
+
+/// The field that all stored objects have in protobuf.
+#[derive(Message)]
+struct Object {
+    #[prost(message, required, tag = "1")]
+    metadata: Metadata,
+}
+
+#[derive(Deserialize, Message)]
+#[serde(default)]
+struct Metadata {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "3")]
+    namespace: String,
+}
+
+/// Custom resources are stored as JSON.
+#[derive(Deserialize)]
+struct CustomResource {
+    #[serde(rename = "apiVersion")]
+    _api_version: String,
+    kind: String,
+    metadata: Metadata,
+}
+
+/// The kind and the name of an object, such as `Pod default/web`. The text is not escaped.
+pub(super) fn describe(value: &Bytes) -> Option<String> {
+    let description = if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
+        let provider = &rest[..rest.iter().position(|byte| *byte == b':')?];
+        format!("encrypted with {}", str::from_utf8(provider).ok()?)
+    } else if let Some(rest) = value.strip_prefix(b"k8s\0") {
+        let Envelope { type_meta, raw } = Envelope::decode(value.slice_ref(rest)).ok()?;
+        // The kind is known even if the object itself has another encoding.
+        named(&type_meta.kind, &Object::decode(raw).unwrap_or_default().metadata)?
+    } else if value.starts_with(b"{") {
+        let resource: CustomResource = serde_json::from_slice(value).ok()?;
+        named(&resource.kind, &resource.metadata)?
+    } else {
+        return None;
+    };
+    (description.len() <= DESCRIPTION_BYTES_MAX).then_some(description)
+}
+
+fn named(kind: &str, metadata: &Metadata) -> Option<String> {
+    match (kind, &*metadata.namespace, &*metadata.name) {
+        ("", _, _) => None,
+        (_, _, "") => Some(kind.to_owned()),
+        (_, "", name) => Some(format!("{kind} {name}")),
+        (_, namespace, name) => Some(format!("{kind} {namespace}/{name}")),
+    }
+}

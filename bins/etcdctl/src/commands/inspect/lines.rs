@@ -1,0 +1,168 @@
+//! The format of `export` and `import`: one JSON object for each key. Every line stands on its own,
+//! so that files can be filtered, split and joined.
+
+use std::io::{BufRead, Read};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::kubernetes;
+use super::report::{Cell, escape, json};
+use crate::commands::backup::LEASE_TTL_MAX_S;
+use crate::failure::{Exit, Failure};
+
+/// The longest escape in JSON, such as `\u0000`, takes this many bytes for one.
+const ESCAPE_BYTES: usize = 6;
+/// Room in a line for the fields besides key and value.
+const FIELDS_BYTES_MAX: usize = 8 << 10;
+/// Characters of the parser's message that are shown. The message can quote a whole value.
+const MESSAGE_CHARS_MAX: usize = 200;
+
+/// The content of a line.
+pub(super) struct Record {
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+    pub(super) lease: Option<Lease>,
+}
+
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Lease {
+    pub(super) id: i64,
+    /// The granted TTL; 0 if the lease had ended at the time of the export.
+    pub(super) ttl_s: i64,
+}
+
+/// Reads records. Empty lines, byte order marks and carriage returns are skipped.
+pub(super) struct Lines<R> {
+    input: R,
+    record_bytes_max: usize,
+    /// The number of the last line that was read, and its text.
+    pub(super) number: u64,
+    pub(super) text: Vec<u8>,
+}
+
+/// Unknown fields are rejected, because a misspelled `lease` would make a key permanent.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields {
+    key: Option<String>,
+    key_base64: Option<String>,
+    value: Option<String>,
+    value_base64: Option<String>,
+    lease: Option<String>,
+    ttl: Option<serde_json::Value>,
+    #[serde(rename = "object")]
+    _object: Option<IgnoredAny>,
+}
+
+impl Record {
+    pub(super) fn to_line(&self) -> String {
+        let object = kubernetes::describe(&self.value);
+        // A string, because many programs round numbers of 64 bits.
+        let lease = self.lease.map(|lease| format!("{:016x}", lease.id));
+        let ttl = self.lease.map(|lease| lease.ttl_s.unsigned_abs());
+        json([
+            ("key", Cell::Bytes(&self.key)),
+            ("object", object.as_deref().map_or(Cell::Absent, Cell::Text)),
+            ("value", Cell::Bytes(&self.value)),
+            ("lease", lease.as_deref().map_or(Cell::Absent, Cell::Text)),
+            ("ttl", ttl.map_or(Cell::Absent, Cell::Number)),
+        ]) + "\n"
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+
+    fn parse(line: &[u8]) -> Result<Self, String> {
+        if line.contains(&0) || str::from_utf8(line).is_err() {
+            return Err("not text in UTF-8; convert the file, for example with iconv".to_owned());
+        }
+        if !line.trim_ascii_start().starts_with(b"{") {
+            return Err("expected one JSON object on each line".to_owned());
+        }
+        if line.contains(&b'\r') {
+            return Err("lines must end with LF or CRLF, not with CR".to_owned());
+        }
+        let fields: Fields = serde_json::from_slice(line).map_err(|error| in_words(&error))?;
+        let key = either("key", fields.key, fields.key_base64)?;
+        if key.is_empty() {
+            return Err("the key is empty".to_owned());
+        }
+        // Programs for tables write `60.0` in a column that has gaps.
+        let whole = |ttl: f64| (ttl.fract() == 0.0).then_some(ttl as i64);
+        let lease = match (fields.lease, fields.ttl.map(|ttl| ttl.as_f64().and_then(whole))) {
+            (None, None) => None,
+            (Some(id), Some(Some(ttl_s @ 0..=LEASE_TTL_MAX_S))) => {
+                match u64::from_str_radix(&id, 16) {
+                    Ok(id @ 1..) => Some(Lease { id: id.cast_signed(), ttl_s }),
+                    _ => return Err("`lease` must be a hexadecimal ID other than 0".to_owned()),
+                }
+            }
+            (Some(_), _) => {
+                return Err(format!(
+                    "`lease` needs a `ttl`, an integer from 0 to {LEASE_TTL_MAX_S}"
+                ));
+            }
+            (None, Some(_)) => return Err("`ttl` needs a `lease`".to_owned()),
+        };
+        Ok(Self { key, value: either("value", fields.value, fields.value_base64)?, lease })
+    }
+}
+
+impl<R: BufRead> Lines<R> {
+    pub(super) fn new(input: R, record_bytes_max: usize) -> Self {
+        Self { input, record_bytes_max, number: 0, text: Vec::new() }
+    }
+
+    /// The next record, or why its line is invalid. After a failure, reading cannot continue.
+    pub(super) fn next(&mut self) -> Result<Option<Result<Record, String>>, Failure> {
+        let max = self.record_bytes_max;
+        let line_bytes_max = max.saturating_mul(ESCAPE_BYTES).saturating_add(FIELDS_BYTES_MAX);
+        let too_large = || format!("larger than --max-request-bytes={max}");
+        loop {
+            self.text.clear();
+            self.number += 1;
+            let failure = |exit, why| Failure::new(exit, format!("line {}: {why}", self.number));
+            match (&mut self.input).take(line_bytes_max as u64).read_until(b'\n', &mut self.text) {
+                Ok(0) => return Ok(None),
+                Ok(bytes) if bytes < line_bytes_max => {}
+                Ok(_) => return Err(failure(Exit::InvalidInput, too_large())),
+                Err(error) => return Err(failure(Exit::Io, go::system_words(&error))),
+            }
+            // Joined files can have a mark on any line.
+            let line = self.text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.text);
+            if !line.trim_ascii_end().is_empty() {
+                return Ok(Some(match Record::parse(line.trim_ascii_end()) {
+                    Ok(record) if record.size() > max => Err(too_large()),
+                    outcome => outcome,
+                }));
+            }
+        }
+    }
+}
+
+fn either(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
+    match (text, base64) {
+        (Some(text), None) => Ok(text.into()),
+        (None, Some(base64)) => STANDARD
+            .decode(base64)
+            .map(Bytes::from)
+            .map_err(|why| format!("`{name}_base64`: {why}")),
+        _ => Err(format!("expected exactly one of `{name}` and `{name}_base64`")),
+    }
+}
+
+/// The parser's message without its line number, because the parser sees only one line.
+fn in_words(error: &serde_json::Error) -> String {
+    if error.is_eof() {
+        return "the JSON object does not end on this line".to_owned();
+    }
+    let message = error.to_string();
+    let message = message.rsplit_once(" at line ").map_or(&*message, |(message, _)| message);
+    let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
+    format!("column {}: {}", error.column(), escape(message.replace('"', "`").as_bytes()))
+}

@@ -1,0 +1,142 @@
+//! Prints rows in the chosen format. No format passes control characters to the terminal.
+
+use std::mem;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use cmdline::table;
+use go::quote;
+
+use crate::call::Call;
+use crate::failure::{Failure, write_out};
+use crate::print::{Format, Printer};
+
+/// Rows in a table. Its widths depend on all rows, so longer output consists of several tables.
+const TABLE_ROWS_MAX: usize = 2_000;
+
+/// A value in a row.
+#[derive(Clone, Copy)]
+pub(super) enum Cell<'a> {
+    Absent,
+    Bool(bool),
+    /// A key or a value.
+    Bytes(&'a [u8]),
+    Number(u64),
+    Text(&'a str),
+}
+
+/// Prints rows with `N` named columns.
+pub(super) struct Report<const N: usize> {
+    printer: Printer,
+    names: [&'static str; N],
+    table: Vec<[String; N]>,
+}
+
+impl<const N: usize> Report<N> {
+    pub(super) fn new(call: &Call, names: [&'static str; N]) -> Result<Self, Failure> {
+        let printer = call.printer()?;
+        if printer.format == Format::Protobuf {
+            return Err(Failure::feature("protobuf not supported as output format"));
+        }
+        Ok(Self { printer, names, table: Vec::new() })
+    }
+
+    /// A key as the formats `simple` and `table` show it.
+    pub(super) fn key(&self, key: &[u8]) -> String {
+        match self.printer.hex {
+            true => key.iter().map(|byte| format!("\\x{byte:02x}")).collect(),
+            false => escape(key),
+        }
+    }
+
+    /// Prints a line that only the format `simple` has.
+    pub(super) fn heading(&self, line: &str) -> Result<(), Failure> {
+        match self.printer.format {
+            Format::Simple => write_out(format!("{line}\n").as_bytes()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Prints a row. `simple` is its line in the format `simple`, and must be escaped.
+    pub(super) fn row(&mut self, simple: &str, cells: [Cell<'_>; N]) -> Result<(), Failure> {
+        let named = self.names.into_iter().zip(cells);
+        let text = match self.printer.format {
+            Format::Json => json(named),
+            Format::Fields => named.map(|(name, cell)| self.field(name, cell)).collect(),
+            Format::Table => {
+                self.table.push(cells.map(|cell| self.text(cell).replace('│', "\\u2502")));
+                return if self.table.len() == TABLE_ROWS_MAX { self.finish() } else { Ok(()) };
+            }
+            Format::Simple | Format::Protobuf => simple.to_owned(),
+        };
+        write_out((text + "\n").as_bytes())
+    }
+
+    /// Prints the rows that wait for the end of their table.
+    pub(super) fn finish(&mut self) -> Result<(), Failure> {
+        if self.table.is_empty() {
+            return Ok(());
+        }
+        let titles = self.names.map(|name| name.to_uppercase().replace('_', " "));
+        let rows = mem::take(&mut self.table);
+        write_out(table::draw(titles.each_ref().map(String::as_str), rows).as_bytes())
+    }
+
+    fn text(&self, cell: Cell<'_>) -> String {
+        match cell {
+            Cell::Absent => String::new(),
+            Cell::Bool(value) => value.to_string(),
+            Cell::Bytes(bytes) => self.key(bytes),
+            Cell::Number(number) => number.to_string(),
+            Cell::Text(text) => escape(text.as_bytes()),
+        }
+    }
+
+    fn field(&self, name: &str, cell: Cell<'_>) -> String {
+        match cell {
+            Cell::Absent => String::new(),
+            Cell::Bool(_) | Cell::Number(_) => format!("\"{name}\" : {}\n", self.text(cell)),
+            Cell::Bytes(_) | Cell::Text(_) => format!("\"{name}\" : \"{}\"\n", self.text(cell)),
+        }
+    }
+}
+
+/// Escapes like a string in Go, but without the quotes around it.
+pub(super) fn escape(bytes: &[u8]) -> String {
+    let quoted = quote(bytes);
+    quoted[1..quoted.len() - 1].to_owned()
+}
+
+/// A JSON object on one line. Bytes that are not text are in a field whose name ends in `_base64`.
+pub(super) fn json<'a>(cells: impl IntoIterator<Item = (&'a str, Cell<'a>)>) -> String {
+    let is_binary = |character: char| character.is_control() && !"\t\n\r".contains(character);
+    let fields = cells.into_iter().filter_map(|(name, cell)| {
+        let (suffix, value) = match cell {
+            Cell::Absent => return None,
+            Cell::Bool(value) => ("", value.to_string()),
+            Cell::Bytes(bytes) => match str::from_utf8(bytes) {
+                Ok(text) if !text.contains(is_binary) => ("", json_string(text)),
+                _ => ("_base64", format!("\"{}\"", STANDARD.encode(bytes))),
+            },
+            Cell::Number(number) => ("", number.to_string()),
+            Cell::Text(text) => ("", json_string(text)),
+        };
+        Some(format!("\"{name}{suffix}\":{value}"))
+    });
+    format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
+}
+
+/// Also escapes the unprintable characters that JSON allows, such as those that reverse a line.
+fn json_string(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len() + 2);
+    for character in serde_json::Value::from(text).to_string().chars() {
+        if character <= '~' || character.escape_debug().len() == 1 {
+            escaped.push(character);
+        } else {
+            for unit in character.encode_utf16(&mut [0; 2]) {
+                escaped.push_str(&format!("\\u{unit:04x}"));
+            }
+        }
+    }
+    escaped
+}

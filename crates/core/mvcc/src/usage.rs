@@ -1,0 +1,102 @@
+//! Measuring an interval. The fences count keys but not bytes, so the bytes of a large interval are
+//! estimated from a sample.
+
+use alloc::vec::Vec;
+use core::ops::{Bound, ControlFlow};
+
+use backend::{Direction, Fault, Projection};
+use units::Revision;
+
+use crate::interval::Interval;
+use crate::reader::{Reader, Walk};
+
+/// Keys in a sample. The standard error of its mean is a sixteenth of the deviation of the sizes.
+const SAMPLE_KEYS: u64 = 256;
+
+/// Up to this many keys, reading all of them costs about as much as taking a sample.
+const EXACT_KEYS_MAX: u64 = 1_000;
+
+/// The size of an interval at one revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// The exact number of keys.
+    pub keys: u64,
+    /// The total length of the keys and their values.
+    pub bytes: u64,
+    /// Whether `bytes` is computed from a sample.
+    pub estimated: bool,
+}
+
+impl Reader<'_> {
+    /// Measures an interval at a [resolved](Self::resolve) revision.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn usage(&self, interval: &Interval, at: Revision) -> Result<Usage, Fault> {
+        let keys = self.count(interval, at)?;
+        let sample = if keys > EXACT_KEYS_MAX { self.sample(interval, at)? } else { Vec::new() };
+        let (sampled, mut bytes) = (sample.len() as u64, 0);
+        // The sample of a large interval is short only if most keys were created or deleted after
+        // the revision.
+        if sampled < SAMPLE_KEYS / 2 {
+            self.scan(interval, at, ascending(Projection::Records), &mut |found| {
+                bytes += (found.key().len() + found.value().len()) as u64;
+                ControlFlow::Continue(())
+            })?;
+            return Ok(Usage { keys, bytes, estimated: false });
+        }
+        for key in sample {
+            let value = self.get(&key, at)?.map_or(0, |record| record.value().len());
+            bytes += (key.len() + value) as u64;
+        }
+        Ok(Usage { keys, bytes: bytes.saturating_mul(keys) / sampled, estimated: true })
+    }
+
+    /// Picks keys that are evenly spread over the interval, according to the newest counts. Only
+    /// the blocks that contain such a key are scanned.
+    fn sample(&self, interval: &Interval, at: Revision) -> Result<Vec<Vec<u8>>, Fault> {
+        let fences = &self.store.fences;
+        let mut ranks = ranks(self.count(interval, self.newest())?).peekable();
+        let first = fences.block(interval.start());
+        let mut outside = self.begin_of(&first, Bound::Excluded(&interval.start()[..]))?;
+        let (mut next, mut end, mut sample) = (Some(first), 0, Vec::new());
+        while let (Some(block), Some(&wanted)) = (next, ranks.peek()) {
+            let mut rank = end;
+            end += block.living - core::mem::take(&mut outside);
+            next = fences.after(&block);
+            if wanted >= end {
+                continue;
+            }
+            let rest = interval.from(block.start.max(interval.start()).clone());
+            self.scan(&rest, at, ascending(Projection::Keys), &mut |found| {
+                if ranks.next_if(|wanted| *wanted <= rank).is_some() {
+                    sample.push(found.key().to_vec());
+                }
+                rank += 1;
+                match ranks.peek() {
+                    Some(wanted) if *wanted < end => ControlFlow::Continue(()),
+                    _ => ControlFlow::Break(()),
+                }
+            })?;
+            // Ranks are left if the interval had fewer keys at the revision.
+            while ranks.next_if(|wanted| *wanted < end).is_some() {}
+        }
+        Ok(sample)
+    }
+}
+
+fn ascending(projection: Projection) -> Walk {
+    Walk { order: Direction::Ascending, projection, ahead: SAMPLE_KEYS as usize }
+}
+
+/// One position in each of [`SAMPLE_KEYS`] equal shares of the keys. The offset within a share
+/// varies, because sizes often repeat with a period, as in `1/data`, `1/owner`, `2/data`.
+fn ranks(keys: u64) -> impl Iterator<Item = u64> {
+    /// 2⁶⁴ divided by the golden ratio. Multiplying by it scatters small numbers.
+    const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
+    (0..SAMPLE_KEYS).filter_map(move |share| {
+        let [start, end] = [share, share + 1].map(|share| share * keys / SAMPLE_KEYS);
+        Some(start + (share.pow(3).wrapping_mul(SCATTER) >> 32).checked_rem(end - start)?)
+    })
+}

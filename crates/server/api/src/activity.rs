@@ -1,0 +1,252 @@
+//! Attributes requests, bytes and watchers to prefixes and clients, for `etcdctl top`.
+//!
+//! Traffic is counted only while a [`Recording`] exists. Otherwise a request only reads a flag.
+//! Watchers are always listed, because most of them are older than a recording.
+
+mod ranking;
+mod watchers;
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use prost::Message;
+use proto::etcdserverpb::TxnRequest;
+use proto::etcdserverpb::request_op::Request;
+use proto::inspectpb::{TopResponse, Traffic};
+use proto::spliced::{Response, TxnResponse};
+use tonic::Status;
+
+use self::ranking::Ranking;
+use self::watchers::Listed;
+pub(crate) use self::watchers::Watchers;
+use crate::caller::Connection;
+
+/// Recordings at the same time. Every request is counted once for each of them.
+const RECORDINGS_MAX: usize = 8;
+
+/// The recordings and the watch streams of a member.
+#[derive(Default)]
+pub(crate) struct Activity {
+    /// Whether `periods` has an entry. It changes only under the lock of `periods`.
+    is_recording: AtomicBool,
+    periods: Mutex<BTreeMap<u64, Period>>,
+    streams: Mutex<BTreeMap<u64, Arc<Listed>>>,
+    next_id: AtomicU64,
+}
+
+/// Which keys count as one prefix, and which connections as one client.
+#[derive(Clone, Copy)]
+pub(crate) struct Grouping {
+    pub(crate) separator: u8,
+    pub(crate) depth: u32,
+    pub(crate) by_host: bool,
+}
+
+/// Counts traffic until it is dropped.
+pub(crate) struct Recording {
+    activity: Arc<Activity>,
+    id: u64,
+}
+
+/// The traffic since the last report of a recording.
+struct Period {
+    grouping: Grouping,
+    began: Instant,
+    prefixes: Ranking,
+    clients: Ranking,
+}
+
+/// The traffic of one request.
+pub(crate) fn received(bytes: usize) -> Traffic {
+    Traffic { requests: 1, received_bytes: bytes as u64, ..Traffic::default() }
+}
+
+/// The traffic of one answer.
+pub(crate) fn sent(bytes: usize) -> Traffic {
+    Traffic { sent_bytes: bytes as u64, ..Traffic::default() }
+}
+
+impl Activity {
+    pub(crate) fn record(self: &Arc<Self>, grouping: Grouping) -> Result<Recording, Status> {
+        let mut periods = lock(&self.periods);
+        if periods.len() == RECORDINGS_MAX {
+            let message = format!("this member already serves {RECORDINGS_MAX} calls of top");
+            return Err(Status::resource_exhausted(message));
+        }
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        periods.insert(id, Period::new(grouping));
+        self.is_recording.store(true, Ordering::Relaxed);
+        Ok(Recording { activity: Arc::clone(self), id })
+    }
+
+    /// Counts a message of any call for its client.
+    pub(crate) fn count_client(&self, connection: &Connection, traffic: impl FnOnce() -> Traffic) {
+        if self.is_recording() {
+            let traffic = traffic();
+            for period in lock(&self.periods).values_mut() {
+                period.clients.add(period.grouping.client(connection).as_bytes(), traffic);
+            }
+        }
+    }
+
+    /// Counts traffic for the prefix of a key.
+    pub(crate) fn count_key(&self, key: &[u8], traffic: impl FnOnce() -> Traffic) {
+        if self.is_recording() {
+            let traffic = traffic();
+            for period in lock(&self.periods).values_mut() {
+                period.prefixes.add(period.grouping.prefix(key), traffic);
+            }
+        }
+    }
+
+    /// Counts an executed operation for the prefix of its key.
+    pub(crate) fn count(&self, key: &[u8], request: &impl Message, response: &impl Message) {
+        self.count_key(key, || Traffic {
+            sent_bytes: response.encoded_len() as u64,
+            ..received(request.encoded_len())
+        });
+    }
+
+    /// Counts the operations that a transaction has executed. Without any, the transaction counts
+    /// for the key of its first comparison.
+    pub(crate) fn count_txn(&self, request: &TxnRequest, response: &TxnResponse) {
+        let executed = if response.succeeded { &request.success } else { &request.failure };
+        if let ([], [compare, ..]) = (&executed[..], &request.compare[..]) {
+            self.count(&compare.key, request, response);
+        }
+        for (operation, answer) in executed.iter().zip(&response.responses) {
+            let count = |key: &[u8]| self.count(key, operation, answer);
+            match (&operation.request, &answer.response) {
+                (Some(Request::RequestRange(range)), _) => count(&range.key),
+                (Some(Request::RequestPut(put)), _) => count(&put.key),
+                (Some(Request::RequestDeleteRange(delete)), _) => count(&delete.key),
+                (Some(Request::RequestTxn(txn)), Some(Response::ResponseTxn(answer))) => {
+                    self.count_txn(txn, answer);
+                }
+                (Some(Request::RequestTxn(_)) | None, _) => {}
+            }
+        }
+    }
+
+    /// A copy of a request, if it has to be counted after its execution. The copy is boxed, so that
+    /// the future of a call stays small.
+    pub(crate) fn keep<M: Clone>(&self, request: &M) -> Option<Box<M>> {
+        self.is_recording().then(|| Box::new(request.clone()))
+    }
+
+    fn is_recording(&self) -> bool {
+        self.is_recording.load(Ordering::Relaxed)
+    }
+}
+
+impl Recording {
+    /// The traffic since the last report, and the present watchers.
+    pub(crate) fn report(&self) -> TopResponse {
+        let Period { grouping, began, mut prefixes, mut clients } = {
+            let mut periods = lock(&self.activity.periods);
+            let period = periods.get_mut(&self.id).expect("a recording has a period");
+            mem::replace(period, Period::new(period.grouping))
+        };
+        let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let streams: Vec<_> = lock(&self.activity.streams).values().cloned().collect();
+        let watcher = Traffic { watchers: 1, ..Traffic::default() };
+        for stream in streams {
+            let client = grouping.client(&stream.connection);
+            for key in stream.keys() {
+                prefixes.add(grouping.prefix(&key), watcher);
+                clients.add(client.as_bytes(), watcher);
+            }
+        }
+        let (prefixes, clients) = (prefixes.into_sources(), clients.into_sources());
+        TopResponse { header: None, elapsed_ms, prefixes, clients }
+    }
+}
+
+impl Drop for Recording {
+    fn drop(&mut self) {
+        let mut periods = lock(&self.activity.periods);
+        periods.remove(&self.id);
+        self.activity.is_recording.store(!periods.is_empty(), Ordering::Relaxed);
+    }
+}
+
+impl Period {
+    fn new(grouping: Grouping) -> Self {
+        let (prefixes, clients) = Default::default();
+        Self { grouping, began: Instant::now(), prefixes, clients }
+    }
+}
+
+impl Grouping {
+    /// The key up to the end of its last complete level, but at most `depth` levels. A leading
+    /// separator ends no level. A key without a complete level is its own prefix.
+    fn prefix(self, key: &[u8]) -> &[u8] {
+        let ends = (1..key.len()).filter(|at| key[*at] == self.separator);
+        match ends.take(self.depth as usize).last() {
+            Some(end) => &key[..=end],
+            // A watcher can have an empty key, which stands for the lowest one.
+            None if key.is_empty() => b"\0",
+            None => key,
+        }
+    }
+
+    fn client(self, connection: &Connection) -> String {
+        let address = match connection.address {
+            Some(address) if self.by_host => address.ip().to_string(),
+            Some(address) => address.to_string(),
+            None => "unix".to_owned(),
+        };
+        match &connection.certificate {
+            Some(name) => format!("{name}@{address}"),
+            None => address,
+        }
+    }
+}
+
+/// Counts remain usable after a panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use watch::{Body, Refusal, WatchId};
+
+    use super::*;
+
+    const GROUPING: Grouping = Grouping { separator: b'/', depth: 2, by_host: false };
+
+    #[test]
+    fn recordings_are_limited_and_counting_ends_with_the_last() {
+        let activity = Arc::<Activity>::default();
+        let mut recordings: Vec<_> = (0..20).flat_map(|_| activity.record(GROUPING)).collect();
+        assert_eq!(recordings.len(), RECORDINGS_MAX);
+        recordings.truncate(1);
+        assert!(activity.keep(&()).is_some());
+        recordings.clear();
+        assert!(activity.keep(&()).is_none());
+        activity.count_key(b"a", || panic!("a message was measured"));
+        activity.count_client(&Connection::default(), || panic!("a message was measured"));
+    }
+
+    #[test]
+    fn only_existing_watchers_are_reported() {
+        let activity = Arc::<Activity>::default();
+        let mut watchers = Watchers::new(&activity, &Arc::default());
+        for key in ["refused", "canceled", "/a/b/c/d"] {
+            watchers.requested(key.into());
+        }
+        watchers.answered(WatchId(-1), &Body::Refused(Refusal::EmptyRange));
+        watchers.answered(WatchId(0), &Body::Created);
+        watchers.answered(WatchId(1), &Body::Created);
+        watchers.answered(WatchId(0), &Body::Canceled);
+        let recording = activity.record(GROUPING).unwrap();
+        let names: Vec<_> = recording.report().prefixes.into_iter().map(|one| one.name).collect();
+        assert_eq!(names, ["/a/b/"]);
+        drop(watchers);
+        assert_eq!(recording.report().prefixes, []);
+    }
+}

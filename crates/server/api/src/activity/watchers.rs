@@ -1,0 +1,90 @@
+//! Lists the watchers of a stream for reports.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::iter;
+use std::ops::Bound;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use watch::{Body, WatchId};
+
+use super::{Activity, lock, sent};
+use crate::caller::Connection;
+
+/// The watchers of one stream. Reports include them until this value is dropped.
+pub(crate) struct Watchers {
+    activity: Arc<Activity>,
+    id: u64,
+    listed: Arc<Listed>,
+    /// The keys of the watchers that are neither created nor refused. The hub answers in order.
+    requested: VecDeque<Bytes>,
+}
+
+/// The state that a stream shares with reports.
+pub(super) struct Listed {
+    pub(super) connection: Arc<Connection>,
+    keys: Mutex<BTreeMap<WatchId, Bytes>>,
+}
+
+impl Watchers {
+    pub(crate) fn new(activity: &Arc<Activity>, connection: &Arc<Connection>) -> Self {
+        let id = activity.next_id.fetch_add(1, Ordering::Relaxed);
+        let connection = Arc::clone(connection);
+        let listed = Arc::new(Listed { connection, keys: Mutex::default() });
+        lock(&activity.streams).insert(id, Arc::clone(&listed));
+        Self { activity: Arc::clone(activity), id, listed, requested: VecDeque::new() }
+    }
+
+    /// The number of watchers that are requested, and neither created nor refused.
+    pub(crate) fn creating(&self) -> usize {
+        self.requested.len()
+    }
+
+    /// Notes that the hub was asked for a watcher.
+    pub(crate) fn requested(&mut self, key: Bytes) {
+        self.requested.push_back(key);
+    }
+
+    /// Notes a response of the hub.
+    pub(crate) fn answered(&mut self, id: WatchId, body: &Body) {
+        match body {
+            Body::Created => {
+                let key = self.requested.pop_front().expect("the hub answers each request once");
+                lock(&self.listed.keys).insert(id, key);
+            }
+            Body::Refused(_) => drop(self.requested.pop_front()),
+            Body::Canceled | Body::Compacted { .. } => drop(lock(&self.listed.keys).remove(&id)),
+            Body::Events(_) | Body::Progress => {}
+        }
+    }
+
+    /// Counts a message for the prefix of its watcher.
+    pub(crate) fn count_sent(&self, id: WatchId, bytes: usize) {
+        if self.activity.is_recording()
+            && let Some(key) = lock(&self.listed.keys).get(&id)
+        {
+            self.activity.count_key(key, || sent(bytes));
+        }
+    }
+}
+
+impl Drop for Watchers {
+    fn drop(&mut self) {
+        lock(&self.activity.streams).remove(&self.id);
+    }
+}
+
+impl Listed {
+    /// The first key of each watcher. The lock is released after each, so that a report does not
+    /// delay a stream with many watchers.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Bytes> {
+        let mut after = Bound::Unbounded;
+        iter::from_fn(move || {
+            let keys = lock(&self.keys);
+            let (id, key) = keys.range((after, Bound::Unbounded)).next()?;
+            after = Bound::Excluded(*id);
+            Some(key.clone())
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! `etcdd.inspect.v1.Inspect`: the sizes of intervals, and the traffic of this member.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use proto::inspectpb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
+use state::auth::Access;
+use state::read;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tonic::Status;
+
+use crate::activity::{Grouping, Recording};
+use crate::caller::Caller;
+use crate::clients::on_suitable_thread;
+use crate::ends::StreamEnd;
+use crate::error;
+use crate::identify::Identity;
+use crate::service::{Answers, Service};
+
+/// The time between reports. Each report visits all watchers, so it must not be too frequent.
+const INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;
+
+impl Service {
+    pub(crate) async fn usage(
+        &self,
+        caller: &Caller,
+        request: UsageRequest,
+    ) -> Result<UsageResponse, Status> {
+        if request.key.is_empty() {
+            return Err(error::empty_key());
+        }
+        self.linearize().await?;
+        let identity = self.identify(caller).await?;
+        let measured = self.read(move |state| {
+            let UsageRequest { key, range_end, .. } = &request;
+            match state.auth.check(identity.caller(), Access::Read, key, range_end) {
+                Ok(()) => read::usage(state, &request),
+                Err(refusal) => Ok(Err(refusal.into())),
+            }
+        });
+        let mut response = measured.await?;
+        self.complete(&mut response.header);
+        Ok(response)
+    }
+
+    pub(crate) async fn top(
+        &self,
+        caller: &Caller,
+        request: TopRequest,
+    ) -> Result<Answers<TopResponse>, Status> {
+        let TopRequest { interval_ms, separator, depth, by_host } = request;
+        if !INTERVALS_MS.contains(&interval_ms) {
+            return Err(Status::invalid_argument("the interval must be 100ms to 1h"));
+        }
+        let (&[separator], 1..) = (&separator[..], depth) else {
+            let message = "the separator must be one byte, and the depth at least 1";
+            return Err(Status::invalid_argument(message));
+        };
+        let period = Duration::from_millis(interval_ms);
+        let mut ticks = interval_at(Instant::now() + period, period);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let reports = Reports {
+            service: self.clone(),
+            identity: self.identify(caller).await?,
+            recording: Arc::new(self.activity.record(Grouping { separator, depth, by_host })?),
+            end: self.ends.of(caller),
+            ticks,
+        };
+        let reports = stream::try_unfold(reports, |mut reports| async move {
+            Ok(Some((reports.next().await?, reports)))
+        });
+        Ok(reports.boxed())
+    }
+}
+
+/// The stream of one call of `Top`.
+struct Reports {
+    service: Service,
+    identity: Identity,
+    recording: Arc<Recording>,
+    end: StreamEnd,
+    ticks: Interval,
+}
+
+impl Reports {
+    async fn next(&mut self) -> Result<TopResponse, Status> {
+        tokio::select! {
+            _ = self.ticks.tick() => {}
+            status = self.end.wait() => return Err(status),
+        }
+        let recording = Arc::clone(&self.recording);
+        // The number of watchers has no limit, so a report counts as a long answer.
+        let report = on_suitable_thread(usize::MAX, move || Ok(recording.report())).await?;
+        // The user may have lost the role, or authentication may have been enabled.
+        let permitted = self.service.handle.published().auth.check_root(self.identity.user());
+        permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;
+        Ok(TopResponse { header: Some(self.service.header()), ..report })
+    }
+}
