@@ -1,6 +1,8 @@
 //! A member compacts its history by itself, and logs the same lines as etcd.
 
-use integration::{Cluster, PATIENCE, Server, Tools};
+use integration::{Cluster, PATIENCE, Server, Tools, eventually};
+
+use crate::debug::metric;
 
 /// Writes keys until revision 4, and waits until the member has compacted to it. Returns the lines
 /// of this compaction, and the settings that the member logs when it starts.
@@ -46,4 +48,24 @@ fn history_is_compacted_after_a_while_as_by_etcd() {
     assert_eq!(ours, theirs);
     assert_eq!(ours.len(), 3, "{ours:#?}");
     println!("{}", ours.join("\n"));
+}
+
+#[test]
+fn steps_and_pauses_can_be_configured() {
+    let flags = ["--compaction-batch-limit=5", "--compaction-sleep-interval=1h"];
+    let cluster = Cluster::start_with(1, &flags);
+    let mut client = cluster.client();
+    let mut write = || {
+        for _ in 0..50 {
+            client.put("key", "value").expect("the member serves");
+        }
+    };
+    let figure = |name| metric(&cluster, &format!("etcd_debugging_mvcc_db_compaction_{name}"));
+    let steps = || figure("pause_duration_milliseconds_count");
+    write();
+    cluster.etcdctl("3.5.1").run(&["compact", "50"]);
+    eventually(PATIENCE, "a step", || if steps() > 0.0 { Ok(()) } else { Err("none") });
+    write();
+    assert_eq!(steps(), 1.0);
+    assert!(figure("keys_total") <= 5.0);
 }

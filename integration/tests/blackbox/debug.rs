@@ -1,5 +1,6 @@
-//! Profiles, read by Go's own tool, and the pages about calls.
+//! Profiles, read by Go's own tool, the figures of the heap, and the pages about calls.
 
+use std::fs;
 use std::io::Write;
 use std::process::Command;
 
@@ -12,7 +13,12 @@ use crate::paths::{request, send};
 fn top(cluster: &Cluster, profile: &str) -> String {
     let url = format!("{}/debug/pprof/{profile}", cluster.members[0].client_url);
     let mut pprof = Command::new(Tools::installed().pprof());
-    pprof.env("PPROF_TMPDIR", cluster.path()).args(["-top", "-nodefraction=0", &url]);
+    pprof.env("PPROF_TMPDIR", cluster.path()).args([
+        "-top",
+        "-timeout=120",
+        "-nodefraction=0",
+        &url,
+    ]);
     let output = pprof.output().expect("pprof can be started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -24,6 +30,13 @@ fn page_with(url: &str, path: &str, text: &str) -> String {
         let page = send(url, "GET", path, "");
         if page.contains(text) { Ok(page) } else { Err(page) }
     })
+}
+
+/// The value of a metric without labels, at the first member.
+pub(crate) fn metric(cluster: &Cluster, name: &str) -> f64 {
+    let (_, page) = cluster.members[0].client().page("metrics").expect("the member serves");
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.and_then(|value| value.parse().ok()).expect(name)
 }
 
 fn is_etcdd() -> bool {
@@ -63,9 +76,6 @@ fn pprof_reads_profiles_of_a_working_member() {
     page_with(url, "/debug/pprof/heap?seconds=1", "400 Bad Request");
     page_with(url, "/debug/pprof/other", "Unknown profile");
     page_with(url, "/debug/requests", "404 Not Found");
-    for name in ["block", "goroutine", "mutex", "symbol", "threadcreate", "trace"] {
-        page_with(url, &format!("/debug/pprof/{name}"), "501 Not Implemented");
-    }
 
     // A recording excludes others until its client disconnects.
     let short = "/debug/pprof/profile?seconds=1&debug=1";
@@ -79,6 +89,63 @@ fn pprof_reads_profiles_of_a_working_member() {
     });
     drop(recording);
     page_with(url, short, "200 OK");
+}
+
+#[test]
+fn pprof_reads_profiles_of_threads() {
+    if !is_etcdd() {
+        return;
+    }
+    let mut cluster = Cluster::start_with(1, &["--enable-pprof"]);
+    for (profile, texts) in [
+        ("goroutine", ["Type: goroutine", "thread clients-0", "listen::"]),
+        ("threadcreate", ["Type: threadcreate", "thread clients-0", "thread etcdd"]),
+        ("block", ["Type: delay", "thread clients-0", "epoll_"]),
+    ] {
+        eventually(PATIENCE, profile, || {
+            let top = top(&cluster, profile);
+            if texts.iter().all(|text| top.contains(text)) { Ok(()) } else { Err(top) }
+        });
+    }
+    let locks = top(&cluster, "mutex");
+    assert!(locks.contains("Type: delay") && !locks.contains("epoll_"), "{locks}");
+    cluster.client().put("key", "value").expect("the interrupted threads continue");
+
+    let start = entry_point(cluster.members[0].process().pid());
+    let (url, named) = (&cluster.members[0].client_url, format!(": 1\n{start:#x} _start\n"));
+    page_with(url, "/debug/pprof/symbol", "num_symbols: 1");
+    let symbols = |list: &str| send(url, "POST", "/debug/pprof/symbol", list);
+    assert!(symbols(&format!("0+x+{start:#x}+{}", usize::MAX)).ends_with(&named));
+    assert!(symbols(&"1+".repeat(20_000)).contains("400 Bad Request"));
+    page_with(url, "/debug/pprof/trace", "501 Not Implemented");
+}
+
+/// The address at which a process has begun.
+fn entry_point(pid: u32) -> usize {
+    const AT_ENTRY: usize = 9;
+    let bytes = fs::read(format!("/proc/{pid}/auxv")).expect("the member runs");
+    let words: Vec<usize> = bytes.as_chunks().0.iter().copied().map(usize::from_ne_bytes).collect();
+    words.chunks(2).find(|pair| pair[0] == AT_ENTRY).expect("the kernel passes it")[1]
+}
+
+#[test]
+fn the_figures_of_the_heap_follow_the_data() {
+    if !is_etcdd() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let read = || {
+        ["alloc_bytes", "alloc_bytes_total", "sys_bytes"]
+            .map(|name| metric(&cluster, &format!("go_memstats_{name}")) / 1e6)
+    };
+    let before = read();
+    // The ring of recent changes keeps these values.
+    for _ in 0..8 {
+        cluster.client().put("key", &"x".repeat(1_000_000)).expect("it is written");
+    }
+    let after = read();
+    let [live, all, system] = [0, 1, 2].map(|figure| after[figure] - before[figure]);
+    assert!(live > 7.0 && all > live + 7.0 && system > 7.0, "{before:?}, {after:?}");
 }
 
 #[test]

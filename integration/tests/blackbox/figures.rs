@@ -77,6 +77,8 @@ fn settings(cluster: &mut Cluster) -> Vec<Row> {
         ("max-concurrent-streams", "4294967295"),
         ("pre-vote", "true"),
         ("max-learners", "1"),
+        ("downgrade-check-interval", "\"5s\""),
+        ("auto-compaction-retention", "\"0s\""),
     ];
     let mut rows: Vec<Row> =
         table.iter().map(|(name, value)| (*name, *value, settings[name].to_string())).collect();
@@ -134,7 +136,7 @@ async fn sizes(channel: &Channel) -> Vec<Row> {
         TxnRequest { success: vec![operation; length], ..TxnRequest::default() }
     };
     let mut keys = Vec::new();
-    for number in 0..30 {
+    for number in 0..75 {
         let key = format!("many/{number:02}").into();
         keys.push(kv.put(PutRequest { key, ..PutRequest::default() }).await);
     }
@@ -142,8 +144,10 @@ async fn sizes(channel: &Channel) -> Vec<Row> {
     let all =
         RangeRequest { key: "many/".into(), range_end: "many0".into(), ..RangeRequest::default() };
     let mut chunks = kv.range_stream(all).await.expect("it begins").into_inner();
-    let chunk = chunks.message().await.expect("it does not fail").expect("there are keys");
-    let keys = chunk.range_response.expect("a chunk has an answer").kvs.len();
+    let mut keys = Vec::new();
+    while let Some(chunk) = chunks.message().await.expect("it does not fail") {
+        keys.push(chunk.range_response.expect("a chunk has an answer").kvs.len());
+    }
     vec![
         ("a request of nearly 1.5 MiB", "done", done(kv.put(put("key", 1_572_700)).await)),
         (
@@ -163,7 +167,7 @@ async fn sizes(channel: &Channel) -> Vec<Row> {
             "etcdserver: too many operations in txn request",
             done(kv.txn(txn(129)).await),
         ),
-        ("keys in the first part of a streamed range", "10", keys.to_string()),
+        ("keys in the parts of a streamed range", "[10, 20, 40, 5]", format!("{keys:?}")),
     ]
 }
 

@@ -4,6 +4,7 @@
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
+use std::time::Duration;
 
 use integration::{Cluster, PATIENCE, Server};
 use prost::Message;
@@ -12,6 +13,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest};
 
 use crate::frames::{Frames, endless_headers, prefixed};
+use crate::websockets::{Socket, handshake};
 
 const MIB: usize = 1 << 20;
 
@@ -201,8 +203,13 @@ fn changes_that_are_never_read() {
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let create = prefixed(&create.encode_to_vec());
     let mut client = Frames::connect(flooded.url());
-    let first = client.open("/etcdserverpb.Watch/Watch", STREAMS);
-    for number in 0..STREAMS {
+    // Two of the streams are websockets.
+    let mut sockets = [(); 2].map(|()| Socket::open(flooded.url(), "watch", ""));
+    for socket in &mut sockets {
+        socket.ask(r#"{"create_request":{"key":"d2F0Y2hlZA=="}}"#);
+    }
+    let first = client.open("/etcdserverpb.Watch/Watch", STREAMS - 2);
+    for number in 0..STREAMS - 2 {
         client.send(first + 2 * number, &create);
     }
     client.settle();
@@ -239,6 +246,29 @@ fn snapshots_that_are_never_read() {
     drop(client);
     let _client = stall(&mut flooded, 8);
     assert!(flooded.cluster.terminate(0).success());
+}
+
+#[test]
+fn websockets_that_only_write() {
+    if !is_limited() {
+        return;
+    }
+    let mut flooded = Flooded::new(&[]);
+    // The first bytes of frames: pings, renewals, and the parts of a message without an end.
+    let _sockets = [(0x89, 0x89), (0x81, 0x81), (0x01, 0x00)].map(|(first, further)| {
+        let text = format!("{:125}", r#"{"ID":1}"#);
+        let frame = |kind: u8| [&[kind, 0x80 | 125, 0, 0, 0, 0], text.as_bytes()].concat();
+        let mut socket = Socket::open(flooded.url(), "lease/keepalive", "");
+        let stream = socket.0.get_mut();
+        stream.write_all(&frame(first)).expect("it is sent");
+        stream.set_write_timeout(Some(Duration::from_millis(200))).expect("it is not zero");
+        // Writes until the member stops reading or closes the connection.
+        let frames = frame(further).repeat(1_000);
+        let written = (0..1_000).take_while(|_| stream.write_all(&frames).is_ok()).count();
+        println!("{} MiB written", written * frames.len() / MIB);
+        socket
+    });
+    flooded.check("flooded websockets", 3 * 8 * MIB);
 }
 
 /// The connections of [`write_endlessly`].
@@ -293,6 +323,15 @@ fn heads_and_handshakes_that_never_end() {
 
 #[test]
 fn more_connections_than_descriptors() {
+    connect_endlessly("");
+}
+
+#[test]
+fn more_websockets_than_descriptors() {
+    connect_endlessly(&handshake("watch", ""));
+}
+
+fn connect_endlessly(request: &str) {
     const DESCRIPTORS: usize = 700;
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     cluster.members[0].run_by(&["prlimit", &format!("--nofile={DESCRIPTORS}")]);
@@ -303,7 +342,11 @@ fn more_connections_than_descriptors() {
     let (_, address) = flooded.url().split_once("://").expect("the URL has a scheme");
     let address = address.parse().expect("the host is a number");
     // Beyond the limit, connections wait in the kernel's queue, until that is full too.
-    let connect = |_| TcpStream::connect_timeout(&address, std::time::Duration::from_secs(3)).ok();
+    let connect = |_| {
+        let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(3)).ok()?;
+        stream.write_all(request.as_bytes()).expect("the kernel takes it");
+        Some(stream)
+    };
     let connections: Vec<_> = (0..DESCRIPTORS).map_while(connect).collect();
     // The engine needs new files for these values.
     for _ in 0..20 {

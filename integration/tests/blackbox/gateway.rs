@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
 use integration::{Client, Cluster, Consistency, PATIENCE, free_address};
+use serde_json::Value;
 use tempfile::TempDir;
 
 /// Sends a request over a new connection, and returns the whole answer.
@@ -28,6 +29,31 @@ pub(crate) fn connect(url: &str) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the member listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is positive");
     stream
+}
+
+/// Makes a call of the gateway. Returns its answers, or its error.
+pub(crate) fn answers(url: &str, path: &str, text: &str) -> Vec<Value> {
+    // With HTTP/1.0, the body of the answer has no chunks.
+    let head = format!("POST /v3/{path} HTTP/1.0\r\nHost: a\r\nContent-Length: {}", text.len());
+    let answer = exchange(connect(url), &format!("{head}\r\n\r\n{text}"));
+    let (_, body) = answer.split_once("\r\n\r\n").expect("a body follows the head");
+    body.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+}
+
+/// The same for a call that has one answer and must succeed.
+pub(crate) fn call(url: &str, path: &str, text: &str) -> Value {
+    let answer = answers(url, path, text).remove(0);
+    assert!(answer["code"].is_null(), "{path}: {answer}");
+    answer
+}
+
+/// Enables authentication, and returns a token of the user root.
+pub(crate) fn log_in(url: &str) -> String {
+    let root = r#"{"name":"root","password":"r"}"#;
+    call(url, "auth/user/add", root);
+    call(url, "auth/user/grant", r#"{"user":"root","role":"root"}"#);
+    call(url, "auth/enable", "{}");
+    call(url, "auth/authenticate", root)["token"].as_str().expect("it is text").to_owned()
 }
 
 const FOUND: &str = ",\"value\":\"MQ==\"}],\"count\":\"1\"}";
@@ -80,4 +106,17 @@ fn the_gateway_can_be_turned_off() {
     let answer = exchange(connect(&cluster.members[0].client_url), &range("localhost", ""));
     assert!(answer.starts_with("HTTP/1.1 404 Not Found\r\n"), "{answer}");
     assert!(answer.ends_with("404 page not found\n"), "{answer}");
+}
+
+#[test]
+fn a_connection_outlives_refused_requests() {
+    let cluster = Cluster::start(1);
+    // Such a body does not arrive in one read.
+    let rest =
+        format!("HTTP/1.1\r\nHost: a\r\nContent-Length: 200000\r\n\r\n{}", " ".repeat(200_000));
+    for refused in ["POST /v3/x", "PUT /v3/kv/put", "POST /v3", "POST /x", "POST /version"] {
+        let requests = format!("{refused} {rest}{}", range("a", ""));
+        let answers = exchange(connect(&cluster.members[0].client_url), &requests);
+        assert!(answers.contains("200 OK"), "{refused}: {answers}");
+    }
 }

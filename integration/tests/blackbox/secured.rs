@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::process::Command;
 
 use integration::{Client, Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, free_address};
 use tempfile::TempDir;
@@ -365,4 +366,25 @@ fn a_member_makes_certificates_for_itself() {
         assert_eq!(attempt(&ctl, &unverified, &["get", "k"]).as_deref(), Ok("k\nv\n"));
     }
     println!("--auto-tls, --peer-auto-tls");
+}
+
+#[test]
+fn the_gateway_works_over_tls_with_every_protocol() {
+    let certificates = Certificates::new();
+    // The list of hosts does not apply with TLS.
+    let mut cluster = prepare(&certificates, 1, &["--host-whitelist=other", "--bcrypt-cost=4"]);
+    cluster.start_all();
+    let all_answer = |expected: &str| {
+        let mut node = Command::new("node");
+        node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/gateway.js"));
+        node.arg(&cluster.members[0].client_url).arg(certificates.files.path());
+        let output = node.output().expect("Node is installed");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(printed.matches(expected).count(), 3, "{output:?}");
+    };
+    all_answer(r#""ID":"7""#);
+    let (ctl, client) = (cluster.etcdctl("3.5.1"), certificates.of_client("client"));
+    attempt(&ctl, &client, &["user", "add", "root:r"]).expect("the user is new");
+    attempt(&ctl, &client, &["auth", "enable"]).expect("the user root exists");
+    all_answer("CommonName of client sending a request against gateway");
 }

@@ -18,10 +18,11 @@ const TEXTS: [&str; 12] =
 
 /// After an empty or malformed request, etcd's streams wait for the next one or end without an
 /// error. An empty request for a lock waits for ever if it is repeated. The snapshots of two
-/// servers differ.
-const OTHERS: [&str; 6] = [
+/// servers differ. A lease without a TTL could expire before the leases are listed.
+const OTHERS: [&str; 7] = [
     "/v3/election/campaign",
     "/v3/election/observe",
+    "/v3/lease/grant",
     "/v3/lease/keepalive",
     "/v3/lock/lock",
     "/v3/maintenance/snapshot",

@@ -5,8 +5,10 @@ use super::{Complaint, source::Source, workspace::Workspace};
 /// The files that may contain `unsafe`, each with the reason.
 const UNSAFE: &[(&str, &str)] = &[
     ("crates/etcd/tls/src/x509/rsa.rs", "AWS-LC is called for RSA keys that `aws-lc-rs` rejects"),
-    ("crates/server/profile/src/cpu.rs", "installs a signal handler and a timer"),
+    ("crates/server/profile/benches/allocator.rs", "calls allocators"),
+    ("crates/server/profile/src/cpu.rs", "sets a timer"),
     ("crates/server/profile/src/heap.rs", "implements an allocator"),
+    ("crates/server/profile/src/signal.rs", "installs signal handlers and sends signals"),
     ("crates/server/profile/src/stack.rs", "walks the stack in a signal handler"),
 ];
 

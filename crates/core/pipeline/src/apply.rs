@@ -38,6 +38,7 @@ pub struct Applier {
     /// The limit for one step of a compaction.
     compaction_budget: Budget,
     compaction_pace: Pace,
+    compaction_rest: Option<Duration>,
     /// Whether watchers have to catch up.
     is_behind: bool,
 }
@@ -124,8 +125,15 @@ impl Applier {
             too_late: Vec::new(),
             compaction_budget,
             compaction_pace: Pace::new(),
+            compaction_rest: None,
             is_behind: true,
         }
+    }
+
+    /// Sets the rest between two steps of a compaction. With `None`, it follows from their length.
+    #[must_use]
+    pub fn with_compaction_rest(self, compaction_rest: Option<Duration>) -> Self {
+        Self { compaction_rest, ..self }
     }
 
     /// Whether watchers have to catch up.
@@ -179,6 +187,9 @@ impl Applier {
                 environment.perform(Effect::MergeSoon)?;
             }
             self.compaction_pace.stepped(began, environment.now());
+            if let (Some(rest), None) = (self.compaction_rest, compacted.finished) {
+                self.compaction_pace.rest_until(environment.now() + rest);
+            }
         }
         self.catch_up(environment)
     }

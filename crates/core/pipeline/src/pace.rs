@@ -34,6 +34,11 @@ impl Pace {
         self.due
     }
 
+    /// Replaces the rest after the last step.
+    pub(crate) fn rest_until(&mut self, due: Time) {
+        self.due = due;
+    }
+
     /// Records a finished step.
     pub(crate) fn stepped(&mut self, began: Time, ended: Time) {
         self.due = ended + (ended.since(began) * REST_TO_STEP).min(REST_MAX);

@@ -17,10 +17,19 @@ use crate::service::Service;
 
 /// Answers with the variables that etcd publishes. An unknown value is `null`.
 pub(crate) async fn vars(State(service): State<Service>) -> Response {
+    let totals = profile::heap_totals();
     let vars = json!({
         "cmdline": command_line(),
         "file_descriptor_limit": metrics::descriptors_max(),
-        "memstats": { "HeapInuse": metrics::heap_bytes() },
+        "memstats": {
+            "Alloc": totals.map(|totals| totals.live_bytes),
+            "Frees": totals.map(|totals| totals.frees),
+            "HeapAlloc": totals.map(|totals| totals.live_bytes),
+            "HeapInuse": metrics::heap_bytes(),
+            "HeapObjects": totals.map(|totals| totals.live_objects),
+            "Mallocs": totals.map(|totals| totals.allocations),
+            "TotalAlloc": totals.map(|totals| totals.allocated_bytes),
+        },
         "raft.status": raft_status(&service).await,
     });
     let content_type = [(header::CONTENT_TYPE, "application/json; charset=utf-8")];

@@ -7,10 +7,12 @@
 //!
 //! A request becomes a gRPC request, and passes the same checks and limits as all others. Its text
 //! and that of the answer take room in the connection, too; see `room.rs`. Each message of a stream
-//! is a line.
+//! is a line, or a message of a websocket.
 
+mod fields;
 mod json;
 mod messages;
+mod websocket;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ use tonic::{Code, Status};
 use self::messages::{Messages, Objects, framed, too_long};
 use crate::caller::{Caller, Connection};
 use crate::clients::{Routes, on_suitable_thread};
-use crate::http::failure;
+use crate::http::{failure, skip_body};
 use crate::room::{Kind, Room, Unsent};
 
 /// The paths of the gateway begin with the first one. The second one is its name in an early
@@ -60,11 +62,12 @@ pub(crate) fn has(path: &str) -> bool {
 impl Routes {
     /// Answers a request to a path of the gateway.
     pub(crate) async fn gateway(
-        &self,
+        self: &Arc<Self>,
         connection: &Arc<Connection>,
         request: Request<Body>,
     ) -> Response {
         if request.uri().path() == TOP {
+            skip_body(request).await;
             let below = [(header::LOCATION, HeaderValue::from_static(PREFIXES[0]))];
             return (StatusCode::TEMPORARY_REDIRECT, below).into_response();
         }
@@ -76,6 +79,9 @@ impl Routes {
             let text = "CommonName of client sending a request against gateway will be ignored and \
                         not used as expected\n";
             return failure(StatusCode::BAD_REQUEST, text.to_owned());
+        }
+        if websocket::is_requested(request.headers()) {
+            return self.websocket(connection, request);
         }
         match self.forward(connection, request).await {
             Ok(response) => response,
@@ -91,14 +97,15 @@ impl Routes {
         connection: &Arc<Connection>,
         request: Request<Body>,
     ) -> Result<Response, Status> {
-        let [prefix, earlier] = PREFIXES;
-        let method = Method::of_gateway(&request.uri().path().replacen(earlier, prefix, 1));
-        let method = method.ok_or_else(|| Status::not_found("Not Found"))?;
-        if request.method() != Verb::POST {
-            return Err(Status::unimplemented("Method Not Allowed"));
-        }
+        let method = match method_of(request.uri().path()) {
+            Ok(method) if request.method() == Verb::POST => method,
+            other => {
+                skip_body(request).await;
+                return other.and(Err(Status::unimplemented("Method Not Allowed")));
+            }
+        };
         let described = json::described(method);
-        let bytes_max = self.service.options.message_bytes_max().saturating_mul(TEXT_RATIO);
+        let bytes_max = self.text_bytes_max();
         let (head, body) = request.into_parts();
         let body = if described.is_client_streaming() {
             stream_of(described.input(), Objects::new(body, bytes_max, connection)).await?
@@ -106,15 +113,36 @@ impl Routes {
             let text = text_of(body, bytes_max, &connection.room).await?;
             framed(&json::read(described.input(), &text)?).into()
         };
-        let headers = metadata(&head.headers);
+        let answers = self.call(connection, method, &head.headers, body).await;
+        if described.is_server_streaming() { Ok(lines(answers).await) } else { one(answers).await }
+    }
+
+    /// Makes the gRPC call for a request with these HTTP headers.
+    async fn call(
+        &self,
+        connection: &Arc<Connection>,
+        method: Method,
+        headers: &HeaderMap,
+        body: Body,
+    ) -> Answers {
+        let headers = metadata(headers);
         let mut caller = Caller::new(connection, &headers);
         let mut call = Request::new(body);
         *call.headers_mut() = headers;
         let answer = self.answer(method, &mut caller, call).await;
-        let (messages, kind) = (Messages::new(answer), described.output());
-        let answers = Answers { messages, kind, connection: Arc::clone(connection) };
-        if described.is_server_streaming() { Ok(lines(answers).await) } else { one(answers).await }
+        let (messages, kind) = (Messages::new(answer), json::described(method).output());
+        Answers { messages, kind, connection: Arc::clone(connection) }
     }
+
+    fn text_bytes_max(&self) -> usize {
+        self.service.options.message_bytes_max().saturating_mul(TEXT_RATIO)
+    }
+}
+
+fn method_of(path: &str) -> Result<Method, Status> {
+    let [prefix, earlier] = PREFIXES;
+    let method = Method::of_gateway(&path.replacen(earlier, prefix, 1));
+    method.ok_or_else(|| Status::not_found("Not Found"))
 }
 
 /// The gRPC metadata of a request, as far as this member uses it.
@@ -221,14 +249,17 @@ async fn lines(mut answers: Answers) -> Response {
         Some(Ok(_)) | None => StatusCode::OK,
     };
     let rest = stream::unfold(answers, async |mut answers| Some((answers.next().await?, answers)));
-    let lines = stream::iter(first).chain(rest).map(|answer| {
-        Ok::<String, Infallible>(match answer {
-            // The call counts what its client has not received.
-            Ok(Text { text, .. }) => format!("{{\"result\":{text}}}\n"),
-            Err(status) => format!("{{\"error\":{}}}\n", json::write_status(&status)),
-        })
-    });
-    (code, HEADERS, Body::from_stream(lines)).into_response()
+    let lines = stream::iter(first).chain(rest).map(|answer| enveloped(answer) + "\n");
+    (code, HEADERS, Body::from_stream(lines.map(Ok::<String, Infallible>))).into_response()
+}
+
+/// An answer or the error of a stream, in an object that says which it is.
+fn enveloped(answer: Result<Text, Status>) -> String {
+    match answer {
+        // The call counts what its client has not received.
+        Ok(Text { text, .. }) => format!("{{\"result\":{text}}}"),
+        Err(status) => format!("{{\"error\":{}}}", json::write_status(&status)),
+    }
 }
 
 /// The HTTP code for an error, by the table of etcd's gateway.

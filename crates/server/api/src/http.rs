@@ -6,9 +6,10 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::to_bytes;
 use axum::extract::{Path, RawQuery, Request, State};
 use axum::handler::Handler;
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any, get};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
@@ -26,9 +27,16 @@ const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 
+/// The most bytes that are read of a body that no page needs, as in Go.
+const SKIPPED_BYTES_MAX: usize = 256 << 10;
+
 impl Routes {
     /// Answers a client's request that is not a gRPC call.
-    pub(crate) async fn page(&self, connection: &Arc<Connection>, request: Request) -> Response {
+    pub(crate) async fn page(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        request: Request,
+    ) -> Response {
         if let Some(refusal) = self.access.refusal(connection, &request) {
             return refusal;
         }
@@ -89,7 +97,18 @@ fn page<T: 'static>(handler: impl Handler<T, Service>) -> MethodRouter<Service> 
     get(handler).head(not_allowed).fallback(not_allowed)
 }
 
-async fn not_allowed() -> Response {
+/// Reads the body of a request that is refused. Otherwise `hyper` would close the connection after
+/// the answer, while the client may already send its next request.
+pub(crate) async fn skip_body(request: Request) {
+    if request.version() == Version::HTTP_11
+        && let Err(error) = to_bytes(request.into_body(), SKIPPED_BYTES_MAX).await
+    {
+        tracing::debug!("error" = %error, "failed to skip the body of a refused request");
+    }
+}
+
+async fn not_allowed(request: Request) -> Response {
+    skip_body(request).await;
     let mut refused = failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
     refused.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
     refused
@@ -109,6 +128,7 @@ pub(crate) async fn not_found(request: Request) -> Response {
     if gate::is_grpc(request.headers()) {
         return gate::refusal(words::unknown(request.uri().path(), false));
     }
+    skip_body(request).await;
     failure(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())
 }
 

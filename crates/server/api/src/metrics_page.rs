@@ -66,7 +66,20 @@ pub(crate) async fn metrics(State(service): State<Service>) -> Response {
     service.monitor.show(&mut page);
     service.facts.show(&mut page);
     add_process(&mut page);
+    add_allocations(&mut page);
     drop(scrape);
     service.monitor.scrapes.add(1);
     ([(header::CONTENT_TYPE, FORMAT)], page.finish()).into_response()
+}
+
+/// Adds the figures of the allocator, if the program has one that counts.
+fn add_allocations(page: &mut Page) {
+    let Some(totals) = profile::heap_totals() else { return };
+    page.add("go_memstats_alloc_bytes", &[], totals.live_bytes);
+    page.add("go_memstats_alloc_bytes_total", &[], totals.allocated_bytes);
+    page.add("go_memstats_buck_hash_sys_bytes", &[], profile::heap_profile_bytes());
+    page.add("go_memstats_frees_total", &[], totals.frees);
+    page.add("go_memstats_heap_alloc_bytes", &[], totals.live_bytes);
+    page.add("go_memstats_heap_objects", &[], totals.live_objects);
+    page.add("go_memstats_mallocs_total", &[], totals.allocations);
 }

@@ -40,6 +40,10 @@ pub struct Config {
     pub token_ttl: Duration,
     /// A group of entries that takes longer to apply is logged as a warning.
     pub slow_apply: Duration,
+    /// The most versions in one step of a compaction; `None` for the default.
+    pub compaction_versions_max: Option<usize>,
+    /// The rest between two such steps; `None` if it follows from their length.
+    pub compaction_rest: Option<Duration>,
     /// Whether a member that starts shortens its first election timeout once it is connected to a
     /// majority of the voters.
     pub hasten_first_election: bool,

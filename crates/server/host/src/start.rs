@@ -36,6 +36,9 @@ use crate::stores::Open;
 /// compaction drops some twenty thousand small versions a second, or 25 MB of large ones.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 250, bytes_max: 256 << 10 };
 
+/// The most bytes of a step whose number of versions is configured. A step is one batch in memory.
+const CONFIGURED_STEP_BYTES_MAX: usize = 16 << 20;
+
 /// Starts a member. `peers` are those that it must know at the start. The member learns of all
 /// others from its own state.
 ///
@@ -82,7 +85,7 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
         stores: Open { backend, reader: opened.log.reader() },
         log_writer: LogWriter::new(Box::new(Metered::new(opened.log, Arc::clone(&figures)))),
         figures,
-        applier: Applier::new(machine, hub, COMPACTION_BUDGET),
+        applier: applier(machine, hub, &config),
         leading: Leading::new(leadership),
         published: Arc::clone(&published),
         space: space.seen(),
@@ -191,4 +194,10 @@ pub fn found(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fau
     opened.last = units::Position { term: last.term, index: last.index };
     opened.runs = vec![raftlog::TermRun { first: entries[0].index, term: Term(1) }];
     Ok(())
+}
+
+fn applier(machine: Machine, hub: Hub, config: &Config) -> Applier {
+    let configured = |versions_max| Budget { versions_max, bytes_max: CONFIGURED_STEP_BYTES_MAX };
+    let budget = config.compaction_versions_max.map_or(COMPACTION_BUDGET, configured);
+    Applier::new(machine, hub, budget).with_compaction_rest(config.compaction_rest)
 }

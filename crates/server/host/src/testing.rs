@@ -75,6 +75,8 @@ pub fn config(id: NodeId, spool: PathBuf) -> Config {
         request_timeout: Duration::from_secs(7),
         request_bytes_max: 1_500_000,
         token_ttl: Duration::from_secs(300),
+        compaction_versions_max: None,
+        compaction_rest: None,
         slow_apply: Duration::from_millis(100),
         hasten_first_election: true,
         strict_changes: true,

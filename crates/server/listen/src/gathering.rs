@@ -10,6 +10,7 @@
 //! task. If a client does not read its answers, the task stops reading after
 //! [`UNTAKEN_BYTES_MAX`].
 
+use std::convert::Infallible;
 use std::future;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -18,6 +19,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::oneshot;
 
 mod hangup;
 
@@ -62,6 +64,8 @@ struct Wire<S> {
     is_reading: bool,
     /// Bytes that were read while the task did not read.
     ahead: BytesMut,
+    /// Dropped with the socket, for [`Gathering::closed`].
+    open: Option<oneshot::Sender<Infallible>>,
 }
 
 impl<S> Clone for Gathering<S> {
@@ -82,6 +86,7 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
             untaken_bytes: None,
             is_reading: false,
             ahead: BytesMut::new(),
+            open: None,
         })))
     }
 
@@ -97,6 +102,15 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
             done
         })
         .await
+    }
+
+    /// Waits until all other clones are dropped.
+    pub(crate) async fn closed(self) {
+        let (open, closed) = oneshot::channel();
+        self.wire().open = Some(open);
+        drop(self);
+        // Nothing is ever sent.
+        drop(closed.await);
     }
 
     /// How many bytes the task has read so far.

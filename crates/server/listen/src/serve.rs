@@ -302,7 +302,8 @@ impl Endpoint {
             let streams = Streams::new(self.requests.share());
             let builder = builder(&options, streams.clone());
             let watcher = graceful.watcher();
-            let connection = Connection { builder, streams, watcher, _held: (worker, place) };
+            let _held = (worker, place, graceful.watcher());
+            let connection = Connection { builder, streams, watcher, _held };
             // There are two kinds of tasks, so that those without TLS do not reserve memory for it.
             match options.guard.clone() {
                 None => {
@@ -352,8 +353,9 @@ struct Connection {
     builder: auto::Builder<Streams>,
     streams: Streams,
     watcher: Watcher,
-    /// The connection's thread and its permit. Both are released when the connection has ended.
-    _held: (Key, OwnedSemaphorePermit),
+    /// The connection's thread, its permit, and a value for which a stopping listener waits. All
+    /// are released when the connection has ended.
+    _held: (Key, OwnedSemaphorePermit, Watcher),
 }
 
 /// How a client is admitted that may use TLS.
@@ -417,6 +419,10 @@ impl Connection {
         if let Some(Err(error)) = served {
             tracing::debug!("error" = %error, "a connection ended");
         }
+        // After an upgrade to a websocket, another task has the socket. It still counts as a
+        // connection. The builder's timer has a clone of the socket, too.
+        drop(builder);
+        outgoing.closed().await;
     }
 }
 

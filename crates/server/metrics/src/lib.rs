@@ -23,6 +23,7 @@
 //!
 //! [`Page`], then [`Histogram`].
 
+mod go_memory;
 mod histogram;
 mod number;
 mod page;

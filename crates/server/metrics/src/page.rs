@@ -64,6 +64,16 @@ impl Page {
         family.sample(name, "_count", &labels, all.number());
     }
 
+    /// Adds a summary without observations.
+    pub(crate) fn empty_summary(&mut self, name: &str, quantiles: &[&str]) {
+        let family = self.family(name);
+        for quantile in quantiles {
+            family.sample(name, "", &[("quantile", quantile)], 0.0);
+        }
+        family.sample(name, "_sum", &[], 0.0);
+        family.sample(name, "_count", &[], 0.0);
+    }
+
     /// The text. Families without figures are left out.
     #[must_use]
     pub fn finish(self) -> String {

@@ -2,6 +2,7 @@
 
 use std::{fs, thread};
 
+use crate::go_memory;
 use crate::page::Page;
 
 /// Clock ticks in a second. Linux reports times to programs in this unit on all its platforms.
@@ -29,6 +30,7 @@ pub fn add_process(page: &mut Page) {
     page.add("go_sched_gomaxprocs_threads", &[], threads);
     add_times(page);
     add_memory(page);
+    go_memory::add(page);
     add_network(page);
 }
 
@@ -82,7 +84,6 @@ fn add_memory(page: &mut Page) {
     for (family, number) in [
         ("process_resident_memory_bytes", status("VmRSS:")),
         ("process_virtual_memory_bytes", status("VmSize:")),
-        ("go_memstats_heap_inuse_bytes", heap_bytes()),
         ("go_threads", status("Threads:")),
     ] {
         if let Some(number) = number {
@@ -94,7 +95,7 @@ fn add_memory(page: &mut Page) {
 }
 
 /// A row of the process's status. Sizes are in bytes.
-fn status(row: &str) -> Option<u64> {
+pub(crate) fn status(row: &str) -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let value = status.lines().find_map(|line| line.strip_prefix(row))?.trim();
     match value.strip_suffix(" kB") {

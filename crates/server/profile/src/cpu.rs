@@ -3,20 +3,21 @@
 //! The crate `pprof` works in the same way. It is not used because it keeps a table of more than
 //! 60 MB after the first profile, and does not know when the heap profile uses the unwinder.
 
-#![expect(unsafe_code, reason = "installs a signal handler and a timer")]
+#![expect(unsafe_code, reason = "sets a timer")]
 
 use std::collections::BTreeMap;
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use std::{io, mem, ptr, thread};
+use std::{io, mem, ptr};
 
 use nix::errno::Errno;
 use nix::libc;
 
 use crate::format::Profile;
-use crate::stack::{STACKS_MAX, Stack, unsampled};
+use crate::signal;
+use crate::stack::{STACKS_MAX, Stack};
 
 /// The CPU time between two samples, as in Go.
 const PERIOD_US: u16 = 10_000;
@@ -50,10 +51,8 @@ impl CpuRecording {
             return Err(io::Error::other("cpu profiling already in use"));
         }
         let recording = Self { began: Instant::now(), counts: BTreeMap::new() };
-        // The unwinder initializes itself on its first use, which a signal handler must not do.
-        unsampled(|| Stack::above(0));
         take_waiting(WAITING_MAX);
-        install_handler()?;
+        signal::install(libc::SIGPROF, on_signal)?;
         set_timer(PERIOD_US)?;
         Ok(recording)
     }
@@ -79,6 +78,7 @@ impl CpuRecording {
             duration: self.began.elapsed(),
             is_hidden: |_| false,
             samples: counts.map(|(stack, count)| (*stack, vec![*count, count * period])).collect(),
+            threads: Vec::new(),
         }
     }
 }
@@ -99,16 +99,6 @@ fn take_waiting(capacity: usize) -> Vec<Stack> {
     mem::replace(&mut WAITING.lock().unwrap_or_else(PoisonError::into_inner), empty)
 }
 
-fn install_handler() -> nix::Result<()> {
-    // SAFETY: The struct consists of numbers and optional pointers, for which zero is valid.
-    let mut action: libc::sigaction = unsafe { mem::zeroed() };
-    action.sa_sigaction = on_signal as *const () as usize;
-    action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
-    // SAFETY: `on_signal` has the signature that `SA_SIGINFO` requires. It does not allocate, does
-    // not wait for a lock that its thread can hold, and restores `errno`.
-    Errno::result(unsafe { libc::sigaction(libc::SIGPROF, &action, ptr::null_mut()) }).map(drop)
-}
-
 /// A period of 0 stops the timer.
 fn set_timer(period_us: u16) -> nix::Result<()> {
     let period = libc::timeval { tv_sec: 0, tv_usec: period_us.into() };
@@ -118,18 +108,13 @@ fn set_timer(period_us: u16) -> nix::Result<()> {
 }
 
 extern "C" fn on_signal(_: c_int, _: *mut libc::siginfo_t, context: *mut c_void) {
-    // A thread that panics uses the unwinder itself.
-    if thread::panicking() {
-        return;
-    }
-    let errno = Errno::last_raw();
-    let stack = unsampled(|| Stack::interrupted(context.addr())).unwrap_or(Stack::EMPTY);
-    if let Ok(mut waiting) = WAITING.try_lock()
-        && waiting.len() < waiting.capacity()
-    {
-        waiting.push(stack);
-    }
-    Errno::set_raw(errno);
+    signal::with_stack(context, |stack| {
+        if let Ok(mut waiting) = WAITING.try_lock()
+            && waiting.len() < waiting.capacity()
+        {
+            waiting.push(stack);
+        }
+    });
 }
 
 #[cfg(test)]

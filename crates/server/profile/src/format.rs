@@ -24,6 +24,8 @@ pub struct Profile {
     /// Whether a function with this name is left out at the inner end of a stack.
     pub(crate) is_hidden: fn(&str) -> bool,
     pub(crate) samples: Vec<(Stack, Vec<i64>)>,
+    /// The thread of each sample, if known. It is shown as the outermost function.
+    pub(crate) threads: Vec<String>,
 }
 
 impl Profile {
@@ -88,11 +90,15 @@ impl Profile {
         let mut all = Numbered::<Place>::default();
         let mut known = HashMap::<usize, Vec<u64>>::new();
         let mut samples = Vec::new();
-        for (stack, values) in &self.samples {
+        for (position, (stack, values)) in self.samples.iter().enumerate() {
             let mut locations = Vec::new();
             for address in stack.addresses() {
                 let find = || places(address).into_iter().map(|place| all.number(place)).collect();
                 locations.extend_from_slice(known.entry(address).or_insert_with(find));
+            }
+            if let Some(thread) = self.threads.get(position) {
+                let function = format!("thread {}", thread.escape_debug());
+                locations.push(all.number(Place { function, ..Place::default() }));
             }
             let is_hidden =
                 |number: &u64| (self.is_hidden)(&all.values[*number as usize - 1].function);

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use crate::format::Profile;
 use crate::stack::{STACKS_MAX, Stack, unsampled};
+use crate::totals::Change;
 
 /// The average number of allocated bytes between two samples, as in Go.
 const PERIOD_BYTES: u32 = 512 << 10;
@@ -39,7 +40,7 @@ thread_local! {
     static DISTANCE: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Wraps the global allocator of a program, so that the program has heap profiles.
+/// Wraps the global allocator of a program, so that the program has heap profiles and totals.
 #[derive(Debug)]
 pub struct ProfiledAllocator<A>(pub A);
 
@@ -60,16 +61,21 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for ProfiledAllocator<A> {
 
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        note_freed(memory);
+        note_freed(memory, layout.size());
         // SAFETY: The caller keeps the same contract, and `A` has allocated the memory.
         unsafe { self.0.dealloc(memory, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        note_freed(memory);
+        note_freed(memory, layout.size());
         // SAFETY: The caller keeps the same contract, and `A` has allocated the memory.
-        note_allocated(unsafe { self.0.realloc(memory, layout, bytes) }, bytes)
+        let resized = unsafe { self.0.realloc(memory, layout, bytes) };
+        if resized.is_null() {
+            // The caller keeps the memory.
+            note_allocated(memory, layout.size());
+        }
+        note_allocated(resized, bytes)
     }
 }
 
@@ -105,7 +111,14 @@ pub fn heap_profile(shown: Allocations) -> Option<Profile> {
         duration: Duration::ZERO,
         is_hidden: allocates_for_caller,
         samples: unsampled(|| samples().rows())?,
+        threads: Vec::new(),
     })
+}
+
+/// The size of the stacks that the heap profile keeps.
+#[must_use]
+pub fn heap_profile_bytes() -> usize {
+    unsampled(|| samples().sites.len()).unwrap_or(0) * size_of::<Stack>()
 }
 
 /// Whether a function belongs to the allocator, or to the containers of the standard library.
@@ -169,15 +182,19 @@ fn samples() -> MutexGuard<'static, Samples> {
 
 #[inline]
 fn note_allocated(memory: *mut u8, bytes: usize) -> *mut u8 {
-    if IS_ON.load(Relaxed) && !memory.is_null() {
-        sample_if_due(memory.addr(), bytes);
+    if !memory.is_null() {
+        Change::Allocated.count(bytes);
+        if IS_ON.load(Relaxed) {
+            sample_if_due(memory.addr(), bytes);
+        }
     }
     memory
 }
 
 /// Must be called before the memory is freed. Afterwards, another thread can get the same address.
 #[inline]
-fn note_freed(memory: *mut u8) {
+fn note_freed(memory: *mut u8, bytes: usize) {
+    Change::Freed.count(bytes);
     if IS_ON.load(Relaxed) {
         remove_if_sampled(memory.addr());
     }

@@ -1,7 +1,8 @@
-//! CPU and heap profiles of the running process, in the format of `go tool pprof`.
+//! CPU, heap and thread profiles of the running process, in the format of `go tool pprof`.
 //!
 //! ```text
 //!   SIGPROF, after each 10 ms of CPU time ──► Stack ──► CpuRecording ──┐
+//!   SIGURG, sent to each thread ───────────► Stack ──► thread_stacks ─┤
 //!   ProfiledAllocator, after about 512 KiB ─► Stack ──► heap_profile ──┴─► Profile ──► bytes
 //! ```
 //!
@@ -9,9 +10,8 @@
 //!
 //! # Invariants
 //!
-//! - No timer runs without a [`CpuRecording`]. Before [`sample_heap`], the allocator only reads a
-//!   flag.
-//! - The signal handler neither allocates nor waits for a lock of this crate.
+//! - No timer runs without a [`CpuRecording`]. Before [`sample_heap`], the allocator only counts.
+//! - A signal handler neither allocates nor waits for a lock of this crate.
 //! - A thread does not take a sample while it takes another one.
 //!
 //! # What it does not know
@@ -25,8 +25,14 @@
 mod cpu;
 mod format;
 mod heap;
+mod signal;
 mod stack;
+mod threads;
+mod totals;
 
 pub use cpu::CpuRecording;
 pub use format::Profile;
-pub use heap::{Allocations, ProfiledAllocator, heap_profile, sample_heap};
+pub use heap::{Allocations, ProfiledAllocator, heap_profile, heap_profile_bytes, sample_heap};
+pub use stack::functions;
+pub use threads::{WaitRecording, Waits, thread_names, thread_stacks};
+pub use totals::{HeapTotals, heap_totals};

@@ -12,6 +12,9 @@ const FRAMES_MAX: usize = 128;
 /// Different stacks in one profile. They take 16 MiB. Further ones count as [`Stack::EMPTY`].
 pub(crate) const STACKS_MAX: usize = 1 << 14;
 
+/// The name for an address that belongs to no function.
+const UNKNOWN: &str = "(unknown)";
+
 thread_local! {
     /// Has no destructor and needs no initialization, so allocators and signal handlers can use it.
     static IS_UNSAMPLED: Cell<bool> = const { Cell::new(false) };
@@ -88,9 +91,22 @@ pub(crate) fn places(address: usize) -> Vec<Place> {
         });
     });
     if places.is_empty() {
-        places.push(Place { function: "(unknown)".to_owned(), ..Place::default() });
+        places.push(Place { function: UNKNOWN.to_owned(), ..Place::default() });
     }
     places
+}
+
+/// The addresses that are in a function, each with its name. Reads the program's file.
+#[must_use]
+pub fn functions(addresses: &[usize]) -> Vec<(usize, String)> {
+    let named = addresses.iter().filter_map(|address| {
+        // `places` looks at the byte before its address.
+        let function = places(address.checked_add(1)?).pop()?.function;
+        (function != UNKNOWN).then_some((*address, function))
+    });
+    let named = named.collect();
+    forget_places();
+    named
 }
 
 /// Frees the debug information that [`places`] has read.

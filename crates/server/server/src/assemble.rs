@@ -145,6 +145,8 @@ fn host_config(config: &Config, spool: &Path, members_max: Option<usize>) -> hos
         request_timeout: config.request_timeout(),
         request_bytes_max: config.request_bytes_max,
         token_ttl: config.auth_token_ttl,
+        compaction_versions_max: config.compaction_steps.versions_max.map(usize::from),
+        compaction_rest: config.compaction_steps.rest,
         slow_apply: config.warning_apply_duration,
         hasten_first_election: config.initial_election_tick_advance,
         strict_changes: config.strict_reconfig_check,

@@ -27,7 +27,7 @@ use self::gates::Gates;
 use crate::Error;
 
 pub use self::cluster::ClusterConfig;
-pub use self::compaction::AutoCompaction;
+pub use self::compaction::{AutoCompaction, CompactionSteps};
 pub use self::diagnostics::{DiagnosticsConfig, TracingConfig};
 pub(crate) use self::flags::{Invocation, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse};
 pub use self::http::HttpConfig;
@@ -88,6 +88,8 @@ pub struct Config {
     pub snapshot_catchup_entries: u64,
     /// `--auto-compaction-mode` and `--auto-compaction-retention`.
     pub auto_compaction: AutoCompaction,
+    /// `--compaction-batch-limit` and `--compaction-sleep-interval`.
+    pub compaction_steps: CompactionSteps,
     /// The feature gate `InitialCorruptCheck`: whether the member compares its data with that of
     /// the other members before it serves clients.
     pub initial_corrupt_check: bool,
@@ -421,6 +423,7 @@ impl Config {
             concurrent_streams_max: saturated_32(settings.uint("max-concurrent-streams")),
             keepalive: keepalive(settings),
             watch_progress_interval: watch_progress(duration("watch-progress-notify-interval")),
+            compaction_steps: CompactionSteps::from_settings(settings),
             warning_apply_duration: duration("warning-apply-duration").unwrap_or_default(),
             warning_request_duration: duration("warning-unary-request-duration")
                 .unwrap_or(SLOW_REQUEST_DEFAULT),

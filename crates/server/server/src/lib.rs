@@ -48,8 +48,8 @@ mod start;
 
 pub use assembly::Assembly;
 pub use config::{
-    AutoCompaction, BadConfig, ClusterConfig, ClusterState, Config, DiagnosticsConfig, HttpConfig,
-    LeaseCheckpoints, TracingConfig,
+    AutoCompaction, BadConfig, ClusterConfig, ClusterState, CompactionSteps, Config,
+    DiagnosticsConfig, HttpConfig, LeaseCheckpoints, TracingConfig,
 };
 pub use conversion::Conversion;
 pub use datadir::{

@@ -19,6 +19,8 @@ use proto::Method;
 use serde_json::{Deserializer, Value};
 use tonic::Status;
 
+use super::fields;
+
 /// Decoded for the first request, so that a member without such requests needs no memory for it.
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(proto::DESCRIPTORS).expect("the build has written valid descriptors")
@@ -38,16 +40,17 @@ pub(super) fn described(method: Method) -> MethodDescriptor {
 ///
 /// # Errors
 ///
-/// When the value is not valid JSON, or a field has the wrong type.
+/// When the value is not valid JSON, or a field has the wrong type or is given twice.
 pub(super) fn read(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Status> {
     if text.trim_ascii().is_empty() {
         return Ok(Vec::new());
     }
     let options = DeserializeOptions::new().deny_unknown_fields(false);
-    let mut json = Deserializer::from_slice(text);
+    let malformed = |why: serde_json::Error| Status::invalid_argument(why.to_string());
+    let text = fields::checked(kind.clone(), text).map_err(malformed)?;
+    let mut json = Deserializer::from_slice(&text);
     let message = DynamicMessage::deserialize_with_options(kind, &mut json, &options);
-    let message = message.map_err(|why| Status::invalid_argument(why.to_string()))?;
-    Ok(message.encode_to_vec())
+    Ok(message.map_err(malformed)?.encode_to_vec())
 }
 
 /// Converts an answer to JSON.

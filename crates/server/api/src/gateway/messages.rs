@@ -93,6 +93,11 @@ impl Objects {
         while let Some(byte) = self.text.get(self.scanned) {
             self.scanned += 1;
             match byte {
+                // No object begins like this, so its end would never arrive.
+                _ if self.depth == 0 && *byte != b'{' && !byte.is_ascii_whitespace() => {
+                    self.scanned = 0;
+                    return Some(self.text.len());
+                }
                 _ if self.is_escaped => self.is_escaped = false,
                 b'\\' if self.in_string => self.is_escaped = true,
                 b'"' => self.in_string = !self.in_string,

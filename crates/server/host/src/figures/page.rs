@@ -30,6 +30,14 @@ const UNUSED: [&str; 8] = [
     "etcd_grpc_proxy_watchers_coalescing_total",
 ];
 
+/// The same for families with the label `action`, each with its most common value.
+const UNUSED_ACTIONS: [(&str, &str); 4] = [
+    ("etcd_debugging_store_reads_failed_total", "get"),
+    ("etcd_debugging_store_reads_total", "get"),
+    ("etcd_debugging_store_writes_failed_total", "set"),
+    ("etcd_debugging_store_writes_total", "set"),
+];
+
 /// Families that measure steps that only etcd's storage has: those of its B-tree, and those of its
 /// `.snap` files. They never count anything here.
 const FOREIGN: [&str; 5] = [
@@ -219,6 +227,9 @@ impl Figures {
             ("etcd_debugging_mvcc_db_compaction_last", &self.compactions.last),
         ] {
             page.add(name, &[], number);
+        }
+        for (name, action) in UNUSED_ACTIONS {
+            page.add(name, &[("action", action)], 0_u64);
         }
         for name in UNUSED {
             page.add(name, &[], 0_u64);

@@ -1,5 +1,6 @@
-//! The flags for automatic compaction.
+//! The flags for compaction.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use go::{Base, format_duration, parse_int, parse_nanoseconds};
@@ -14,6 +15,15 @@ pub enum AutoCompaction {
     Periodic(Duration),
     /// This many revisions before the newest one.
     Revision(i64),
+}
+
+/// How a compaction is divided. By default, its steps and rests adapt to the load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CompactionSteps {
+    /// `--compaction-batch-limit`: the most versions in a step.
+    pub versions_max: Option<NonZeroUsize>,
+    /// `--compaction-sleep-interval`: the rest between two steps.
+    pub rest: Option<Duration>,
 }
 
 /// The time between two compactions in the mode `revision`. etcd's value.
@@ -66,6 +76,17 @@ impl AutoCompaction {
             Self::Revision(kept) => {
                 ("revision", format_duration(Duration::from_nanos(kept.unsigned_abs())))
             }
+        }
+    }
+}
+
+impl CompactionSteps {
+    /// Values that are not positive mean the default.
+    pub(super) fn from_settings(settings: &Settings) -> Self {
+        let versions_max = usize::try_from(settings.int("compaction-batch-limit")).ok();
+        Self {
+            versions_max: versions_max.and_then(NonZeroUsize::new),
+            rest: settings.value("compaction-sleep-interval").positive_duration(),
         }
     }
 }

@@ -209,19 +209,19 @@ pub(crate) static FLAGS: [Flag; 117] = [
         Group::Features,
         "period of compaction hash comparison by the leader (needs gate CompactHashCheck)",
     ),
-    idle(
+    ours(
         "compaction-batch-limit",
         Kind::Int,
         "0",
         Group::Features,
-        "compaction adapts its steps and pauses to the load",
+        "most versions in one step of a compaction (0: 250)",
     ),
-    idle(
+    ours(
         "compaction-sleep-interval",
         Kind::Duration,
         "0s",
         Group::Features,
-        "compaction adapts its steps and pauses to the load",
+        "pause between two steps of a compaction (0: adapts to the load)",
     ),
     ours("config-file", Kind::Text, "", Group::Command, "YAML/JSON configuration file"),
     ours(

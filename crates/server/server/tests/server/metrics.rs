@@ -1,5 +1,6 @@
 //! The metrics of running members, compared with the list of etcd's metrics.
 
+use std::alloc::System;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::etcdserverpb::auth_client::AuthClient;
@@ -16,7 +17,7 @@ use proto::etcdserverpb::{
     MemberAddRequest, MemberPromoteRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use server::Member;
+use server::{Member, ProfiledAllocator};
 use tonic::Streaming;
 use tonic::transport::Channel;
 
@@ -24,9 +25,11 @@ use crate::seat::{Seat, get_page, put, start, within};
 
 /// All families of etcd 3.7, one a line: a mark, the name, the type, the labels, the bounds of the
 /// buckets and the help text. The marks are `+` for families that show more than zeros after the
-/// work of this test, `0` for those that may show only zeros, and `-` for those that etcdd does not
-/// have: they belong to Go's garbage collector and to the v2 store.
+/// work of this test, and `0` for those that may show only zeros.
 const LIST: &str = include_str!("metrics.txt");
+
+#[global_allocator]
+static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
 
 /// A family as a page shows it.
 #[derive(Debug, Default)]
@@ -223,11 +226,8 @@ fn problem(line: &str, pages: &[BTreeMap<String, Family>]) -> Option<String> {
         (word(), word(), word(), word(), word(), word());
     let found: Vec<&Family> = pages.iter().filter_map(|page| page.get(name)).collect();
     let Some(family) = found.first() else {
-        return (mark != "-").then(|| format!("{name} is missing"));
+        return Some(format!("{name} is missing"));
     };
-    if mark == "-" {
-        return Some(format!("{name} is there, but not expected"));
-    }
     if (&*family.kind, &*family.help) != (kind, help) {
         return Some(format!("{name} is {} with the text {:?}", family.kind, family.help));
     }

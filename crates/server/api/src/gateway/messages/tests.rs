@@ -24,7 +24,7 @@ async fn objects(text: &str, bytes: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn objects_are_found_in_any_pieces() {
-    let all = [r#"{"a":[{},{"b":"}\"]"}]}"#, "{}", r#"{"c":"\\"}"#, "rest"];
+    let all = [r#"{"a":[{},{"b":"}\"]"}]}"#, "{}", r#"{"c":"\\"}"#, "{rest"];
     let text = format!("\n {} {}\n{}{} ", all[0], all[1], all[2], all[3]);
     for bytes in 1..=text.len() {
         assert_eq!(objects(&text, bytes).await, all, "{bytes}");

@@ -1,0 +1,60 @@
+//! Signals that make a thread record its own stack.
+
+#![expect(unsafe_code, reason = "installs signal handlers and sends signals")]
+
+use std::ffi::{c_int, c_void};
+use std::{mem, ptr, thread};
+
+use nix::errno::Errno;
+use nix::libc;
+
+use crate::stack::{Stack, unsampled};
+
+/// A signal handler. It must do all its work in [`with_stack`], and must neither allocate nor wait
+/// for a lock.
+type OnSignal = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
+
+pub(crate) fn install(signal: c_int, on_signal: OnSignal) -> nix::Result<()> {
+    // The unwinder initializes itself on its first use, which a signal handler must not do.
+    unsampled(|| Stack::above(0));
+    // SAFETY: The struct consists of numbers and optional pointers, for which zero is valid.
+    let mut action: libc::sigaction = unsafe { mem::zeroed() };
+    action.sa_sigaction = on_signal as usize;
+    action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
+    // SAFETY: `on_signal` has the signature that `SA_SIGINFO` requires. Both handlers of this crate
+    // keep the rules of `OnSignal`.
+    Errno::result(unsafe { libc::sigaction(signal, &action, ptr::null_mut()) }).map(drop)
+}
+
+/// Passes the interrupted stack to `keep`, and restores `errno`.
+pub(crate) fn with_stack(context: *mut c_void, keep: impl FnOnce(Stack)) {
+    // A thread that panics uses the unwinder itself.
+    if thread::panicking() {
+        return;
+    }
+    let errno = Errno::last_raw();
+    keep(unsampled(|| Stack::interrupted(context.addr())).unwrap_or(Stack::EMPTY));
+    Errno::set_raw(errno);
+}
+
+/// The kernel's id of the calling thread. Only Linux has one.
+pub(crate) fn own_thread() -> c_int {
+    // SAFETY: The call has no arguments and cannot fail.
+    #[cfg(target_os = "linux")]
+    return unsafe { libc::syscall(libc::SYS_gettid) } as c_int;
+    #[cfg(not(target_os = "linux"))]
+    0
+}
+
+/// Sends a signal to a thread of this process.
+#[cfg(target_os = "linux")]
+pub(crate) fn send(signal: c_int, thread: c_int) -> nix::Result<()> {
+    // SAFETY: The calls take only numbers. The kernel refuses a thread of another process.
+    Errno::result(unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), thread, signal) })
+        .map(drop)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn send(_: c_int, _: c_int) -> nix::Result<()> {
+    Err(Errno::ENOSYS)
+}

@@ -1,0 +1,28 @@
+//! The totals of the heap. This test has its own process, because other tests would change them.
+
+use std::alloc::System;
+use std::thread;
+
+use profile::{ProfiledAllocator, heap_totals};
+
+#[global_allocator]
+static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
+
+#[test]
+fn short_threads_lose_no_allocation() {
+    // In millions of bytes and ten thousands of objects, which hides the batches of live threads.
+    let live = || {
+        let totals = heap_totals().expect("the allocator counts");
+        ((totals.live_bytes + 500_000) / 1_000_000, (totals.live_objects + 5_000) / 10_000)
+    };
+    let allocate = || {
+        let mut blocks = [(); 100].map(|()| vec![0_u8; 100]);
+        blocks.iter_mut().for_each(|block| block.reserve_exact(276));
+        Box::new(blocks)
+    };
+    let on_a_thread = |_| thread::spawn(allocate).join().expect("it does not panic");
+    let blocks: Vec<_> = (0..500).map(on_a_thread).collect();
+    assert_eq!(live(), (20, 5));
+    drop(blocks);
+    assert_eq!(live(), (0, 0));
+}

@@ -1,0 +1,36 @@
+//! Profiles of waiting threads. This test has its own process, because it interrupts all threads.
+
+#![cfg(target_os = "linux")]
+
+use std::sync::{Mutex, mpsc};
+use std::thread::Builder;
+use std::time::{Duration, Instant};
+
+use profile::{WaitRecording, Waits};
+
+/// Records profiles until one contains a text.
+fn profile_with(shown: Waits, expected: &str) -> String {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let mut recording = WaitRecording::start().expect("the signal is valid");
+        recording.collect().expect("Linux lists threads");
+        let text = recording.finish(shown).text();
+        if text.contains(expected) {
+            return text;
+        }
+        assert!(Instant::now() < deadline, "{text}");
+    }
+}
+
+#[test]
+fn waits_for_locks_are_told_from_others() {
+    static LOCK: Mutex<()> = Mutex::new(());
+    let _held = LOCK.lock();
+    let (_sender, receiver) = mpsc::channel::<()>();
+    let named = |name: &str| Builder::new().name(name.to_owned());
+    named("idle").spawn(move || receiver.recv()).expect("it starts");
+    named("blocked").spawn(|| drop(LOCK.lock())).expect("it starts");
+    profile_with(Waits::All, "thread idle");
+    let locks = profile_with(Waits::Locks, "thread blocked");
+    assert!(!locks.contains("thread idle"), "{locks}");
+}
