@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use integration::{Cluster, Etcdctl, Load, PATIENCE, Process, Server, Tools};
+use integration::{Client, Cluster, Etcdctl, Load, PATIENCE, Process, Server, Tools};
 use serde_json::Value;
 
 /// A cluster, our `etcdctl`, and the target of its backups.
@@ -194,6 +194,25 @@ fn a_restored_member_has_the_hash_of_that_moment() {
 fn etcd_itself_is_saved_and_restored() {
     let Some(site) = Site::of_etcd(Tools::installed().etcd_3_7()) else { return };
     restore_each_moment(site);
+}
+
+#[test]
+fn large_changes_are_received_in_fragments() {
+    for mut site in
+        [Site::start(), Site::of_etcd(Tools::installed().etcd_3_7())].into_iter().flatten()
+    {
+        site.run("put a 1");
+        site.save("first");
+        let mut client = Client::with_timeout(site.cluster.endpoints(), PATIENCE);
+        for key in 0..90 {
+            client.put(&format!("long/{key:030000}"), "").expect("the key is written");
+        }
+        // The last revision alone is larger than a message may be.
+        site.run("del --prefix long/");
+        site.ctl.flags.push("--max-recv-bytes=2200000".to_owned());
+        site.save("changes");
+        site.verify("");
+    }
 }
 
 #[test]

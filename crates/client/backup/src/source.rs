@@ -175,21 +175,19 @@ impl Source {
         last: i64,
     ) -> Result<Option<bytes::Bytes>, Error> {
         let silent = |at| Error(format!("the member stopped sending changes after revision {at}"));
-        let watch = self.client.watch(Watch::new(Keys::all()).start_revision(after + 1));
-        let watcher = timeout(SILENCE_MAX, watch).await.map_err(|_| silent(after))?;
-        let Some(mut watcher) = unless_compacted(watcher)? else { return Ok(None) };
+        let watch = self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after + 1));
+        let mut fragments = timeout(SILENCE_MAX, watch).await.map_err(|_| silent(after))??;
         let (mut revision, mut sub, mut last_key) = (after, 0, None);
-        while revision < last {
-            let Ok(Some(response)) = timeout(SILENCE_MAX, watcher.next()).await else {
-                return Err(silent(revision));
-            };
+        loop {
+            let response = timeout(SILENCE_MAX, fragments.next()).await;
+            let response = response.map_err(|_| silent(revision))?;
             let Some(response) = unless_compacted(response)? else { return Ok(None) };
             for event in response.events {
                 let is_deletion = event.r#type() == EventType::Delete;
                 let mut record = event.kv.unwrap_or_default();
                 match record.mod_revision - revision {
                     0 => sub += 1,
-                    _ if revision == last => break,
+                    _ if revision == last => return Ok(last_key),
                     1 => (revision, sub) = (record.mod_revision, 0),
                     _ => return Ok(None),
                 }
@@ -201,8 +199,11 @@ impl Source {
                 output.put(&key, &record.encode_to_vec()).await?;
                 last_key = Some(record.key);
             }
+            // The last revision may continue in the next fragment.
+            if revision >= last && !response.fragment {
+                return Ok(last_key);
+            }
         }
-        Ok(last_key)
     }
 
     async fn leases(&self) -> Result<Leases, Error> {

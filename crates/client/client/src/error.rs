@@ -167,7 +167,7 @@ impl std::error::Error for Error {
 
 /// The message in a member's reason for canceling a watch. If a permission is missing or a token is
 /// invalid, the member puts the gRPC code before the message.
-fn description(reason: &str) -> &str {
+pub(crate) fn description(reason: &str) -> &str {
     let coded = reason.strip_prefix("rpc error: code = ");
     coded.and_then(|coded| coded.split_once(" desc = ")).map_or(reason, |(_, message)| message)
 }

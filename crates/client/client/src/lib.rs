@@ -77,5 +77,5 @@ pub use self::maintenance::Snapshot;
 pub use self::session::Session;
 pub use self::tokens::Credentials;
 pub use self::txn::{Compare, Operation, Relation, Txn};
-pub use self::watch::{Watch, Watcher};
+pub use self::watch::{Fragments, Watch, Watcher};
 pub use proto::Reason;

@@ -1,5 +1,6 @@
 //! Watches: streams of changes to keys.
 
+mod fragments;
 mod session;
 
 use std::sync::{Arc, OnceLock};
@@ -14,6 +15,7 @@ use crate::keys::Keys;
 use crate::pool::Pool;
 use crate::tokens::Tokens;
 
+pub use fragments::Fragments;
 use session::{Command, Registration};
 
 /// Limit of unread responses of a watcher. If a watcher exceeds it, the client cancels the watch at

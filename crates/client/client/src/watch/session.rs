@@ -451,13 +451,20 @@ async fn answer(stream: &mut Option<Stream>) -> Result<WatchResponse, Error> {
         stream.answers = Answers::Open(Box::new(opening.await?));
     }
     let Answers::Open(open) = &mut stream.answers else { unreachable!("it has been opened") };
+    receive(&mut open.answers).await
+}
+
+/// The next response of an open stream. The end of the stream is an error.
+pub(super) async fn receive(
+    answers: &mut Streaming<WatchResponse>,
+) -> Result<WatchResponse, Error> {
     let ended = || Error::Transport { message: "the member closed the watch stream".to_owned() };
-    let answer = open.answers.message().await.map_err(|status| Error::of_status(&status))?;
+    let answer = answers.message().await.map_err(|status| Error::of_status(&status))?;
     answer.ok_or_else(ended)
 }
 
 /// The error for a response that cancels a watch.
-fn ending(answer: &WatchResponse) -> Error {
+pub(super) fn ending(answer: &WatchResponse) -> Error {
     match answer.compact_revision {
         0 => Error::WatchCanceled { reason: answer.cancel_reason.clone() },
         revision => Error::Compacted { revision },
