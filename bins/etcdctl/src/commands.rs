@@ -2,6 +2,7 @@
 
 pub(crate) mod auth;
 pub(crate) mod backup;
+pub(crate) mod check;
 pub(crate) mod concurrency;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;
@@ -10,6 +11,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
 pub(crate) mod member;
+pub(crate) mod mirror;
 pub(crate) mod own;
 pub(crate) mod role;
 pub(crate) mod snapshot;

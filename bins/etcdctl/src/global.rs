@@ -212,8 +212,7 @@ fn shown(flag: &Flag, flags: &Parsed) -> String {
     }
 }
 
-/// The credentials, if there is a token or a user. A token is used instead of a user. Like etcd's
-/// `etcdctl`, this asks for a password if there is none, and does not log in with an empty one.
+/// The credentials, if there is a token or a user. A token is used instead of a user.
 fn credentials_of(
     flags: &Parsed,
     ask: impl FnOnce() -> Result<String, Failure>,
@@ -223,6 +222,16 @@ fn credentials_of(
     if !token.is_empty() {
         return Ok(Some(Credentials::Token(token)));
     }
+    user_credentials(user, password, ask)
+}
+
+/// The credentials of a user, which may be `name:password`. Like etcd's `etcdctl`, this function
+/// asks for a password if there is none, and does not log in with an empty one.
+pub(crate) fn user_credentials(
+    user: String,
+    password: String,
+    ask: impl FnOnce() -> Result<String, Failure>,
+) -> Result<Option<Credentials>, Failure> {
     if user.is_empty() {
         return Ok(None);
     }

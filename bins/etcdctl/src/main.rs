@@ -13,12 +13,13 @@
 //! # Invariants
 //!
 //! - The output of a command depends only on the answer and the format: printers are functions.
-//! - A command or a flag that is not supported fails with an error that says so.
+//! - Every command and every flag of etcd's `etcdctl` exists, with the same default.
 //!
 //! # Where to start
 //!
 //! `tree.rs`, the table of all commands; then any file of `commands`.
 
+mod bar;
 mod call;
 mod child;
 mod commands;

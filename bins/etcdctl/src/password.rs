@@ -9,6 +9,11 @@ pub(crate) fn ask() -> Result<String, Failure> {
     read("Password: ").map_err(|error| Failure::new(Exit::Error, error.to_string()))
 }
 
+/// Asks for the password of the user at the destination of a mirror.
+pub(crate) fn ask_for_destination() -> Result<String, Failure> {
+    Ok(read("Destination Password: ")?)
+}
+
 /// Asks twice for the new password of a user.
 pub(crate) fn ask_for_new(user: &str) -> Result<String, Failure> {
     let read = |prompt: String| {

@@ -7,7 +7,7 @@ use client::Download;
 use go::format_size;
 
 /// The time between updates. Faster changes would be unreadable.
-const INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(200);
 /// Moves the cursor to the start of its line, and erases the line.
 const ERASE: &str = "\r\x1b[K";
 

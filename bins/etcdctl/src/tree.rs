@@ -5,8 +5,8 @@ use cmdline::complete;
 use crate::call::Call;
 use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
-    auth, backup, concurrency, downgrade, endpoint, kv, lease, maintenance, member, own, role,
-    snapshot, txn, user, watch,
+    auth, backup, check, concurrency, downgrade, endpoint, kv, lease, maintenance, member, mirror,
+    own, role, snapshot, txn, user, watch,
 };
 use crate::global::FLAGS;
 
@@ -418,10 +418,18 @@ static USER: [Command; 7] = [
 ];
 
 static OWN: [Command; 6] = [
-    Command::later("check"),
+    Command::group("check", "Measures a cluster under a load of puts.", &[("Commands:", &CHECK)]),
     complete::command(own::completion),
     Command::help(),
-    Command::later("make-mirror"),
+    Command::new(
+        "make-mirror",
+        "<destination>",
+        "Copies keys to another cluster, and then all changes to them.\n\n\
+         <destination> is one endpoint. Leases are not copied. The command runs until it fails,\n\
+         and prints the number of copied changes every 30 seconds.",
+        mirror::make_mirror,
+    )
+    .flags(&mirror::FLAGS),
     Command::new("options", "", "Lists the flags that all commands accept.", own::options),
     Command::new(
         "version",
@@ -429,4 +437,25 @@ static OWN: [Command; 6] = [
         "Prints the version of this program and of the etcd API.",
         own::version,
     ),
+];
+
+static CHECK: [Command; 2] = [
+    Command::new(
+        "datascale",
+        "",
+        "Shows how much memory the first endpoint needs for many keys.\n\n\
+         The loads write 10,000, 100,000, 1,000,000 and 3,000,000 keys, with 1 KiB for each key\n\
+         and its value. The keys are deleted afterwards.",
+        check::datascale,
+    )
+    .flags(&check::DATASCALE_FLAGS),
+    Command::new(
+        "perf",
+        "",
+        "Checks the throughput and the latency of puts for one minute.\n\n\
+         The loads write 150, 1,000, 8,000 and 15,000 keys per second. The keys are deleted\n\
+         afterwards.",
+        check::perf,
+    )
+    .flags(&check::PERF_FLAGS),
 ];

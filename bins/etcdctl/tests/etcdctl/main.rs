@@ -4,10 +4,12 @@
 //! times always differ and are replaced by names first. Where the output of 3.7 differs from that
 //! of 3.5, the unit tests of the printers check it.
 
+mod checks;
 mod cluster;
 mod keys;
 mod leases;
 mod locks;
+mod mirrors;
 mod pair;
 mod program;
 mod secured;

@@ -9,8 +9,9 @@ use proto::etcdserverpb::MemberListResponse;
 
 use crate::program::{Member, Outcome, Running, genuine, run};
 
-/// The texts before and after a time: remaining seconds, and how long a command took.
-const TIMES: [(&str, &str); 5] = [
+/// The texts before and after a measurement: remaining seconds, durations and memory.
+const MEASURED: [(&str, &str); 6] = [
+    ("memory used : ", " MB."),
     ("remaining(", "s)"),
     ("\"ttl\":", ","),
     ("took = ", "\n"),
@@ -88,7 +89,7 @@ impl Side {
         for (of_one, of_other) in RELEASES {
             text = text.replace(of_one, of_other);
         }
-        for (before, after) in TIMES {
+        for (before, after) in MEASURED {
             text = blanked(&text, before, after);
         }
         text

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 /// The timeout of all waits. No command or start in these tests takes this long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The path of a program of etcd 3.5.1, which `integration/setup` installs.
 pub(crate) fn genuine(program: &str) -> PathBuf {

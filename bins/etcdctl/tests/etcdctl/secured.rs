@@ -7,7 +7,7 @@ use std::process::Command;
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
-use crate::program::{Member, Outcome, own_address, run};
+use crate::program::{Member, Outcome, Running, own_address, run};
 
 /// A member that requires client certificates, and a folder with valid and invalid ones.
 struct World {
@@ -43,13 +43,17 @@ impl World {
     }
 
     fn etcdctl(&self, endpoint: &str, files: &[(&str, &str)], more: &[&str]) -> Outcome {
+        run(self.command(endpoint, files, &[more, &["--command-timeout=2s"]].concat()), "")
+    }
+
+    fn command(&self, endpoint: &str, files: &[(&str, &str)], more: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-        command.arg(format!("--endpoints={endpoint}")).arg("--command-timeout=2s");
+        command.arg(format!("--endpoints={endpoint}"));
         for (flag, name) in files {
             command.arg(format!("--{flag}={}", self.file(name).display()));
         }
         command.args(more);
-        run(command, "")
+        command
     }
 }
 
@@ -101,4 +105,21 @@ fn who_does_not_fit_is_told_why() {
     assert_eq!(outcome.err, format!("Error: open {}: no such file or directory\n", path.display()));
     let plain = world.etcdctl(&format!("http://{}", world.member.endpoint), &[], &["get", "k"]);
     assert_eq!(plain.code, Some(1), "{plain:?}");
+}
+
+#[test]
+fn mirrors_and_checks_use_certificates() {
+    let (world, source) = (World::new(), Member::start());
+    let secured = &world.member.endpoint;
+    let own = [("cacert", "ca.pem"), ("cert", "client.pem"), ("key", "client-key.pem")];
+    let destination = [("dest-cacert", own[0].1), ("dest-cert", own[1].1), ("dest-key", own[2].1)];
+    assert_eq!(run(world.command(&source.endpoint, &[], &["put", "k", "v"]), "").code, Some(0));
+    let _mirror =
+        Running::start(world.command(&source.endpoint, &destination, &["make-mirror", secured]));
+    let watch = Running::start(world.command(secured, &own, &["watch", "k", "--rev=1"]));
+    assert_eq!(watch.lines(3), ["PUT", "k", "v"]);
+
+    // The check prints this line when it has read the page `/metrics`.
+    let first = Running::start(world.command(secured, &own, &["check", "datascale"])).lines(1);
+    assert!(first[0].starts_with("Start data scale check"), "{first:?}");
 }

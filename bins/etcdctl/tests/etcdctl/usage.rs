@@ -107,19 +107,6 @@ fn help_is_there() {
     let text = out(&["options"]);
     assert!(text.contains("  -w, --write-out string             "), "{text}");
     assert_eq!(out(&["version"]), "etcdctl version: 3.7.1\nAPI version: 3.7\n");
-    assert!(!out(&["help"]).contains("make-mirror"), "help shows an unsupported command");
-}
-
-#[test]
-fn what_is_not_there_yet_says_so() {
-    for (arguments, what) in [
-        (&["check", "perf"][..], "etcdctl check is not supported yet"),
-        (&["make-mirror"], "etcdctl make-mirror is not supported yet"),
-    ] {
-        let outcome = ours(arguments);
-        assert_eq!(outcome.err, format!("Error: {what}\n"));
-        assert_eq!((outcome.code, outcome.out), (Some(4), vec![]), "{arguments:?}");
-    }
 }
 
 #[test]

@@ -103,11 +103,20 @@ impl Client {
     ///
     /// When this endpoint is invalid, or when the TLS files cannot be used.
     pub fn at(&self, endpoint: &str) -> Result<Self, Error> {
-        let endpoints = vec![endpoint.to_owned()];
+        Ok(self.separate(vec![endpoint.to_owned()])?.with_timeout(self.options.timeout))
+    }
+
+    /// A client with connections of its own to these members of the same cluster. It has the same
+    /// options and the same timeout, and does not need to log in again.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::new`].
+    pub fn separate(&self, endpoints: Vec<String>) -> Result<Self, Error> {
         let client = Self::new(Options { endpoints, ..(*self.options).clone() })?;
         // All members accept the same tokens.
         client.tokens.adopt(&self.tokens);
-        Ok(Self { unfinished: self.unfinished.clone(), ..client })
+        Ok(Self { unfinished: self.unfinished.clone(), timeout: self.timeout, ..client })
     }
 
     /// The endpoints, as they were given.

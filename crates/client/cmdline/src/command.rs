@@ -38,9 +38,6 @@ pub enum Does<C: 'static> {
     Group(Groups<C>),
     /// The command prints the help of the command that its arguments name.
     Help,
-    /// etcd's program has this command and ours does not support it. It fails, and help does not
-    /// show it.
-    Later,
     /// The command calls this function.
     Run(Run<C>),
 }
@@ -62,12 +59,6 @@ impl<C> Command<C> {
     pub const fn group(name: &'static str, about: &'static str, children: Groups<C>) -> Self {
         let does = Does::Group(children);
         Self { name, arguments: "", about, flags: &[], shared: &[], does }
-    }
-
-    /// A command of etcd's program that ours does not support.
-    #[must_use]
-    pub const fn later(name: &'static str) -> Self {
-        Self { name, arguments: "", about: "", flags: &[], shared: &[], does: Does::Later }
     }
 
     /// The command that prints the help of other commands.
@@ -96,7 +87,7 @@ impl<C> Command<C> {
     pub(crate) fn children(&self) -> impl Iterator<Item = &'static Self> {
         let groups: Groups<C> = match self.does {
             Does::Group(groups) => groups,
-            Does::Help | Does::Later | Does::Run(_) => &[],
+            Does::Help | Does::Run(_) => &[],
         };
         groups.iter().flat_map(|(_, commands)| commands.iter())
     }
@@ -128,7 +119,7 @@ pub(crate) fn flags_of<C>(path: &Path<C>) -> impl Iterator<Item = &'static Flag>
 ///
 /// # Errors
 ///
-/// If the command is unknown or not supported, if its flags are invalid, or if the command fails.
+/// If the command is unknown, if its flags are invalid, or if the command fails.
 pub fn run<C: From<Parsed>>(
     root: &'static Command<C>,
     arguments: &[Vec<u8>],
@@ -140,9 +131,6 @@ pub fn run<C: From<Parsed>>(
     }
     let (path, rest) = find(root, arguments);
     let command = path.last().expect("a path has at least the root command");
-    if let Does::Later = command.does {
-        return Err(Failure::feature(format!("{} is not supported yet", help::title(&path))));
-    }
     // As in `cobra`, only the root rejects an unknown subcommand. Other groups print their help.
     if path.len() == 1
         && let Some(unknown) = first_argument(&path, &rest)
@@ -162,7 +150,6 @@ pub fn run<C: From<Parsed>>(
     match command.does {
         Does::Group(_) => write_out(help::help(&path).as_bytes()),
         Does::Help => help_with(root, &flags.arguments),
-        Does::Later => unreachable!("unsupported commands were rejected above"),
         Does::Run(run) => run(&C::from(flags)),
     }
 }
@@ -214,7 +201,6 @@ fn unknown_command<C>(root: &Command<C>, name: &[u8]) -> String {
     let mut text = format!("unknown command \"{name}\" for \"{}\"\n", root.name);
     let near: Vec<&str> = root
         .children()
-        .filter(|child| !matches!(child.does, Does::Later))
         .map(|child| child.name)
         .filter(|child| distance(&name, child) <= 2 || child.starts_with(&*name))
         .collect();

@@ -4,7 +4,7 @@
 //! were typed so far, and the program prints the candidates. So the candidates always match the
 //! installed program.
 
-use crate::command::{Command, Does, Run, find, first_argument, flags_of};
+use crate::command::{Command, Run, find, first_argument, flags_of};
 use crate::failure::Failure;
 
 /// The first argument with which the scripts call the program. The words that were typed follow it.
@@ -86,12 +86,11 @@ pub(crate) fn candidates<C>(root: &'static Command<C>, words: &[Vec<u8>]) -> Str
         return String::new();
     };
     let (path, rest) = find(root, before);
-    let is_command = |command: &&Command<C>| !matches!(command.does, Does::Later);
     let mut found: Vec<String> = if word.starts_with(b"-") {
         flags_of(&path).map(|flag| format!("--{}", flag.name)).chain(["--help".into()]).collect()
     } else if first_argument(&path, &rest).is_none() {
         let children = path.last().into_iter().flat_map(|command| command.children());
-        children.filter(is_command).map(|command| command.name.to_owned()).collect()
+        children.map(|command| command.name.to_owned()).collect()
     } else {
         Vec::new()
     };

@@ -75,17 +75,14 @@ pub fn options<C>(root: &Command<C>) -> String {
 const NAME_COLUMNS_MIN: usize = 11;
 
 fn list_commands<C>(text: &mut String, heading: &str, commands: &[Command<C>]) {
-    let shown = |command: &&Command<C>| !matches!(command.does, Does::Later);
-    if commands.iter().any(|command| shown(&command)) {
-        let names = commands.iter().filter(shown).map(|command| command.name.len());
-        let width = names.max().unwrap_or_default().max(NAME_COLUMNS_MIN);
-        text.push_str(&format!("{heading}\n"));
-        for command in commands.iter().filter(shown) {
-            let summary = command.about.lines().next().unwrap_or_default();
-            text.push_str(&format!("  {:width$} {summary}\n", command.name));
-        }
-        text.push('\n');
+    let names = commands.iter().map(|command| command.name.len());
+    let width = names.max().unwrap_or_default().max(NAME_COLUMNS_MIN);
+    text.push_str(&format!("{heading}\n"));
+    for command in commands {
+        let summary = command.about.lines().next().unwrap_or_default();
+        text.push_str(&format!("  {:width$} {summary}\n", command.name));
     }
+    text.push('\n');
 }
 
 fn list_flags(flags: &[&Flag]) -> String {
@@ -130,11 +127,9 @@ mod tests {
         Flag::new("interactive", Kind::Bool, "print prompts").short('i'),
         Flag::new("lease", Kind::String, "lease ID").default("0"),
     ];
-    static CHILDREN: [Command<Parsed>; 2] = [
-        Command::new("open", "<file>", "Opens a file.\n\nThe file must exist.", |_| Ok(()))
-            .flags(&FLAGS),
-        Command::later("soon"),
-    ];
+    static CHILDREN: [Command<Parsed>; 1] =
+        [Command::new("open", "<file>", "Opens a file.\n\nThe file must exist.", |_| Ok(()))
+            .flags(&FLAGS)];
     static ROOT: Command<Parsed> = Command::group("tool", "A tool.", &[("Commands:", &CHILDREN)]);
 
     #[test]
@@ -159,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_lists_the_first_line_of_supported_commands() {
+    fn a_group_lists_the_first_line_of_its_commands() {
         let path: Path<Parsed> = vec![&ROOT];
         assert_eq!(
             help(&path),

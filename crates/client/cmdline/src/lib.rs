@@ -11,9 +11,7 @@
 //!
 //! # Invariants
 //!
-//! - A command that is in the table only because etcd's program has it ([`command::Does::Later`])
-//!   fails with an error that says that it is not supported.
-//! - Help and completion are made from the table, and show only commands that are supported.
+//! - Help and completion are made from the table, so they show exactly the commands that exist.
 //!
 //! # What it does not know
 //!

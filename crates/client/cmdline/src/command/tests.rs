@@ -20,7 +20,7 @@ static COMMANDS: [Command<Parsed>; 9] = [
     Command::group("endpoint", "", &[("Commands:", &HEALTH)]).shared(&CLUSTER_FLAG),
     plain("get"),
     Command::group("lease", "", &[("Commands:", &LIST)]),
-    Command::later("lock"),
+    plain("lock"),
     Command::group("member", "", &[("Commands:", &LIST)]),
     plain("put"),
     plain("watch"),

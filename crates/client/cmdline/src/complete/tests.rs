@@ -6,10 +6,9 @@ static FLAGS: [Flag; 2] =
     [Flag::new("output", Kind::String, "where to"), Flag::new("open", Kind::Bool, "or not")];
 static SHARED: [Flag; 1] = [Flag::new("debug", Kind::Bool, "tell more")];
 static INNER: [Command<Parsed>; 1] = [Command::new("list", "", "Lists.", |_| Ok(()))];
-static CHILDREN: [Command<Parsed>; 4] = [
+static CHILDREN: [Command<Parsed>; 3] = [
     Command::new("make", "<what>", "Makes it.", |_| Ok(())).flags(&FLAGS),
     Command::group("member", "Members.", &[("Commands:", &INNER)]),
-    Command::later("mirror"),
     Command::help(),
 ];
 static ROOT: Command<Parsed> =

@@ -1,0 +1,54 @@
+//! Tests of `check perf` and `check datascale`.
+
+use crate::pair::Pair;
+use crate::program::Running;
+
+#[test]
+fn a_check_refuses_unknown_loads_and_prefixes_with_keys() {
+    let pair = Pair::start();
+    pair.same(&["put", "used/key", "kept"]);
+    pair.same(&["check", "perf", "--load=xxl"]);
+    pair.same(&["check", "datascale", "--load=xxl"]);
+    pair.same(&["check", "datascale", "--prefix=used/"]);
+    let refused = pair.ours.run(&["check", "perf", "--prefix=used/"], "");
+    let why = "Error: prefix \"used/\" has keys. Delete with 'etcdctl del --prefix used/' first\n";
+    assert_eq!((refused.code, &*refused.err), (Some(3), why));
+    assert_eq!(pair.same(&["get", "--prefix", ""]), "used/key\nkept\n");
+}
+
+#[test]
+fn datascale_writes_all_keys_and_cleans_up() {
+    let side = Pair::start().ours;
+    let check = side.run(&["check", "datascale", "--auto-compact", "--auto-defrag"], "");
+    assert_eq!(
+        side.normal(&String::from_utf8_lossy(&check.out)),
+        "Start data scale check for work load [10000 key-value pairs, 1024 bytes per key-value, \
+         50 concurrent clients].\n\
+         Compacting with revision 10002\nCompacted with revision 10002\n\
+         Defragmenting \"ENDPOINT\"\nDefragmented \"ENDPOINT\"\n\
+         PASS: Approximate system memory used :  MB.\n"
+    );
+    assert!(check.code == Some(0) && check.err.starts_with("10000 / 10000 [---"), "{check:?}");
+    assert_eq!(side.run(&["get", "--prefix", ""], "").out, b"");
+    assert!(side.run(&["get", "key", "--rev=10001"], "").err.contains("has been compacted"));
+}
+
+#[test]
+fn an_interrupted_check_deletes_its_keys() {
+    let side = Pair::start().ours;
+    let interrupt = |name, load| {
+        let watch = Running::start(side.command(&["watch", "--prefix", name, "--rev=1"]));
+        let check = Running::start(side.command(&["check", name, "--prefix", name, load]));
+        assert_eq!(watch.lines(1), ["PUT"]);
+        check.terminate();
+        check
+    };
+    let perf = interrupt("perf", "--load=small");
+    let report = perf.lines(4);
+    assert!(report[0].ends_with(" writes/s"), "{report:?}");
+    // The verdict depends on the speed of the machine.
+    assert!(matches!((&*report[3], perf.end()), ("PASS", Some(0)) | ("FAIL", Some(1))));
+    assert_eq!(interrupt("datascale", "--load=m").end(), Some(1));
+    let left = side.run(&["get", "--prefix", ""], "");
+    assert_eq!((left.code, left.out), (Some(0), Vec::new()));
+}
