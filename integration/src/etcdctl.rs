@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
@@ -64,6 +64,16 @@ impl Etcdctl {
     ///
     /// As [`Etcdctl::attempt`].
     pub fn attempt_with_input(&self, arguments: &[&str], input: &str) -> Result<String, String> {
+        let output = self.output(arguments, input);
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr)))
+        }
+    }
+
+    /// Runs a command with `input` on its standard input. Returns its exit status and both outputs.
+    pub fn output(&self, arguments: &[&str], input: &str) -> Output {
         let mut child = self
             .command(arguments)
             .stdin(Stdio::piped())
@@ -75,12 +85,7 @@ impl Etcdctl {
         // This fails if the command exits without reading its input.
         drop(stdin.write_all(input.as_bytes()));
         drop(stdin);
-        let output = child.wait_with_output().expect("a child can be waited for");
-        if output.status.success() {
-            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-        } else {
-            Err(format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr)))
-        }
+        child.wait_with_output().expect("a child can be waited for")
     }
 
     /// Runs a command that must succeed. Returns the JSON that it prints.

@@ -6,6 +6,7 @@ mod backup;
 mod certificates;
 mod chaos;
 mod clients;
+mod commands;
 mod compaction;
 mod connections;
 mod convert;

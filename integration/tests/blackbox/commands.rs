@@ -1,0 +1,92 @@
+//! Goes through the help of etcd's programs. Each command must exist in our programs, and must give
+//! the same results with etcdd as with etcd 3.7.
+
+mod help;
+mod session;
+
+use std::env;
+
+use integration::{Cluster, Server, Tools};
+
+use session::{Session, Step};
+
+const SCRIPT: &str = include_str!("commands/script.txt");
+
+#[test]
+fn our_programs_have_all_commands_and_flags_of_etcd() {
+    if !Server::under_test().is_etcdd() {
+        return println!("not tested: this test needs the programs of etcdd");
+    }
+    for (name, expected) in [("etcdctl", (52, 92)), ("etcdutl", (8, 31))] {
+        let genuine = Tools::installed().etcdctl("3.7").with_file_name(name);
+        let ours = Server::under_test().beside(name);
+        let (leaves, our_leaves) = (help::leaves(&genuine), help::leaves(&ours));
+        let our_shared = help::flags(&ours, "options");
+        let mut pages = Vec::from_iter(leaves.iter().map(|leaf| format!("{leaf} --help")));
+        pages.extend(leaves.get("options").cloned());
+        let mut missing = Vec::from_iter(leaves.difference(&our_leaves).cloned());
+        let mut flags = 0;
+        for page in pages {
+            let wanted = help::flags(&genuine, &page);
+            let present = &help::flags(&ours, &page) | &our_shared;
+            missing.extend(wanted.difference(&present).map(|flag| format!("{page}: {flag}")));
+            flags += wanted.len();
+        }
+        assert_eq!(missing, [""; 0], "our {name} lacks these");
+        assert_eq!((leaves.len(), flags), expected, "commands and flags in the help of {name}");
+    }
+}
+
+#[test]
+fn all_commands_of_etcdctl_3_4_give_equal_results() {
+    compare("3.4.23");
+}
+
+#[test]
+fn all_commands_of_etcdctl_3_5_give_equal_results() {
+    compare("3.5.1");
+}
+
+#[test]
+fn all_commands_of_etcdctl_3_7_give_equal_results() {
+    compare("3.7");
+}
+
+fn compare(release: &str) {
+    let form = if env::var_os("ETCDD_FULL_CHECKS").is_some() { "full" } else { "quick" };
+    let tags = [&release[..3], form];
+    let steps = Vec::from_iter(SCRIPT.lines().filter_map(|line| Step::parse(line, &tags)));
+    let leaves = help::leaves(&Tools::installed().etcdctl(release));
+    assert!(leaves.contains("snapshot save"), "the help was misread: {leaves:?}");
+    for leaf in &leaves {
+        assert!(steps.iter().any(|step| step.invokes(leaf)), "the script does not run `{leaf}`");
+    }
+
+    // The servers run in turn at the same addresses, so that they compute the same ids.
+    let etcd = Server::at(Tools::installed().etcd_3_7());
+    let mut cluster = prepare(&etcd);
+    let [theirs, ours] =
+        [&etcd, Server::under_test()].map(|it| Session::run(&mut cluster, it, release, &steps));
+    let differences = steps.iter().zip(theirs.iter().zip(&ours)).filter(|(_, (a, b))| a != b);
+    let differences = String::from_iter(differences.map(|(step, (theirs, ours))| {
+        format!("\n{}\n  etcd:  {theirs:?}\n  etcdd: {ours:?}", step.command)
+    }));
+    assert!(differences.is_empty(), "{differences}");
+    println!("etcdctl {release}: {} commands in {} steps", leaves.len(), steps.len());
+}
+
+/// Member 0 founds a cluster, and 1 joins it. Member 2 is a cluster of its own with a small quota.
+fn prepare(server: &Server) -> Cluster {
+    let flags = ["--strict-reconfig-check=false", "--bcrypt-cost=4"];
+    let mut cluster = Cluster::prepare(server, 3, &flags);
+    let [first, second, other] = [0, 1, 2].map(|position| cluster.members[position].listing());
+    let both = format!("{first},{second}");
+    let starts = [(first, "new"), (both, "existing"), (other, "new")];
+    for (member, (listing, state)) in cluster.members.iter_mut().zip(starts) {
+        member.remove_flags("--initial-cluster");
+        member.add_flag(format!("--initial-cluster={listing}"));
+        member.add_flag(format!("--initial-cluster-state={state}"));
+    }
+    cluster.members[2].add_flag("--quota-backend-bytes=1000000".to_owned());
+    cluster
+}
