@@ -194,7 +194,7 @@ static CLUSTER: [Command; 8] = [
     .shared(&endpoint::CLUSTER_FLAG),
     Command::group(
         "member",
-        "Lists, adds, updates, promotes and removes members.",
+        "Lists, adds, updates, promotes, repairs and removes members.",
         &[("Commands:", &MEMBER)],
     ),
     Command::new(
@@ -289,7 +289,7 @@ static ENDPOINT: [Command; 3] = [
     ),
 ];
 
-static MEMBER: [Command; 5] = [
+static MEMBER: [Command; 6] = [
     Command::new(
         "add",
         "<name>",
@@ -302,6 +302,13 @@ static MEMBER: [Command; 5] = [
         .flags(&member::LIST_FLAGS),
     Command::new("promote", "<member_id>", "Makes a learner a voting member.", member::promote),
     Command::new("remove", "<member_id>", "Removes a member.", member::remove),
+    Command::new(
+        "repair",
+        "<member_id>",
+        "Replaces the data of a member with a verified copy.\n\nA majority of the voters must have \
+         the same data, or nothing is changed. The member must run. Its alarm CORRUPT is cleared.",
+        member::repair,
+    ),
     Command::new("update", "<member_id>", "Changes the peer URLs of a member.", member::update)
         .flags(&member::UPDATE_FLAGS),
 ];

@@ -9,7 +9,7 @@ use prost_build::{Config, Service, ServiceGenerator};
 use protox::prost::Message;
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "authpb/auth.proto",
     "etcdserverpb/etcdserver.proto",
     "etcdserverpb/raft_internal.proto",
@@ -26,6 +26,7 @@ const FILES: [&str; 15] = [
     "walpb/record.proto",
     // etcdd's own services come last, so that the methods of etcd keep their numbers.
     "etcdd/inspect/v1/inspect.proto",
+    "etcdd/repair/v1/repair.proto",
 ];
 
 /// The files whose messages are also sent as JSON.

@@ -32,6 +32,7 @@ mod prometheus;
 mod quorum;
 mod quota;
 mod recovery;
+mod repair;
 mod secured;
 mod settings;
 mod shutdown;

@@ -159,3 +159,17 @@ fn check_learners(cluster: &mut Cluster, expected: &[usize]) {
         .collect();
     assert_eq!(learners, expected);
 }
+
+#[test]
+fn only_a_learner_that_runs_is_promoted_automatically() {
+    let mut cluster = Cluster::start_with(1, &["--auto-promote-learners", "--max-learners=2"]);
+    cluster.add(Joining::AsLearner);
+    let running = cluster.grow(Joining::AsLearner);
+    let mut client = cluster.members[running].client();
+    eventually(PATIENCE, "the promotion", || match client.status() {
+        Ok(status) if !status.is_learner => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    let listed = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..1]).run(&["member", "list"]);
+    assert_eq!(listed.lines().filter(|line| line.ends_with("true")).count(), 1, "{listed}");
+}

@@ -1,6 +1,6 @@
-//! `member`: lists, adds, promotes, updates and removes members.
+//! `member`: lists, adds, promotes, updates, repairs and removes members.
 
-use client::{Consistency, Role};
+use client::{Code, Consistency, Error, Role};
 use go::{Base, parse_uint, quote};
 use urls::Url;
 
@@ -58,6 +58,27 @@ pub(crate) fn remove(call: &Call) -> Result<(), Failure> {
     let id = member_id(call)?;
     let response = call.answer(call.client()?.member_remove(id))?;
     call.show(Answer::MemberRemove(&response, id))
+}
+
+pub(crate) fn repair(call: &Call) -> Result<(), Failure> {
+    let id = member_id(call)?;
+    let mut client = call.client()?;
+    // The default timeout is too short for a large database. It only limits the wait for a member.
+    if !call.settings()?.is_command_timeout_set {
+        call.answer(client.members(Consistency::Serializable))?;
+        client = client.with_timeout(None);
+    }
+    let header = match call.wait(client.member_repair(id))? {
+        Err(Error::Refused { code: Code::Unimplemented, .. }) => {
+            let why =
+                "the endpoint cannot repair members: it is etcd, or an older version of etcdd";
+            return Err(Failure::new(Exit::Error, why));
+        }
+        response => response?.header,
+    };
+    let cluster = header.map_or(0, |header| header.cluster_id);
+    let line = format!("Member {id:16x} repaired in cluster {cluster:16x}");
+    call.show(Answer::Changed(header, line.as_bytes()))
 }
 
 pub(crate) fn update(call: &Call) -> Result<(), Failure> {

@@ -5,6 +5,7 @@ use proto::etcdserverpb::{
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse,
 };
+use proto::repairpb::{MemberRepairRequest, MemberRepairResponse};
 
 use crate::call::Repeat;
 use crate::client::Client;
@@ -85,6 +86,20 @@ impl Client {
         let request = MemberUpdateRequest { id, peer_urls };
         self.call(Repeat::IfUndone, request, |link, request| async move {
             link.cluster().member_update(request).await
+        })
+        .await
+    }
+
+    /// Replaces the data of a running member with a copy that a majority of the voters confirms,
+    /// and clears its alarm CORRUPT. This takes as long as copying the data, and continues after a
+    /// timeout. etcd does not have this call.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    pub async fn member_repair(&self, id: u64) -> Result<MemberRepairResponse, Error> {
+        self.call(Repeat::IfUndone, MemberRepairRequest { id }, |link, request| async move {
+            link.repair().member(request).await
         })
         .await
     }

@@ -10,6 +10,7 @@ use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::inspectpb::inspect_client::InspectClient;
+use proto::repairpb::repair_client::RepairClient;
 use tls::Connector;
 use tonic::transport::{Channel, Endpoint};
 use urls::Target;
@@ -162,6 +163,10 @@ impl Link {
         LeaseClient::new(self.channel.clone())
             .max_decoding_message_size(self.receive_bytes_max)
             .max_encoding_message_size(self.send_bytes_max)
+    }
+
+    pub(crate) fn repair(&self) -> RepairClient<Channel> {
+        RepairClient::new(self.channel.clone())
     }
 
     pub(crate) fn cluster(&self) -> ClusterClient<Channel> {

@@ -9,7 +9,7 @@ use core::time::Duration;
 use mvcc::Budget;
 use node::{Event, Marker, SpoolTicket, Ticket, Verdict};
 use state::{Applied, Export, Machine, Published, Renewal, TokenChange};
-use units::{Entry, LeaseId, NodeId, Term, Time, planted};
+use units::{Entry, Index, LeaseId, NodeId, Term, Time, planted};
 use watch::Hub;
 
 use crate::effect::{Answer, Effect};
@@ -74,6 +74,8 @@ pub enum Work {
         /// The request.
         ticket: Ticket,
     },
+    /// Replace the state with the copy of [`Environment::repair`].
+    Repair,
     /// Take a snapshot for a peer.
     TakeSnapshot {
         /// The peer.
@@ -230,6 +232,7 @@ impl Applier {
                 self.renew_again(environment)?;
             }
             Work::Leases { ticket } => answer(ticket, Answer::Leases(self.machine.leases()))?,
+            Work::Repair => self.repair(environment)?,
             Work::TakeSnapshot { to } => {
                 let published = self.machine.published();
                 let (marker, records) = (marker(published), Export::new(published));
@@ -250,13 +253,29 @@ impl Applier {
         Ok(None)
     }
 
-    /// Applies a group of entries.
+    /// Applies entries in as few groups as the environment allows. There is one report for all,
+    /// because consensus accepts none for a part of the entries that it has handed out together.
     fn apply<E: Environment>(
         &mut self,
         environment: &E,
         entries: &[Entry],
     ) -> Result<Option<order::Work>, E::Ending> {
         let Some(last) = entries.last() else { return Ok(None) };
+        let mut changes = Vec::new();
+        for group in entries.split_inclusive(|entry| environment.ends_group(entry)) {
+            changes.extend(self.apply_group(environment, group)?);
+        }
+        let index = self.machine.published().applied.index;
+        assert_eq!(index, last.index, "the state machine applies everything");
+        Ok(Some(order::Work::Event(Event::Applied { index, changes })))
+    }
+
+    /// Applies a group of entries. Returns which of its membership changes take effect.
+    fn apply_group<E: Environment>(
+        &mut self,
+        environment: &E,
+        entries: &[Entry],
+    ) -> Result<Vec<(Index, Verdict)>, E::Ending> {
         let began = environment.now();
         let applied = self.machine.apply(began, entries)?;
         let ended = environment.now();
@@ -301,7 +320,6 @@ impl Applier {
             environment.perform(Effect::Propose { command, by_leader_of: None })?;
         }
         self.renew_again(environment)?;
-        assert_eq!(published.applied.index, last.index, "the state machine applies everything");
         let verdict = |accepted| {
             if accepted || planted!(RejectedChangeTaken) {
                 Verdict::Accepted
@@ -309,8 +327,7 @@ impl Applier {
                 Verdict::Rejected
             }
         };
-        let changes = changes.into_iter().map(|(at, accepted)| (at, verdict(accepted))).collect();
-        Ok(Some(order::Work::Event(Event::Applied { index: last.index, changes })))
+        Ok(changes.into_iter().map(|(at, accepted)| (at, verdict(accepted))).collect())
     }
 
     /// Durably replaces the state with a snapshot and continues from there.
@@ -333,6 +350,23 @@ impl Applier {
         self.publish(environment, &published)?;
         self.renew_again(environment)?;
         Ok(order::Work::Installed { marker: wanted })
+    }
+
+    /// Continues with repaired data at the same applied position.
+    fn repair<E: Environment>(&mut self, environment: &E) -> Result<(), E::Ending> {
+        let Some(mut machine) = environment.repair(self.machine.published())? else {
+            return Ok(());
+        };
+        if self.machine.is_primary() {
+            machine.promote(environment.now());
+        }
+        let published = Arc::clone(machine.published());
+        self.machine = machine;
+        self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());
+        // A token may have been granted by a wrong password.
+        environment.perform(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
+        self.publish(environment, &published)?;
+        self.renew_again(environment)
     }
 
     /// Sends events to watchers before the new state becomes visible to reads. Otherwise a client

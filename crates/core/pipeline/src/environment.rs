@@ -1,8 +1,8 @@
 //! The interface between the pipeline and the program that runs it.
 
 use node::{Marker, SpoolTicket};
-use state::Machine;
-use units::Time;
+use state::{Machine, Published};
+use units::{Entry, Time};
 
 use crate::apply::Applier;
 use crate::effect::Effect;
@@ -52,6 +52,23 @@ pub trait Environment {
     ///
     /// When the member must stop.
     fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, Self::Ending>;
+
+    /// Whether the environment needs the state right after this entry. The entry is then the last
+    /// one of its [`Effect::Applied`].
+    fn ends_group(&self, _entry: &Entry) -> bool {
+        false
+    }
+
+    /// Durably replaces the engine's content with a copy that has the applied position of
+    /// `current`, ends all watch streams, and opens the state machine again. Returns `None` and
+    /// changes nothing if there is no such copy.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn repair(&self, _current: &Published) -> Result<Option<Machine>, Self::Ending> {
+        Ok(None)
+    }
 }
 
 /// Which work the orderer's thread may do inline, instead of waking the owner's thread. At low load

@@ -108,6 +108,13 @@ impl Hub {
         }
     }
 
+    /// Closes all streams without a response, and continues with a store whose history is another
+    /// one. Its revisions can be lower. Open read requests can still be answered.
+    pub fn reset(&mut self, revision: Revision, compacted: Revision) {
+        let (reads, next_token) = (mem::take(&mut self.reads), self.next_token);
+        *self = Self { reads, next_token, ..Self::new(self.config, revision, compacted) };
+    }
+
     /// Handles an event.
     pub fn handle(&mut self, now: Time, event: Event) {
         match event {

@@ -29,6 +29,13 @@ pub(crate) mod etcdd {
             include!(concat!(env!("OUT_DIR"), "/etcdd.inspect.v1.rs"));
         }
     }
+
+    pub(crate) mod repair {
+        /// etcdd's own service for the repair of members, package `etcdd.repair.v1`.
+        pub mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/etcdd.repair.v1.rs"));
+        }
+    }
 }
 
 /// Leases: the stored form, and the requests about them between members.

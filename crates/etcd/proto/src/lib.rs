@@ -42,6 +42,7 @@ mod version;
 
 pub use gateway::DESCRIPTORS;
 pub use generated::etcdd::inspect::v1 as inspectpb;
+pub use generated::etcdd::repair::v1 as repairpb;
 pub use generated::{
     authpb, etcdserverpb, health, leasepb, membershippb, mvccpb, raftpb, snappb, v3electionpb,
     v3lockpb, walpb,

@@ -181,6 +181,8 @@ calls! {
     ClusterMemberList voter Identity seldom(member_list);
     ClusterMemberPromote voter Root seldom(member_promote);
 
+    RepairMember voter Root seldom(member_repair);
+
     MaintenanceAlarm voter Identity seldom(alarm);
     MaintenanceStatus any Identity seldom(status);
     MaintenanceDefragment voter Root seldom(defragment);

@@ -55,6 +55,7 @@ mod messages;
 mod metrics_page;
 mod monitor;
 mod peer_pages;
+mod repair;
 mod room;
 pub mod secrets;
 mod service;

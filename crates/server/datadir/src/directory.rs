@@ -5,6 +5,7 @@
 //!   DIR/member/wal      the raft log of the part `wal`; others use raft-NAME (see also --wal-dir)
 //!   DIR/member/lsm      the engine of the part `lsm`; others use NAME
 //!   DIR/member/spool    snapshots that are being received
+//!   DIR/member/repair   the files of a repair
 //!   DIR/member/reserve  space that is freed when the disk is nearly full
 //!   DIR/member/origin   identifies the directory of etcd from which this one was converted
 //! ```
@@ -61,6 +62,22 @@ impl DataDir {
     ///
     /// When other parts or etcd wrote the directory, or when it has a log but no engine.
     pub fn look(site: &Site<'_>, chosen: &Chosen) -> Result<Self, Error> {
+        let data = Self::look_for_repair(site, chosen)?;
+        if data.has_log && !data.has_engine {
+            return Err(Error::DataDir(format!(
+                "database file ({}) of the backend is missing",
+                data.engine.display()
+            )));
+        }
+        Ok(data)
+    }
+
+    /// Like [`look`](Self::look), but accepts a log without an engine.
+    ///
+    /// # Errors
+    ///
+    /// When other parts or etcd wrote the directory.
+    pub fn look_for_repair(site: &Site<'_>, chosen: &Chosen) -> Result<Self, Error> {
         let member = site.root.join("member");
         let in_member = || member.join(log_folder(&chosen.names.log));
         let log = site.wal_dir.map_or_else(in_member, Path::to_path_buf);
@@ -70,12 +87,6 @@ impl DataDir {
         let log_site = LogSite { directory: &log, skips_syncs: site.skips_syncs };
         let has_log = chosen.log.is_there(&log_site).map_err(Error::Raftlog)?;
         let has_engine = chosen.engine.is_there(&engine);
-        if has_log && !has_engine {
-            return Err(Error::DataDir(format!(
-                "database file ({}) of the backend is missing",
-                engine.display()
-            )));
-        }
         let (root, spool) = (site.root.to_path_buf(), member.join("spool"));
         Ok(Self { member, log, engine, spool, root, has_engine, has_log })
     }

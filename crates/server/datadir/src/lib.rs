@@ -33,6 +33,7 @@ mod log;
 mod machine;
 mod parts;
 mod progress;
+mod repair;
 mod source;
 mod target;
 

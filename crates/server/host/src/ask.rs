@@ -7,6 +7,7 @@ use prost::Message;
 use proto::etcdserverpb::HashKvResponse;
 use units::{LeaseId, NodeId, Revision};
 
+use crate::repair::{Digest, Roster, Step};
 use crate::{Cause, Error};
 use state::Refusal;
 
@@ -37,6 +38,9 @@ pub(crate) enum Question {
     /// A hash for a corruption check. Programs without these checks do not answer.
     #[prost(message, tag = "7")]
     Sample(Sample),
+    /// A step of a repair. Programs without repairs do not answer.
+    #[prost(message, tag = "8")]
+    Repair(Step),
 }
 
 /// An answer to a [`Question`].
@@ -63,9 +67,21 @@ pub(crate) enum Answer {
     /// The highest command level that the member knows.
     #[prost(uint32, tag = "7")]
     Level(u32),
-    /// The hash is still being computed. The question must be repeated.
+    /// The hash or the repair is not finished. The question must be repeated.
     #[prost(message, tag = "8")]
     Pending(Nothing),
+    /// The voters of the cluster.
+    #[prost(message, tag = "9")]
+    Roster(Roster),
+    /// The digest of the state that is kept for a repair.
+    #[prost(message, tag = "10")]
+    Digest(Digest),
+    /// The next bytes of that state.
+    #[prost(bytes = "bytes", tag = "11")]
+    Chunk(bytes::Bytes),
+    /// Why a step of a repair has failed.
+    #[prost(string, tag = "12")]
+    Unrepaired(String),
 }
 
 /// The arguments of [`Question::Sample`].
@@ -142,13 +158,13 @@ pub(crate) struct Nothing {}
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     question: Option<Question>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Answered {
-    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     answer: Option<Answer>,
 }
 

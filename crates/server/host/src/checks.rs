@@ -1,4 +1,4 @@
-//! Runs the leader's regular checks of the cluster.
+//! Runs the leader's regular checks of the cluster, and each member's regular work for repairs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use units::Revision;
 
 use crate::shared::Shared;
-use crate::{corruption, versions};
+use crate::{corruption, promotion, repair, versions};
 
 /// Runs the checks that are enabled. Returns when the member has ended.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -41,10 +41,19 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
         }
     };
+    let learners = async {
+        let mut goal = None;
+        while next_turn(&shared, checks.learners).await {
+            if let Err(error) = promotion::promote_learners(&shared, &mut goal).await {
+                warn!("error" = %error, "failed to promote a learner automatically");
+            }
+        }
+    };
+    let (alarm, loans) = (repair::repair_when_named(&shared), repair::expire_loans(&shared));
     let mut ending = shared.ending.subscribe();
     tokio::select! {
         _ = ending.wait_for(Option::is_some) => {}
-        _ = async { tokio::join!(keyspace, compactions, downgrade) } => {}
+        _ = async { tokio::join!(keyspace, compactions, downgrade, learners, alarm, loans) } => {}
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::runtime::Handle as Runtime;
 use transport::Transport;
 use units::Time;
 
-use crate::{Inbox, Space};
+use crate::{Inbox, Scratch, Space};
 
 /// Settings of a member.
 #[derive(Clone, Debug)]
@@ -72,6 +72,10 @@ pub struct Config {
     pub force_new_cluster: bool,
     /// What the member checks regularly while it leads.
     pub checks: Checks,
+    /// Where a repair verifies its copy; `None` if this member cannot be repaired.
+    pub scratch: Option<Scratch>,
+    /// Whether the member repairs itself when the alarm CORRUPT names it.
+    pub auto_repair: bool,
 }
 
 /// The pauses between the leader's checks of the cluster. `None` disables a check.
@@ -83,6 +87,8 @@ pub struct Checks {
     pub compactions: Option<Duration>,
     /// Whether all members have the version that a downgrade asks for.
     pub downgrade: Option<Duration>,
+    /// Whether a learner has caught up. It is promoted then.
+    pub learners: Option<Duration>,
 }
 
 /// The parts that a member uses, and the resources that it runs on.

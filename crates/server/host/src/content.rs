@@ -51,7 +51,8 @@ impl Export {
         Self { records, checksum: 0, count: 0, state: Progress::Begin }
     }
 
-    fn chunk(&mut self) -> Result<Option<Bytes>, Fault> {
+    /// The next bytes of the content; `None` after its end.
+    pub(crate) fn chunk(&mut self) -> Result<Option<Bytes>, Fault> {
         let mut chunk = BytesMut::with_capacity(MAGIC.len() + 8 + BLOCK_BYTES);
         match self.state {
             Progress::Begin => chunk.put_slice(&MAGIC),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use node::Urgency;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
-use state::Command;
+use state::{Command, Members};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
@@ -40,7 +40,7 @@ pub(crate) async fn check_keyspace(shared: &Arc<Shared>) -> Result<(), Error> {
     let after = Progress::of(shared);
     let content = |(id, hashed)| Some((id, Content::between(before, after, hashed)?));
     let contents: BTreeMap<NodeId, Content> = hashes.into_iter().filter_map(content).collect();
-    raise(shared, &differing(&contents, members), &contents, "found hash mismatch").await;
+    raise(shared, before, &differing(&contents, &members), &contents, "found hash mismatch").await;
     let peers = contents.keys().filter(|id| **id != shared.identity.node).count();
     info!("number-of-peers-checked" = peers, "finished peer corruption check");
     Ok(())
@@ -55,17 +55,17 @@ pub(crate) async fn check_compactions(shared: &Arc<Shared>, verified: &mut Revis
     let mut checked = 0_usize;
     for Revision(revision) in revisions {
         checked += 1;
-        let index = Progress::of(shared).index;
+        let before @ Progress { index, .. } = Progress::of(shared);
         let sample = Sample { check: shared.ids.draw(), index, revision, of_compaction: true };
         let (hashes, members) = collect(shared, sample).await;
         let contents = hashes.into_iter().map(|(id, hashed)| (id, Content::of(hashed))).collect();
-        let named = differing(&contents, members);
+        let named = differing(&contents, &members);
         if !named.is_empty() {
-            raise(shared, &named, &contents, "Detected compaction hash mismatch").await;
+            raise(shared, before, &named, &contents, "Detected compaction hash mismatch").await;
             break;
         }
         let peers = contents.len().saturating_sub(1);
-        if contents.len() == members {
+        if contents.len() == members.current.len() {
             info!(
                 "number-of-peers-checked" = peers,
                 "revision" = revision,
@@ -89,13 +89,16 @@ struct Progress {
     index: u64,
     revision: i64,
     compacted: i64,
+    /// How many repairs the log has announced.
+    repairs: u64,
 }
 
 impl Progress {
     fn of(shared: &Shared) -> Self {
+        let repairs = shared.repairs.announcements();
         let published = shared.published();
         let (index, snapshot) = (published.applied.index.0, &published.snapshot);
-        Self { index, revision: snapshot.revision().0, compacted: snapshot.compacted().0 }
+        Self { index, revision: snapshot.revision().0, compacted: snapshot.compacted().0, repairs }
     }
 }
 
@@ -124,8 +127,8 @@ impl Content {
     }
 }
 
-/// Asks all members at once. Returns the hashes of those that answer, and the number of members.
-async fn collect(shared: &Arc<Shared>, sample: Sample) -> (Vec<(NodeId, Hashed)>, usize) {
+/// Asks all members at once. Returns the hashes of those that answer, and all members.
+async fn collect(shared: &Arc<Shared>, sample: Sample) -> (Vec<(NodeId, Hashed)>, Arc<Members>) {
     let members = Arc::clone(&shared.published().members);
     let mut asking = JoinSet::new();
     for &id in members.current.keys() {
@@ -146,7 +149,7 @@ async fn collect(shared: &Arc<Shared>, sample: Sample) -> (Vec<(NodeId, Hashed)>
             ),
         }
     }
-    (hashes, members.current.len())
+    (hashes, members)
 }
 
 async fn hash_of(shared: &Shared, id: NodeId, sample: Sample) -> Result<Hashed, Error> {
@@ -166,8 +169,11 @@ async fn hash_of(shared: &Shared, id: NodeId, sample: Sample) -> Result<Hashed, 
 }
 
 /// The members whose content differs from that of a majority of all `members`, or [`UNKNOWN`] if
-/// contents differ and none has a majority.
-fn differing(contents: &BTreeMap<NodeId, Content>, members: usize) -> Vec<NodeId> {
+/// contents differ and none has a majority. A learner counts only if it has answered. Otherwise one
+/// that has not started would keep two of three voters from naming the third.
+fn differing(contents: &BTreeMap<NodeId, Content>, members: &Members) -> Vec<NodeId> {
+    let members = members.current.iter();
+    let members = members.filter(|(id, one)| !one.is_learner || contents.contains_key(id)).count();
     let count = |content: &&Content| contents.values().filter(|other| other == content).count();
     let Some(usual) = contents.values().max_by_key(count) else { return Vec::new() };
     let others = contents.iter().filter(|(_, content)| *content != usual);
@@ -178,6 +184,7 @@ fn differing(contents: &BTreeMap<NodeId, Content>, members: usize) -> Vec<NodeId
 /// Logs the difference, and raises the alarm for each named member that has none yet.
 async fn raise(
     shared: &Shared,
+    before: Progress,
     named: &[NodeId],
     contents: &BTreeMap<NodeId, Content>,
     message: &str,
@@ -197,7 +204,9 @@ async fn raise(
         // An operator may have removed the member and disarmed its alarm while this check ran.
         let members = Arc::clone(&shared.published().members);
         let is_outdated = contents.keys().any(|id| members.removed.contains(id));
-        if is_outdated || alarms.iter().any(|alarm| alarm.member_id == id.0) {
+        // A hash can also be that of data that a repair has replaced since.
+        let is_repaired = shared.repairs.announcements() != before.repairs;
+        if is_outdated || is_repaired || alarms.iter().any(|alarm| alarm.member_id == id.0) {
             continue;
         }
         let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
@@ -215,14 +224,20 @@ mod tests {
 
     const INTACT: Hashed = Hashed { hash: 1, revision: 10, compacted: 3, newest: 11 };
 
-    /// The members that these answers name in a cluster of three. The first member has the id 1.
+    /// The members that these answers name among the voters 1, 2 and 3, and the learner 4.
     fn named(hashes: &[Hashed]) -> Vec<u64> {
-        let before = Progress { index: 20, revision: 10, compacted: 3 };
-        let after = Progress { index: 23, revision: 12, compacted: 5 };
+        let before = Progress { index: 20, revision: 10, compacted: 3, repairs: 0 };
+        let after = Progress { index: 23, revision: 12, compacted: 5, repairs: 0 };
         let contents = (1..).zip(hashes).filter_map(|(id, hashed)| {
             Some((NodeId(id), Content::between(before, after, *hashed)?))
         });
-        differing(&contents.collect(), 3).iter().map(|id| id.0).collect()
+        let mut members = Members::default();
+        for id in 1..=4 {
+            let (peer_urls, client_urls, name) = Default::default();
+            let member = state::Member { id, is_learner: id == 4, peer_urls, client_urls, name };
+            members.current.insert(NodeId(id), member);
+        }
+        differing(&contents.collect(), &members).iter().map(|id| id.0).collect()
     }
 
     #[test]
@@ -237,6 +252,7 @@ mod tests {
             assert_eq!(named(&[other, INTACT, INTACT]), [1]);
             assert_eq!(named(&[INTACT, INTACT, other]), [3]);
             assert_eq!(named(&[INTACT, other]), [0]);
+            assert_eq!(named(&[INTACT, INTACT, other, other]), [0]);
         }
     }
 

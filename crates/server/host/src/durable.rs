@@ -70,8 +70,12 @@ fn sync(shared: &Shared, durable: &mut Option<Index>) -> Result<Room, Ending> {
     if Some(index) > *durable {
         match shared.stores.sync() {
             Ok(()) => {
-                *durable = Some(index);
-                shared.post(Event::Durable { index });
+                // The log is trimmed only up to the reported index. A repair needs the entries
+                // after its mark, and that comes after each index that is reported here.
+                if !shared.repairs.is_running() {
+                    *durable = Some(index);
+                    shared.post(Event::Durable { index });
+                }
             }
             Err(Fault::Full { .. }) => return Ok(Room::Missing),
             Err(fault) => return Err(fault.into()),

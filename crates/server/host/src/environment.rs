@@ -9,7 +9,7 @@ use pipeline::{
     Answer, Applier, Effect, Environment, LogWriter, OrderWork, Orderer, Owner, Rejected,
 };
 use raftlog::{LogReader, ReadError};
-use state::{Command, Level, Machine, Published, TABLES, Version, describe};
+use state::{Command, Level, Machine, Published, TABLES, describe};
 use tracing::{info, warn};
 use transport::Lane;
 use units::{Entry, EntryKind, Index, Term, Time};
@@ -18,9 +18,11 @@ use crate::accounts;
 use crate::compacting::Compacting;
 use crate::content::Export;
 use crate::desk::Desk;
+use crate::repair::is_mark;
 use crate::requests::On;
 use crate::running::caught;
 use crate::shared::Shared;
+use crate::versions::short;
 use crate::{Ending, Error, Inline};
 
 impl Environment for Shared {
@@ -61,6 +63,7 @@ impl Environment for Shared {
             }
             Effect::Answer { ticket, answer } => self.inquiries.answer(ticket, Ok(answer)),
             Effect::Applied { entries, applied, took } => {
+                self.note_mark(entries, &applied.published);
                 applied.managed.iter().for_each(accounts::log);
                 self.figures.applied(&applied.tally, took);
                 if took > self.config.slow_apply {
@@ -131,6 +134,14 @@ impl Environment for Shared {
         let machine = self.stores.open_machine(self.config.state)?;
         self.figures.snapshot_installs.set(0);
         Ok(machine)
+    }
+
+    fn ends_group(&self, entry: &Entry) -> bool {
+        is_mark(entry)
+    }
+
+    fn repair(&self, current: &Published) -> Result<Option<Machine>, Ending> {
+        self.install_copy(current)
     }
 }
 
@@ -236,7 +247,6 @@ fn io(doing: &str, error: &std::io::Error) -> Fault {
 /// Logs, in etcd's words, that the cluster uses a new version or level.
 fn log_common(shared: &Shared, former: &Published, published: &Published) {
     let (cluster, node) = (shared.identity.cluster, shared.identity.node);
-    let short = |version: Version| format!("{}.{}", version.major, version.minor);
     match (former.cluster_version, published.cluster_version) {
         (None, Some(version)) => info!(
             "cluster-id" = %cluster,

@@ -16,7 +16,7 @@ use crate::requests::On;
 use crate::running::Running;
 use crate::shared::Shared;
 use crate::streams::WatchStream;
-use crate::{Config, Defragmented, Ending, Error, Figures, versions};
+use crate::{Config, Defragmented, Ending, Error, Figures, Unrepaired, versions};
 
 /// A running member. All clones refer to the same member. It runs until it is
 /// [stopped](Self::stop), fails, or the last clone is dropped. Dropping the last clone has the
@@ -248,6 +248,16 @@ impl Handle {
     /// [`Error::Stopped`].
     pub async fn defragment(&self) -> Result<Defragmented, Error> {
         self.shared().defragment().await
+    }
+
+    /// Replaces the data of a running member with a copy that a majority of the voters confirms,
+    /// and clears its alarm CORRUPT. The repair continues if this future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// When the member does not answer, or cannot get such a copy.
+    pub async fn repair(&self, member: NodeId) -> Result<(), Unrepaired> {
+        self.shared().repair(member).await
     }
 
     /// A hash of a member's keyspace at a revision; 0 is the member's newest revision.

@@ -56,6 +56,11 @@ impl Hashes {
         }
     }
 
+    /// Drops all hashes, because the data that they cover was replaced.
+    pub(crate) fn forget(&self) {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
     /// The revisions of the kept hashes, the newest first.
     pub(crate) fn revisions(&self) -> Vec<Revision> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).keys().rev().copied().collect()

@@ -13,7 +13,7 @@ use crate::shared::Shared;
 use crate::{Cause, Error};
 
 /// For how long a member must have been connected to count as healthy, as in etcd.
-const HEALTHY_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// A learner can become a voter when it has this percentage of the leader's log, as in etcd.
 const READY_PERCENT: u64 = 90;

@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use node::Ticket;
 use state::read::hash_kv;
-use transport::CallTicket;
+use transport::{CallError, CallTicket};
 use units::{LeaseId, NodeId, Revision};
 
 use crate::ask::{Answer, Hashed, LeaseAsked, LeaseLeft, Nothing, Question, from_number};
@@ -30,19 +30,29 @@ impl Shared {
     /// Sends a question to a member, and waits for the answer. If there is none, the member may
     /// still have done what the question asks for.
     pub(crate) async fn ask(&self, to: NodeId, question: Question) -> Result<Answer, Error> {
-        let ticket = Ticket(self.ids.draw());
-        let answered = self.calls.register(ticket)?;
-        let asking = Asking { shared: self, ticket };
-        let transport = self.peers.transport().ok_or(Error::Stopped)?;
-        transport.call(to, CallTicket(ticket.0), question.into_wire());
-        let answer = answered.await.map_err(|_| Error::Stopped)?;
-        drop(asking);
+        let answer = self.call(to, question.into_wire()).await?;
         let bytes = answer.map_err(|_| Error::TimedOut(Cause::ConnectionLost))?;
         match Answer::from_wire(&bytes) {
             Some(Answer::Refused(number)) => Err(from_number(number)),
             Some(answer) => Ok(answer),
             None => Err(Error::TimedOut(Cause::Unknown)),
         }
+    }
+
+    /// Sends an encoded question. The inner result is the transport's.
+    pub(crate) async fn call(
+        &self,
+        to: NodeId,
+        question: Bytes,
+    ) -> Result<Result<Bytes, CallError>, Error> {
+        let ticket = Ticket(self.ids.draw());
+        let answered = self.calls.register(ticket)?;
+        let asking = Asking { shared: self, ticket };
+        let transport = self.peers.transport().ok_or(Error::Stopped)?;
+        transport.call(to, CallTicket(ticket.0), question);
+        let answer = answered.await.map_err(|_| Error::Stopped);
+        drop(asking);
+        answer
     }
 
     /// Answers a question of another member; `None` if the question cannot be decoded.
@@ -56,6 +66,7 @@ impl Shared {
             }
             Question::Versions(Nothing {}) => Ok(Answer::Version(self.config.version.to_string())),
             Question::Level(Nothing {}) => Ok(Answer::Level(self.config.state.level.0.into())),
+            Question::Repair(step) => Ok(self.answer_step(step).await?),
             Question::Sample(sample) => self.sample(sample).await,
             Question::Hash(revision) => self.hashed(Revision(revision)).await.map(Answer::Hashed),
         };

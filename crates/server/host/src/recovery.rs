@@ -18,7 +18,7 @@ use units::{Entry, EntryKind, HardState, Index, Position, Term, Time};
 use crate::{Config, Ending};
 
 /// How many bytes of entries are read and applied at once. This limits the memory of a recovery.
-const READ_BYTES_MAX: usize = 4 << 20;
+pub(crate) const READ_BYTES_MAX: usize = 4 << 20;
 
 /// Removes all other members, and applies the whole log. The log must match the engine.
 pub(crate) fn force_new_cluster(

@@ -108,6 +108,7 @@ async fn end(shared: Arc<Shared>, threads: Threads) {
     // Closing the engine waits for a running defragmentation, so this call ends it early.
     shared.stores.with(|open| open.backend.close_soon());
     shared.end_reads().await;
+    shared.repairs.idle().await;
     let still = Arc::clone(&shared);
     // On a thread for blocking calls, because closing may write files.
     drop(shared.runtime.spawn_blocking(move || still.close_stores()).await);

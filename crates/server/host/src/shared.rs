@@ -23,6 +23,7 @@ use crate::ids::Ids;
 use crate::leading::Leading;
 use crate::peers::Peers;
 use crate::reading::Reads;
+use crate::repair::{Loans, Repairs};
 use crate::running::panic_message;
 use crate::space::Seen;
 use crate::spool::Spool;
@@ -71,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) runtime: Runtime,
     pub(crate) reads: Reads,
     pub(crate) tokens: Tokens,
+    pub(crate) repairs: Repairs,
+    pub(crate) loans: Loans,
     /// Permits for proposals that no client has requested.
     pub(crate) own_proposals: Arc<Semaphore>,
     /// Permits for answering questions of other members.
@@ -114,6 +117,8 @@ impl Shared {
             looking: Pause::default(),
             reads: Reads::new(made.config.reads_max),
             tokens: Tokens::new(made.config.token_ttl),
+            repairs: Repairs::new(),
+            loans: Loans::default(),
             config: made.config,
             clock: made.clock,
             ids: made.ids,
@@ -190,6 +195,7 @@ impl Shared {
         // files open.
         let closed = self.published().closed();
         self.published.send_replace(Arc::new(closed));
+        self.loans.clear();
         self.stores.close();
     }
 

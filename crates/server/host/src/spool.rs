@@ -155,7 +155,7 @@ impl Spool {
     ) -> io::Result<()> {
         let file = File::create_new(self.received(spool))?;
         let copied = Copied {
-            source: Chunks { source, chunk: Bytes::new() },
+            source: Chunks::new(source),
             copy: BufWriter::new(file),
             copied: 0,
             bytes_max: self.bytes_max,
@@ -199,9 +199,15 @@ impl Spool {
 }
 
 /// Reads a source's chunks as a stream of bytes.
-struct Chunks<'a> {
+pub(crate) struct Chunks<'a> {
     source: &'a mut dyn Source,
     chunk: Bytes,
+}
+
+impl<'a> Chunks<'a> {
+    pub(crate) fn new(source: &'a mut dyn Source) -> Self {
+        Self { source, chunk: Bytes::new() }
+    }
 }
 
 impl Read for Chunks<'_> {

@@ -162,7 +162,7 @@ fn reconcile(
 }
 
 /// An unpredictable number, from the random keys of the standard library's hash maps.
-fn entropy() -> u64 {
+pub(crate) fn entropy() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 

@@ -89,6 +89,8 @@ pub fn config(id: NodeId, spool: PathBuf) -> Config {
         urgent_revocations: false,
         renewals_wait: false,
         force_new_cluster: false,
+        scratch: None,
+        auto_repair: false,
         checks: crate::Checks::default(),
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use node::Urgency;
 use state::{Command, Common, Level, Member, Published, Version, downgrade_to};
 use tokio::time::{sleep, timeout};
-use tracing::info;
-use units::NodeId;
+use tracing::{info, warn};
+use units::{NodeId, Term};
 
 use crate::Error;
 use crate::ask::{Answer, Nothing, Question};
@@ -77,14 +77,36 @@ async fn keep_version(shared: &Shared) {
     while leading.wait_for(|leading| leading.ready).await.is_ok() {
         let term = shared.leading().leadership.term;
         if let Some(common) = decide(shared).await {
-            // If this fails, the next round tries again.
-            drop(shared.propose(common.command(), Urgency::Ordinary, On::Leading(term)).await);
+            set_common(shared, common, term).await;
         }
         // The next round begins after a while, or in a new term.
         let changed = leading.wait_for(|leading| leading.leadership.term != term);
         let is_new_term = timeout(pause, changed).await.is_ok();
         pause = if is_new_term { REST } else { ASK_EVERY.min(pause * 2) };
     }
+}
+
+/// Proposes a version and a level, with etcd's log lines. If this fails, the next round retries.
+async fn set_common(shared: &Shared, common: Common, term: Term) {
+    let (former, to) = (shared.published().cluster_version, short(common.version));
+    let is_new = former != Some(common.version);
+    match former.map(short) {
+        None => info!("cluster-version" = to, "setting up initial cluster version using v3 API"),
+        Some(from) if is_new => {
+            info!("from" = from, "to" = to, "updating cluster version using v3 API");
+        }
+        Some(_) => {}
+    }
+    match shared.propose(common.command(), Urgency::Ordinary, On::Leading(term)).await {
+        Ok(_) if is_new => info!("cluster-version" = to, "cluster version is updated"),
+        Ok(_) => {}
+        Err(error) => warn!("error" = %error, "failed to update cluster version"),
+    }
+}
+
+/// A cluster's version as etcd logs it.
+pub(crate) fn short(version: Version) -> String {
+    format!("{}.{}", version.major, version.minor)
 }
 
 /// The version and the command level that the cluster should use, if they differ from the current

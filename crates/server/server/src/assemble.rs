@@ -9,18 +9,20 @@ use axum::Router;
 use backend::{Backend, Fault, Stats};
 use consensus::{Limits, ReadPolicy};
 use datadir::{DataDir, LogSite};
-use host::{Ending, Handle, Inbox, Inline, MakeConsensus, Parts, Space};
+use host::{Ending, Handle, Inbox, Inline, MakeConsensus, Parts, Scratch, Space};
 use links::SNAPSHOT_BYTES_PER_SECOND;
 use node::TrimPolicy;
 use raftlog::{Identity, Opened};
 use state::Machine;
 use tokio::runtime::Handle as Runtime;
 use tracing::{info, warn};
+use transport::{Sink, Transport};
 use units::{Index, NodeId};
 
 use crate::ask::Reach;
 use crate::bootstrap::Origin;
 use crate::parts::{Carrier, Chosen, TransportOptions, TransportSite, Visitors};
+use crate::repair::Restart;
 use crate::security::Security;
 use crate::start::Begun;
 use crate::{Config, Error, LeaseCheckpoints};
@@ -31,6 +33,7 @@ pub(crate) struct Plan {
     pub(crate) data: DataDir,
     pub(crate) chosen: Chosen,
     pub(crate) security: Security,
+    pub(crate) restart: Restart,
 }
 
 /// How often the engine is synced. After a crash, a member applies the entries of about this time
@@ -95,8 +98,14 @@ pub(crate) struct Carried {
 
 impl Plan {
     /// The settings for the crate `host`.
-    fn host_config(&self) -> host::Config {
+    pub(crate) fn host_config(&self) -> host::Config {
         host_config(&self.config, &self.data.spool, self.chosen.consensus.members_max())
+    }
+
+    /// Where a repair stores its copy.
+    pub(crate) fn scratch(&self) -> Scratch {
+        let part = Arc::clone(&self.chosen.stores.engine);
+        Scratch { directory: self.data.copy(), open: Arc::new(move |at| part.open_for_tools(at)) }
     }
 }
 
@@ -160,6 +169,8 @@ fn host_config(config: &Config, spool: &Path, members_max: Option<usize>) -> hos
         renewals_wait: !config.fast_lease_keep_alive,
         force_new_cluster: false,
         checks: config.cluster.checks(),
+        scratch: None,
+        auto_repair: config.cluster.auto_repair,
     }
 }
 
@@ -273,10 +284,8 @@ impl Plan {
     ) -> Result<(Handle, Carried), Error> {
         let Begun { engine: (backend, space), log, peers, is_restarted } = begun;
         let inbox = Arc::new(Inbox::default());
-        let site = self.transport_site(log.identity, among_peers);
-        let carrier = self.chosen.transport.start(site, Arc::clone(&inbox) as _);
-        let Carrier { transport, served, visitors } =
-            carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;
+        let (transport, carried) =
+            self.transport(log.identity, among_peers, Arc::clone(&inbox) as _)?;
         let consensus = Arc::clone(&self.chosen.consensus);
         let consensus: MakeConsensus =
             Box::new(move |now, config, start| consensus.make(now, config, start));
@@ -284,7 +293,8 @@ impl Plan {
         let parts = Parts { log, backend, consensus, transport, inbox, space, runtime };
         // As in etcd, the flag has no effect on a member without data.
         let force_new_cluster = self.config.cluster.force_new && is_restarted;
-        let config = host::Config { force_new_cluster, ..self.host_config() };
+        let scratch = Some(self.scratch());
+        let config = host::Config { force_new_cluster, scratch, ..self.host_config() };
         let handle = host::start(parts, config, peers);
         let handle = handle.map_err(|ending| match ending {
             Ending::Apart(what) => {
@@ -295,7 +305,20 @@ impl Plan {
             }
             ending => Error::Ended(ending),
         })?;
-        Ok((handle, Carried { served, visitors }))
+        Ok((handle, carried))
+    }
+
+    /// Starts the transport.
+    pub(crate) fn transport(
+        &self,
+        identity: Identity,
+        among_peers: AmongPeers,
+        sink: Arc<dyn Sink>,
+    ) -> Result<(Arc<dyn Transport>, Carried), Error> {
+        let carrier = self.chosen.transport.start(self.transport_site(identity, among_peers), sink);
+        let Carrier { transport, served, visitors } =
+            carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;
+        Ok((transport, Carried { served, visitors }))
     }
 
     fn transport_site(&self, identity: Identity, among_peers: AmongPeers) -> TransportSite {

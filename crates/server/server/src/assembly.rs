@@ -6,6 +6,7 @@ use axum::Router;
 use host::Handle;
 
 use crate::parts::Chosen;
+use crate::repair::Restart;
 use crate::{BadConfig, Config, Error, Member, Parts};
 
 /// What a member is assembled from: the available parts, and the routes that it serves besides
@@ -57,7 +58,7 @@ impl Assembly {
     /// Chooses the parts, and adapts the configuration to them.
     pub(crate) fn settle(self, config: Config) -> Result<Settled, BadConfig> {
         let (config, chosen) = self.parts.settle(config)?;
-        Ok(Settled { config, chosen, routes: self.routes })
+        Ok(Settled { config, chosen, routes: self.routes, restart: Restart::default() })
     }
 }
 
@@ -66,6 +67,7 @@ pub(crate) struct Settled {
     pub(crate) config: Config,
     pub(crate) chosen: Chosen,
     pub(crate) routes: Routes,
+    pub(crate) restart: Restart,
 }
 
 impl fmt::Debug for Assembly {

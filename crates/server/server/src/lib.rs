@@ -42,6 +42,7 @@ mod log;
 mod member;
 mod notify;
 mod parts;
+mod repair;
 mod run;
 mod security;
 mod start;
@@ -56,7 +57,7 @@ pub use datadir::{
     Choices, Converted, EnginePart, LogPart, LogSite, Progress, Step, raise_descriptors_max,
 };
 pub use error::Error;
-pub use host::Handle;
+pub use host::{Handle, Unrepaired};
 pub use listen::Keepalive;
 pub use member::Member;
 pub use parts::{

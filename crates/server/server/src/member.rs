@@ -17,14 +17,14 @@ use units::NodeId;
 use urls::Urls;
 
 use crate::adoption::redirect;
-use crate::assemble::{AmongPeers, Plan};
+use crate::assemble::{AmongPeers, Carried, Plan};
 use crate::assembly::Settled;
 use crate::diagnostics::Diagnostics;
 use crate::parts::Chosen;
 use crate::run::GO_VERSION;
 use crate::security::Security;
 use crate::start::{begin, blocking};
-use crate::{Assembly, Config, Error, HttpConfig, corruption};
+use crate::{Assembly, Config, Error, HttpConfig, corruption, repair};
 
 /// etcd warns of higher limits than these, and operators search their logs for its lines.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
@@ -46,7 +46,7 @@ pub struct Member {
 }
 
 /// A running server, and the channel that stops it.
-struct Serving {
+pub(crate) struct Serving {
     stop: watch::Sender<bool>,
     done: JoinHandle<()>,
 }
@@ -62,7 +62,7 @@ impl Member {
     }
 
     pub(crate) async fn assemble(settled: Settled) -> Result<Self, Error> {
-        let Settled { mut config, chosen, routes } = settled;
+        let Settled { mut config, chosen, routes, restart } = settled;
         let logins = logins(&config)?;
         let diagnostics = Diagnostics::start(&config.diagnostics)?;
         info!(
@@ -71,7 +71,6 @@ impl Member {
         );
         let ports = if config.socket_reuse_port { Ports::Shared } else { Ports::Exclusive };
         let mut peers = Bound::bind(&config.listen_peer_urls, ports).await?;
-        let sockets = peers.take_udp();
         info!(
             "listen-client-urls" = ?config.listen_client_urls.to_strings(),
             "configuring client listeners"
@@ -82,18 +81,22 @@ impl Member {
         let pages = pages.map(Bound::listen).transpose()?;
         let checks = bind_if_any(config.listen_metrics_urls.as_ref(), ports).await?;
         redirect(&mut config, &chosen.stores).await?;
-        let data = DataDir::look(&config.site(), &chosen.stores)?;
+        let data = repair::look(&config, &chosen)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;
-        let plan = Arc::new(Plan { config, data, chosen, security });
+        let plan = Arc::new(Plan { config, data, chosen, security, restart });
         let config = &plan.config;
-        let begun = begin(&plan).await?;
+        let is_repaired = plan.needs_repair();
+        if is_repaired {
+            repair::run(&plan, peers).await?;
+            peers = Bound::bind(&config.listen_peer_urls, ports).await?;
+        }
+        let note = |error: &Error| plan.note_damage(error);
+        let begun = begin(&plan).await.inspect_err(note)?;
         let (identity, is_restarted) = (begun.log.identity, begun.is_restarted);
-        let (workers, runtime) = Workers::thread("peers").map_err(|error| {
-            Error::System(format!("the thread for peers cannot be started: {error}"))
-        })?;
-        let among_peers = AmongPeers { runtime, sockets };
-        let (handle, carried) = match blocking(&plan, |plan| plan.start(begun, among_peers)).await {
+        let (workers, among_peers) = among_peers(&mut peers)?;
+        let started = blocking(&plan, |plan| plan.start(begun, among_peers)).await;
+        let (handle, mut carried) = match started.inspect_err(note) {
             Ok(started) => started,
             Err(error) => {
                 // The transport may have sockets on that thread. They are free when this returns.
@@ -101,29 +104,21 @@ impl Member {
                 return Err(error);
             }
         };
-        // A new member has no data of its own that could be compared.
-        if config.initial_corrupt_check && is_restarted {
-            corruption::check(&handle).await?;
+        // A new member has no data of its own, and a majority has just confirmed a repaired one.
+        if config.initial_corrupt_check && is_restarted && !is_repaired {
+            corruption::check(&handle).await.inspect_err(note)?;
         }
         let stop = watch::Sender::new(false);
         let api = api_of(&handle, &plan, logins, stop.subscribe());
         let api = api.with_tracers(&diagnostics.tracers);
         let routes = routes(&handle).merge(diagnostics.pages.clone());
         let client_routes = api.clients(access(&config.http), routes);
-        let stop_peers = watch::Sender::new(false);
-        let serving = peers.listen()?.and(carried.visitors).serve(
-            for_all_clients(carried.served.merge(api.peers())),
-            workers,
-            Options::peers(plan.security.peers.clone()),
-            stop_peers.subscribe(),
-            // Streams to peers never end by themselves, so there is no point in waiting for them.
-            Duration::ZERO,
-        );
-        let peers = Serving::begin(stop_peers, serving);
+        carried.served = carried.served.merge(api.peers());
+        let peers = serve_peers(peers, carried, workers, &plan)?;
         let checks = checks.map(|bound| serve_checks(bound, &api, &plan)).transpose()?;
         announce_peers(config, identity.node);
 
-        joined(&handle).await?;
+        joined(&handle).await.inspect_err(note)?;
         announce_membership(config, identity);
         let offer = if pages.is_some() { Offer::Calls } else { Offer::All };
         let clients = serve_clients(clients, client_routes.offering(offer), &plan, stop);
@@ -154,7 +149,7 @@ impl Member {
                 info!("the member has been permanently removed from the cluster");
                 Ok(())
             }
-            ending => Err(Error::Ended(ending)),
+            ending => Err(Error::Ended(ending)).inspect_err(|error| self.plan.note_damage(error)),
         }
     }
 
@@ -239,6 +234,33 @@ fn introduce(config: &Config, chosen: &Chosen, data: &DataDir) {
              several members it can lose data that the cluster has acknowledged"
         );
     }
+}
+
+/// Starts the thread for peers, and takes the sockets that belong to the transport.
+pub(crate) fn among_peers(peers: &mut Bound) -> Result<(Workers, AmongPeers), Error> {
+    let (workers, runtime) = Workers::thread("peers").map_err(|error| {
+        Error::System(format!("the thread for peers cannot be started: {error}"))
+    })?;
+    Ok((workers, AmongPeers { runtime, sockets: peers.take_udp() }))
+}
+
+/// Serves the peer URLs.
+pub(crate) fn serve_peers(
+    peers: Bound,
+    carried: Carried,
+    workers: Workers,
+    plan: &Plan,
+) -> Result<Serving, Error> {
+    let stop = watch::Sender::new(false);
+    let serving = peers.listen()?.and(carried.visitors).serve(
+        for_all_clients(carried.served),
+        workers,
+        Options::peers(plan.security.peers.clone()),
+        stop.subscribe(),
+        // Streams to peers never end by themselves, so there is no point in waiting for them.
+        Duration::ZERO,
+    );
+    Ok(Serving::begin(stop, serving))
 }
 
 /// Serves clients at these addresses until `stop` is true.
@@ -327,7 +349,7 @@ impl Serving {
         Self { stop, done: tokio::spawn(serving) }
     }
 
-    async fn end(mut self) {
+    pub(crate) async fn end(mut self) {
         self.stop.send_replace(true);
         drop((&mut self.done).await);
     }

@@ -25,7 +25,8 @@ const EXIT_SYNTAX: u8 = 2;
 const EXIT_PANIC: u8 = 2;
 
 /// Does what the arguments (without the program's name) and the environment ask for: shows the help
-/// or the version, or runs a member until it receives SIGTERM or SIGINT.
+/// or the version, or runs a member until it receives SIGTERM or SIGINT. With `--auto-repair`, a
+/// damaged engine makes the process execute its own program again.
 #[must_use]
 pub fn run(
     arguments: impl IntoIterator<Item = String>,
@@ -80,6 +81,7 @@ pub fn run_of(
     drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
     info!("args" = ?without_secrets(&arguments), "Running: ");
     remark(&settings, &settled.config);
+    let restart = settled.restart.clone();
     match serve(settled, notify.as_deref()) {
         Ok(()) => ExitCode::SUCCESS,
         // An administrator has removed the member, so this is not a failure.
@@ -88,6 +90,7 @@ pub fn run_of(
             ExitCode::SUCCESS
         }
         Err(error) => {
+            restart.if_due(&error);
             let message = match error {
                 Error::Ended(_) => "the member failed",
                 // etcd's message for every error that prevents a start.

@@ -39,6 +39,8 @@ pub(crate) struct Begun {
 /// Opens the engine and log, or creates them.
 pub(crate) async fn begin(plan: &Arc<Plan>) -> Result<Begun, Error> {
     let begun = Start::decide(plan).await?.carry_out(plan).await?;
+    // An interrupted repair leaves its copy behind.
+    blocking(plan, |plan| Ok(plan.data.end_repair()?)).await?;
     let Begun { log, is_restarted, .. } = &begun;
     if let Some(repaired) = &log.repaired {
         warn!("what" = repaired, "repaired WAL");
@@ -63,7 +65,8 @@ impl Start {
     /// Inspects the data directory, and opens an existing engine and log. Creates nothing.
     async fn decide(plan: &Arc<Plan>) -> Result<Self, Error> {
         let (state, data) = (plan.config.initial_cluster_state, &plan.data);
-        if !data.has_engine {
+        // A log that had no engine has got one by a repair.
+        if !data.has_engine && !data.has_log {
             return Ok(match state {
                 ClusterState::New => Self::Founding,
                 ClusterState::Existing => Self::Joining,

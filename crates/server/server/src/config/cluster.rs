@@ -11,10 +11,17 @@ use urls::Urls;
 use super::value::Value;
 use super::{BadConfig, NAME_DEFAULT, Settings};
 
+/// How often the leader looks for learners to promote. A promoted one lags by at most this time.
+const PROMOTE_EVERY: Duration = Duration::from_secs(1);
+
 /// How a member finds its cluster, checks it, and recovers it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterConfig {
+    /// `--auto-promote-learners`
+    pub auto_promote_learners: bool,
+    /// `--auto-repair`
+    pub auto_repair: bool,
     /// `--force-new-cluster`
     pub force_new: bool,
     /// `--corrupt-check-time`; `None` disables the check.
@@ -43,6 +50,8 @@ impl ClusterConfig {
             ["discovery-srv", "discovery-srv-name", "discovery-token"]
                 .map(|flag| settings.text(flag).to_owned());
         Ok(Self {
+            auto_promote_learners: settings.bool("auto-promote-learners"),
+            auto_repair: settings.bool("auto-repair"),
             force_new: settings.bool("force-new-cluster"),
             corrupt_check_interval: interval(settings, "corrupt-check-time")?,
             compact_hash_check: settings.gates().is_on("CompactHashCheck"),
@@ -62,6 +71,7 @@ impl ClusterConfig {
             keyspace: self.corrupt_check_interval,
             compactions: self.compact_hash_check.then_some(self.compact_hash_check_interval),
             downgrade: self.downgrade_check_interval,
+            learners: self.auto_promote_learners.then_some(PROMOTE_EVERY),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The flags of etcd 3.7, and etcdd's own flags that choose parts. The table contains the name,
-//! kind, default and meaning of each flag, and whether this server supports it.
+//! The flags of etcd 3.7, and etcdd's own flags. The table contains the name, kind, default and
+//! meaning of each flag, and whether this server supports it.
 //!
 //! The flags are in the order of their names. If a flag has no effect, the log says so.
 
@@ -41,12 +41,13 @@ pub(crate) enum Group {
     Features,
     Unsafe,
     Parts,
+    Upkeep,
     Command,
 }
 
 impl Group {
     /// All groups, in the order of the help.
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Command,
         Self::Member,
         Self::Clustering,
@@ -58,6 +59,7 @@ impl Group {
         Self::Features,
         Self::Unsafe,
         Self::Parts,
+        Self::Upkeep,
     ];
 
     pub(crate) fn title(self) -> &'static str {
@@ -72,6 +74,7 @@ impl Group {
             Self::Features => "Features",
             Self::Unsafe => "Unsafe feature",
             Self::Parts => "Parts (etcdd's own)",
+            Self::Upkeep => "Upkeep (etcdd's own)",
             Self::Command => "Command",
         }
     }
@@ -97,7 +100,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 117] = [
+pub(crate) static FLAGS: [Flag; 119] = [
     ours(
         "advertise-client-urls",
         Kind::Urls,
@@ -114,6 +117,20 @@ pub(crate) static FLAGS: [Flag; 117] = [
         "0",
         Group::Clustering,
         "history that is kept: hours or a duration such as 30m, or revisions; 0 keeps everything",
+    ),
+    ours(
+        "auto-promote-learners",
+        Kind::Bool,
+        "false",
+        Group::Upkeep,
+        "as the leader, promote each learner that has caught up",
+    ),
+    ours(
+        "auto-repair",
+        Kind::Bool,
+        "false",
+        Group::Upkeep,
+        "replace damaged or differing data with a copy that a majority of the voters confirms",
     ),
     ours(
         "auto-tls",

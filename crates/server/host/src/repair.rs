@@ -1,0 +1,94 @@
+//! Replaces the data of a member with a copy that a majority of the voters confirms.
+//!
+//! ```text
+//!   the member (`fetch`)             the other voters (`lending`)
+//!   Prepare ───────────────────────► each waits for the mark
+//!   Mark ──────────────────────────► one proposes it; each keeps its state after that entry
+//!   Digest ────────────────────────► each hashes that state; a majority must agree
+//!   Chunk, Chunk, … ───────────────► one of the majority sends that state
+//!   hashes the copy in a second engine, and compares
+//! ```
+//!
+//! A running member then installs the copy by `online`. A member that cannot run uses `rescue`.
+//!
+//! # Invariants
+//!
+//! - The member's own data has no vote, and is not changed before the copy is verified.
+//! - The mark changes no state, so it needs no command level.
+
+mod fetch;
+mod lending;
+mod mark;
+mod online;
+mod rescue;
+mod scratch;
+mod wire;
+
+use std::fmt;
+
+use units::NodeId;
+
+pub(crate) use self::lending::{Loans, expire_loans};
+pub(crate) use self::mark::is_mark;
+pub(crate) use self::online::{Repairs, repair_when_named};
+pub use self::rescue::{Rescue, fit_log};
+pub use self::scratch::{OpenEngine, Scratch};
+use self::wire::Action;
+pub(crate) use self::wire::{Digest, Roster, Step};
+use crate::ask::{Answer, Nothing};
+use crate::shared::Shared;
+
+/// Why a repair has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unrepaired(pub String);
+
+impl fmt::Display for Unrepaired {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Unrepaired {}
+
+macro_rules! caused_by {
+    ($($cause:ty),*) => {$(
+        impl From<$cause> for Unrepaired {
+            fn from(cause: $cause) -> Self {
+                Self(cause.to_string())
+            }
+        }
+    )*};
+}
+
+caused_by!(crate::Error, backend::Fault, raftlog::Fault, state::Halt, tokio::task::JoinError);
+
+impl Unrepaired {
+    fn because(why: &str) -> Self {
+        Self(why.to_owned())
+    }
+
+    /// The error for an answer that does not belong to its question.
+    fn unexpected(from: NodeId) -> Self {
+        Self(format!("member {from} has sent an unexpected answer"))
+    }
+}
+
+const DONE: Answer = Answer::Done(Nothing {});
+const PENDING: Answer = Answer::Pending(Nothing {});
+
+impl Shared {
+    /// Does this member's share of a repair; `None` if the step is not known.
+    pub(crate) async fn answer_step(&self, step: Step) -> Option<Answer> {
+        let answer = match Action::try_from(step.action).ok()? {
+            Action::Roster => Ok(Answer::Roster(Roster::of(&self.published().members))),
+            Action::Prepare => self.prepare_loan(step),
+            Action::Mark => self.propose_mark(step.repair).await,
+            Action::Digest => self.lend_digest(step).await,
+            Action::Chunk => self.lend_chunk(step).await,
+            Action::Release => Ok(self.loans.release(step)),
+            Action::Begin => self.begin_repair(),
+            Action::Outcome => self.repair_outcome().await,
+        };
+        Some(answer.unwrap_or_else(|Unrepaired(why)| Answer::Unrepaired(why)))
+    }
+}

@@ -1,0 +1,140 @@
+//! `--auto-repair` for an engine that is damaged or missing.
+//!
+//! A member that meets damage notes this in its data directory, and ends. Its next start replaces
+//! the engine with a verified copy from the other members, before it opens the engine.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{env, thread};
+
+use backend::Fault;
+use datadir::DataDir;
+use host::{Ending, Rescue};
+use listen::Bound;
+use raftlog::{Identity, Marker};
+use tracing::{error, info, warn};
+use units::Index;
+
+use crate::assemble::Plan;
+use crate::member::{among_peers, serve_peers};
+use crate::parts::Chosen;
+use crate::start::blocking;
+use crate::{Config, Error};
+
+/// The pause before the program restarts, so that a disk that damages every copy does not keep the
+/// other members busy without a break.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// Whether a member has noted damage that its next start repairs. Clones share the value.
+#[derive(Clone, Default)]
+pub(crate) struct Restart(Arc<AtomicBool>);
+
+impl Restart {
+    /// If damage is noted, replaces this process with a new start of the same program. That ends
+    /// all threads of the failed engine, and keeps the process id.
+    pub(crate) fn if_due(&self, cause: &Error) {
+        if !self.0.load(Ordering::SeqCst) {
+            return;
+        }
+        error!("error" = %cause, "the data of this member is damaged; restarting to repair it");
+        thread::sleep(RESTART_PAUSE);
+        let error = match env::current_exe() {
+            Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
+            Err(error) => error,
+        };
+        warn!("error" = %error, "failed to restart; the next start repairs this member");
+    }
+}
+
+/// Whether a start may replace the engine. With `--force-new-cluster`, there is no member to ask.
+fn is_enabled(config: &Config, chosen: &Chosen) -> bool {
+    let keeps = chosen.stores.engine.keeps() && chosen.stores.log.keeps();
+    config.cluster.auto_repair && !config.cluster.force_new && keeps
+}
+
+/// Inspects the data directory. A missing engine is an error unless it can be repaired.
+pub(crate) fn look(config: &Config, chosen: &Chosen) -> Result<DataDir, Error> {
+    let look = if is_enabled(config, chosen) { DataDir::look_for_repair } else { DataDir::look };
+    Ok(look(&config.site(), &chosen.stores)?)
+}
+
+impl Plan {
+    /// Whether this start must replace the engine first.
+    pub(crate) fn needs_repair(&self) -> bool {
+        is_enabled(&self.config, &self.chosen) && self.data.needs_repair()
+    }
+
+    /// Prepares a repair at the next start, if the member ends because its data is damaged.
+    pub(crate) fn note_damage(&self, cause: &Error) {
+        let is_damage = matches!(
+            cause,
+            Error::Inconsistent(_)
+                | Error::Engine(Fault::Corrupt { .. })
+                | Error::Ended(Ending::Engine(Fault::Corrupt { .. }))
+        );
+        // Without a log the member has no id, so a restart would only meet the damage again.
+        let has_log = || look(&self.config, &self.chosen).is_ok_and(|data| data.has_log);
+        if is_damage && is_enabled(&self.config, &self.chosen) && has_log() {
+            match self.data.note_damage(&cause.to_string()) {
+                Ok(()) => self.restart.0.store(true, Ordering::SeqCst),
+                Err(error) => warn!("error" = %error, "failed to prepare a repair"),
+            }
+        }
+    }
+}
+
+/// Replaces the engine with a verified copy. The peer URLs are free again when this returns.
+pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
+    // The log stays open to the end, because its lock keeps other processes out.
+    let mut log = blocking(plan, |plan| {
+        let log = plan.open_log()?;
+        plan.data.make(&plan.chosen.stores)?;
+        Ok(log)
+    })
+    .await?;
+    let own = log.identity.node;
+    info!("local-member-id" = %own, "starting a repair");
+    let copy = fetch(plan, peers, log.identity, log.hard_state.commit).await;
+    blocking(plan, move |plan| {
+        if let Ok(copy) = &copy {
+            info!("index" = copy.position.index.0, "replacing the data with the verified copy");
+            let fit_log = || host::fit_log(&mut log, copy).map_err(datadir::Error::Raftlog);
+            plan.data.adopt_copy(fit_log)?;
+        }
+        // After a failure, the next start tries the old engine. The cluster may need its vote.
+        plan.data.end_repair()?;
+        copy
+    })
+    .await?;
+    info!("local-member-id" = %own, "repaired local member");
+    Ok(())
+}
+
+/// Fetches a copy that is newer than `commit`, the log's commit index.
+async fn fetch(
+    plan: &Plan,
+    mut peers: Bound,
+    identity: Identity,
+    commit: Index,
+) -> Result<Marker, Error> {
+    let (workers, among_peers) = among_peers(&mut peers)?;
+    let rescue = Arc::new(Rescue::default());
+    let (transport, carried) = plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
+    let serving = serve_peers(peers, carried, workers, plan)?;
+    let config = state::Config { node: identity.node, ..plan.host_config().state };
+    let copy = rescue.fetch(&*transport, &plan.scratch(), config).await;
+    drop(transport);
+    serving.end().await;
+    let engine = plan.data.engine.display();
+    let failed = |why| Error::DataDir(format!("cannot repair {engine}: {why}"));
+    let copy = copy.map_err(|why| failed(why.0))?;
+    let index = copy.position.index;
+    // The copy was taken after this member had stopped, so this means that the histories differ.
+    if index <= commit {
+        return Err(failed(format!("its log has committed index {commit}, the cluster {index}")));
+    }
+    Ok(copy)
+}

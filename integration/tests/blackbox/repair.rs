@@ -1,0 +1,274 @@
+//! Members whose data differs or is damaged get a copy from the others.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use integration::{Cluster, Consistency, Etcdctl, Load, Member, PATIENCE, Server, eventually};
+
+const CHECK: &str = "--corrupt-check-time=300ms";
+const REPAIRED: &str = "repaired local member";
+
+/// The log lines at the beginning of each step of a repair.
+const STEPS: [&str; 4] =
+    ["starting a repair", "fetching a copy", "verified the copy", "replacing the data"];
+
+/// Prepares three members from snapshots of one history, in which `key` has the values 0, 1 and 2.
+/// Each member gets the snapshot with its value, so they also differ in their revisions.
+fn restored(values: [usize; 3], flags: &[&str]) -> Cluster {
+    let cluster = Cluster::prepare(Server::under_test(), 3, flags);
+    let file = |value| format!("{}/{value}.db", cluster.path().display());
+    let origin = Cluster::start(1);
+    for value in 0..3 {
+        etcdctl(&origin, 0).run(&["put", "key", &value.to_string()]);
+        etcdctl(&origin, 0).run(&["snapshot", "save", &file(value)]);
+    }
+    let listing: Vec<String> = cluster.members.iter().map(Member::listing).collect();
+    for (member, value) in cluster.members.iter().zip(values) {
+        let output = Command::new(Server::under_test().beside("etcdutl"))
+            .args(["snapshot", "restore", &file(value), "--name", &member.name])
+            .args(["--initial-cluster", &listing.join(",")])
+            .args(["--initial-advertise-peer-urls", &member.peer_url, "--data-dir"])
+            .arg(&member.data_dir)
+            .output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    }
+    cluster
+}
+
+fn etcdctl(cluster: &Cluster, position: usize) -> Etcdctl {
+    let endpoints = vec![cluster.members[position].client_url.clone()];
+    Etcdctl { path: Server::under_test().beside("etcdctl"), endpoints, flags: Vec::new() }
+}
+
+/// Asks the second member for the repair of the first one.
+fn repair(cluster: &mut Cluster) -> Result<String, String> {
+    let id = format!("{:x}", cluster.member_id(0));
+    etcdctl(cluster, 1).attempt(&["member", "repair", &id])
+}
+
+/// Repeats a repair until it fails for this reason, because an election can be another reason.
+fn refused(cluster: &mut Cluster, reason: &str) {
+    eventually(PATIENCE, reason, || {
+        let why = repair(cluster).expect_err("there is no majority");
+        if why.contains("no majority") && why.contains(reason) { Ok(()) } else { Err(why) }
+    });
+}
+
+fn value(member: &Member) -> String {
+    let found =
+        eventually(PATIENCE, "a read", || member.client().get("key", Consistency::Serializable));
+    found.expect("the key exists").value
+}
+
+fn wait_for(member: &mut Member, text: &str) {
+    member.process().wait_for_line(text, PATIENCE).unwrap_or_else(|why| panic!("{why}"));
+}
+
+fn wait_for_alarms(cluster: &Cluster, expected: &str) {
+    eventually(PATIENCE, "the alarms", || {
+        let listed = etcdctl(cluster, 1).attempt(&["alarm", "list"])?;
+        if listed.trim() == expected { Ok(()) } else { Err(listed) }
+    });
+}
+
+/// Checks that writes continue, and that the first member has all of them and the others' hash.
+fn check_intact(cluster: &mut Cluster, load: Load) {
+    load.wait_for_more(50);
+    let ledger = load.finish();
+    cluster.check_same_data();
+    ledger.check_alone("load/", &mut cluster.members[0].client(), Consistency::Serializable);
+    wait_for_alarms(cluster, "");
+}
+
+/// Starts the cluster. Its leader is the first member, and checks only after all members run.
+fn start_checked(cluster: &mut Cluster) {
+    cluster.members[0].add_flag(CHECK.to_owned());
+    cluster.start_these(&[1, 2]);
+    cluster.members[0].start();
+    let id = format!("{:x}", cluster.member_id(0));
+    let all = etcdctl(cluster, 0).to(&cluster.endpoints());
+    eventually(PATIENCE, "move-leader", || all.attempt(&["move-leader", &id]));
+}
+
+#[test]
+fn a_leader_that_differs_is_named_by_the_first_check_and_repaired_under_load() {
+    let mut cluster = restored([1, 0, 0], &[]);
+    let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 2);
+    start_checked(&mut cluster);
+    let id = cluster.member_id(0);
+    wait_for_alarms(&cluster, &format!("memberID:{id} alarm:CORRUPT"));
+    let lines = cluster.members[0].process().lines();
+    let mut before = lines.iter().take_while(|line| !line.contains("found hash mismatch"));
+    assert!(!before.any(|line| line.contains("\"number-of-peers-checked\":2")));
+    let watch = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..1]);
+    let watch = watch.spawn(&["watch", "key", "--rev=3"]);
+    watch.wait_for_line("PUT", PATIENCE).expect("the member has the wrong revision");
+
+    let answer = eventually(PATIENCE, "the repair", || repair(&mut cluster));
+    assert!(answer.contains(&format!("{id:x} repaired in cluster")), "{answer}");
+    assert_eq!((cluster.member_id(0), value(&cluster.members[0])), (id, "0".to_owned()));
+    check_intact(&mut cluster, load);
+    eventually(PATIENCE, "a put", || cluster.client().put("key", "afterwards"));
+    watch.wait_for_line("afterwards", PATIENCE).expect("the watcher has resumed");
+}
+
+#[test]
+fn writes_continue_during_a_repair_without_an_alarm() {
+    let mut cluster =
+        restored([0, 2, 2], &["--snapshot-count=5", "--snapshot-catchup-entries=500"]);
+    cluster.start_all();
+    let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 8);
+    load.wait_for_more(50);
+    eventually(PATIENCE, "the repair", || repair(&mut cluster));
+    assert!(!cluster.members[0].data_dir.join("member/repair/copy").exists());
+    cluster.members[0].kill();
+    cluster.members[0].start();
+    assert_eq!(value(&cluster.members[0]), "2");
+    check_intact(&mut cluster, load);
+}
+
+#[test]
+fn nothing_changes_without_a_majority() {
+    let mut cluster = restored([1, 0, 2], &["--auto-repair"]);
+    // One follower is behind the leader and one is ahead, so the alarm names no member.
+    start_checked(&mut cluster);
+    wait_for_alarms(&cluster, "alarm:CORRUPT");
+    refused(&mut cluster, "revision 4");
+    cluster.members[2].kill();
+    refused(&mut cluster, "cannot be reached");
+    assert_eq!(value(&cluster.members[0]), "1");
+    wait_for_alarms(&cluster, "alarm:CORRUPT");
+}
+
+#[test]
+fn a_named_member_repairs_itself_although_it_is_killed_at_each_step() {
+    let mut cluster = restored([0, 1, 1], &[]);
+    let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 2);
+    start_checked(&mut cluster);
+    let id = cluster.member_id(0);
+    wait_for_alarms(&cluster, &format!("memberID:{id} alarm:CORRUPT"));
+    let member = &mut cluster.members[0];
+    member.terminate();
+    member.add_flag("--auto-repair".to_owned());
+    for step in STEPS {
+        cluster.members[0].spawn();
+        // On a busy machine, an earlier repair can finish before the signal arrives.
+        eventually(PATIENCE, step, || {
+            let has_begun = cluster.members[0].process().wait_for_line(step, PATIENCE / 40).is_ok();
+            let is_over = has_begun || etcdctl(&cluster, 1).attempt(&["alarm", "list"])?.is_empty();
+            if is_over { Ok(()) } else { Err("no such line".to_owned()) }
+        });
+        cluster.members[0].kill();
+    }
+    cluster.members[0].start();
+    check_intact(&mut cluster, load);
+    assert_eq!(value(&cluster.members[0]), "1");
+}
+
+fn largest_file(directory: &Path) -> (u64, PathBuf) {
+    let files = fs::read_dir(directory).expect("it is readable").map(|entry| {
+        let path = entry.expect("it is readable").path();
+        let bytes = path.metadata().expect("it exists").len();
+        if path.is_dir() { largest_file(&path) } else { (bytes, path) }
+    });
+    files.max().unwrap_or_default()
+}
+
+/// Stops a member, and changes the largest file of its engine.
+fn damage(member: &mut Member, change: fn(&mut Vec<u8>)) {
+    member.terminate();
+    let (_, file) = largest_file(&member.data_dir.join("member/lsm"));
+    let mut bytes = fs::read(&file).expect("it is readable");
+    change(&mut bytes);
+    fs::write(&file, bytes).expect("it is writable");
+}
+
+#[test]
+fn damaged_files_are_replaced_while_running_and_at_a_start() {
+    let mut cluster = Cluster::start_with(3, &["--auto-repair"]);
+    // These values need more than one chunk.
+    for number in 0..30 {
+        let value: String = (0..50_000).map(|_| fastrand::alphanumeric()).collect();
+        eventually(PATIENCE, "a put", || cluster.client().put(&format!("large/{number}"), &value));
+    }
+    let (id, reader) = (cluster.member_id(0), etcdctl(&cluster, 0));
+    let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 1);
+    let member = &mut cluster.members[0];
+    damage(member, |bytes| {
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+    });
+    member.start();
+    // This read meets the damage. It fails, unless the repair is faster than its timeout.
+    drop(reader.spawn(&["endpoint", "hashkv", "--command-timeout=1s"]).wait(PATIENCE));
+    wait_for(member, REPAIRED);
+    eventually(PATIENCE, "a hash", || reader.attempt(&["endpoint", "hashkv"]));
+
+    damage(member, |bytes| bytes.truncate(100));
+    member.start();
+    wait_for(member, REPAIRED);
+    assert!(!member.data_dir.join("member/repair").exists());
+    assert_eq!(cluster.member_id(0), id);
+    check_intact(&mut cluster, load);
+}
+
+#[test]
+fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
+    // With QUIC, the peers would need five seconds to notice each kill.
+    for (transport, kills) in
+        [("--peer-transport=grpc", &STEPS[1..]), ("--peer-transport=quic", &[])]
+    {
+        let Some(server) = Server::with_parts(&[transport]) else { continue };
+        let mut cluster = Cluster::prepare(server, 3, &["--auto-repair", transport]);
+        cluster.start_all();
+        let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 1);
+        load.wait_for_more(20);
+        let engine = cluster.members[0].data_dir.join("member/lsm");
+        cluster.terminate(0);
+        cluster.terminate(2);
+        fs::remove_dir_all(&engine).expect("it exists");
+        cluster.members[0].spawn();
+        wait_for(&mut cluster.members[0], "no majority");
+        assert!(!engine.exists());
+        cluster.members[2].spawn();
+        for step in kills {
+            wait_for(&mut cluster.members[0], step);
+            cluster.members[0].kill();
+            let is_replaced = engine.exists();
+            cluster.members[0].spawn();
+            if is_replaced {
+                break;
+            }
+        }
+        cluster.members[0].wait_until_ready();
+        check_intact(&mut cluster, load);
+    }
+}
+
+#[test]
+fn older_members_are_named_as_the_reason() {
+    let Some(former) = Server::of_first_release() else { return };
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    cluster.members[2].replace_program(&former);
+    cluster.start_all();
+    refused(&mut cluster, "without repairs, upgrade it");
+    let id = format!("{:x}", cluster.member_id(2));
+    for (asked, reason) in [(0, "without repairs, upgrade it"), (2, "an older version of etcdd")] {
+        let why = etcdctl(&cluster, asked).attempt(&["member", "repair", &id]).unwrap_err();
+        assert!(why.contains(reason), "{why}");
+    }
+}
+
+#[test]
+fn only_root_repairs() {
+    let mut cluster = Cluster::start_with(3, &["--bcrypt-cost=4"]);
+    let (id, etcdctl) = (format!("{:x}", cluster.member_id(0)), etcdctl(&cluster, 0));
+    eventually(PATIENCE, "a user", || etcdctl.attempt(&["user", "add", "root:root"]));
+    etcdctl.run(&["user", "add", "ann:ann"]);
+    etcdctl.run(&["auth", "enable"]);
+    let repair = |user, id| etcdctl.attempt(&["--user", user, "member", "repair", id]);
+    assert!(repair("ann:ann", &id).unwrap_err().contains("permission denied"));
+    assert!(repair("root:root", "1").unwrap_err().contains("member not found"));
+    eventually(PATIENCE, "the repair", || repair("root:root", &id));
+}
