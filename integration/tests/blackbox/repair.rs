@@ -4,7 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Etcdctl, Load, Member, PATIENCE, Server, eventually};
+use integration::{
+    Cluster, Consistency, Etcdctl, Joining, Load, Member, PATIENCE, Server, eventually,
+};
 
 const CHECK: &str = "--corrupt-check-time=300ms";
 const REPAIRED: &str = "repaired local member";
@@ -109,8 +111,69 @@ fn a_leader_that_differs_is_named_by_the_first_check_and_repaired_under_load() {
     assert!(answer.contains(&format!("{id:x} repaired in cluster")), "{answer}");
     assert_eq!((cluster.member_id(0), value(&cluster.members[0])), (id, "0".to_owned()));
     check_intact(&mut cluster, load);
-    eventually(PATIENCE, "a put", || cluster.client().put("key", "afterwards"));
-    watch.wait_for_line("afterwards", PATIENCE).expect("the watcher has resumed");
+    watch.wait_for_line("has been compacted", PATIENCE).expect("the client must list again");
+}
+
+#[test]
+fn a_member_of_the_majority_passes_the_initial_check() {
+    let mut cluster = restored([1, 0, 0], &[]);
+    cluster.start_all();
+    eventually(PATIENCE, "a put", || cluster.client().put("other", "1"));
+    for member in &cluster.members {
+        eventually(PATIENCE, "a read", || member.client().get("other", Consistency::Linearizable));
+    }
+    let member = &mut cluster.members[1];
+    member.terminate();
+    member.add_flag("--feature-gates=InitialCorruptCheck=true".to_owned());
+    // On a busy machine, the check can skip a peer.
+    eventually(PATIENCE, "a start that compares all hashes", || {
+        member.kill();
+        member.spawn();
+        member.process().wait_for_line("the majority has this member's hash", PATIENCE / 4)
+    });
+    member.wait_until_ready();
+}
+
+#[test]
+fn a_history_of_a_lower_term_is_refused_for_good() {
+    let mut cluster = restored([0, 0, 0], &["--auto-repair"]);
+    let engine = cluster.members[0].data_dir.join("member/lsm");
+    // Alone, the first member commits entries of a new term at each start.
+    let member = &mut cluster.members[0];
+    member.add_flag("--force-new-cluster".to_owned());
+    for _ in 0..8 {
+        member.start();
+        member.terminate();
+    }
+    member.remove_flags("--force-new-cluster");
+    fs::remove_dir_all(&engine).expect("it exists");
+    cluster.start_these(&[1, 2]);
+    let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 4);
+    load.wait_for_more(100);
+    load.finish();
+    // The second start has no majority to ask.
+    for other in [1, 2] {
+        cluster.members[0].spawn();
+        wait_for(&mut cluster.members[0], "another history");
+        assert!(!cluster.members[0].wait_for_end().success() && !engine.exists());
+        cluster.members[other].kill();
+    }
+}
+
+#[test]
+fn a_learner_is_not_promoted_while_hashes_differ() {
+    let mut cluster = restored([1, 0, 0], &["--auto-promote-learners"]);
+    cluster.start_all();
+    let learner = cluster.grow(Joining::AsLearner);
+    let named = format!("memberID:{} alarm:CORRUPT", cluster.member_id(0));
+    eventually(PATIENCE, "the alarm", || {
+        let listed = etcdctl(&cluster, 1).attempt(&["alarm", "list"])?;
+        // The alarm names no member if a voter has answered too late.
+        let is_raised = listed.lines().any(|line| line == named || line == "alarm:CORRUPT");
+        if is_raised { Ok(()) } else { Err(listed) }
+    });
+    let mut client = cluster.members[learner].client();
+    assert!(eventually(PATIENCE, "the status", || client.status()).is_learner);
 }
 
 #[test]
@@ -208,7 +271,8 @@ fn damaged_files_are_replaced_while_running_and_at_a_start() {
     damage(member, |bytes| bytes.truncate(100));
     member.start();
     wait_for(member, REPAIRED);
-    assert!(!member.data_dir.join("member/repair").exists());
+    assert!(!member.data_dir.join("member/repair/damaged").exists());
+    assert!(member.data_dir.join("member/repair/former").exists());
     assert_eq!(cluster.member_id(0), id);
     check_intact(&mut cluster, load);
 }

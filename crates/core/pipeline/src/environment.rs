@@ -60,8 +60,8 @@ pub trait Environment {
     }
 
     /// Durably replaces the engine's content with a copy that has the applied position of
-    /// `current`, ends all watch streams, and opens the state machine again. Returns `None` and
-    /// changes nothing if there is no such copy.
+    /// `current`, and opens the state machine again. Returns `None` and changes nothing if
+    /// there is no such copy.
     ///
     /// # Errors
     ///

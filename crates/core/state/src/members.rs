@@ -69,6 +69,13 @@ pub struct Members {
 }
 
 impl Members {
+    /// Whether more than half of the voters meet a condition.
+    #[must_use]
+    pub fn is_majority(&self, meets: impl Fn(NodeId) -> bool) -> bool {
+        let voters = self.current.iter().filter(|(_, member)| !member.is_learner);
+        voters.clone().filter(|(id, _)| meets(**id)).count() > voters.count() / 2
+    }
+
     pub(crate) fn open(view: &dyn View) -> Result<Self, Fault> {
         let mut members = Self::default();
         each(view, MEMBERS, &mut |_, value| {

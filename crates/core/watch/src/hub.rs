@@ -108,11 +108,16 @@ impl Hub {
         }
     }
 
-    /// Closes all streams without a response, and continues with a store whose history is another
-    /// one. Its revisions can be lower. Open read requests can still be answered.
+    /// Continues with a store whose history is another one. Its revisions can be lower, so a client
+    /// that resumed would miss events. All watchers therefore end as compacted.
     pub fn reset(&mut self, revision: Revision, compacted: Revision) {
-        let (reads, next_token) = (mem::take(&mut self.reads), self.next_token);
-        *self = Self { reads, next_token, ..Self::new(self.config, revision, compacted) };
+        // Clients recognize a compaction by a revision above 0. No event has a lower one than 1.
+        (self.revision, self.compacted) = (revision, compacted.max(Revision(1)));
+        self.ring.clear();
+        let open = self.watchers.iter().filter(|(_, one)| !matches!(one.phase, Phase::Ended));
+        for key in open.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.end(key);
+        }
     }
 
     /// Handles an event.

@@ -3,7 +3,8 @@
 //! ```text
 //!   DIR/member/repair/damaged   a note that the next start must replace the engine, and why
 //!   DIR/member/repair/copy      the engine in which a copy from other members is verified
-//!   DIR/member/repair/former    the damaged engine, while the copy takes its place
+//!   DIR/member/repair/former    the engine that a start has last replaced
+//!   DIR/member/repair/refused   a note that the other members have another history
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -31,6 +32,40 @@ impl DataDir {
         written.map_err(|error| refused("cannot write", &note, &error))
     }
 
+    /// Notes durably that the other members have another history, and how that has shown.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn refuse_repairs(&self, why: &str) -> Result<(), Error> {
+        let note = self.refusal_note();
+        fs::create_dir_all(self.repair())
+            .and_then(|()| fs::write(&note, why))
+            .and_then(|()| fs::File::open(&note)?.sync_all())
+            .and_then(|()| self.sync_names())
+            .map_err(|error| refused("cannot write", &note, &error))
+    }
+
+    /// Checks that no start has refused repairs.
+    ///
+    /// # Errors
+    ///
+    /// When the note of [`refuse_repairs`](Self::refuse_repairs) exists, or cannot be read.
+    pub fn check_repairable(&self) -> Result<(), Error> {
+        let note = self.refusal_note();
+        match fs::read_to_string(&note) {
+            Ok(why) => Err(Error::DataDir(format!(
+                "cannot repair {}: the other members have another history ({}); replace this \
+                 member, or restore the others and remove {}",
+                self.engine.display(),
+                why.escape_debug(),
+                note.display()
+            ))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(refused("cannot read", &note, &error)),
+        }
+    }
+
     /// Whether there is a log whose engine is missing, or is noted as damaged.
     #[must_use]
     pub fn needs_repair(&self) -> bool {
@@ -45,28 +80,45 @@ impl DataDir {
     /// When the file system reports an error, or `fit_log` fails.
     pub fn adopt_copy(&self, fit_log: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
         if self.engine.exists() {
-            let former = self.repair().join("former");
-            remove(&former)?;
+            let former = self.former();
+            removed(&former, fs::remove_dir_all(&former))?;
             self.rename(&self.engine, &former)?;
         }
         fit_log()?;
         self.rename(&self.copy(), &self.engine)
     }
 
-    /// Removes all files of a repair. The caller must hold the lock of the log or of the engine.
+    /// Removes the copy and the note of damage, unless a crash has interrupted the copy's adoption.
+    /// The former engine always stays. The caller must hold the lock of the log or of the engine.
     ///
     /// # Errors
     ///
     /// When the file system reports an error.
     pub fn end_repair(&self) -> Result<(), Error> {
-        remove(&self.repair())
+        if !self.engine.exists() && self.former().exists() {
+            return Ok(());
+        }
+        let (note, copy) = (self.damage_note(), self.copy());
+        removed(&note, fs::remove_file(&note))?;
+        removed(&copy, fs::remove_dir_all(&copy))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
         fs::rename(from, to)
-            .and_then(|()| sync_directory(&self.member))
-            .and_then(|()| sync_directory(&self.repair()))
+            .and_then(|()| self.sync_names())
             .map_err(|error| refused("cannot move", from, &error))
+    }
+
+    fn sync_names(&self) -> io::Result<()> {
+        sync_directory(&self.member).and_then(|()| sync_directory(&self.repair()))
+    }
+
+    fn former(&self) -> PathBuf {
+        self.repair().join("former")
+    }
+
+    fn refusal_note(&self) -> PathBuf {
+        self.repair().join("refused")
     }
 
     fn repair(&self) -> PathBuf {
@@ -78,9 +130,9 @@ impl DataDir {
     }
 }
 
-fn remove(directory: &Path) -> Result<(), Error> {
-    match fs::remove_dir_all(directory) {
+fn removed(path: &Path, outcome: io::Result<()>) -> Result<(), Error> {
+    match outcome {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(|error| refused("cannot remove", directory, &error)),
+        removed => removed.map_err(|error| refused("cannot remove", path, &error)),
     }
 }

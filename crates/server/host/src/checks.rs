@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use go::format_duration;
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tracing::{info, warn};
 use units::Revision;
@@ -21,8 +22,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             "enabled corruption checking"
         );
     }
+    // A member hashes its keyspace for one check at a time.
+    let hashing = Mutex::new(());
     let keyspace = async {
         while next_turn(&shared, checks.keyspace).await {
+            let _turn = hashing.lock().await;
             if let Err(error) = corruption::check_keyspace(&shared).await {
                 warn!("error" = %error, "failed to check hash KV");
             }
@@ -44,7 +48,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let learners = async {
         let mut goal = None;
         while next_turn(&shared, checks.learners).await {
-            if let Err(error) = promotion::promote_learners(&shared, &mut goal).await {
+            if let Err(error) = promotion::promote_learners(&shared, &hashing, &mut goal).await {
                 warn!("error" = %error, "failed to promote a learner automatically");
             }
         }

@@ -29,8 +29,9 @@ const PATIENCE: Duration = Duration::from_secs(1_800);
 /// The member in an alarm if no majority has the same data, as in etcd.
 const UNKNOWN: NodeId = NodeId(0);
 
-/// Compares the stored keyspaces at the newest revision.
-pub(crate) async fn check_keyspace(shared: &Arc<Shared>) -> Result<(), Error> {
+/// Compares the stored keyspaces at the newest revision. Returns the members that have answered, if
+/// all of them agree and include a majority of the voters.
+pub(crate) async fn check_keyspace(shared: &Arc<Shared>) -> Result<Vec<NodeId>, Error> {
     let before = Progress::of(shared);
     let Progress { index, revision, .. } = before;
     let sample = Sample { check: shared.ids.draw(), index, revision, of_compaction: false };
@@ -40,10 +41,12 @@ pub(crate) async fn check_keyspace(shared: &Arc<Shared>) -> Result<(), Error> {
     let after = Progress::of(shared);
     let content = |(id, hashed)| Some((id, Content::between(before, after, hashed)?));
     let contents: BTreeMap<NodeId, Content> = hashes.into_iter().filter_map(content).collect();
-    raise(shared, before, &differing(&contents, &members), &contents, "found hash mismatch").await;
+    let named = differing(&contents, &members);
+    raise(shared, before, &named, &contents, "found hash mismatch").await;
     let peers = contents.keys().filter(|id| **id != shared.identity.node).count();
     info!("number-of-peers-checked" = peers, "finished peer corruption check");
-    Ok(())
+    let is_confirmed = named.is_empty() && members.is_majority(|id| contents.contains_key(&id));
+    Ok(if is_confirmed { contents.into_keys().collect() } else { Vec::new() })
 }
 
 /// Compares the hashes of the compactions after `verified`, the newest first, until one differs or
@@ -168,17 +171,16 @@ async fn hash_of(shared: &Shared, id: NodeId, sample: Sample) -> Result<Hashed, 
     }
 }
 
-/// The members whose content differs from that of a majority of all `members`, or [`UNKNOWN`] if
-/// contents differ and none has a majority. A learner counts only if it has answered. Otherwise one
-/// that has not started would keep two of three voters from naming the third.
+/// The members whose content differs from that of a majority of the voters, or [`UNKNOWN`] if
+/// contents differ and none has a majority. Learners have no vote, because a leader with wrong data
+/// can have sent that data to any number of them.
 fn differing(contents: &BTreeMap<NodeId, Content>, members: &Members) -> Vec<NodeId> {
-    let members = members.current.iter();
-    let members = members.filter(|(id, one)| !one.is_learner || contents.contains_key(id)).count();
-    let count = |content: &&Content| contents.values().filter(|other| other == content).count();
-    let Some(usual) = contents.values().max_by_key(count) else { return Vec::new() };
-    let others = contents.iter().filter(|(_, content)| *content != usual);
+    let has_majority = |one: &&Content| members.is_majority(|id| contents.get(&id) == Some(*one));
+    let majority = contents.values().find(has_majority);
+    let usual = majority.or_else(|| contents.values().next());
+    let others = contents.iter().filter(|(_, content)| Some(*content) != usual);
     let others: Vec<NodeId> = others.map(|(id, _)| *id).collect();
-    if others.is_empty() || count(&usual) > members / 2 { others } else { vec![UNKNOWN] }
+    if others.is_empty() || majority.is_some() { others } else { vec![UNKNOWN] }
 }
 
 /// Logs the difference, and raises the alarm for each named member that has none yet.
@@ -252,7 +254,8 @@ mod tests {
             assert_eq!(named(&[other, INTACT, INTACT]), [1]);
             assert_eq!(named(&[INTACT, INTACT, other]), [3]);
             assert_eq!(named(&[INTACT, other]), [0]);
-            assert_eq!(named(&[INTACT, INTACT, other, other]), [0]);
+            assert_eq!(named(&[INTACT, INTACT, other, other]), [3, 4]);
+            assert_eq!(named(&[INTACT, INTACT, INTACT, other]), [4]);
         }
     }
 

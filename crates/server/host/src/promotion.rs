@@ -3,21 +3,24 @@
 use std::sync::Arc;
 
 use proto::etcdserverpb::AlarmType;
+use tokio::sync::Mutex;
 use tracing::info;
-use units::{Index, Term};
+use units::{Index, NodeId, Term};
 
 use crate::Error;
+use crate::corruption::check_keyspace;
 use crate::members::HEALTHY_AFTER;
 use crate::shared::Shared;
 use crate::versions::version_of;
 
-/// Promotes each learner that has started, is healthy, and has the log up to `goal`. Then sets
-/// `goal` to the commit index, for the next round (§4.2.1).
+/// Promotes each learner that is healthy, has the log up to `goal`, and has the voters' hash. Then
+/// sets `goal` to the commit index, for the next round (§4.2.1).
 ///
 /// etcd's rule for a requested promotion does not suffice here: the missing tenth of a long log can
 /// take hours to send, and a learner that has stopped still has the other nine.
 pub(crate) async fn promote_learners(
-    shared: &Shared,
+    shared: &Arc<Shared>,
+    hashing: &Mutex<()>,
     goal: &mut Option<(Term, Index)>,
 ) -> Result<(), Error> {
     let status = shared.status().await?.consensus;
@@ -27,17 +30,26 @@ pub(crate) async fn promote_learners(
     if shared.published().alarms.any(AlarmType::Corrupt) {
         return Ok(());
     }
-    let members = Arc::clone(&shared.published().members);
     for peer in status.peers.iter().filter(|peer| peer.matched >= goal) {
-        let member = members.current.get(&peer.id);
-        if member.is_some_and(|member| member.is_learner && !member.name.is_empty())
-            && shared.peers.connected(&[peer.id], HEALTHY_AFTER) > 0
-            // The connection to a learner that hangs stays open for some seconds.
-            && version_of(shared, peer.id).await.is_some()
+        if !is_healthy_learner(shared, peer.id).await {
+            continue;
+        }
+        let _turn = hashing.lock().await;
+        // The hashes can take minutes, so the learner may have stopped meanwhile.
+        if check_keyspace(shared).await?.contains(&peer.id)
+            && is_healthy_learner(shared, peer.id).await
         {
             shared.promote_here(peer.id).await?;
             info!("promoted-member-id" = %peer.id, "promoted a learner automatically");
         }
     }
     Ok(())
+}
+
+async fn is_healthy_learner(shared: &Shared, id: NodeId) -> bool {
+    let members = Arc::clone(&shared.published().members);
+    members.current.get(&id).is_some_and(|member| member.is_learner && !member.name.is_empty())
+        && shared.peers.connected(&[id], HEALTHY_AFTER) > 0
+        // The connection to a learner that hangs stays open for some seconds.
+        && version_of(shared, id).await.is_some()
 }

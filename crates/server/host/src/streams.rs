@@ -40,7 +40,7 @@ impl Streams {
         }
     }
 
-    /// Ends all streams, because the member has stopped or was repaired.
+    /// Ends all streams, because the member has stopped.
     pub(crate) fn close(&self) {
         self.open().clear();
     }
@@ -101,7 +101,7 @@ impl WatchStream {
         self.event(Event::Progress { stream: self.id })
     }
 
-    /// The next response; `None` when the member has stopped or was repaired.
+    /// The next response; `None` when the member has stopped.
     pub async fn next(&mut self) -> Option<Response> {
         let response = self.responses.recv().await?;
         self.note_taken(&response);

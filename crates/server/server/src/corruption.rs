@@ -5,6 +5,8 @@
 //! therefore skip each other, and a single corrupt member cannot keep all of them from starting.
 //! QUIC is different: this transport answers peers as soon as it starts.
 
+use std::sync::Arc;
+
 use host::{Error as HostError, Handle, Hashed};
 use proto::etcdserverpb::RangeRequest;
 use state::read;
@@ -18,24 +20,23 @@ use crate::Error;
 ///
 /// # Errors
 ///
-/// When the data of another member differs.
+/// When the data of another member differs, unless a majority of the voters has this member's
+/// hash.
 pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
     let own = handle.identity().node;
     info!("local-member-id" = %own, "starting initial corruption check");
     let fetch =
         |error: HostError| Error::Inconsistent(format!("{own} failed to fetch hash ({error})"));
     let here = handle.hash(own, Revision(0)).await.map_err(fetch)?;
-    let others: Vec<NodeId> = {
-        let published = handle.published();
-        published.members.current.keys().copied().filter(|id| *id != own).collect()
-    };
-    let mut differ = false;
-    for id in others {
+    let members = Arc::clone(&handle.published().members);
+    let (mut differ, mut agreeing) = (false, vec![own]);
+    for id in members.current.keys().copied().filter(|id| *id != own) {
         match handle.hash(id, here.revision).await {
-            Ok(there) if there.hash != here.hash && has_other_rules(handle, &here, id).await => {
+            Ok(there) if there.hash == here.hash => agreeing.push(id),
+            Ok(_) if has_other_rules(handle, &here, id).await => {
                 warn!("remote-peer-id" = %id, "cannot compare hashes: remote peer has compacted");
             }
-            Ok(there) => differ |= !is_alike(&here, &there, id),
+            Ok(there) => differ |= proves_difference(&here, &there, id),
             Err(error) => warn!(
                 "remote-peer-id" = %id,
                 "error" = %error,
@@ -44,6 +45,11 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
         }
     }
     if differ {
+        // The member that differs may need this one for its repair.
+        if members.is_majority(|id| agreeing.contains(&id)) {
+            warn!("local-member-id" = %own, "a peer differs; the majority has this member's hash");
+            return Ok(());
+        }
         return Err(Error::Inconsistent(format!("{own} found data inconsistency with peers")));
     }
     info!("local-member-id" = %own, "initial corruption checking passed; no corruption");
@@ -64,11 +70,8 @@ async fn has_other_rules(handle: &Handle, here: &Hashed, id: NodeId) -> bool {
     now.is_ok_and(|now| now.compacted >= here.revision && now.compacted > here.compacted)
 }
 
-/// Whether another member has the same data, as far as the hashes can be compared.
-fn is_alike(here: &Hashed, there: &Hashed, id: NodeId) -> bool {
-    if here.hash == there.hash {
-        return true;
-    }
+/// Logs two different hashes, and returns whether they can be compared.
+fn proves_difference(here: &Hashed, there: &Hashed, id: NodeId) -> bool {
     let what = if here.compacted == there.compacted { "hash" } else { "compact revision" };
     warn!(
         "local-member-revision" = here.revision.0,
@@ -81,5 +84,5 @@ fn is_alike(here: &Hashed, there: &Hashed, id: NodeId) -> bool {
         "found different {what} values from remote peer"
     );
     // If only one of the members has compacted, different hashes prove nothing.
-    here.compacted != there.compacted
+    here.compacted == there.compacted
 }

@@ -14,9 +14,9 @@ use backend::Fault;
 use datadir::DataDir;
 use host::{Ending, Rescue};
 use listen::Bound;
-use raftlog::{Identity, Marker};
+use raftlog::{Identity, Marker, Opened};
 use tracing::{error, info, warn};
-use units::Index;
+use units::Position;
 
 use crate::assemble::Plan;
 use crate::member::{among_peers, serve_peers};
@@ -97,8 +97,9 @@ pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
     .await?;
     let own = log.identity.node;
     info!("local-member-id" = %own, "starting a repair");
-    let copy = fetch(plan, peers, log.identity, log.hard_state.commit).await;
+    let copy = fetch(plan, peers, log.identity).await;
     blocking(plan, move |plan| {
+        let copy = copy.and_then(|copy| check_history(&plan.data, &log, &copy).map(|()| copy));
         if let Ok(copy) = &copy {
             info!("index" = copy.position.index.0, "replacing the data with the verified copy");
             let fit_log = || host::fit_log(&mut log, copy).map_err(datadir::Error::Raftlog);
@@ -113,13 +114,9 @@ pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
     Ok(())
 }
 
-/// Fetches a copy that is newer than `commit`, the log's commit index.
-async fn fetch(
-    plan: &Plan,
-    mut peers: Bound,
-    identity: Identity,
-    commit: Index,
-) -> Result<Marker, Error> {
+/// Fetches a verified copy, unless an earlier start has refused repairs.
+async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result<Marker, Error> {
+    blocking(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
     let (workers, among_peers) = among_peers(&mut peers)?;
     let rescue = Arc::new(Rescue::default());
     let (transport, carried) = plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
@@ -129,12 +126,22 @@ async fn fetch(
     drop(transport);
     serving.end().await;
     let engine = plan.data.engine.display();
-    let failed = |why| Error::DataDir(format!("cannot repair {engine}: {why}"));
-    let copy = copy.map_err(|why| failed(why.0))?;
-    let index = copy.position.index;
-    // The copy was taken after this member had stopped, so this means that the histories differ.
-    if index <= commit {
-        return Err(failed(format!("its log has committed index {commit}, the cluster {index}")));
+    copy.map_err(|why| Error::DataDir(format!("cannot repair {engine}: {why}")))
+}
+
+/// Rejects a copy that cannot contain the log's committed entries. The refusal is stored, because
+/// the index and the term of another history pass those of this log sooner or later.
+fn check_history(data: &DataDir, log: &Opened, copy: &Marker) -> Result<(), Error> {
+    let commit = log.hard_state.commit;
+    let runs = log.runs.iter().filter(|run| run.first <= commit);
+    let committed = runs.map(|run| run.term).fold(log.marker.position.term, Ord::max);
+    let Position { index, term } = copy.position;
+    // The copy was taken at an entry that was proposed after this member had stopped.
+    if index <= commit || term < committed {
+        data.refuse_repairs(&format!(
+            "this log has committed index {commit} of term {committed}, the cluster index {index} \
+             of term {term}"
+        ))?;
     }
-    Ok(copy)
+    Ok(data.check_repairable()?)
 }

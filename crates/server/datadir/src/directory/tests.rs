@@ -118,3 +118,17 @@ fn a_directory_remembers_what_wrote_it() {
     chosen.names.log = "other".to_owned();
     refused(&chosen);
 }
+
+#[test]
+fn an_interrupted_repair_loses_neither_engine() {
+    let temporary = tempfile::tempdir().expect("a temporary directory");
+    let data = look(temporary.path()).expect("the directory is empty");
+    for content in [data.engine.join("old"), data.copy().join("new")] {
+        fs::create_dir_all(content).expect("it can be created");
+    }
+    data.adopt_copy(|| Err(Error::DataDir("a crash".to_owned()))).expect_err("it is interrupted");
+    data.end_repair().expect("a failed retry ends");
+    data.adopt_copy(|| Ok(())).expect("the copy is still there");
+    data.end_repair().expect("the repair ends");
+    assert!(data.engine.join("new").exists() && data.member.join("repair/former/old").exists());
+}

@@ -168,7 +168,6 @@ impl Shared {
         if replaced.is_ok() {
             machine = Some(self.stores.open_machine(self.config.state)?);
             self.reads.hashes.forget();
-            self.streams.close();
         }
         // The receiver is gone if the member stops.
         drop(outcome.send(replaced));

@@ -7,6 +7,7 @@ mod leases;
 mod levels;
 mod members;
 mod recovery;
+mod repair;
 mod small_disk;
 mod snapshots;
 mod stall;

@@ -145,3 +145,32 @@ async fn leadership_goes_where_it_is_sent() {
     within("a transfer", world.member(leader).transfer(next)).await.expect("it is a voter");
     assert_eq!(world.leader().await, next);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_that_has_stopped_or_hangs_is_not_promoted_automatically() {
+    let [leader, stopped, hanging, healthy] = [1, 2, 3, 4].map(NodeId);
+    let mut world = World::with(1, |config| config.state.learners_max = 3);
+    write(world.member(leader), "a", "1").await;
+    world.adjust(|config| {
+        config.state.learners_max = 3;
+        config.checks.learners = Some(Duration::from_millis(100));
+        config.request_timeout = Duration::from_secs(1);
+        // A learner whose engine hangs then still receives the log.
+        config.inline.apply = false;
+    });
+    for id in [stopped, hanging, healthy] {
+        change(&world, leader, learner(id)).await;
+        world.join(id);
+        within("it to be known", world.member(id).ready()).await.expect("it runs");
+    }
+    // The leader promotes only after this restart, and looks at the healthy learner last.
+    world.stop(leader).await;
+    world.stop(stopped).await;
+    world.seats[&hanging].stall.begin();
+    world.start(leader);
+    until(world.member(leader), "a promotion", |seen| seen.members.voters() > 1).await;
+    let members = world.member(leader).published().members.clone();
+    world.seats[&hanging].stall.end();
+    let learners = [stopped, hanging, healthy].map(|id| members.current[&id].is_learner);
+    assert_eq!(learners, [true, true, false]);
+}

@@ -26,7 +26,8 @@ impl Stall {
         self.0.1.notify_all();
     }
 
-    fn wait(&self) {
+    /// Blocks while the stall is on.
+    pub(crate) fn wait(&self) {
         let mut is_on = self.is_on();
         while *is_on {
             is_on = self.0.1.wait(is_on).unwrap_or_else(PoisonError::into_inner);

@@ -1,0 +1,51 @@
+//! Repairs of a member that runs.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
+
+use backend::{MemBackend, MemDisk};
+use host::{Config, OpenEngine, Scratch, Unrepaired};
+use tokio::sync::Notify;
+
+use crate::stall::Stall;
+use crate::world::{SYNC_EVERY, World, within, write};
+
+/// Is notified when a repair creates the engine for its copy. The repair then waits for [`COPY`].
+static MARKED: Notify = Notify::const_new();
+static COPY: LazyLock<Stall> = LazyLock::new(Stall::default);
+
+fn with_slow_copy(config: &mut Config) {
+    let open: OpenEngine = Arc::new(|_| {
+        MARKED.notify_one();
+        COPY.wait();
+        Ok(Arc::new(MemBackend::open(&MemDisk::new()).expect("the disk is new")))
+    });
+    config.scratch = Some(Scratch { directory: config.spool.with_file_name("copy"), open });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_is_not_trimmed_during_a_repair() {
+    let world = World::with(3, with_slow_copy);
+    let id = world.other_than(world.leader().await);
+    let member = world.member(id);
+    write(member, "a", "0").await;
+    COPY.begin();
+    let repair = async {
+        // An election can make an attempt fail for other reasons.
+        while let Err(Unrepaired(why)) = member.repair(id).await {
+            assert!(!why.contains("has replaced entry"), "{why}");
+        }
+    };
+    let writes = async {
+        MARKED.notified().await;
+        // These are several times the entries and the syncs after which the log is trimmed.
+        let (began, mut count) = (Instant::now(), 0);
+        while count < 300 || began.elapsed() < SYNC_EVERY * 10 {
+            count += 1;
+            write(member, "a", &count.to_string()).await;
+        }
+        COPY.end();
+    };
+    within("the repair", async { tokio::join!(repair, writes) }).await;
+    world.assert_equal().await;
+}
