@@ -63,6 +63,14 @@ impl Within {
         }
     }
 
+    /// Whether the key comes after the end, in the direction of the scan.
+    pub(crate) fn is_beyond(&self, key: &[u8]) -> bool {
+        match self.direction {
+            Direction::Ascending => is_above(key, &self.far),
+            Direction::Descending => is_below(key, &self.far),
+        }
+    }
+
     pub(crate) fn is_below(&self, key: &[u8]) -> bool {
         is_below(key, self.low())
     }

@@ -1,6 +1,5 @@
 //! The engine: the current tree, and the threads that write and merge its files.
 
-use std::num::NonZero;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -13,7 +12,9 @@ use lsm_tree::Cache;
 use crate::fault;
 use crate::merging::{Merging, Room, Stop};
 use crate::pace::Leisure;
-use crate::shape::Pressing;
+use crate::plan::Pressing;
+use crate::file::Folder;
+use crate::runs::Size;
 use crate::tree::{Merged, Tree};
 
 /// The names in the engine's directory.
@@ -23,15 +24,15 @@ const BACKLOG_SLOW: u64 = 2;
 /// From this many memtables' worth of unwritten changes on, writes wait for the flusher. This
 /// bounds memory; the flusher may hold as much again.
 const BACKLOG_MAX: u64 = 4;
-/// Up to this many runs in level 0, merges rest between stretches of work. This is one and a half
+/// Up to this many runs, merges rest between stretches of work. This is one and a half
 /// times the number that triggers a merge.
-const LEVEL_0_LEISURELY: u64 = 12;
-/// From this many runs in level 0 on, writes are delayed, because a read may have to search a file
+const RUNS_LEISURELY: u64 = 12;
+/// From this many runs on, writes are delayed, because a read may have to search a file
 /// of each run.
-const LEVEL_0_SLOW: u64 = 20;
-/// From this many runs in level 0 on, writes wait for the compactors. The tree's list of files has
+const RUNS_SLOW: u64 = 20;
+/// From this many runs on, writes wait for the compactor. The tree's list of files has
 /// room for 255.
-const LEVEL_0_MAX: u64 = 64;
+const RUNS_BLOCKING: u64 = 64;
 /// The delay for each byte of a batch, for each step that the threads are behind. One step limits
 /// writes to 100 MB/s, which a single member hardly reaches. Ten steps limit them to 10 MB/s.
 const DELAY_OF_BYTE: Duration = Duration::from_nanos(10);
@@ -39,21 +40,24 @@ const DELAY_OF_BYTE: Duration = Duration::from_nanos(10);
 const DELAY_MIN: Duration = Duration::from_millis(1);
 /// The longest delay of one batch, so that writes slow down but do not stop.
 const DELAY_MAX: Duration = Duration::from_millis(20);
-/// The most threads that merge files, if there are enough processors. A second thread merges the
-/// upper levels while the first one is busy further down. More threads would need the same files.
-const COMPACTORS_MAX: usize = 2;
+/// From this share of deleted and superseded records on, merges do not rest.
+const WASTE_URGENT: f64 = 0.5;
+/// Files have the size of a memtable, but at least this size, because each one costs syncs.
+const FILE_BYTES_MIN: u64 = 64 << 10;
 /// How often a thread that lacks disk space checks for it again.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How often a waiting compactor checks whether views have released files and memtables.
 const FREE_EVERY: Duration = Duration::from_millis(250);
-/// The index of the flusher in lists of threads. The compactors follow it.
+/// The index of the flusher in lists of threads.
 const FLUSHER: usize = 0;
+/// The index of the thread that merges files.
+const COMPACTOR: usize = 1;
 /// The niceness of the flusher. It lets threads run first that requests wait for, if there is more
-/// work than processors. The flusher has a lower niceness than the compactors, because it frees
+/// work than processors. The flusher has a lower niceness than the compactor, because it frees
 /// memory. Neither value is so high that a thread starves, because it may hold a lock of the
 /// allocator that all threads need.
 const FLUSH_NICE: i32 = 4;
-/// The niceness of the compactors, see [`FLUSH_NICE`].
+/// The niceness of the compactor, see [`FLUSH_NICE`].
 const COMPACT_NICE: i32 = 8;
 
 /// Limits for the engine's memory.
@@ -98,10 +102,10 @@ struct Shared {
 
 struct Work {
     /// For each thread, whether it has something to do.
-    wanted: Vec<bool>,
+    wanted: [bool; 2],
     /// For each thread, whether its last attempt failed for lack of disk space. The writer does not
     /// wait for such a thread.
-    no_room: Vec<bool>,
+    no_room: [bool; 2],
     /// The remaining work for `merge_soon`.
     asked: Asked,
     /// Whether a call of `defragment` waits for a merge.
@@ -133,13 +137,15 @@ impl LsmBackend {
         assert!(options.memtable_bytes > 0, "`memtable_bytes` must not be zero");
         let room = Arc::new(Room::on_disk_of(directory.to_path_buf()));
         let (stop, leisure) = (Stop::default(), Leisure::default());
-        let merging = Merging { stop, room, leisure, memtable_bytes: options.memtable_bytes };
+        let file_bytes = options.memtable_bytes.max(FILE_BYTES_MIN);
+ let merging = Merging { stop, room, leisure, file_bytes };
         let mut home = Home::open(directory, KIND)?;
         let cache = Arc::new(Cache::with_capacity_bytes(options.cache_bytes));
         let tree = match home.content() {
-            Some(place) => Tree::open(place, cache.clone(), merging.clone())?,
+            Some(place) => Tree::open(Folder::new(place, cache.clone()), merging.clone())?,
             None => {
-                let tree = Tree::create(home.make_next()?, cache.clone(), merging.clone())?;
+                let folder = Folder::new(home.make_next()?, cache.clone());
+let tree = Tree::create(folder, merging.clone())?;
                 home.advance()?;
                 tree
             }
@@ -151,8 +157,8 @@ impl LsmBackend {
             tree: Mutex::new(Arc::new(tree)),
             // The previous run may have left files to merge, so every thread checks for work first.
             work: Mutex::new(Work {
-                wanted: vec![true; 1 + compactors()],
-                no_room: vec![false; 1 + compactors()],
+                wanted: [true; 2],
+                no_room: [false; 2],
                 asked: Asked::default(),
                 is_awaited: false,
                 delay: Duration::ZERO,
@@ -165,7 +171,7 @@ impl LsmBackend {
         });
         let mut this = Self { shared, threads: Vec::new() };
         // If a thread cannot be started, dropping `this` ends the others.
-        for place in FLUSHER..=compactors() {
+        for place in [FLUSHER, COMPACTOR] {
             this.spawn(place)?;
         }
         Ok(this)
@@ -182,7 +188,7 @@ impl LsmBackend {
                     shared.flush_forever();
                 } else {
                     lower_priority(COMPACT_NICE);
-                    shared.compact_forever(place);
+                    shared.compact_forever();
                 }
             });
         };
@@ -227,14 +233,14 @@ impl Backend for LsmBackend {
 
     fn sync(&self) -> Result<(), Fault> {
         self.shared.check()?;
-        self.shared.flush(Tree::flush)
+        self.shared.flush()
     }
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         self.shared.check()?;
         let mut home = hold(&self.shared.home);
-        let place = home.make_next()?;
-        let next = Tree::create(place, self.shared.cache.clone(), self.shared.merging.clone())?;
+        let folder = Folder::new(home.make_next()?, self.shared.cache.clone());
+        let next = Tree::create(folder, self.shared.merging.clone())?;
         // From here on, the tree's directory is removed if this function fails.
         next.retire();
         next.fill(records)?;
@@ -245,7 +251,7 @@ impl Backend for LsmBackend {
         let former = std::mem::replace(&mut *hold(&self.shared.tree), Arc::new(next));
         former.retire();
         drop(home);
-        self.shared.wake_compactors();
+        self.shared.wake_compactor();
         Ok(())
     }
 
@@ -269,12 +275,12 @@ impl Backend for LsmBackend {
     fn stats(&self) -> Stats {
         let tree = self.shared.tree();
         let state = tree.state();
-        let live_bytes = state.tables.iter().map(|table| table.metadata.file_size).sum();
+        let live_bytes = state.runs.iter().map(|run| Size::of(run).bytes).sum();
         Stats {
             disk_bytes: tree.disk_bytes().max(live_bytes),
             live_bytes,
             memory_bytes: self.shared.cache.size() + state.memtable_bytes(),
-            cramped: hold(&self.shared.work).is_cramped(state.level_0_runs as u64),
+            cramped: hold(&self.shared.work).is_cramped(state.runs.len() as u64),
         }
     }
 }
@@ -315,7 +321,7 @@ impl Shared {
     /// Requests a flush if enough is written, and delays the writer if the threads cannot keep up.
     fn throttle(&self, tree: &Tree, batch_bytes: u64) -> Result<(), Fault> {
         let (backlog, runs) = self.behind(tree);
-        if backlog == 0 && runs < LEVEL_0_SLOW {
+        if backlog == 0 && runs < RUNS_SLOW {
             return Ok(());
         }
         let mut work = hold(&self.work);
@@ -325,7 +331,7 @@ impl Shared {
         }
         let (backlog, runs) = work.awaited((backlog, runs));
         let late = |at: u64, slow: u64| (at + 1).saturating_sub(slow);
-        let steps = late(backlog, BACKLOG_SLOW) + late(runs, LEVEL_0_SLOW);
+        let steps = late(backlog, BACKLOG_SLOW) + late(runs, RUNS_SLOW);
         let bytes = u32::try_from(batch_bytes * steps).unwrap_or(u32::MAX);
         work.delay = DELAY_MAX.min(work.delay + DELAY_OF_BYTE * bytes);
         if work.delay >= DELAY_MIN {
@@ -340,28 +346,28 @@ impl Shared {
                 return Err(fault.clone());
             }
             let (backlog, runs) = work.awaited(self.behind(tree));
-            if backlog < BACKLOG_MAX && runs < LEVEL_0_MAX {
+            if backlog < BACKLOG_MAX && runs < RUNS_BLOCKING {
                 return Ok(());
             }
             work = self.done.wait(work).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    /// The number of memtables' worth of unwritten changes, and the number of runs in level 0.
+    /// The number of memtables' worth of unwritten changes, and the number of runs.
     fn behind(&self, tree: &Tree) -> (u64, u64) {
         let backlog = tree.active_bytes() / self.options.memtable_bytes;
-        (backlog, tree.state().level_0_runs as u64)
+        (backlog, tree.state().runs.len() as u64)
     }
 
-    /// Writes all changes in memory to files, with the given function.
-    fn flush(&self, flush: impl FnOnce(&Tree) -> Result<(), Fault>) -> Result<(), Fault> {
+    /// Writes all changes in memory to files.
+    fn flush(&self) -> Result<(), Fault> {
         let tree = self.tree();
         let (_, runs) = self.behind(&tree);
-        // A flush adds a run to level 0, which must not grow while merges lack disk space.
-        let flushed = if runs >= LEVEL_0_MAX && hold(&self.work).merges_lack_room() {
+        // A flush adds a run, and their number must not grow while merges lack disk space.
+        let flushed = if runs >= RUNS_BLOCKING && hold(&self.work).merges_lack_room() {
             Err(Fault::Full { doing: "merging files".to_string() })
         } else {
-            flush(&tree)
+            tree.flush()
         };
         match flushed {
             Err(fault @ Fault::Full { .. }) => {
@@ -371,7 +377,7 @@ impl Shared {
             Err(fault) => Err(self.break_with(fault)),
             Ok(()) => {
                 self.found_room(FLUSHER, true);
-                self.wake_compactors();
+                self.wake_compactor();
                 Ok(())
             }
         }
@@ -394,19 +400,19 @@ impl Shared {
         self.done.notify_all();
     }
 
-    fn wake_compactors(&self) {
-        hold(&self.work).wanted[FLUSHER + 1..].fill(true);
+    fn wake_compactor(&self) {
+        hold(&self.work).wanted[COMPACTOR] = true;
         self.wanted.notify_all();
         self.done.notify_all();
     }
 
     /// Waits until the thread has something to do. Returns `false` once the engine is closed or
-    /// broken. A thread that lacked disk space checks again after a while. Waiting compactors free
+    /// broken. A thread that lacked disk space checks again after a while. The compactor also frees
     /// the files and memtables that views have released.
     fn awaits(&self, place: usize) -> bool {
         let mut work = hold(&self.work);
         let look_at = work.no_room[place].then(|| Instant::now() + LOOK_EVERY);
-        let mut are_held = place > FLUSHER;
+        let mut are_held = place == COMPACTOR;
         loop {
             if self.merging.stop.is_stopped() || work.broken.is_some() {
                 return false;
@@ -439,7 +445,7 @@ impl Shared {
     /// Merges all deleted and superseded records away.
     fn defragment(&self) -> Result<(), Fault> {
         // Merges concern only files, so deletions in memory must be written first.
-        self.flush(Tree::flush_in_pieces)?;
+        self.flush()?;
         // Only one call merges at a time. A call that waited here finds nothing to merge if no
         // batch was written since.
         let _one = hold(&self.defragmenting);
@@ -448,8 +454,8 @@ impl Shared {
         self.set_awaited(false);
         match merged {
             Ok(Merged::Nothing | Merged::Some) => {
-                // The compactors free the old files once no view reads them.
-                self.wake_compactors();
+                // The compactor frees the old files once no view reads them.
+                self.wake_compactor();
                 Ok(())
             }
             Ok(Merged::NoRoom) => Err(Fault::Full {
@@ -468,37 +474,37 @@ impl Shared {
 
     fn set_leisure(&self, work: &Work) {
         let state = self.tree().state();
-        let is_leisurely = work.is_leisurely(state.level_0_runs as u64);
-        self.merging.leisure.set(is_leisurely && !state.shape.is_littered());
+        let is_leisurely = work.is_leisurely(state.runs.len() as u64);
+        self.merging.leisure.set(is_leisurely && state.waste < WASTE_URGENT);
     }
 
     fn flush_forever(&self) {
         while self.awaits(FLUSHER) {
             let asked = std::mem::take(&mut hold(&self.work).asked.flush);
             // The next write returns the fault, if there is one.
-            drop(self.flush(if asked { Tree::flush_in_pieces } else { Tree::flush }));
+            drop(self.flush());
             if asked {
                 hold(&self.work).asked.merge = true;
-                self.wake_compactors();
+                self.wake_compactor();
             }
         }
     }
 
-    fn compact_forever(&self, place: usize) {
-        while self.awaits(place) {
+    fn compact_forever(&self) {
+        while self.awaits(COMPACTOR) {
             let is_asked = std::mem::take(&mut hold(&self.work).asked.merge);
-            let mut pressing = if is_asked { Pressing::Asked } else { Pressing::Usual };
+            let pressing = if is_asked { Pressing::Asked } else { Pressing::Usual };
             loop {
-                match self.merge(&mut pressing) {
-                    Ok(Merged::Some) => self.found_room(place, true),
+                match self.tree().merge(pressing) {
+                    Ok(Merged::Some) => self.found_room(COMPACTOR, true),
                     Ok(Merged::Nothing) => {
-                        self.found_room(place, true);
+                        self.found_room(COMPACTOR, true);
                         break;
                     }
                     Ok(Merged::NoRoom) => {
                         // The next attempt must know that `merge_soon` has asked for it.
                         hold(&self.work).asked.merge |= pressing != Pressing::Usual;
-                        self.found_room(place, false);
+                        self.found_room(COMPACTOR, false);
                         break;
                     }
                     // Closing the engine ends a running merge with an error.
@@ -511,53 +517,31 @@ impl Shared {
             }
         }
     }
-
-    /// Merges some files, either because there are many or because they contain many deletions.
-    fn merge(&self, pressing: &mut Pressing) -> Result<Merged, Fault> {
-        let tree = self.tree();
-        // The small files that `merge_soon` wrote are merged one by one before other merges combine
-        // them.
-        if *pressing != Pressing::Usual
-            && self.behind(&tree).1 <= LEVEL_0_LEISURELY
-            && let merged @ (Merged::Some | Merged::NoRoom) = tree.tidy(pressing)?
-        {
-            return Ok(merged);
-        }
-        match tree.compact()? {
-            Merged::Nothing => tree.tidy(pressing),
-            merged => Ok(merged),
-        }
-    }
 }
 
 impl Work {
     fn merges_lack_room(&self) -> bool {
-        self.no_room[FLUSHER + 1..].contains(&true)
+        self.no_room[COMPACTOR]
     }
 
     /// Whether the lack of disk space concerns writers.
     fn is_cramped(&self, runs: u64) -> bool {
-        self.no_room[FLUSHER] || self.merges_lack_room() && runs >= LEVEL_0_SLOW
+        self.no_room[FLUSHER] || self.merges_lack_room() && runs >= RUNS_SLOW
     }
 
     /// Whether merges may rest between stretches of work: there is little to merge, no call waits
     /// for a merge, and no thread lacks the disk space that merges free.
     fn is_leisurely(&self, runs: u64) -> bool {
-        runs <= LEVEL_0_LEISURELY && !self.is_awaited && !self.no_room.contains(&true)
+        runs <= RUNS_LEISURELY && !self.is_awaited && !self.no_room.contains(&true)
     }
 
-    /// The backlog and the number of runs in level 0 that the writer may have to wait for. A thread
+    /// The backlog and the number of runs that the writer may have to wait for. A thread
     /// without disk space makes no progress, so the writer does not wait for it, and the changes
     /// stay in memory.
     fn awaited(&self, (backlog, runs): (u64, u64)) -> (u64, u64) {
         let backlog = if self.no_room[FLUSHER] { 0 } else { backlog };
         (backlog, if self.merges_lack_room() { 0 } else { runs })
     }
-}
-
-fn compactors() -> usize {
-    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-    (processors / 2).clamp(1, COMPACTORS_MAX)
 }
 
 /// Lowers the priority of the calling thread.

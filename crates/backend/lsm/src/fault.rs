@@ -1,15 +1,16 @@
 //! Converts errors of the tree into faults, and finds the file that an error concerns.
 
 use std::fmt::Display;
-use std::fs::File;
+use std::fs;
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::Arc;
 
 use backend::Fault;
-use lsm_tree::{Cache, Checksum, Error, Table};
+use lsm_tree::Error;
 use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::file::File;
 
 /// Bytes read at once when a file's checksum is computed.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -38,35 +39,20 @@ pub(crate) fn in_words(error: &Error) -> String {
     }
 }
 
-/// Converts an error into a fault that names the damaged table. This may read all tables, which is
+/// Converts an error into a fault that names the damaged file. This may read all files, which is
 /// acceptable because the member stops afterwards.
-pub(crate) fn of_tables(doing: &str, directory: &Path, tables: &[Table], error: &Error) -> Fault {
+pub(crate) fn of_files(doing: &str, directory: &Path, files: &[File], error: &Error) -> Fault {
     // A file that ends too early is damaged, although the tree reports it as an I/O error.
     if let Error::Io(error) = error
         && error.kind() != io::ErrorKind::UnexpectedEof
     {
         return io(doing, directory, error);
     }
-    let damaged = tables.iter().find(|table| {
-        let sum = checksum(&table.path);
-        sum.is_none_or(|sum| sum != table.checksum().into_u128())
+    let damaged = files.iter().find(|file| {
+        let sum = checksum(&file.path);
+        sum.is_none_or(|sum| sum != file.checksum().into_u128())
     });
-    corrupt(damaged.map_or(directory, |table| &**table.path), in_words(error))
-}
-
-/// Returns a fault that names the file that prevents the tree from being opened.
-pub(crate) fn of_opening(directory: &Path, error: &dyn Display) -> Fault {
-    let opens = |path: &Path| {
-        let recover = || {
-            let cache = Arc::new(Cache::with_capacity_bytes(0));
-            Table::recover(path.into(), Checksum::from_raw(0), 0, 0, cache, None, true, true)
-                .is_ok()
-        };
-        catch_unwind(AssertUnwindSafe(recover)).unwrap_or(false)
-    };
-    let entries = std::fs::read_dir(directory.join("tables")).into_iter().flatten();
-    let damaged = entries.flatten().map(|entry| entry.path()).find(|path| !opens(path));
-    corrupt(damaged.as_deref().unwrap_or(directory), error)
+    corrupt(damaged.map_or(directory, |file| &**file.path), in_words(error))
 }
 
 /// Runs a function that may panic because of damaged files, and returns the text of the panic.
@@ -81,7 +67,7 @@ pub(crate) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 /// Computes the checksum of a file in the way the tree does. Returns `None` if the file cannot be
 /// read.
 fn checksum(path: &Path) -> Option<u128> {
-    let mut file = File::open(path).ok()?;
+    let mut file = fs::File::open(path).ok()?;
     let mut sum = Xxh3Default::new();
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {

@@ -1,8 +1,9 @@
-//! An ordered storage engine based on `lsm-tree`: sorted files that are merged in the background.
+//! An ordered storage engine of sorted files that are merged in the background. `lsm-tree` provides
+//! the format of the files, their filters and their cache. This crate decides which files to merge.
 //! It has no journal, because the raft log serves as one.
 //!
 //! ```text
-//!   write ──► memtable ──► sealed ──► flusher: files in level 0 ──► compactor: lower levels
+//!   write ──► memtable ──► sealed ──► flusher: a file per table ──► compactor: fewer files
 //!                │            │              │                          │
 //!                └────────────┴── State ─────┴──────────────────────────┘   published after each
 //!                                   │
@@ -17,7 +18,7 @@
 //! |---|---|
 //! | `engine` | marks the directory as this engine's, and names the tree with the current content |
 //! | `lock` | held by the engine that has the directory open |
-//! | `tree-N` | `lsm-tree`'s files; [`replace`](backend::Backend::replace) makes the next one |
+//! | `tree-N` | files and their list; [`replace`](backend::Backend::replace) makes the next |
 //!
 //! # What it is good for
 //!
@@ -43,19 +44,17 @@
 //!   is the case as long as no batch is written. So an idle member holds only the files of its
 //!   newest state.
 //! - Threads that write files work in stretches shorter than a request and rest after each one.
-//!   Only merges that remove deleted records do not rest.
-//! - Superseded records are merged away even if no more batches are written. `shape.rs` limits the
-//!   size of the upper levels, and the share of deleted records in all files.
+//! - Superseded records are merged away even if no more batches are written. `plan.rs` limits their
+//!   share, and the number of files that a read must search.
 //! - `engine` names a tree that is complete and durable.
 //! - A full disk is not a fault. Merges leave some space to other writers, and data that cannot be
 //!   written to files stays in memory until there is space.
 //!
 //! # Known limits
 //!
-//! - New data takes its space several times until it has been merged to the last level, and merges
-//!   use processor time and disk bandwidth beside requests.
-//! - Merges need disk space. After each compaction of history, files take up to twice their usual
-//!   size for some seconds if records cannot be compressed (`benches/PARTS.md`).
+//! - Deleted and superseded records take up to a quarter of the files. Their size is estimated from
+//!   their number, so a few large values among many small ones can stay longer.
+//! - Merges use processor time and disk bandwidth beside requests, and need space for a few files.
 //! - A view keeps the files that it reads on the disk.
 //!
 //! # What it does not know
@@ -64,7 +63,7 @@
 //!
 //! # Where to start
 //!
-//! [`LsmBackend`], then `tree.rs`.
+//! [`LsmBackend`], then `tree.rs` and `runs.rs`.
 
 mod bounds;
 mod engine;
@@ -74,7 +73,10 @@ mod memtable;
 mod merging;
 mod pace;
 mod scan;
-mod shape;
+mod file;
+mod output;
+mod plan;
+mod runs;
 mod tree;
 mod view;
 

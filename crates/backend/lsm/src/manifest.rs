@@ -1,41 +1,173 @@
-//! Verifies the list of a tree's files.
+//! The list of a tree's files. It has the format of `lsm-tree`, so all released versions read it.
+//!
+//! ```text
+//!   current   number u64 · XXH3 of the list u128 · 0
+//!   vNUMBER   an `sfa` archive. Its section "tables" has levels of runs of files, the newest first:
+//!             levels u8 · (runs u8 · (files u32 · (id u64 · 0 · XXH3 u128 · base u64)…)…)…
+//! ```
+//!
+//! Numbers are little-endian. Run 0 is stored as the last level, and all others as level 0.
 
 use std::fs;
-use std::path::Path;
+use std::io::{self, Cursor, Write};
+use std::path::{Path, PathBuf};
 
 use backend::Fault;
+use bytes::{Buf, BufMut, TryGetError};
+use home::sync_directory;
+use lsm_tree::{Checksum, SeqNo, TableId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::fault::corrupt;
+use crate::fault::{self, corrupt};
+use crate::file::File;
 
-/// Verifies the checksum of the list of a tree's files, because the tree itself does not do that.
-pub(crate) fn check(tree: &Path) -> Result<(), Fault> {
-    let (version, sum) = read_current(tree)?;
-    let manifest = tree.join(format!("v{version}"));
-    if xxh3_128(&read_own(&manifest)?) != sum {
-        return Err(corrupt(&manifest, "its checksum is wrong"));
+/// The number of levels that the format demands.
+const LEVELS: u8 = 7;
+/// The mark of a checksum by XXH3.
+const XXH3: u8 = 0;
+/// The sections that tell the format.
+const FORMAT: [(&str, &[u8]); 2] = [("format_version", &[3]), ("tree_type", &[0])];
+/// The other sections that never change. The engine uses no blob files.
+const FIXED: [(&str, &[u8]); 4] = [
+    ("level_count", &[LEVELS]),
+    ("filter_hash_type", &[XXH3]),
+    ("blob_files", &[0; 4]),
+    ("blob_gc_stats", &[0; 4]),
+];
+
+/// A file in the list.
+pub(crate) struct Listed {
+    pub(crate) id: TableId,
+    pub(crate) checksum: Checksum,
+    /// Added to the sequence numbers in the file.
+    pub(crate) base: SeqNo,
+}
+
+/// The list on the disk.
+pub(crate) struct Manifest {
+    tree: PathBuf,
+    /// The number that `current` names; `None` before the first list.
+    number: Option<u64>,
+}
+
+impl Manifest {
+    /// A manifest that is not written yet.
+    pub(crate) fn new(tree: &Path) -> Self {
+        Self { tree: tree.to_path_buf(), number: None }
     }
-    Ok(())
+
+    /// Reads the list. Returns the files from old to new.
+    pub(crate) fn open(tree: &Path) -> Result<(Self, Vec<Listed>), Fault> {
+        let read = |path: &Path| fs::read(path).map_err(|error| home::Fault::reading(path, &error));
+        let current = tree.join("current");
+        let pointer = read(&current)?;
+        let mut pointer = &pointer[..];
+        let (Ok(number), Ok(sum)) = (pointer.try_get_u64_le(), pointer.try_get_u128_le()) else {
+            return Err(corrupt(&current, "it is too short"));
+        };
+        let this = Self { number: Some(number), ..Self::new(tree) };
+        let list = read(&this.list(number))?;
+        if xxh3_128(&list) != sum {
+            return Err(corrupt(&this.list(number), "its checksum is wrong"));
+        }
+        let unknown = || corrupt(&this.list(number), "its format is unknown");
+        let files = decode(&list).ok_or_else(unknown)?;
+        // The last process may have ended before this list was durable. It must be, before the
+        // files of an older one are removed.
+        sync_directory(tree)?;
+        this.remove_other_lists(number).map_err(|error| fault::io("cleaning", tree, &error))?;
+        Ok((this, files))
+    }
+
+    /// Replaces the list atomically and durably, and keeps its files. After [`Fault::Full`], the
+    /// old list is valid. After any other fault, it is unknown which of them is.
+    pub(crate) fn write(&mut self, runs: &[Vec<File>]) -> Result<(), Fault> {
+        let number = self.number.map_or(0, |number| number + 1);
+        let list = encode(runs).expect("writing to memory succeeds");
+        let pointer = [&number.to_le_bytes()[..], &xxh3_128(&list).to_le_bytes(), &[XXH3]].concat();
+        let (next, current) = (self.tree.join("next"), self.tree.join("current"));
+        for (path, bytes) in [(&self.list(number), &list), (&next, &pointer)] {
+            let write = |mut file: fs::File| file.write_all(bytes).and_then(|()| file.sync_all());
+            let written = fs::File::create(path).and_then(write);
+            written.map_err(|error| fault::io("writing", path, &error))?;
+        }
+        sync_directory(&self.tree)?;
+        let renamed = fs::rename(&next, &current);
+        let renamed = renamed.map_err(|error| home::Fault::io("replacing", &current, &error));
+        if let Err(full @ home::Fault::Full { .. }) = renamed {
+            return Err(full.into());
+        }
+        runs.iter().flatten().for_each(File::keep);
+        let former = self.number.replace(number);
+        renamed.and_then(|()| sync_directory(&self.tree)).map_err(home::Fault::for_good)?;
+        if let Some(former) = former {
+            // If this fails, the next opening removes the list.
+            let _ = fs::remove_file(self.list(former));
+        }
+        Ok(())
+    }
+
+    fn list(&self, number: u64) -> PathBuf {
+        self.tree.join(format!("v{number}"))
+    }
+
+    fn remove_other_lists(&self, kept: u64) -> io::Result<()> {
+        for entry in fs::read_dir(&self.tree)? {
+            let name = entry?.file_name();
+            let number = name.to_str().and_then(|name| name.strip_prefix('v')?.parse::<u64>().ok());
+            if number.is_some_and(|number| number != kept) {
+                fs::remove_file(self.tree.join(name))?;
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Returns the version that the next opening of the tree would find.
-pub(crate) fn version_in_use(tree: &Path) -> Result<u64, Fault> {
-    read_current(tree).map(|(version, _)| version)
+fn encode(runs: &[Vec<File>]) -> Result<Vec<u8>, sfa::Error> {
+    let mut levels: [&[Vec<File>]; LEVELS as usize] = Default::default();
+    (levels[LEVELS as usize - 1], levels[0]) = runs.split_at(runs.len().min(1));
+    let mut tables = vec![LEVELS];
+    for level in levels {
+        tables.put_u8(u8::try_from(level.len()).expect("writes wait before there are 255 runs"));
+        for run in level.iter().rev() {
+            tables.put_u32_le(u32::try_from(run.len()).expect("the files fit into memory"));
+            for Listed { id, checksum, base } in run.iter().map(File::listed) {
+                tables.put_u64_le(id);
+                tables.put_u8(XXH3);
+                tables.put_u128_le(checksum.into_u128());
+                tables.put_u64_le(base);
+            }
+        }
+    }
+    let mut archive = sfa::Writer::from_writer(Cursor::new(Vec::new()));
+    for (name, bytes) in FORMAT.into_iter().chain(FIXED).chain([("tables", &tables[..])]) {
+        archive.start(name)?;
+        archive.write_all(bytes)?;
+    }
+    Ok(archive.into_inner()?.into_inner())
 }
 
-/// Returns the current version and the checksum of its list of files.
-fn read_current(tree: &Path) -> Result<(u64, u128), Fault> {
-    let current = tree.join("current");
-    let pointer = read_own(&current)?;
-    let Some((number, rest)) = pointer.split_first_chunk::<8>() else {
-        return Err(corrupt(&current, "it is too short"));
+fn decode(list: &[u8]) -> Option<Vec<Listed>> {
+    let archive = sfa::Reader::from_reader(&mut Cursor::new(list)).ok()?;
+    let section = |name: &str| {
+        let entry = archive.toc().section(name.as_bytes())?;
+        list.get(usize::try_from(entry.pos()).ok()?..)?.get(..usize::try_from(entry.len()).ok()?)
     };
-    let Some((sum, _)) = rest.split_first_chunk::<16>() else {
-        return Err(corrupt(&current, "it is too short"));
-    };
-    Ok((u64::from_le_bytes(*number), u128::from_le_bytes(*sum)))
+    let is_known = FORMAT.into_iter().all(|(name, bytes)| section(name) == Some(bytes));
+    decode_files(section("tables").filter(|_| is_known)?).ok()
 }
 
-fn read_own(path: &Path) -> Result<Vec<u8>, Fault> {
-    fs::read(path).map_err(|error| home::Fault::reading(path, &error).into())
+fn decode_files(mut bytes: &[u8]) -> Result<Vec<Listed>, TryGetError> {
+    let mut files = Vec::new();
+    for _level in 0..bytes.try_get_u8()? {
+        for _run in 0..bytes.try_get_u8()? {
+            for _ in 0..bytes.try_get_u32_le()? {
+                let (id, _kind) = (bytes.try_get_u64_le()?, bytes.try_get_u8()?);
+                let checksum = Checksum::from_raw(bytes.try_get_u128_le()?);
+                files.push(Listed { id, checksum, base: bytes.try_get_u64_le()? });
+            }
+        }
+    }
+    files.reverse();
+    Ok(files)
 }

@@ -1,26 +1,70 @@
-//! Memtables that know the key range of each table.
+//! Memtables: the changes that are gathered before they are written to files.
+//!
+//! A memtable is a skip list of keys, each with a chain of its versions. One thread inserts, and
+//! nothing is removed, so readers need neither locks nor reference counts. The keys of a batch
+//! usually ascend, and the search for each one starts at the previous one.
 
+use std::hash::{BuildHasher, RandomState};
+use std::iter::successors;
 use std::ops::Bound;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use backend::Direction;
-use lsm_tree::{InternalValue, MemtableId, SeqNo, UserKey, ValueType};
+use home::hold;
+use lsm_tree::{InternalValue, SeqNo, UserKey, UserValue, ValueType};
 
 use crate::bounds::Within;
 
 /// The number of possible table numbers.
 const TABLES: usize = 1 << u8::BITS;
+/// The levels of the list. Each has a quarter of the keys of the one below, so searches are short
+/// with up to a million keys.
+const LEVELS: usize = 10;
+/// The node before the first key. A link to it means the end of the list.
+const HEAD: u32 = 0;
+/// The end of a chain of versions.
+const NO_VERSION: u32 = u32::MAX;
 
-/// Changes that are gathered before they are written to a file.
+/// A key and its new value; `None` deletes it.
+pub(crate) type Change = (UserKey, Option<UserValue>);
+
+/// Changes in the order of their keys.
 ///
-/// A look-up in a memtable of the tree searches a long list. This type skips the search if the key
-/// is outside the range of its table's keys. That is common for tables that grow at one end,
-/// because each memtable then covers another range.
+/// # Invariants
+///
+/// - A node or version is complete before a link to it is stored.
 pub(crate) struct Memtable {
-    of_tree: Arc<lsm_tree::Memtable>,
-    /// The key ranges, by table number.
+    nodes: boxcar::Vec<Node>,
+    versions: boxcar::Vec<Version>,
+    writer: Mutex<Writer>,
+    bytes: AtomicU64,
+    /// The key ranges, by table number. They save the search for keys outside of them, which are
+    /// common in tables that grow at one end.
     spans: Box<[Span]>,
+}
+
+/// A key in the list.
+#[derive(Default)]
+pub(crate) struct Node {
+    pub(crate) key: UserKey,
+    newest: AtomicU32,
+    previous: AtomicU32,
+    next: [AtomicU32; LEVELS],
+}
+
+/// A value of a key, or its deletion.
+pub(crate) struct Version {
+    pub(crate) seqno: SeqNo,
+    pub(crate) value: Option<UserValue>,
+    older: u32,
+}
+
+struct Writer {
+    /// For each level, the last node up to the position of the previous insertion.
+    path: [u32; LEVELS],
+    /// Decides the levels of nodes. Clients cannot predict it, so they cannot make searches long.
+    random: RandomState,
 }
 
 /// The lowest and the highest beginning of a table's keys.
@@ -30,31 +74,52 @@ struct Span {
 }
 
 impl Memtable {
-    /// Wraps an empty memtable. All records must be inserted through this value.
-    pub(crate) fn of(of_tree: Arc<lsm_tree::Memtable>) -> Self {
-        assert!(of_tree.is_empty(), "the key ranges do not cover existing records");
+    pub(crate) fn new() -> Self {
         let none = || Span { first: AtomicU64::new(u64::MAX), last: AtomicU64::new(0) };
-        Self { of_tree, spans: std::iter::repeat_with(none).take(TABLES).collect() }
+        Self {
+            nodes: [Node::default()].into_iter().collect(),
+            versions: boxcar::Vec::new(),
+            writer: Mutex::new(Writer { path: [HEAD; LEVELS], random: RandomState::new() }),
+            bytes: AtomicU64::new(0),
+            spans: std::iter::repeat_with(none).take(TABLES).collect(),
+        }
     }
 
-    /// Inserts a record. Must not be called concurrently.
-    pub(crate) fn insert(&self, record: InternalValue) {
-        let key = &record.key.user_key;
-        let (span, beginning) = (&self.spans[usize::from(key[0])], beginning(key));
-        // Relaxed ordering suffices: a reader that may see the record has read a sequence number
-        // that is published later.
-        span.first.fetch_min(beginning, Ordering::Relaxed);
-        span.last.fetch_max(beginning, Ordering::Relaxed);
-        self.of_tree.insert(record);
+    /// Inserts the changes of a batch. The last change of a key counts.
+    pub(crate) fn insert(&self, changes: Vec<Change>, seqno: SeqNo) {
+        let (mut writer, mut bytes) = (hold(&self.writer), 0);
+        for (key, value) in changes {
+            bytes += size_of::<Version>() + value.as_deref().map_or(0, <[u8]>::len);
+            let add = |older| index(self.versions.push(Version { seqno, value, older }));
+            let after = self.approach(&mut writer.path, &key);
+            if *after.key == *key {
+                after.newest.store(add(link(&after.newest)), Ordering::Release);
+                continue;
+            }
+            bytes += size_of::<Node>() + key.len();
+            self.spans[usize::from(key[0])].include(beginning(&key));
+            let (newest, previous) = (add(NO_VERSION).into(), writer.path[0].into());
+            let new = index(self.nodes.push(Node { key, newest, previous, ..Node::default() }));
+            let levels = 1 + writer.random.hash_one(new).trailing_zeros() as usize / 2;
+            for (level, before) in writer.path.iter_mut().enumerate().take(levels) {
+                let from = &self.node(*before).next[level];
+                self.node(new).next[level].store(link(from), Ordering::Relaxed);
+                from.store(new, Ordering::Release);
+                *before = new;
+            }
+            after.previous.store(new, Ordering::Release);
+        }
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Returns the newest version of the key below the sequence number.
-    pub(crate) fn get(&self, key: &[u8], seqno: SeqNo) -> Option<InternalValue> {
+    pub(crate) fn get(&self, key: &[u8], seqno: SeqNo) -> Option<&Version> {
         let beginning = beginning(key);
         if !self.spans[usize::from(key[0])].meets(beginning, beginning) {
             return None;
         }
-        self.of_tree.get(key, seqno)
+        let node = self.node(self.search(|other| other < key).1);
+        if *node.key == *key { self.version(node, seqno) } else { None }
     }
 
     /// Whether the memtable may contain records within the bounds.
@@ -68,68 +133,121 @@ impl Memtable {
         self.spans[usize::from(low[0])].meets(beginning(low), high)
     }
 
-    /// Returns the versions within the bounds, in their direction. Newer versions of a key sort
-    /// before older ones.
-    pub(crate) fn range<'a>(
-        &'a self,
-        within: &Within,
-    ) -> Box<dyn Iterator<Item = InternalValue> + 'a> {
-        let edge = |key: &[u8], seqno| {
-            InternalValue::from_components(key, &b""[..], seqno, ValueType::Value).key
-        };
-        let (newest, oldest) = (SeqNo::MAX, 0);
-        let low = match within.low() {
-            Bound::Included(key) => Bound::Included(edge(key, newest)),
-            Bound::Excluded(key) => Bound::Excluded(edge(key, oldest)),
-            Bound::Unbounded => Bound::Unbounded,
-        };
-        let high = match within.high() {
-            Bound::Included(key) => Bound::Included(edge(key, oldest)),
-            Bound::Excluded(key) => Bound::Excluded(edge(key, newest)),
-            Bound::Unbounded => Bound::Unbounded,
-        };
-        let records = self
-            .of_tree
-            .items
-            .range((low, high))
-            .map(|entry| InternalValue { key: entry.key().clone(), value: entry.value().clone() });
-        match within.direction {
-            Direction::Ascending => Box::new(records),
-            Direction::Descending => Box::new(records.rev()),
-        }
-    }
-
-    /// Returns the newest version of each key, to be written to a file. Views that need older
-    /// versions hold the memtable itself. No record may be inserted afterwards.
-    pub(crate) fn newest(&self) -> impl Iterator<Item = InternalValue> + '_ {
-        let mut last: Option<UserKey> = None;
-        self.of_tree.iter().filter(move |record| {
-            let key = &record.key.user_key;
-            let is_newest = last.as_ref() != Some(key);
-            if is_newest {
-                last = Some(key.clone());
-            }
-            is_newest
+    /// The first key that a scan within the bounds reaches. It may lie beyond the far bound.
+    pub(crate) fn start(&self, within: &Within) -> Option<&Node> {
+        self.existing(match within.direction {
+            Direction::Ascending => self.search(|key| within.is_below(key)).1,
+            Direction::Descending => self.search(|key| !within.is_above(key)).0,
         })
     }
 
-    /// The memtable's ID in the tree.
-    pub(crate) fn id(&self) -> MemtableId {
-        self.of_tree.id()
+    /// The neighbour of a key.
+    pub(crate) fn step(&self, node: &Node, direction: Direction) -> Option<&Node> {
+        self.existing(link(match direction {
+            Direction::Ascending => &node.next[0],
+            Direction::Descending => &node.previous,
+        }))
     }
 
-    /// The number of versions.
-    pub(crate) fn len(&self) -> usize {
-        self.of_tree.len()
+    /// The newest version of a key below the sequence number.
+    pub(crate) fn version(&self, node: &Node, seqno: SeqNo) -> Option<&Version> {
+        let mut at = link(&node.newest);
+        while at != NO_VERSION {
+            let version = &self.versions[at as usize];
+            if version.seqno < seqno {
+                return Some(version);
+            }
+            at = version.older;
+        }
+        None
     }
 
-    /// The memory that the memtable takes, in bytes.
+    /// Returns the newest version of each key, to be written to a file. Views that need older
+    /// versions hold the memtable itself.
+    pub(crate) fn newest(&self) -> impl Iterator<Item = InternalValue> + '_ {
+        let nodes = successors(Some(self.node(HEAD)), |node| self.step(node, Direction::Ascending));
+        nodes.skip(1).map(|node| {
+            let Version { seqno, value, .. } = &self.versions[link(&node.newest) as usize];
+            let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
+            let value = value.clone().unwrap_or_default();
+            InternalValue::from_components(node.key.clone(), value, *seqno, kind)
+        })
+    }
+
+    /// The memory that the memtable takes, in bytes; 0 if it is empty.
     pub(crate) fn size(&self) -> u64 {
-        self.of_tree.size()
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    fn node(&self, at: u32) -> &Node {
+        &self.nodes[at as usize]
+    }
+
+    fn existing(&self, at: u32) -> Option<&Node> {
+        (at != HEAD).then(|| self.node(at))
+    }
+
+    /// Returns the last node whose key is passed, and the node after it.
+    fn search(&self, passes: impl Fn(&[u8]) -> bool) -> (u32, u32) {
+        (0..LEVELS).rev().fold((HEAD, HEAD), |between, level| self.walk(between, level, &passes))
+    }
+
+    /// Narrows the gap between a node that is passed and one that is not, on one level.
+    fn walk(
+        &self,
+        (mut at, end): (u32, u32),
+        level: usize,
+        passes: impl Fn(&[u8]) -> bool,
+    ) -> (u32, u32) {
+        let mut next = link(&self.node(at).next[level]);
+        while next != end
+            && let Some(node) = self.existing(next).filter(|node| passes(&node.key))
+        {
+            (at, next) = (next, link(&node.next[level]));
+        }
+        (at, next)
+    }
+
+    /// Moves the path to the position before a key. Returns the node after that position.
+    fn approach(&self, path: &mut [u32; LEVELS], key: &[u8]) -> &Node {
+        let is_behind = |level: &usize| {
+            let next = self.existing(link(&self.node(path[*level]).next[*level]));
+            next.is_some_and(|next| *next.key < *key)
+        };
+        // If one level is at its position, all higher ones are.
+        let (levels, start) = if *self.node(path[0]).key < *key {
+            let levels = (0..LEVELS).take_while(is_behind).count();
+            (levels, path[levels.saturating_sub(1)])
+        } else {
+            (LEVELS, HEAD)
+        };
+        let mut between = (start, HEAD);
+        for level in (0..levels).rev() {
+            between = self.walk(between, level, |other| other < key);
+            path[level] = between.0;
+        }
+        self.node(link(&self.node(path[0]).next[0]))
     }
 }
 
+fn link(link: &AtomicU32) -> u32 {
+    link.load(Ordering::Acquire)
+}
+
+fn index(at: usize) -> u32 {
+    u32::try_from(at).expect("2^32 changes do not fit into memory")
+}
+
 impl Span {
+    /// Relaxed ordering suffices: one thread writes, and a reader that may see the key has read a
+    /// sequence number that is published later.
+    fn include(&self, beginning: u64) {
+        if !self.meets(beginning, beginning) {
+            self.first.fetch_min(beginning, Ordering::Relaxed);
+            self.last.fetch_max(beginning, Ordering::Relaxed);
+        }
+    }
+
     fn meets(&self, low: u64, high: u64) -> bool {
         self.first.load(Ordering::Relaxed) <= high && low <= self.last.load(Ordering::Relaxed)
     }

@@ -1,17 +1,20 @@
-//! Conditions under which a running merge ends early: the engine is closed, or the disk fills up.
+//! Merges files. A merge ends early if the engine is closed or the disk fills up.
 
-use std::io::ErrorKind;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use backend::Fault;
 use home::hold;
-use lsm_tree::compaction::filter::Context;
-use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Verdict};
+use lsm_tree::merge::Merger;
+use lsm_tree::{InternalValue, UserKey};
 
+use crate::fault;
+use crate::file::{File, Folder};
+use crate::output::Output;
 use crate::pace::{Leisure, Pace};
+use crate::plan::Plan;
 
 /// The disk space that merges leave to others, because merges can wait: for the log's next file (64
 /// MB), and for the memtables under load.
@@ -27,16 +30,14 @@ const MORE_BYTES: u64 = 32 << 20;
 /// long because the merge may fail again.
 const REST: Duration = Duration::from_secs(30);
 
-/// Lets running merges rest, and ends them early if the engine is closed or the disk lacks space.
-/// After a lack of space, `Tree::write_files` removes the incomplete files. Otherwise the next
-/// opening of the engine removes them.
+/// What all merges of an engine share.
 #[derive(Clone)]
 pub(crate) struct Merging {
     pub(crate) stop: Stop,
     pub(crate) room: Arc<Room>,
     pub(crate) leisure: Leisure,
-    /// The approximate size at which a memtable is written to a file, in bytes.
-    pub(crate) memtable_bytes: u64,
+    /// The size at which a file ends, in bytes.
+    pub(crate) file_bytes: u64,
 }
 
 /// Whether the engine is being closed.
@@ -54,13 +55,11 @@ impl Stop {
 }
 
 /// Returns how many bytes merges may write to the disk.
-pub(crate) type Spare = dyn Fn() -> u64 + Send + Sync + RefUnwindSafe + UnwindSafe;
+pub(crate) type Spare = dyn Fn() -> u64 + Send + Sync;
 
 /// The disk space that is available to merges.
 pub(crate) struct Room {
     spare: Box<Spare>,
-    /// The number of threads that wait for running merges to end.
-    hurry: AtomicUsize,
     /// The newest merge that failed for lack of disk space.
     vain: Mutex<Option<Begin>>,
 }
@@ -72,15 +71,6 @@ pub(crate) struct Begin {
     at: Instant,
 }
 
-/// While this value exists, running merges end early.
-pub(crate) struct Hurry<'a>(&'a Room);
-
-impl Drop for Hurry<'_> {
-    fn drop(&mut self) {
-        self.0.hurry.fetch_sub(1, Ordering::AcqRel);
-    }
-}
-
 impl Room {
     /// The space on the disk that contains the path.
     pub(crate) fn on_disk_of(path: PathBuf) -> Self {
@@ -88,7 +78,7 @@ impl Room {
     }
 
     pub(crate) fn new(spare: Box<Spare>) -> Self {
-        Self { spare, hurry: AtomicUsize::new(0), vain: Mutex::default() }
+        Self { spare, vain: Mutex::default() }
     }
 
     /// Starts a merge that a user requested, if there is any disk space.
@@ -112,61 +102,55 @@ impl Room {
         (begin.spare > 0).then_some(begin)
     }
 
-    /// Whether merges may write this many bytes.
-    pub(crate) fn has(&self, bytes: u64) -> bool {
-        (self.spare)() >= bytes
-    }
-
     /// Records that a merge ran out of disk space.
     pub(crate) fn ran_out(&self, begin: Begin) {
         let end = Begin { at: Instant::now(), ..begin };
         hold(&self.vain).replace(end);
     }
+}
 
-    /// Ends the running merges early.
-    pub(crate) fn hurry(&self) -> Hurry<'_> {
-        self.hurry.fetch_add(1, Ordering::AcqRel);
-        Hurry(self)
+impl Merging {
+    /// Writes the newest record of each key in the plan's files to new files.
+    pub(crate) fn run(&self, folder: &Arc<Folder>, plan: &Plan<File>) -> Result<Vec<File>, Fault> {
+        let unreadable =
+            |error| fault::of_files("merging", folder.place.path(), &plan.parts.concat(), &error);
+        let doing = || "merging files".to_string();
+        let mut output = Output::new(folder, self.file_bytes, &plan.cuts);
+        let (mut pace, mut last, mut written) =
+            (Pace::new(self.leisure.clone()), UserKey::default(), 0);
+        let parts = plan.parts.iter().map(|part| part.iter().flat_map(records));
+        for record in Merger::new(parts.collect()) {
+            if self.stop.is_stopped() {
+                return Err(Fault::Io { doing: doing(), error: "the engine is closed".into() });
+            }
+            let record = record.map_err(unreadable)?;
+            let bytes = record.key.user_key.len() + record.value.len();
+            pace.worked(bytes);
+            // The newest version of a key comes first. Views that need an older one hold its file.
+            if *record.key.user_key == *last {
+                continue;
+            }
+            last = record.key.user_key.clone();
+            if plan.lowest > 0 || !record.is_tombstone() {
+                output.push(record)?;
+                written += bytes;
+            }
+            if written >= LOOK_BYTES {
+                written = 0;
+                if (self.room.spare)() == 0 {
+                    return Err(Fault::Full { doing: doing() });
+                }
+            }
+        }
+        output.finish()
     }
 }
 
-impl Factory for Merging {
-    fn name(&self) -> &str {
-        "merging"
-    }
-
-    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let pace = Pace::new(self.leisure.clone());
-        Box::new(Merge { merging: self.clone(), written: 0, pace })
-    }
-}
-
-/// A running merge.
-struct Merge {
-    merging: Merging,
-    /// The bytes written since the last check of the disk space.
-    written: usize,
-    pace: Pace,
-}
-
-impl CompactionFilter for Merge {
-    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        let Merging { stop, room, .. } = &self.merging;
-        if stop.is_stopped() {
-            return Err(std::io::Error::from(ErrorKind::Interrupted).into());
-        }
-        let bytes = item.key().len() + item.value()?.len();
-        self.pace.worked(bytes);
-        self.written += bytes;
-        let mut full = room.hurry.load(Ordering::Acquire) > 0;
-        if self.written >= LOOK_BYTES {
-            self.written = 0;
-            full |= (room.spare)() == 0;
-        }
-        if full {
-            return Err(std::io::Error::from(ErrorKind::StorageFull).into());
-        }
-        Ok(Verdict::Keep)
+/// Reads a file without the cache.
+fn records(file: &File) -> Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>>> {
+    match file.scan() {
+        Ok(records) => Box::new(records),
+        Err(error) => Box::new(std::iter::once(Err(error))),
     }
 }
 

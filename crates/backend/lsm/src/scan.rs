@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!   memtables ── Memory ──┐
-//!   level 0   ── Run  ────┼── Scan ──► visitor
-//!   level n   ── Run  ────┘
+//!   run n     ── Run  ────┼── Scan ──► visitor
+//!   run 0     ── Run  ────┘
 //!                 └── Blocks (of a file, by its index) ── Unpacked (a block)
 //! ```
 //!
@@ -18,9 +18,10 @@ mod memory;
 mod run;
 
 use backend::{Direction, Projection, Step};
-use lsm_tree::{Result, SeqNo, Table, TreeId};
+use lsm_tree::{Result, SeqNo, TreeId};
 
 use crate::bounds::Within;
+use crate::file::File;
 use crate::memtable::Memtable;
 use memory::Memory;
 use run::Run;
@@ -66,12 +67,12 @@ impl<'a> Scan<'a> {
 
     pub(crate) fn add_memtable(&mut self, memtable: &'a Memtable) {
         if memtable.meets(&self.within) {
-            self.sources.push(Source::Memory(Memory::open(memtable, &self.within)));
+            self.sources.push(Source::Memory(Memory::open(memtable, &self.within, self.seqno)));
         }
     }
 
     /// Adds a run: files whose keys do not overlap.
-    pub(crate) fn add_run(&mut self, files: &'a [Table], tree: TreeId) -> Result<()> {
+    pub(crate) fn add_run(&mut self, files: &'a [File], tree: TreeId) -> Result<()> {
         let run = Run::open(files, tree, &self.within)?;
         self.sources.extend(run.map(|run| Source::Run(Box::new(run))));
         Ok(())
@@ -268,7 +269,7 @@ impl Source<'_> {
 
     fn advance(&mut self, within: &Within) -> Result<()> {
         match self {
-            Self::Memory(memory) => memory.advance(),
+            Self::Memory(memory) => memory.advance(within),
             Self::Run(run) => run.advance(within)?,
         }
         Ok(())

@@ -1,66 +1,44 @@
 //! The state of a tree that views read.
 
-use std::ops::Range;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
-use home::Place;
 use lsm_tree::table::filter::standard_bloom::Builder;
-use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, TreeId, UserValue};
+use lsm_tree::{InternalValue, SeqNo, UserValue};
 
 use crate::bounds::{FLAT, Within};
 use crate::fault;
 use crate::memtable::Memtable;
 use crate::scan::Scan;
-use crate::shape::Shape;
+use crate::file::{File, Folder};
+use crate::plan;
 
 /// Smaller values are copied out of their block, because copying is cheaper than sharing.
 const COPIED_BYTES_MAX: usize = 1024;
 
 /// The memtables and files of a tree at one moment. Files exist as long as a state contains them.
 pub(crate) struct State {
-    /// Newest first.
-    memtables: Vec<Arc<Memtable>>,
-    /// The files of all runs, newer runs first.
-    pub(crate) tables: Vec<lsm_tree::Table>,
-    /// The runs, as ranges of `tables`. The files of a run ascend and do not overlap.
-    runs: Vec<Range<usize>>,
-    /// The number of runs in level 0. A read may have to search a file of each.
-    pub(crate) level_0_runs: usize,
-    pub(crate) shape: Shape,
+    /// The active memtable, followed by the sealed one if there is one.
+    pub(crate) memtables: Vec<Arc<Memtable>>,
+    /// The runs, the lowest first. A read may have to search a file of each.
+    pub(crate) runs: Vec<Vec<File>>,
+    /// The estimated share of deleted and superseded records in the files.
+    pub(crate) waste: f64,
     /// The first sequence number that was invisible when this state was created. Views with a lower
     /// limit must not use this state, because its files may lack versions that they see.
     since: SeqNo,
-    tree: TreeId,
-    /// The tree's directory. Declared last, so that it is dropped after all files are closed.
-    pub(crate) place: Arc<Place>,
+    folder: Arc<Folder>,
 }
 
 impl State {
-    /// Combines the current files of the tree with the memtables that may not be in a file yet,
-    /// newest first. If a memtable has just been written to a file, reads find its records twice,
-    /// but never miss them.
-    pub(crate) fn of(
-        tree: &AnyTree,
+    pub(crate) fn new(
         memtables: Vec<Arc<Memtable>>,
+        runs: Vec<Vec<File>>,
         since: SeqNo,
-        place: Arc<Place>,
+        folder: Arc<Folder>,
     ) -> Self {
-        let version = tree.current_version();
-        let mut tables = Vec::with_capacity(version.table_count());
-        let (mut runs, mut shape) = (Vec::new(), Shape::default());
-        for (at, level) in version.iter_levels().enumerate() {
-            for run in level.iter() {
-                run.iter().for_each(|table| shape.add(table, at, version.level_count()));
-                let start = tables.len();
-                tables.extend(run.iter().cloned());
-                runs.push(start..tables.len());
-            }
-        }
-        let level_0_runs = version.l0().run_count();
-        shape.level_0_runs = level_0_runs as u64;
-        Self { memtables, tables, runs, level_0_runs, shape, since, tree: tree.id(), place }
+        Self { memtables, waste: plan::waste(&runs), runs, since, folder }
     }
 
     pub(crate) fn shows(&self, memtable: &Arc<Memtable>) -> bool {
@@ -72,19 +50,17 @@ impl State {
     }
 
     fn get(&self, key: &[u8], seqno: SeqNo) -> Result<Option<Bytes>, Fault> {
-        let in_memory = self.memtables.iter().find_map(|memtable| memtable.get(key, seqno));
-        let found = match in_memory {
-            Some(found) => Some(found),
-            None => self.get_from_files(key, seqno).map_err(|error| self.fault(&error))?,
-        };
-        Ok(found.filter(|found| !found.is_tombstone()).map(|found| shared(found.value)))
+        if let Some(found) = self.memtables.iter().find_map(|memtable| memtable.get(key, seqno)) {
+            return Ok(found.value.as_ref().map(shared));
+        }
+        let found = self.get_from_files(key, seqno).map_err(|error| self.fault(&error))?;
+        Ok(found.filter(|found| !found.is_tombstone()).map(|found| shared(&found.value)))
     }
 
     fn get_from_files(&self, key: &[u8], seqno: SeqNo) -> lsm_tree::Result<Option<InternalValue>> {
         let hash = Builder::get_hash(key);
         // Newer runs come first, so the first version found is the newest one.
-        for run in &self.runs {
-            let files = &self.tables[run.clone()];
+        for files in self.runs.iter().rev() {
             let at = files.partition_point(|table| table.metadata.key_range.max() < &key);
             if let Some(table) = files.get(at)
                 && table.metadata.key_range.min() <= &key
@@ -102,13 +78,13 @@ impl State {
             scan.add_memtable(memtable);
         }
         for run in &self.runs {
-            scan.add_run(&self.tables[run.clone()], self.tree)?;
+            scan.add_run(run, self.folder.tree)?;
         }
         Ok(scan)
     }
 
     fn fault(&self, error: &lsm_tree::Error) -> Fault {
-        fault::of_tables("reading", self.place.path(), &self.tables, error)
+        fault::of_files("reading", self.folder.place.path(), &self.runs.concat(), error)
     }
 }
 
@@ -165,10 +141,10 @@ impl View for LsmView {
 
 /// Returns a value of the tree. A small value is copied, because sharing it would keep its whole
 /// block in memory.
-fn shared(value: UserValue) -> Bytes {
+fn shared(value: &UserValue) -> Bytes {
     if value.len() <= COPIED_BYTES_MAX {
-        Bytes::copy_from_slice(&value)
+        Bytes::copy_from_slice(value)
     } else {
-        Bytes::from_owner(value)
+        Bytes::from_owner(value.clone())
     }
 }

@@ -35,16 +35,16 @@ fn a_thread_that_panics_ends_the_engine() {
 #[test]
 fn merges_take_their_time_unless_they_are_waited_for() {
     let mut work = Work {
-        wanted: vec![true; 2],
-        no_room: vec![false; 2],
+        wanted: [true; 2],
+        no_room: [false; 2],
         asked: Asked::default(),
         is_awaited: false,
         delay: Duration::ZERO,
         broken: None,
     };
-    assert!(work.is_leisurely(0) && work.is_leisurely(LEVEL_0_LEISURELY));
-    assert!(!work.is_leisurely(LEVEL_0_LEISURELY + 1), "reads have to search more and more files");
-    assert!(!work.is_leisurely(LEVEL_0_SLOW), "merges speed up before writes are delayed");
+    assert!(work.is_leisurely(0) && work.is_leisurely(RUNS_LEISURELY));
+    assert!(!work.is_leisurely(RUNS_LEISURELY + 1), "reads have to search more and more files");
+    assert!(!work.is_leisurely(RUNS_SLOW), "merges speed up before writes are delayed");
     work.is_awaited = true;
     assert!(!work.is_leisurely(0), "a call of defragment waits for them");
     work.is_awaited = false;

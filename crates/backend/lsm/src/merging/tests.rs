@@ -10,11 +10,13 @@ use lsm_tree::Cache;
 use tempfile::TempDir;
 
 use super::{MORE_BYTES, Merging, Room, Stop};
+use crate::file::Folder;
+use crate::plan::Pressing;
 use crate::pace::Leisure;
 use crate::tree::{Merged, Tree};
 
 /// Larger than everything that a test writes, so that only the number of files triggers merges.
-const MEMTABLE_BYTES: u64 = 1 << 30;
+const FILE_BYTES: u64 = 1 << 30;
 const TABLE: Table = Table { id: 3, name: "merging" };
 /// The records of each file. They are so large that a merge checks the disk space twice.
 const RECORDS: u32 = 90;
@@ -38,9 +40,9 @@ impl Disk {
         let spare = move || hold(&found).pop_front().unwrap_or(u64::MAX);
         let room = Arc::new(Room::new(Box::new(spare)));
         let (stop, leisure) = (Stop::default(), Leisure::default());
-        let merging = Merging { stop, room, leisure, memtable_bytes: MEMTABLE_BYTES };
+        let merging = Merging { stop, room, leisure, file_bytes: FILE_BYTES };
         let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
-        let tree = Tree::create(Place::new(holder.path().join("tree")), cache, merging);
+        let tree = Tree::create(Folder::new(Place::new(holder.path().join("tree")), cache), merging);
         let this = Self { tree: tree.expect("the tree is created"), holder, looks };
         for round in 0..FLUSHES {
             this.write(round);
@@ -97,7 +99,7 @@ fn a_merge_that_uses_up_the_room_leaves_everything_as_it_was() {
     let held = disk.tree.view();
     // There is enough space to begin, and none at the second check during the merge.
     disk.will_find(&[1 << 20, 1 << 10, 0]);
-    assert_eq!(disk.tree.compact(), Ok(Merged::NoRoom));
+    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom));
     assert_eq!(hold(&disk.looks).len(), 0, "the merge had begun");
     assert_eq!(disk.files(), before, "incomplete files are removed");
     disk.check(FLUSHES - 1);
@@ -114,11 +116,11 @@ fn a_merge_that_uses_up_the_room_leaves_everything_as_it_was() {
 fn a_merge_that_was_in_vain_is_begun_again_when_there_is_more_room() {
     let disk = Disk::new();
     disk.will_find(&[5, 0]);
-    assert_eq!(disk.tree.compact(), Ok(Merged::NoRoom));
+    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom));
     disk.will_find(&[4 + MORE_BYTES]);
-    assert_eq!(disk.tree.compact(), Ok(Merged::NoRoom), "there is not enough additional space");
+    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom), "there is not enough additional space");
     disk.will_find(&[5 + MORE_BYTES]);
-    assert_eq!(disk.tree.compact(), Ok(Merged::Some));
+    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::Some));
     disk.check(FLUSHES - 1);
 }
 
@@ -127,7 +129,7 @@ fn no_merge_is_begun_without_room() {
     let disk = Disk::new();
     let before = disk.files();
     disk.will_find(&[0]);
-    assert_eq!(disk.tree.compact(), Ok(Merged::NoRoom));
+    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom));
     assert_eq!(disk.files(), before);
-    assert_eq!(disk.tree.compact(), Ok(Merged::Some), "there is space again");
+    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::Some), "there is space again");
 }

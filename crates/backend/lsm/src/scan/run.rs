@@ -3,20 +3,21 @@
 use std::ops::Range;
 
 use backend::Direction;
-use lsm_tree::{Result, SeqNo, Table, TreeId};
+use lsm_tree::{Result, SeqNo, TreeId};
 
 use super::Record;
 use super::block::Unpacked;
 use super::file::Blocks;
 use crate::bounds::Within;
+use crate::file::File;
 
 /// A scan of a run. It opens each file when it reaches it.
 pub(super) struct Run<'a> {
     tree: TreeId,
     /// The files that follow, in ascending order.
-    files: &'a [Table],
+    files: &'a [File],
     /// The current file.
-    file: Option<(&'a Table, Blocks<'a>)>,
+    file: Option<(&'a File, Blocks<'a>)>,
     block: Unpacked,
     /// The indexes of the remaining records of the block. Empty only at the end of the run.
     records: Range<usize>,
@@ -26,7 +27,7 @@ pub(super) struct Run<'a> {
 
 impl<'a> Run<'a> {
     /// Returns `None` if no file can contain records within the bounds.
-    pub(super) fn open(files: &'a [Table], tree: TreeId, within: &Within) -> Result<Option<Self>> {
+    pub(super) fn open(files: &'a [File], tree: TreeId, within: &Within) -> Result<Option<Self>> {
         let files = overlapping(files, within);
         if files.is_empty() {
             return Ok(None);
@@ -114,7 +115,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn enter(&mut self, table: &'a Table, within: &Within) -> Result<()> {
+    fn enter(&mut self, table: &'a File, within: &Within) -> Result<()> {
         let keys = &table.metadata.key_range;
         let edge = match within.direction {
             Direction::Ascending => keys.min(),
@@ -129,7 +130,7 @@ impl<'a> Run<'a> {
 }
 
 /// Returns the files that may contain records within the bounds.
-fn overlapping<'a>(files: &'a [Table], within: &Within) -> &'a [Table] {
+fn overlapping<'a>(files: &'a [File], within: &Within) -> &'a [File] {
     let low = files.partition_point(|table| within.is_below(table.metadata.key_range.max()));
     let files = &files[low..];
     let high = files.partition_point(|table| !within.is_above(table.metadata.key_range.min()));

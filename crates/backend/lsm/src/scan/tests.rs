@@ -10,12 +10,14 @@ use lsm_tree::Cache;
 use tempfile::TempDir;
 
 use crate::merging::{Merging, Room, Stop};
+use crate::file::Folder;
+use crate::plan::Pressing;
 use crate::pace::Leisure;
 use crate::tree::{Merged, Tree};
 use crate::view::LsmView;
 
 /// Larger than everything that a test writes, so that only the number of files triggers merges.
-const MEMTABLE_BYTES: u64 = 1 << 30;
+const FILE_BYTES: u64 = 1 << 30;
 const TABLES: [Table; 3] = [
     Table { id: 0, name: "first" },
     Table { id: 1, name: "ascending" },
@@ -51,9 +53,9 @@ impl World {
         let holder = tempfile::tempdir().expect("there is room for a directory");
         let room = Arc::new(Room::new(Box::new(|| u64::MAX)));
         let (stop, leisure) = (Stop::default(), Leisure::default());
-        let merging = Merging { stop, room, leisure, memtable_bytes: MEMTABLE_BYTES };
+        let merging = Merging { stop, room, leisure, file_bytes: FILE_BYTES };
         let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
-        let tree = Tree::create(Place::new(holder.path().join("tree")), cache, merging);
+        let tree = Tree::create(Folder::new(Place::new(holder.path().join("tree")), cache), merging);
         let tree = tree.expect("the tree is created");
         Self { tree, models: Default::default(), random: Random(seed), holder }
     }
@@ -200,7 +202,7 @@ fn scans_show_what_maps_hold_wherever_it_lies() {
         world.change(step);
         if step % FLUSH_EVERY == 0 {
             world.tree.flush().expect("it is flushed");
-            while world.tree.compact() == Ok(Merged::Some) {
+            while world.tree.merge(Pressing::Usual) == Ok(Merged::Some) {
                 merged += 1;
             }
         }
@@ -208,7 +210,7 @@ fn scans_show_what_maps_hold_wherever_it_lies() {
             held.push((world.tree.view(), world.models.clone()));
         }
     }
-    assert!(merged > 2, "there are files below level 0");
+    assert!(merged > 2, "files were merged");
     held.push((world.tree.view(), world.models.clone()));
     for (view, models) in &held {
         world.check(view, models);
@@ -251,10 +253,10 @@ fn merged_files_are_removed_without_further_writes() {
     }
     world.tree.flush().expect("it is flushed");
     let view = world.tree.view();
-    while world.tree.compact().expect("it is merged") == Merged::Some {}
+    while world.tree.merge(Pressing::Usual).expect("it is merged") == Merged::Some {}
     world.tree.free_former();
     let files = world.holder.path().join("tree").join("tables");
     let files = std::fs::read_dir(files).expect("the directory exists").count();
-    assert_eq!(files, world.tree.state().tables.len());
+    assert_eq!(files, world.tree.state().runs.concat().len());
     world.check(&view, &world.models.clone());
 }

@@ -1,0 +1,157 @@
+//! Sorted files: opening them, and removing them once they are unused.
+
+use std::collections::HashSet;
+use std::fs;
+use std::ops::Deref;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use backend::Fault;
+use home::{Place, is_of_content};
+use lsm_tree::{Cache, Checksum, DescriptorTable, Table, TableId, TreeId};
+
+use crate::fault::{self, guarded};
+use crate::manifest::Listed;
+use crate::runs::{Extent, Size};
+
+/// The files that stay open for gets. Others are opened for each block that is not cached.
+const OPEN_MAX: usize = 256;
+
+/// The source of numbers that tell the blocks of different trees apart in a cache.
+static TREES: AtomicU64 = AtomicU64::new(0);
+
+/// The directory of a tree, and what its files share.
+pub(crate) struct Folder {
+    pub(crate) tree: TreeId,
+    cache: Arc<Cache>,
+    descriptors: Arc<DescriptorTable>,
+    next: AtomicU64,
+    /// Declared last, so that the directory is removed after all files are closed.
+    pub(crate) place: Place,
+}
+
+/// A file of records in ascending order. It never changes, and is cheap to clone.
+#[derive(Clone)]
+pub(crate) struct File(Arc<(Table, Name)>);
+
+/// The name of a file. Dropping it removes the file, unless the manifest lists it.
+pub(crate) struct Name {
+    pub(crate) id: TableId,
+    is_listed: AtomicBool,
+    folder: Arc<Folder>,
+}
+
+impl Folder {
+    pub(crate) fn new(place: Place, cache: Arc<Cache>) -> Arc<Self> {
+        let tree = TREES.fetch_add(1, Ordering::Relaxed);
+        let descriptors = Arc::new(DescriptorTable::new(OPEN_MAX));
+        Arc::new(Self { tree, cache, descriptors, next: AtomicU64::new(0), place })
+    }
+
+    /// The directory of the sorted files.
+    pub(crate) fn files(&self) -> PathBuf {
+        self.place.path().join("tables")
+    }
+
+    /// A name for a new file.
+    pub(crate) fn name(self: &Arc<Self>) -> Name {
+        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        Name { id, is_listed: AtomicBool::new(false), folder: Arc::clone(self) }
+    }
+
+    /// Opens the files of the manifest. Then removes all others, which a crash has left.
+    pub(crate) fn open(self: &Arc<Self>, listed: &[Listed]) -> Result<Vec<File>, Fault> {
+        let open = |listed: &Listed| {
+            let (id, is_listed) = (listed.id, AtomicBool::new(true));
+            Name { id, is_listed, folder: Arc::clone(self) }.open(listed.checksum, listed.base)
+        };
+        let files = listed.iter().map(open).collect::<Result<_, _>>()?;
+        let listed: HashSet<TableId> = listed.iter().map(|listed| listed.id).collect();
+        let unreadable = |error| Fault::from(home::Fault::reading(&self.files(), &error));
+        for entry in fs::read_dir(self.files()).map_err(unreadable)? {
+            let path = entry.map_err(unreadable)?.path();
+            let id = path.file_name().and_then(|name| name.to_str()?.parse::<TableId>().ok());
+            let Some(id) = id else { continue };
+            self.next.fetch_max(id.saturating_add(1), Ordering::Relaxed);
+            if !listed.contains(&id) {
+                fs::remove_file(&path).map_err(|error| fault::io("removing", &path, &error))?;
+            }
+        }
+        Ok(files)
+    }
+}
+
+impl Name {
+    pub(crate) fn path(&self) -> PathBuf {
+        self.folder.files().join(self.id.to_string())
+    }
+
+    /// Opens the complete file. `base` is added to the sequence numbers of its records.
+    pub(crate) fn open(self, checksum: Checksum, base: u64) -> Result<File, Fault> {
+        let (path, Folder { tree, cache, descriptors, .. }) = (self.path(), &*self.folder);
+        let (cache, descriptors) = (Arc::clone(cache), Some(Arc::clone(descriptors)));
+        // Neither filter nor index stays in memory. The cache holds the sections that are used.
+        let recover =
+            || Table::recover(path.clone(), checksum, base, *tree, cache, descriptors, false, false);
+        match guarded(recover) {
+            Ok(Ok(table)) if table.id() == self.id => Ok(File(Arc::new((table, self)))),
+            Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),
+            Ok(Err(lsm_tree::Error::Io(error))) if !is_of_content(&error) => {
+                Err(home::Fault::reading(&path, &error).into())
+            }
+            Ok(Err(error)) => Err(fault::corrupt(&path, fault::in_words(&error))),
+            Err(panic) => Err(fault::corrupt(&path, panic)),
+        }
+    }
+}
+
+impl Drop for Name {
+    fn drop(&mut self) {
+        self.folder.descriptors.remove_for_table(&(self.folder.tree, self.id).into());
+        if !*self.is_listed.get_mut() {
+            // If this fails, the next opening of the tree removes the file.
+            let _ = fs::remove_file(self.path());
+        }
+    }
+}
+
+impl File {
+    /// The file's entry in a manifest.
+    pub(crate) fn listed(&self) -> Listed {
+        Listed { id: self.id(), checksum: self.checksum(), base: self.global_seqno() }
+    }
+
+    /// Keeps the file on the disk, because a manifest lists it.
+    pub(crate) fn keep(&self) {
+        self.0.1.is_listed.store(true, Ordering::Release);
+    }
+
+    /// Lets the file be removed with its last reader.
+    pub(crate) fn retire(&self) {
+        self.0.1.is_listed.store(false, Ordering::Release);
+    }
+}
+
+impl Deref for File {
+    type Target = Table;
+
+    fn deref(&self) -> &Table {
+        &self.0.0
+    }
+}
+
+impl Extent for File {
+    fn first(&self) -> &[u8] {
+        self.metadata.key_range.min()
+    }
+
+    fn last(&self) -> &[u8] {
+        self.metadata.key_range.max()
+    }
+
+    fn size(&self) -> Size {
+        let (records, deletions) = (self.metadata.item_count, self.metadata.tombstone_count);
+        Size { bytes: self.metadata.file_size, records, deletions }
+    }
+}

@@ -1,0 +1,139 @@
+//! Writes records in ascending order to new files.
+
+use std::fs;
+use std::sync::Arc;
+
+use backend::Fault;
+use lsm_tree::table::Writer;
+use lsm_tree::{CompressionType, InternalValue};
+
+use crate::fault;
+use crate::file::{File, Folder, Name};
+
+/// The size of the first records of a file, which decide whether it is compressed. The size of the
+/// file is also checked after so many bytes.
+const SAMPLE_BYTES: usize = 64 << 10;
+/// A file is compressed if that saves one in this many bytes. Less is not worth the time of reads.
+const SAVED_PART: usize = 4;
+/// The size of a block, which a get reads as a whole.
+const BLOCK_BYTES: u32 = 4 << 10;
+/// A file is synced after so many bytes. A sync of the raft log waits for the data that the disk
+/// writes at that moment, so this must take about as long as a request.
+const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
+
+/// New files. Each has records of one table. Dropping this value removes them.
+pub(crate) struct Output<'a> {
+    folder: &'a Arc<Folder>,
+    /// The size at which a file ends.
+    file_bytes: u64,
+    /// The keys at which a new file begins, in ascending order.
+    cuts: &'a [&'a [u8]],
+    /// The table of the last record.
+    table: u8,
+    /// The records that are not written yet, and their size.
+    waiting: Vec<InternalValue>,
+    waiting_bytes: usize,
+    open: Option<Open>,
+    done: Vec<File>,
+}
+
+/// The file that is being written.
+struct Open {
+    writer: Writer,
+    /// The same file, because the writer does not offer its size or a sync.
+    file: fs::File,
+    synced_bytes: u64,
+    name: Name,
+}
+
+impl<'a> Output<'a> {
+    pub(crate) fn new(folder: &'a Arc<Folder>, file_bytes: u64, cuts: &'a [&'a [u8]]) -> Self {
+        let (waiting, done) = (Vec::new(), Vec::new());
+        Self { folder, file_bytes, cuts, table: 0, waiting, waiting_bytes: 0, open: None, done }
+    }
+
+    /// Adds a record, whose key must be above the previous one.
+    pub(crate) fn push(&mut self, record: InternalValue) -> Result<(), Fault> {
+        let key = &record.key.user_key[..];
+        let passed = self.cuts.iter().take_while(|cut| **cut <= key).count();
+        if passed > 0 || key[0] != self.table {
+            (self.cuts, self.table) = (&self.cuts[passed..], key[0]);
+            self.end_file()?;
+        }
+        self.waiting_bytes += key.len() + record.value.len();
+        self.waiting.push(record);
+        if self.waiting_bytes >= SAMPLE_BYTES
+            && self.write().map_err(|error| self.fault(&error))? >= self.file_bytes
+        {
+            self.end_file()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the files, which are durable.
+    pub(crate) fn finish(mut self) -> Result<Vec<File>, Fault> {
+        self.end_file()?;
+        Ok(self.done)
+    }
+
+    fn end_file(&mut self) -> Result<(), Fault> {
+        if !self.waiting.is_empty() {
+            self.write().map_err(|error| self.fault(&error))?;
+        }
+        if let Some(Open { writer, name, .. }) = self.open.take() {
+            let finished = writer.finish().map_err(|error| self.fault(&error))?;
+            let (_, checksum) = finished.expect("a file begins with its first record");
+            self.done.push(name.open(checksum, 0)?);
+        }
+        Ok(())
+    }
+
+    /// Writes the waiting records. Returns the size of the file so far.
+    fn write(&mut self) -> lsm_tree::Result<u64> {
+        let open = match &mut self.open {
+            Some(open) => open,
+            none => none.insert(Open::new(self.folder.name(), &self.waiting)?),
+        };
+        self.waiting_bytes = 0;
+        self.waiting.drain(..).try_for_each(|record| open.writer.write(record))?;
+        let bytes = open.file.metadata()?.len();
+        if bytes >= open.synced_bytes + UNSYNCED_BYTES_MAX {
+            open.file.sync_data()?;
+            open.synced_bytes = bytes;
+        }
+        Ok(bytes)
+    }
+
+    fn fault(&self, error: &lsm_tree::Error) -> Fault {
+        fault::of_files("writing", &self.folder.files(), &[], error)
+    }
+}
+
+impl Open {
+    fn new(name: Name, sample: &[InternalValue]) -> lsm_tree::Result<Self> {
+        let writer = Writer::new(name.path(), name.id, 0)?
+            .use_data_block_size(BLOCK_BYTES)
+            .use_data_block_compression(compression(sample))
+            .use_partitioned_index()
+            .use_partitioned_filter();
+        let file = fs::File::options().write(true).open(name.path())?;
+        Ok(Self { writer, file, synced_bytes: 0, name })
+    }
+}
+
+/// Compresses the values block by block, to find out whether that is worth it. Keys are left out,
+/// because a block stores their common beginning only once anyway.
+fn compression(sample: &[InternalValue]) -> CompressionType {
+    let (mut block, mut bytes, mut saved) = (Vec::new(), 0, 0);
+    let mut block_began = 0;
+    for record in sample {
+        block.extend_from_slice(&record.value);
+        bytes += record.key.user_key.len() + record.value.len();
+        if bytes - block_began >= BLOCK_BYTES as usize {
+            saved += block.len().saturating_sub(lz4_flex::compress(&block).len());
+            block.clear();
+            block_began = bytes;
+        }
+    }
+    if saved > block_began / SAVED_PART { CompressionType::Lz4 } else { CompressionType::None }
+}

@@ -1,0 +1,110 @@
+//! The files that a tree writes, and their exchange with trees of `lsm-tree`, which released
+//! versions use.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use lsm_tree::{AbstractTree, CompressionType, Config, Guard, SequenceNumberCounter};
+
+use super::*;
+use crate::merging::{Room, Stop};
+
+const TABLES: [Table; 2] = [Table { id: 1, name: "one" }, Table { id: 2, name: "two" }];
+
+fn parts(path: &std::path::Path) -> (Arc<Folder>, Merging) {
+    let room = Arc::new(Room::new(Box::new(|| u64::MAX)));
+    let (stop, leisure) = (Stop::default(), Leisure::default());
+    let cache = Arc::new(lsm_tree::Cache::with_capacity_bytes(1 << 20));
+    let folder = Folder::new(home::Place::new(path.join("tree")), cache);
+    (folder, Merging { stop, room, leisure, file_bytes: 1 << 20 })
+}
+
+#[test]
+fn the_library_and_this_tree_take_turns_on_one_directory() {
+    let holder = tempfile::tempdir().expect("there is room for a directory");
+    let (mut model, mut random) = (BTreeMap::new(), fastrand::Rng::with_seed(1));
+    let mut change = |model: &mut BTreeMap<Vec<u8>, Vec<u8>>| {
+        let key = vec![random.u8(1..=2), random.u8(..)];
+        let value = (random.u8(..4) > 0).then(|| vec![random.u8(..); 50]);
+        model.remove(&key);
+        model.extend(value.clone().map(|value| (key.clone(), value)));
+        (key, value)
+    };
+    for round in 0..6 {
+        let seqno = SequenceNumberCounter::default();
+        let config = Config::new(holder.path().join("tree"), seqno.clone(), Default::default());
+        let theirs = config.open().expect("the library opens the tree");
+        seqno.set(theirs.get_highest_seqno().map_or(1, |highest| highest + 1));
+        assert_eq!(theirs.iter(SeqNo::MAX, None).flat_map(Guard::key).count(), model.len());
+        for (key, value) in &model {
+            let found = theirs.get(key, SeqNo::MAX).expect("it is readable");
+            assert_eq!(found.as_deref(), Some(&Vec::as_slice(value)[..]));
+        }
+        for flush in 0..3 {
+            for _ in 0..100 {
+                match change(&mut model) {
+                    (key, Some(value)) => theirs.insert(key, value, seqno.next()),
+                    (key, None) => theirs.remove(key, seqno.next()),
+                };
+            }
+            theirs.flush_active_memtable(0).expect("it is flushed");
+            if flush == round {
+                let leveled = lsm_tree::compaction::Leveled::default().with_l0_threshold(1);
+                theirs.compact(Arc::new(leveled), 0).expect("it is merged");
+            }
+        }
+        drop(theirs);
+
+        let (folder, merging) = parts(holder.path());
+        let ours = Tree::open(folder, merging).expect("the tree opens");
+        for flush in 0..4 {
+            let mut batch = Batch::new();
+            for (key, value) in (0..100).map(|_| change(&mut model)) {
+                let (table, key) = (TABLES[usize::from(key[0]) - 1], key[1..].to_vec());
+                match value {
+                    Some(value) => batch.put(table, key, value),
+                    None => batch.delete(table, key),
+                }
+            }
+            ours.write(batch).and_then(|()| ours.flush()).expect("it is flushed");
+            while flush == 1 && ours.merge(Pressing::Usual).expect("it merges") == Merged::Some {}
+            assert_eq!(content(&ours), model);
+        }
+    }
+}
+
+fn content(tree: &Tree) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let (view, all, mut found) = (tree.view(), (Bound::Unbounded, Bound::Unbounded), Vec::new());
+    for table in TABLES {
+        let mut visit = |key: &[u8], value: &[u8]| {
+            assert_eq!(view.get(table, key), Ok(Some(value.to_vec().into())));
+            found.push(([&[table.id], key].concat(), value.to_vec()));
+            Step::Next
+        };
+        let scanned = view.scan(table, all, Direction::Ascending, Projection::Records, &mut visit);
+        assert_eq!(scanned, Ok(()));
+    }
+    found.into_iter().collect()
+}
+
+#[test]
+fn appended_values_get_their_own_file_which_is_compressed_if_they_compress() {
+    let holder = tempfile::tempdir().expect("there is room for a directory");
+    let (folder, merging) = parts(holder.path());
+    let tree = Tree::create(folder, merging).expect("the tree is created");
+    let mut random = fastrand::Rng::with_seed(2);
+    for (round, highest) in [(0, u8::MAX), (1, 0)] {
+        let mut batch = Batch::new();
+        batch.delete(TABLES[0], vec![0, 7]);
+        for number in 0..100 {
+            let value: Vec<u8> = (0..1000).map(|_| random.u8(..=highest)).collect();
+            batch.put(TABLES[0], vec![round, number], value);
+        }
+        tree.write(batch).and_then(|()| tree.flush()).expect("it is flushed");
+    }
+    let describe = |file: &File| (file.size().records, file.metadata.data_block_compression);
+    let runs: Vec<Vec<_>> =
+        tree.state().runs.iter().map(|run| run.iter().map(describe).collect()).collect();
+    let (plain, compressed) = (CompressionType::None, CompressionType::Lz4);
+    assert_eq!(runs, [vec![(100, plain), (100, compressed)], vec![(1, plain)]]);
+}
