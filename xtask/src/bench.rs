@@ -7,12 +7,14 @@
 //! - `kubernetes` puts the load of a Kubernetes control plane on etcdd and etcd for half an hour,
 //!   and checks the guarantees on which clients rely. With `--dev` the programs are not optimized:
 //!   they build much faster, and the checks are the same.
+//! - `growth` measures one member with 1, 10 and 50 million keys.
+//! - `checks` measures how much corruption checks delay puts.
 //! - `snapshot` saves and restores 10 GiB with etcd and with etcdd.
 //! - `profile` shows where a put, or another request, spends its instructions.
 //! - `counts` shows how many system calls and similar events a request causes.
 //! - `floor` measures the cost of the layers below a request.
 //!
-//! The first three write tables, data and plots to `bench/` in the target directory, or to the
+//! The first four write tables, data and plots to `bench/` in the target directory, or to the
 //! folder that `--output` names.
 
 mod counts;
@@ -27,6 +29,7 @@ use crate::build::{finish, target};
 pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     matrix [--quick] …: compare the parts of etcdd; \
     kubernetes …: half an hour of a control plane's load; \
+    growth …: up to 50 million keys; checks …: puts during corruption checks; \
     snapshot …: save and restore a large database; \
     profile [put|get]: instructions by function; counts [put|get]: system calls and other events; \
     floor: the cost of the layers below a request";
@@ -36,7 +39,9 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
         Some((first, _)) if first == "versus" => (versus(arguments), "versus"),
         Some((first, _)) if first == "matrix" => (matrix(arguments), "matrix"),
         Some((first, rest)) if first == "kubernetes" => (kubernetes(rest), "kubernetes"),
-        Some((first, _)) if first == "snapshot" => (snapshot(arguments), "snapshot"),
+        Some((first, _)) if first == "snapshot" => (with_tools(arguments), "snapshot"),
+        Some((first, _)) if first == "checks" => (with_tools(arguments), "checks"),
+        Some((first, _)) if first == "growth" => (versus(arguments), "growth"),
         Some((first, rest)) if first == "profile" => (profile(rest), "profile"),
         Some((first, rest)) if first == "counts" => (counts(rest), "counts"),
         Some((first, [])) if first == "floor" => (floor(), "floor"),
@@ -45,6 +50,8 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
             eprintln!("       cargo xtask bench matrix [arguments of etcdd-load matrix]");
             eprintln!("       cargo xtask bench kubernetes [--dev] [arguments of etcdd-load]");
             eprintln!("       cargo xtask bench snapshot [--mebibytes=N] [--alone]");
+            eprintln!("       cargo xtask bench checks [--alone]");
+            eprintln!("       cargo xtask bench growth [--keys=N,…]");
             eprintln!("       cargo xtask bench profile [put|get|serializable-get|txn|…]");
             eprintln!("       cargo xtask bench counts [put|get|… [PROGRAM]]");
             eprintln!("       cargo xtask bench floor");
@@ -105,7 +112,7 @@ fn load(programs: &Path, arguments: &[String], folder: &Path) -> Result<(), Stri
     finish(&mut load)
 }
 
-fn snapshot(arguments: &[String]) -> Result<(), String> {
+fn with_tools(arguments: &[String]) -> Result<(), String> {
     build(&["etcdd-load", "etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], &[])?;
     finish(Command::new(target()?.join("release/etcdd-load")).args(arguments))
 }

@@ -32,8 +32,10 @@
 //!
 //! [`Load`], then [`run`]. The module `wire` explains how requests are sent at a low cost.
 
+pub mod checks;
 mod closed;
 mod fill;
+pub mod growth;
 mod histogram;
 pub mod kubernetes;
 mod lease;

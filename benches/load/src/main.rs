@@ -70,6 +70,15 @@ usage: etcdd-load versus [OPTION]…
              --bin=[NAME=]PATH        the server to test, with etcdctl and etcdutl beside it
              --alone                  leave out etcd
              --mebibytes=N            size of the data; default: 10240
+       etcdd-load checks [--bin=[NAME=]PATH] [--alone]
+           Prints the p99 of puts to three members with and without corruption checks.
+       etcdd-load growth [OPTION]…
+           Grows one member of etcd 3.7 and one of etcdd, and measures start, memory, latencies,
+           compaction and a snapshot at each size. TMPDIR needs 400 bytes for each key.
+             --bin=[NAME=]PATH        the server to test; default: the etcdd beside this program
+             --keys=N,…               the sizes; default: 1000000,10000000,50000000
+             --reference-keys-max=N   etcd's largest size, for lack of memory; default: 10000000
+             --output=FOLDER          folder for growth.svg
        etcdd-load LOAD --endpoints=URL,… [--pids=N,…] [OPTION]…
            Sends one load to running servers, and measures the processes with these ids.
              LOAD                     fill put get serializable-get mix txn page range, with
@@ -89,6 +98,8 @@ fn main() -> ExitCode {
         Some((name, rest)) if name == "matrix" => matrix(rest),
         Some((name, rest)) if name == "kubernetes" => kubernetes(rest),
         Some((name, rest)) if name == "snapshot" => snapshot(rest),
+        Some((name, rest)) if name == "checks" => checks(rest),
+        Some((name, rest)) if name == "growth" => growth(rest),
         Some((name, rest)) => drive(name, rest),
         None => Err("a command is missing".to_owned()),
     };
@@ -162,10 +173,41 @@ fn candidate(options: Options<'_>) -> Result<String, String> {
 
 fn snapshot(arguments: &[String]) -> Result<ExitCode, String> {
     let options = Options::parse(arguments, &["--alone", "--bin", "--mebibytes"])?;
-    let mut sides = if options.has("--alone") { Vec::new() } else { vec![side("3.7")?] };
-    sides.push(side(&candidate(options)?)?);
+    let sides = beside_etcd(options)?;
     let table = load::snapshot::compare(&sides, options.number("--mebibytes", 10 << 10)?);
     print!("{}", table.map_err(|error| error.to_string())?);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// etcd, unless `--alone` is given, and the server to test.
+fn beside_etcd(options: Options<'_>) -> Result<Vec<Side>, String> {
+    let mut sides = if options.has("--alone") { Vec::new() } else { vec![side("3.7")?] };
+    sides.push(side(&candidate(options)?)?);
+    Ok(sides)
+}
+
+fn checks(arguments: &[String]) -> Result<ExitCode, String> {
+    let sides = beside_etcd(Options::parse(arguments, &["--alone", "--bin"])?)?;
+    print!("{}", load::checks::compare(&sides).map_err(|error| error.to_string())?);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn growth(arguments: &[String]) -> Result<ExitCode, String> {
+    let options =
+        Options::parse(arguments, &["--bin", "--keys", "--output", "--reference-keys-max"])?;
+    let sizes = options.numbers("--keys", vec![1_000_000, 10_000_000, 50_000_000])?;
+    if sizes.contains(&0) || !sizes.is_sorted_by(|one, next| one < next) {
+        return Err("--keys must be positive and ascend".to_owned());
+    }
+    let most = options.number("--reference-keys-max", 10_000_000)?;
+    let fewer = sizes.iter().copied().filter(|keys| *keys <= most).collect();
+    let folder = PathBuf::from(options.text("--output").ok_or("--output=FOLDER is missing")?);
+    let unwritable = |error| format!("{}: {error}", folder.display());
+    std::fs::create_dir_all(&folder).map_err(unwritable)?;
+    let sides = [(side("3.7")?, fewer), (side(&candidate(options)?)?, sizes)];
+    let (table, plot) = load::growth::compare(&sides).map_err(|error| error.to_string())?;
+    print!("{table}");
+    std::fs::write(folder.join("growth.svg"), plot).map_err(unwritable)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -354,6 +396,9 @@ fn summary(outcome: &Outcome) -> String {
         quantile(0.999),
         quantile(1.0),
     );
+    if outcome.answered_ever > 0 {
+        text += &format!("; {} in all", outcome.answered_ever);
+    }
     if outcome.servers.cpu_seconds > 0.0 {
         let memory = outcome.servers.resident_bytes >> 20;
         let cpu = outcome.cpu_per_thousand();

@@ -20,7 +20,7 @@ const VALUE_BYTES: usize = 10 << 10;
 const STEP_KEYS: usize = 1000;
 
 /// How long a server may take to start or to accept writes.
-const PATIENCE: Duration = Duration::from_secs(600);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The pause between two puts whose time is measured.
 const PUT_PAUSE: Duration = Duration::from_millis(2);
@@ -34,9 +34,9 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 /// The share of a processor below which a server has finished its work in the background.
 const IDLE_SHARE: f64 = 0.05;
 
-const MIB: f64 = 1024.0 * 1024.0;
+pub(crate) const MIB: f64 = 1024.0 * 1024.0;
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// Measures the servers one after the other. Returns a table.
 ///
@@ -120,7 +120,7 @@ fn restore(etcdutl: &Path, file: &Path, member: &Member) -> Command {
     command
 }
 
-fn wait_until_idle(pid: u32) -> Result<(), Failure> {
+pub(crate) fn wait_until_idle(pid: u32) -> Result<(), Failure> {
     loop {
         let before = Usage::of(&[pid])?.cpu_seconds;
         thread::sleep(Duration::from_secs(1));
@@ -157,7 +157,7 @@ fn run(command: &mut Command, servers: &[u32]) -> Result<Cost, Failure> {
 }
 
 /// Sends one put after the other during some work. Returns their p99 in milliseconds.
-fn with_puts<T>(
+pub(crate) fn with_puts<T>(
     mut client: Client,
     work: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(T, f64), Failure> {

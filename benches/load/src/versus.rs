@@ -25,7 +25,7 @@ use crate::watch::{Watching, watch};
 use crate::wire::Broken;
 
 /// The length of values, except for [`Trial::Put1k`].
-const VALUE_BYTES: usize = 256;
+pub(crate) const VALUE_BYTES: usize = 256;
 
 /// The length of many Kubernetes objects.
 const LARGE_VALUE_BYTES: usize = 1_024;

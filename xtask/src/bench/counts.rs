@@ -85,9 +85,10 @@ fn count_with(programs: &Path, pid: u32, load: &str, clients: u32) -> Result<Vec
     if !done.status.success() {
         return Err(format!("perf: {counted}"));
     }
-    let seconds = SECONDS.parse::<f64>().expect("the constant is a number");
-    let rate = printed.split_once(" per second").and_then(|(rate, _)| rate.parse::<f64>().ok());
-    let answered = rate.filter(|rate| *rate > 0.0).ok_or_else(|| printed.to_string())? * seconds;
+    // The count must include the warm-up, because that of `perf` does.
+    let answered =
+        printed.trim().split("; ").find_map(|part| part.strip_suffix(" in all")?.parse().ok());
+    let answered: f64 = answered.filter(|all| *all > 0.0).ok_or_else(|| printed.to_string())?;
     let of = |names: &[&str]| {
         let counts = names.iter().map(|name| {
             let line = counted.lines().find(|line| line.split(';').any(|field| field == *name));
