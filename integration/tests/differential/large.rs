@@ -1,10 +1,11 @@
-//! A script with large values and long histories. It is too long for a file, and too slow for
-//! generated scripts.
+//! A script with long keys, large values and long histories. It is too long for a file, and too
+//! slow for generated scripts.
 
 use bytes::Bytes;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, request_op,
+    LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    WatchCreateRequest, WatchRequest, request_op,
 };
 
 use crate::script::{Script, Step};
@@ -43,7 +44,38 @@ pub(crate) fn script() -> Script {
     }
     steps.push(Step::call("KV.RangeStream", &range("large/", 0)));
     steps.push(Step::call("KV.Range", &range("large/", 3)));
+    steps.extend(long_keys(first + 7));
     Script { steps, ..Script::default() }
+}
+
+/// Keys around the limits of engines that differ only in their last byte. The first put has the
+/// revision `first`.
+fn long_keys(first: i64) -> Vec<Step> {
+    const LEASE: i64 = 7;
+    let key = |len: usize, last: char| format!("long/{}{last}", "\0".repeat(len - 6));
+    let keys = [32_493, 32_494, 32_768, 32_769, 70_000]
+        .map(|len| ['c', 'a', 'b'].map(|last| key(len, last)));
+    let mut steps =
+        vec![Step::call("Lease.LeaseGrant", &LeaseGrantRequest { ttl: 3600, id: LEASE })];
+    steps.extend(keys.as_flattened().iter().map(|key| put(key, 1)));
+    for [_, _, key] in &keys {
+        let put = PutRequest {
+            key: key.clone().into(),
+            lease: LEASE,
+            prev_kv: true,
+            ..PutRequest::default()
+        };
+        steps.push(Step::call("KV.Put", &put));
+    }
+    steps.push(Step::call("Lease.LeaseRevoke", &LeaseRevokeRequest { id: LEASE }));
+    for (revision, sort_order) in [(first + 14, 0), (first + 19, 2), (0, 0)] {
+        let key = key(70_000, 'b').into();
+        let range = RangeRequest { key, revision, sort_order, ..range("long/", 12) };
+        steps.push(Step::call("KV.Range", &range));
+    }
+    steps.push(put(&key(1_400_000, 'z'), 1));
+    steps.push(Step::call("KV.Range", &range("long/", 1)));
+    steps
 }
 
 fn put(key: &str, value_len: usize) -> Step {

@@ -25,7 +25,8 @@ const PURE: &[Pure] = &[
     // `once_cell`: computes the keys that a user can access when they are first needed.
     pure("crates/core/auth", &["bytes", "once_cell"]),
     pure("crates/core/lease", &[]),
-    pure("crates/core/mvcc", &["bytes", "prost"]),
+    // `sha2`: a hash stands for the end of a long key.
+    pure("crates/core/mvcc", &["bytes", "prost", "sha2"]),
     pure("crates/core/node", &["bytes", "prost"]),
     pure("crates/core/pipeline", &["bytes"]),
     // Only its services need `std`, `tonic` and `tonic-prost`. Features turn them on.

@@ -10,10 +10,10 @@ use home::{Home, Kind, hold};
 use lsm_tree::Cache;
 
 use crate::fault;
+use crate::file::Folder;
 use crate::merging::{Merging, Room, Stop};
 use crate::pace::Leisure;
 use crate::plan::Pressing;
-use crate::file::Folder;
 use crate::runs::Size;
 use crate::tree::{Merged, Tree};
 
@@ -138,14 +138,14 @@ impl LsmBackend {
         let room = Arc::new(Room::on_disk_of(directory.to_path_buf()));
         let (stop, leisure) = (Stop::default(), Leisure::default());
         let file_bytes = options.memtable_bytes.max(FILE_BYTES_MIN);
- let merging = Merging { stop, room, leisure, file_bytes };
+        let merging = Merging { stop, room, leisure, file_bytes };
         let mut home = Home::open(directory, KIND)?;
         let cache = Arc::new(Cache::with_capacity_bytes(options.cache_bytes));
         let tree = match home.content() {
             Some(place) => Tree::open(Folder::new(place, cache.clone()), merging.clone())?,
             None => {
                 let folder = Folder::new(home.make_next()?, cache.clone());
-let tree = Tree::create(folder, merging.clone())?;
+                let tree = Tree::create(folder, merging.clone())?;
                 home.advance()?;
                 tree
             }

@@ -92,8 +92,9 @@ impl Name {
         let (path, Folder { tree, cache, descriptors, .. }) = (self.path(), &*self.folder);
         let (cache, descriptors) = (Arc::clone(cache), Some(Arc::clone(descriptors)));
         // Neither filter nor index stays in memory. The cache holds the sections that are used.
-        let recover =
-            || Table::recover(path.clone(), checksum, base, *tree, cache, descriptors, false, false);
+        let recover = || {
+            Table::recover(path.clone(), checksum, base, *tree, cache, descriptors, false, false)
+        };
         match guarded(recover) {
             Ok(Ok(table)) if table.id() == self.id => Ok(File(Arc::new((table, self)))),
             Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),

@@ -68,15 +68,15 @@
 mod bounds;
 mod engine;
 mod fault;
+mod file;
 mod manifest;
 mod memtable;
 mod merging;
-mod pace;
-mod scan;
-mod file;
 mod output;
+mod pace;
 mod plan;
 mod runs;
+mod scan;
 mod tree;
 mod view;
 

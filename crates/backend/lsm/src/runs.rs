@@ -57,7 +57,8 @@ pub(crate) fn stack<F: Extent>(files: impl IntoIterator<Item = F>) -> Vec<Vec<F>
 
 /// The files of a run that may have keys from `first` to `last`.
 pub(crate) fn overlapping(run: &[impl Extent], first: &[u8], last: &[u8]) -> Range<usize> {
-    run.partition_point(|file| file.last() < first)..run.partition_point(|file| file.first() <= last)
+    run.partition_point(|file| file.last() < first)
+        ..run.partition_point(|file| file.first() <= last)
 }
 
 /// The runs of a table, the lowest first. A file counts for the table of its last key.

@@ -9,10 +9,10 @@ use lsm_tree::{InternalValue, SeqNo, UserValue};
 
 use crate::bounds::{FLAT, Within};
 use crate::fault;
-use crate::memtable::Memtable;
-use crate::scan::Scan;
 use crate::file::{File, Folder};
+use crate::memtable::Memtable;
 use crate::plan;
+use crate::scan::Scan;
 
 /// Smaller values are copied out of their block, because copying is cheaper than sharing.
 const COPIED_BYTES_MAX: usize = 1024;

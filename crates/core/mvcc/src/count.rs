@@ -131,9 +131,9 @@ impl Reader<'_> {
     /// Counts the heads within the bounds. Returns `None` if there are more than `few`.
     fn few(&self, bounds: Bounds<'_>, few: u64) -> Result<Option<u64>, Fault> {
         let mut count = 0;
-        self.view.scan(HEADS, bounds, Direction::Ascending, Projection::Keys, &mut |_, _| {
+        scan(self.view, HEADS, bounds, (Direction::Ascending, Projection::Keys), &mut |_, _| {
             count += 1;
-            if count > few { Step::Stop } else { Step::Next }
+            Ok(if count > few { Step::Stop } else { Step::Next })
         })?;
         Ok((count <= few).then_some(count))
     }

@@ -103,9 +103,9 @@ impl Group {
             write_dead_head(key, at)
         } else {
             self.store.size += size::of_copy(record.len() as u64);
-            write_head(at, &record)
+            write_head(at, &record, self.store.fences.keys())
         };
-        self.overlay.put(HEADS, written.0, written.1);
+        self.overlay.put_folded(HEADS, written.0, written.1);
         if let Some(head) = &head {
             self.supersede(key, head);
         }

@@ -27,7 +27,9 @@ const CHUNK_FENCES: usize = if cfg!(test) { 4 } else { 64 };
 #[derive(Clone, Debug)]
 pub(crate) struct Fences {
     /// The chunks in the order of keys. No chunk is empty. The first fence starts at the empty key.
-    chunks: Vec<Arc<Chunk>>,
+    chunks: Arc<Vec<Arc<Chunk>>>,
+    /// The living keys of all chunks.
+    keys: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -100,7 +102,13 @@ impl Fences {
             fences.insert(0, Fence { start: Bytes::new(), living: 0, dead: 0 });
         }
         let chunk = |fences: &[Fence]| Arc::new(Chunk::new(fences.to_vec()));
-        Ok(Self { chunks: fences.chunks(CHUNK_FENCES).map(chunk).collect() })
+        let keys = fences.iter().map(|fence| u64::from(fence.living)).sum();
+        Ok(Self { chunks: Arc::new(fences.chunks(CHUNK_FENCES).map(chunk).collect()), keys })
+    }
+
+    /// The number of living keys.
+    pub(crate) fn keys(&self) -> u64 {
+        self.keys
     }
 
     /// The block that holds a key.
@@ -136,6 +144,10 @@ impl Fences {
         sum(a, i, self.chunks[a].fences.len()) + whole + begun
     }
 
+    fn chunk_mut(&mut self, at: usize) -> &mut Chunk {
+        Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[at])
+    }
+
     fn block_at(&self, place: (usize, usize)) -> Block<'_> {
         let fence = &self.chunks[place.0].fences[place.1];
         let (start, living) = (&fence.start, u64::from(fence.living));
@@ -146,7 +158,8 @@ impl Fences {
     /// a block that has become too large, and merges one that has become too small.
     pub(crate) fn turn(&mut self, heads: &Overlay, key: &[u8], turn: Turn) -> Result<(), Fault> {
         let at = self.find(key);
-        let chunk = Arc::make_mut(&mut self.chunks[at.0]);
+        let others = self.keys - self.chunks[at.0].living;
+        let chunk = self.chunk_mut(at.0);
         let fence = &mut chunk.fences[at.1];
         match turn {
             Turn::Born => (fence.living, chunk.living) = (fence.living + 1, chunk.living + 1),
@@ -162,6 +175,7 @@ impl Fences {
             }
         }
         let count = fence.heads();
+        self.keys = others + chunk.living;
         if count > BLOCK_HEADS_MAX {
             return self.split(heads, at);
         }
@@ -174,6 +188,9 @@ impl Fences {
 
     /// Writes the differences from `former` to the overlay.
     pub(crate) fn write(&self, former: &Self, overlay: &mut Overlay) {
+        if Arc::ptr_eq(&self.chunks, &former.chunks) {
+            return;
+        }
         // Both lists are sorted by the first keys of their blocks, so one merge compares them.
         let mut old = former.changed(self).peekable();
         let mut new = self.changed(former).peekable();
@@ -185,14 +202,14 @@ impl Fences {
             };
             if gone {
                 let fence = old.next().expect("the peeked fence exists");
-                overlay.delete(FENCES, fence.start.clone());
+                overlay.delete_folded(FENCES, &fence.start);
                 continue;
             }
             let fence = new.next().expect("the peeked fence exists");
             let same = old.next_if(|old| old.start == fence.start);
             if same != Some(fence) {
                 let counts = [fence.living.to_be_bytes(), fence.dead.to_be_bytes()].concat();
-                overlay.put(FENCES, fence.start.clone(), counts);
+                overlay.put_folded(FENCES, fence.start.clone(), counts.into());
             }
         }
     }
@@ -201,11 +218,12 @@ impl Fences {
     fn changed<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Fence> {
         // Splits and merges move chunks to other positions, so the first key is used to find the
         // chunk in `other`.
-        let shared = |chunk: &Arc<Chunk>| {
-            let (at, _) = other.find(&chunk.fences[0].start);
-            Arc::ptr_eq(chunk, &other.chunks[at])
-        };
-        self.chunks.iter().filter(move |chunk| !shared(chunk)).flat_map(|chunk| &chunk.fences)
+        let is_at =
+            |chunk, at: usize| other.chunks.get(at).is_some_and(|it| Arc::ptr_eq(chunk, it));
+        let changed = self.chunks.iter().enumerate().filter(move |&(at, chunk)| {
+            !is_at(chunk, at) && !is_at(chunk, other.find(&chunk.fences[0].start).0)
+        });
+        changed.flat_map(|(_, chunk)| &chunk.fences)
     }
 
     /// The positions of the chunk and of the fence that a key belongs to.
@@ -240,14 +258,14 @@ impl Fences {
         if seen != fence.heads() {
             return Err(damaged(FENCES, "a block has another number of keys than its fence says"));
         }
-        let chunk = Arc::make_mut(&mut self.chunks[at.0]);
+        let chunk = self.chunk_mut(at.0);
         let [low, high] = halves;
         (chunk.fences[at.1].living, chunk.fences[at.1].dead) = low;
         chunk.fences.insert(at.1 + 1, Fence { start: middle, living: high.0, dead: high.1 });
         if chunk.fences.len() > CHUNK_FENCES {
             let upper = chunk.fences.split_off(CHUNK_FENCES / 2);
             *chunk = Chunk::new(core::mem::take(&mut chunk.fences));
-            self.chunks.insert(at.0 + 1, Arc::new(Chunk::new(upper)));
+            Arc::make_mut(&mut self.chunks).insert(at.0 + 1, Arc::new(Chunk::new(upper)));
         }
         Ok(())
     }
@@ -264,7 +282,7 @@ impl Fences {
         if heads > BLOCK_HEADS_MAX / 2 {
             return;
         }
-        let chunk = Arc::make_mut(&mut self.chunks[at.0]);
+        let chunk = self.chunk_mut(at.0);
         let gone = chunk.fences.remove(at.1);
         let left = &mut chunk.fences[at.1 - 1];
         (left.living, left.dead) = (left.living + gone.living, left.dead + gone.dead);
@@ -275,7 +293,7 @@ impl Fences {
     fn drop_empty_chunk(&mut self, chunk: usize) {
         let fences = &self.chunks[chunk].fences;
         if chunk > 0 && fences.len() == 1 && fences[0].heads() == 0 {
-            self.chunks.remove(chunk);
+            Arc::make_mut(&mut self.chunks).remove(chunk);
         }
     }
 }

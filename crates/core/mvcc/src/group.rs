@@ -21,8 +21,8 @@ use crate::size;
 use crate::store::{Snapshot, Store};
 use crate::tables::scan;
 use crate::tables::{
-    COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, Head, KEY_BYTES_MAX, KEYSPACE, Life, REVISIONS,
-    SIZE, history_key, history_value, write_dead_head, write_head, write_version,
+    COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, Head, KEYSPACE, Life, REVISIONS, SIZE, history_key,
+    history_value, write_dead_head, write_head, write_version,
 };
 
 /// Commands that are written and published together. Each command sees the changes of those before
@@ -130,7 +130,6 @@ impl Group {
         lease: LeaseId,
     ) -> Result<Option<Former>, Fault> {
         assert!(!key.is_empty(), "a key must not be empty");
-        assert!(key.len() <= KEY_BYTES_MAX, "a key of {} bytes is too long", key.len());
         self.operations.puts += 1;
         self.operations.put_bytes += (key.len() + value.len()) as u64;
         let at = self.next_place();
@@ -149,7 +148,8 @@ impl Group {
         self.overlay.put(REVISIONS, place, version);
         let bytes = record.len() as u64;
         self.store.size += size::of_version(key.len(), bytes) + size::of_copy(bytes);
-        self.write_head(key, Head { at, life: Some(life), bytes }, write_head(at, &record));
+        let written = write_head(at, &record, self.store.fences.keys());
+        self.write_head(key, Head { at, life: Some(life), bytes }, written);
         if let Some(head) = &head {
             self.supersede(key, head);
         }
@@ -209,7 +209,6 @@ impl Group {
         let revision = self.newest();
         assert!(revision > self.store.revision, "a change must raise the revision");
         self.store.revision = revision;
-        self.overlay.put(KEYSPACE, CURRENT, revision.0.to_be_bytes().to_vec());
         Some(Arc::new(Changes { revision, events: mem::take(&mut self.events) }))
     }
 
@@ -239,6 +238,9 @@ impl Group {
         assert!(self.events.is_empty(), "the last command was not ended");
         self.store.fences.write(&self.former.fences, &mut self.overlay);
         self.store.lately.seal(self.store.revision);
+        if self.store.revision != self.former.revision {
+            self.overlay.put(KEYSPACE, CURRENT, self.store.revision.0.to_be_bytes().to_vec());
+        }
         let size = size::encode(&self.store);
         if size != size::encode(&self.former) {
             self.overlay.put(KEYSPACE, SIZE, size.to_vec());
@@ -289,13 +291,13 @@ impl Group {
         if head.lives() || !planted!(DeadHeadLives) {
             self.heads.note(key, head);
         }
-        self.overlay.put(HEADS, written.0, written.1);
+        self.overlay.put_folded(HEADS, written.0, written.1);
     }
 
     /// Removes the head of a deleted key, because a compaction has removed its tombstone.
     pub(crate) fn bury(&mut self, key: &Bytes) -> Result<(), Fault> {
         self.heads.forget(key);
-        self.overlay.delete(HEADS, key.clone());
+        self.overlay.delete_folded(HEADS, key);
         self.store.fences.turn(&self.overlay, key, Turn::Buried)
     }
 

@@ -5,15 +5,7 @@ use core::ops::Bound;
 use backend::Bounds;
 use bytes::Bytes;
 
-use crate::tables::KEY_BYTES_MAX;
-
 /// An interval of keys, constructed from the fields of etcd's requests.
-///
-/// # Invariants
-///
-/// - Neither start nor end is longer than [`KEY_BYTES_MAX`] plus one byte. Requests may contain
-///   longer bounds, which engines do not accept as keys. No stored key is that long, so the bytes
-///   after the limit make no difference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interval {
     start: Bytes,
@@ -39,15 +31,15 @@ impl Interval {
         let end = match &range_end[..] {
             [] => End::Single,
             [0] => End::Open,
-            _ => End::Before(curtailed(range_end)),
+            _ => End::Before(range_end),
         };
-        Self { start: curtailed(key), end }
+        Self { start: key, end }
     }
 
     /// An interval of one key.
     #[must_use]
     pub fn single(key: Bytes) -> Self {
-        Self { start: curtailed(key), end: End::Single }
+        Self { start: key, end: End::Single }
     }
 
     /// The interval of all keys.
@@ -71,7 +63,7 @@ impl Interval {
     /// The rest of the interval from a key on that is in it. An interval of one key remains one.
     #[must_use]
     pub fn from(&self, key: Bytes) -> Self {
-        Self { start: curtailed(key), end: self.end.clone() }
+        Self { start: key, end: self.end.clone() }
     }
 
     /// Whether the interval contains the key.
@@ -94,11 +86,4 @@ impl Interval {
         };
         (Bound::Included(&self.start[..]), end)
     }
-}
-
-/// Cuts a bound to the length that can make a difference. A bound longer than any key stays longer
-/// than any key, so it still sorts after its own prefixes and equals no key.
-fn curtailed(mut bound: Bytes) -> Bytes {
-    bound.truncate(KEY_BYTES_MAX + 1);
-    bound
 }

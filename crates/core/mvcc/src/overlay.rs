@@ -223,7 +223,7 @@ fn between<'a>(changes: &'a Changes, bounds: Bounds<'_>, direction: Direction) -
 }
 
 /// Whether a scan in this direction visits `one` before `other`.
-fn is_before(direction: Direction, one: &[u8], other: &[u8]) -> bool {
+pub(crate) fn is_before(direction: Direction, one: &[u8], other: &[u8]) -> bool {
     match direction {
         Direction::Ascending => one < other,
         Direction::Descending => one > other,

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use units::{LeaseId, Revision};
 
 use crate::arena::Arena;
+use crate::folded::Unfolded;
 use crate::heads::Heads;
 use crate::interval::Interval;
 use crate::record::{Meta, Record};
@@ -126,7 +127,7 @@ impl<'a> Reader<'a> {
         let (head, whole) = match self.remembered(key) {
             Some(head) => (head, None),
             None => {
-                let Some(value) = self.view.get(HEADS, key)? else {
+                let Some(value) = Unfolded(self.view).get(HEADS, key)? else {
                     return Ok(None);
                 };
                 let (head, whole) = read_head(&value)?;
@@ -248,7 +249,7 @@ impl<'a> Reader<'a> {
         if let Some(head) = self.remembered(key) {
             return Ok(Some(head));
         }
-        self.view.get(HEADS, key)?.map(|value| Head::read(&value)).transpose()
+        Unfolded(self.view).get(HEADS, key)?.map(|value| Head::read(&value)).transpose()
     }
 
     fn remembered(&self, key: &[u8]) -> Option<Head> {

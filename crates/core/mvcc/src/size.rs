@@ -18,9 +18,7 @@ use backend::{Direction, Fault, Projection, Step, View};
 
 use crate::store::Store;
 use crate::tables::scan;
-use crate::tables::{
-    HEAD_BYTES_MAX, HEADS, KEYSPACE, REVISIONS, SIZE, Version, damaged, read_head,
-};
+use crate::tables::{HEAD_BYTES_MAX, HEADS, Head, KEYSPACE, REVISIONS, SIZE, Version, damaged};
 
 /// The bytes of a version besides its `KeyValue` and its key: the links, and the revision in
 /// `revisions` and in `history` or `heads`.
@@ -32,7 +30,7 @@ pub(crate) fn of_version(key_bytes: usize, record_bytes: u64) -> u64 {
 }
 
 /// The bytes of the copy of a living key's newest version in `heads`, which holds small records as
-/// a whole.
+/// a whole. The copy also counts if a large store omits it, so that all versions get one size.
 pub(crate) fn of_copy(record_bytes: u64) -> u64 {
     if record_bytes <= HEAD_BYTES_MAX as u64 { record_bytes } else { 0 }
 }
@@ -79,7 +77,7 @@ fn count(view: &dyn View) -> Result<u64, Fault> {
         Ok(Step::Next)
     })?;
     scan(view, HEADS, every, how, &mut |_, value| {
-        size += read_head(value)?.1.map_or(0, |whole| of_copy(whole.record.len() as u64));
+        size += of_copy(Head::read(value)?.bytes);
         Ok(Step::Next)
     })?;
     Ok(size)

@@ -3,7 +3,7 @@
 //! ```text
 //!   revisions   main u64 BE · sub u32 BE     → flags · previous main · previous sub · KeyValue
 //!   heads       the key                      → kind · sub · …
-//!                   whole: the KeyValue                       (up to HEAD_BYTES_MAX)
+//!                   whole: the KeyValue                       (small records of small stores)
 //!                   short: main · create · version · lease · length of the KeyValue
 //!                          (the KeyValue is in `revisions`)
 //!                   dead:  main of the tombstone
@@ -21,6 +21,9 @@
 //! version's `KeyValue`, so that a compaction knows how many bytes it frees without reading that
 //! version. Data of format 1 has 0 there, and no length in short heads: the length is then unknown.
 //!
+//! Long keys are folded in `heads` and `fences` (`folded.rs`), and replaced by their SHA-256 in
+//! `history`, where only the order of one key's versions matters.
+//!
 //! A dead head stays until a compaction removes its tombstone. So a scan of `heads` visits every
 //! key that exists at any revision that is not compacted.
 
@@ -29,8 +32,10 @@ use alloc::vec::Vec;
 
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
+use sha2::{Digest, Sha256};
 use units::{LeaseId, Revision};
 
+use crate::folded::Unfolded;
 use crate::record::{KeyValue, Meta, Record, read_varint, varint_len, write_varint};
 use crate::revision::{REVISION_KEY_BYTES, RevisionKey};
 
@@ -57,10 +62,10 @@ pub(crate) const COMPACT_FINISHED: &[u8] = b"compact-finished";
 /// In [`KEYSPACE`]: the size of data and history; see `size.rs`.
 pub(crate) const SIZE: &[u8] = b"size";
 
-/// The length of the longest key that can be stored. `history` stores a key with every zero byte
-/// escaped, and a revision after it; the result must fit into a key of every engine, even if all
-/// bytes are zero. etcd has no limit for keys, only one for the whole request.
-pub const KEY_BYTES_MAX: usize =
+/// The length of the longest key that the first release can store. `history` stores it with every
+/// zero byte escaped, and a revision after it. The result fits into a key of every engine, even if
+/// all bytes are zero.
+pub const PLAIN_KEY_BYTES_MAX: usize =
     (backend::KEY_BYTES_MAX - KEY_END.len() - REVISION_KEY_BYTES) / ESCAPED_ZERO.len();
 
 /// Records up to this size are also stored in the head, so that a get reads the engine once. For a
@@ -75,6 +80,11 @@ pub const KEY_BYTES_MAX: usize =
 /// the engine became cheaper, this limit could be lower.
 pub(crate) const HEAD_BYTES_MAX: usize = 512;
 
+/// From this many keys on, new heads are short, so the copies take at most 64 MiB. That is the size
+/// of the default engine's cache. In a larger store, they would double the disk space and the work
+/// of merges. Small in tests, so that both kinds of heads are common there.
+const WHOLE_HEADS_MAX: u64 = if cfg!(test) { 12 } else { 128 << 10 };
+
 const WHOLE: u8 = 0;
 const DEAD: u8 = 2;
 // 1 is reserved: an earlier format used it for a short head with a record.
@@ -88,6 +98,9 @@ const KEY_END: [u8; 2] = [0x00, 0x01];
 /// Replaces a zero byte of a key, so that no escaped key is a prefix of another and the order of
 /// keys is kept.
 const ESCAPED_ZERO: [u8; 2] = [0x00, 0xff];
+
+/// Begins the hash of a long key. No escaped key begins like this.
+const HASHED: [u8; 2] = [0x00, 0x02];
 
 /// The fault for a malformed record.
 pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {
@@ -246,9 +259,10 @@ pub(crate) fn read_head(value: &[u8]) -> Result<(Head, Option<Whole<'_>>), Fault
     read().ok_or_else(|| damaged(HEADS, "a head is malformed"))
 }
 
-/// Encodes the entry of a living key in `heads`. Returns the key and the value of the entry.
-pub(crate) fn write_head(at: RevisionKey, record: &KeyValue<'_>) -> (Bytes, Bytes) {
-    if record.len() > HEAD_BYTES_MAX {
+/// Encodes the entry of a living key in `heads`, in a store with this many living keys. Returns the
+/// key and the value of the entry.
+pub(crate) fn write_head(at: RevisionKey, record: &KeyValue<'_>, keys: u64) -> (Bytes, Bytes) {
+    if record.len() > HEAD_BYTES_MAX || keys >= WHOLE_HEADS_MAX {
         let numbers = [
             record.modified.0.cast_unsigned(),
             record.create.0.cast_unsigned(),
@@ -309,6 +323,9 @@ pub(crate) fn history_revision(bytes: &[u8]) -> Result<RevisionKey, Fault> {
 }
 
 fn escaped(key: &[u8]) -> Vec<u8> {
+    if key.len() > PLAIN_KEY_BYTES_MAX {
+        return [&HASHED[..], &Sha256::digest(key)[..]].concat();
+    }
     let mut bytes = Vec::with_capacity(key.len() + KEY_END.len() + REVISION_KEY_BYTES);
     for byte in key {
         match byte {
@@ -331,6 +348,19 @@ pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<Step, Fa
 /// Like [`View::scan`], but with a visitor that can fail. The first fault stops the scan, which
 /// returns it.
 pub(crate) fn scan(
+    view: &dyn View,
+    table: Table,
+    bounds: Bounds<'_>,
+    how: (Direction, Projection),
+    visit: Visitor<'_>,
+) -> Result<(), Fault> {
+    let unfolded = Unfolded(view);
+    let is_folded = [HEADS.id, FENCES.id].contains(&table.id);
+    scan_stored(if is_folded { &unfolded } else { view }, table, bounds, how, visit)
+}
+
+/// Like [`scan`], but leaves long keys folded.
+pub(crate) fn scan_stored(
     view: &dyn View,
     table: Table,
     bounds: Bounds<'_>,

@@ -16,9 +16,6 @@ pub enum Invalid {
     EmptyKey,
     /// An operation of a transaction is empty. etcd answers "key not found".
     EmptyOperation,
-    /// A key is longer than [`mvcc::KEY_BYTES_MAX`]. etcd accepts such keys. Here the request
-    /// counts as too large.
-    KeyTooLong,
     /// The request contains a lease and asks to ignore it.
     LeaseProvided,
     /// The sort order or the sort target is unknown.
@@ -35,7 +32,6 @@ impl fmt::Display for Invalid {
             Self::DuplicateKey => "a key is changed twice",
             Self::EmptyKey => "the key is missing",
             Self::EmptyOperation => "an operation is empty",
-            Self::KeyTooLong => "a key is too long",
             Self::LeaseProvided => "the request contains a lease and asks to ignore it",
             Self::SortOption => "the sort order or the sort target is unknown",
             Self::TooManyOperations => "the transaction has too many comparisons or operations",
@@ -64,13 +60,10 @@ pub fn range(request: &RangeRequest) -> Result<(), Invalid> {
 ///
 /// # Errors
 ///
-/// The key is missing or too long, or the request contains a value or a lease and asks to ignore
-/// it.
+/// The key is missing, or the request contains a value or a lease and asks to ignore it.
 pub fn put(request: &PutRequest) -> Result<(), Invalid> {
     if request.key.is_empty() {
         Err(Invalid::EmptyKey)
-    } else if request.key.len() > mvcc::KEY_BYTES_MAX {
-        Err(Invalid::KeyTooLong)
     } else if request.ignore_value && !request.value.is_empty() {
         Err(Invalid::ValueProvided)
     } else if request.ignore_lease && request.lease != 0 {

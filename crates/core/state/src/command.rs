@@ -17,7 +17,7 @@ use crate::alarm::{self, Alarms};
 use crate::downgrade;
 use crate::keys::{check_put, delete_range, put, revision};
 use crate::level::Version;
-use crate::level::{Common, Level, needed_by};
+use crate::level::{Common, Level, known_from};
 use crate::machine::Config;
 use crate::management::{Managed, TokenChange, is_about_users};
 use crate::members::{Members, apply_attributes};
@@ -74,7 +74,7 @@ impl Work<'_> {
     fn chain(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
         // Members of the first release skip commands that they do not know. Until the cluster
         // reaches the command's level, all members must do the same.
-        if needed_by(command) > self.level {
+        if known_from(command) > self.level {
             return Ok(Err(Refusal::Unsupported));
         }
         if let Err(refusal) = self.gate(command) {

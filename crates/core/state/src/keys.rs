@@ -27,8 +27,7 @@ pub(crate) fn check_put(
 
 /// Checks the length of the key again, because other members may propose a put without checking it.
 fn check_key(request: &PutRequest) -> Result<(), Refusal> {
-    let fits = (1..=mvcc::KEY_BYTES_MAX).contains(&request.key.len());
-    if fits { Ok(()) } else { Err(Refusal::KeyLength) }
+    if request.key.is_empty() { Err(Refusal::KeyLength) } else { Ok(()) }
 }
 
 fn check_lease(lessor: &Lessor, request: &PutRequest) -> Result<(), Refusal> {
@@ -102,10 +101,10 @@ pub(crate) fn attach(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseI
         return;
     }
     if from != LeaseId::NONE && !planted!(LeaseKeyStays) {
-        tables.delete(LEASE_KEYS, lease_key_key(from, key));
+        tables.delete_folded(LEASE_KEYS, &lease_key_key(from, key));
     }
     if to != LeaseId::NONE {
-        tables.put(LEASE_KEYS, lease_key_key(to, key), Bytes::new());
+        tables.put_folded(LEASE_KEYS, lease_key_key(to, key).into(), Bytes::new());
     }
 }
 

@@ -11,6 +11,7 @@
 //!   1   levels, and `downgrade_version_test`
 //!   2   users and roles
 //!   3   downgrades
+//!   4   keys of any length
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -24,6 +25,8 @@ use core::str::FromStr;
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{PutRequest, TxnRequest};
 use units::planted;
 
 use crate::Command;
@@ -59,7 +62,7 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
 }
 
 impl fmt::Display for Level {
@@ -130,6 +133,26 @@ impl Published {
 /// The lowest level at which the command can be used.
 #[must_use]
 pub fn needed_by(command: &Command) -> Level {
+    let is_long = command.put.as_ref().is_some_and(has_long_key)
+        || command.txn.as_ref().is_some_and(puts_long_key);
+    if is_long { Level(4) } else { known_from(command) }
+}
+
+fn has_long_key(put: &PutRequest) -> bool {
+    put.key.len() > mvcc::PLAIN_KEY_BYTES_MAX
+}
+
+fn puts_long_key(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
+        Some(Request::RequestPut(put)) => has_long_key(put),
+        Some(Request::RequestTxn(txn)) => puts_long_key(txn),
+        _ => false,
+    })
+}
+
+/// The level below which members skip the command. Long keys are never skipped: no member proposes
+/// one too early, and the log of a converted etcd can contain them at any level.
+pub(crate) fn known_from(command: &Command) -> Level {
     if command.downgrade_version_test.is_some() {
         Level(1)
     } else if is_about_users(command) {

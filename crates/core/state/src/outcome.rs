@@ -67,7 +67,7 @@ pub enum Refusal {
     Corrupt,
     /// The revision is higher than the newest.
     Future,
-    /// The key is empty, or longer than [`mvcc::KEY_BYTES_MAX`].
+    /// The key is empty.
     KeyLength,
     /// The key whose value or lease is to be kept does not exist.
     KeyNotFound,
@@ -105,7 +105,7 @@ impl fmt::Display for Refusal {
             Self::Compacted => "the revision has been compacted",
             Self::Corrupt => "an alarm says that the cluster's data is corrupt",
             Self::Future => "the revision is higher than the newest",
-            Self::KeyLength => "the key is empty or too long",
+            Self::KeyLength => "the key is empty",
             Self::KeyNotFound => "the key does not exist",
             Self::LastVoter => "the last voter cannot be removed",
             Self::LeaseExists => "the lease already exists",

@@ -4,7 +4,7 @@
 //!   meta             "applied"      → term u64 BE · index u64 BE
 //!                    "conf-state"   → raftpb.ConfState
 //!   leases           id u64 BE      → leasepb.Lease, as in etcd's file
-//!   lease-keys       id u64 BE · key → empty
+//!   lease-keys       id u64 BE · key → empty; long keys are folded
 //!   alarms           etcdserverpb.AlarmMember → empty, as in etcd's file
 //!   cluster          "clusterVersion" → text, as in etcd's file
 //!                    "downgrade"    → JSON, as in etcd's file
@@ -157,6 +157,7 @@ pub(crate) fn lease_keys(view: &dyn View, id: LeaseId) -> Result<Vec<Bytes>, Fau
         Bound::Included(&start[..]),
         end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..])),
     );
+    let view = mvcc::Unfolded(view);
     view.scan(LEASE_KEYS, bounds, Direction::Ascending, Projection::Keys, &mut |key, _| {
         keys.push(Bytes::copy_from_slice(&key[start.len()..]));
         Step::Next

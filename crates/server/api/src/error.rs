@@ -168,7 +168,6 @@ pub(crate) fn of_invalid(invalid: Invalid) -> Status {
         // etcd's text for an operation without content.
         Invalid::EmptyOperation => key_not_found(),
         // etcd accepts such a key.
-        Invalid::KeyTooLong => request_too_large(),
         Invalid::LeaseProvided => lease_provided(),
         Invalid::SortOption => invalid_sort_option(),
         Invalid::TooManyOperations => too_many_operations(),

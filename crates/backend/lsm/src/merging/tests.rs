@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use super::{MORE_BYTES, Merging, Room, Stop};
 use crate::file::Folder;
-use crate::plan::Pressing;
 use crate::pace::Leisure;
+use crate::plan::Pressing;
 use crate::tree::{Merged, Tree};
 
 /// Larger than everything that a test writes, so that only the number of files triggers merges.
@@ -42,7 +42,8 @@ impl Disk {
         let (stop, leisure) = (Stop::default(), Leisure::default());
         let merging = Merging { stop, room, leisure, file_bytes: FILE_BYTES };
         let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
-        let tree = Tree::create(Folder::new(Place::new(holder.path().join("tree")), cache), merging);
+        let tree =
+            Tree::create(Folder::new(Place::new(holder.path().join("tree")), cache), merging);
         let this = Self { tree: tree.expect("the tree is created"), holder, looks };
         for round in 0..FLUSHES {
             this.write(round);
@@ -118,7 +119,11 @@ fn a_merge_that_was_in_vain_is_begun_again_when_there_is_more_room() {
     disk.will_find(&[5, 0]);
     assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom));
     disk.will_find(&[4 + MORE_BYTES]);
-    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom), "there is not enough additional space");
+    assert_eq!(
+        disk.tree.merge(Pressing::Usual),
+        Ok(Merged::NoRoom),
+        "there is not enough additional space"
+    );
     disk.will_find(&[5 + MORE_BYTES]);
     assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::Some));
     disk.check(FLUSHES - 1);

@@ -9,10 +9,10 @@ use home::Place;
 use lsm_tree::Cache;
 use tempfile::TempDir;
 
-use crate::merging::{Merging, Room, Stop};
 use crate::file::Folder;
-use crate::plan::Pressing;
+use crate::merging::{Merging, Room, Stop};
 use crate::pace::Leisure;
+use crate::plan::Pressing;
 use crate::tree::{Merged, Tree};
 use crate::view::LsmView;
 
@@ -55,7 +55,8 @@ impl World {
         let (stop, leisure) = (Stop::default(), Leisure::default());
         let merging = Merging { stop, room, leisure, file_bytes: FILE_BYTES };
         let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
-        let tree = Tree::create(Folder::new(Place::new(holder.path().join("tree")), cache), merging);
+        let tree =
+            Tree::create(Folder::new(Place::new(holder.path().join("tree")), cache), merging);
         let tree = tree.expect("the tree is created");
         Self { tree, models: Default::default(), random: Random(seed), holder }
     }

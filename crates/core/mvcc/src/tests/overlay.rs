@@ -1,4 +1,4 @@
-//! An overlay reads like the engine after its batch is written.
+//! An overlay reads like the engine after its batch is written, and folded keys like plain ones.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,7 +7,7 @@ use core::ops::Bound;
 use backend::{Backend, Batch, Direction, MemBackend, MemDisk, Projection, Step, Table, View};
 
 use super::model::Dice;
-use crate::Overlay;
+use crate::{Overlay, Unfolded};
 
 const TABLE: Table = Table { id: 9, name: "test" };
 
@@ -33,18 +33,43 @@ fn an_overlay_reads_as_the_view_after_its_batch() {
             }
         }
         backend.write(twin.into_batch()).expect("no faults");
-        for _ in 0..20 {
-            let bounds = (bound(&mut dice), bound(&mut dice));
-            let direction =
-                [Direction::Ascending, Direction::Descending][usize::from(dice.roll(2) == 0)];
-            let projection =
-                [Projection::Keys, Projection::Records][usize::from(dice.roll(2) == 0)];
-            let walk = dice.roll(1 << 40);
-            let look = |view: &dyn View| walked(view, &bounds, (direction, projection), Dice(walk));
-            assert_eq!(look(&overlay), look(backend.view().as_ref()), "seed {seed}");
-            let key = dice.key();
-            assert_eq!(overlay.get(TABLE, &key), backend.view().get(TABLE, &key));
+        compare(&overlay, &*backend.view(), &mut dice, seed);
+    }
+}
+
+#[test]
+fn folded_keys_read_like_plain_ones() {
+    for seed in 0..100 {
+        let mut dice = Dice(seed);
+        let empty = MemBackend::open(&MemDisk::new()).expect("the disk is new").view();
+        let (mut folded, mut plain) = (Overlay::new(empty.clone()), Overlay::new(empty));
+        for _ in 0..dice.roll(120) {
+            let key =
+                [dice.key(), if dice.roll(2) == 0 { dice.key() } else { Vec::new() }].concat();
+            if dice.roll(4) == 0 {
+                folded.delete_folded(TABLE, &key);
+                plain.delete(TABLE, key);
+            } else {
+                let value = b"value".repeat(usize::try_from(dice.roll(20)).expect("small"));
+                folded.put_folded(TABLE, key.clone().into(), value.clone().into());
+                plain.put(TABLE, key, value);
+            }
         }
+        compare(&Unfolded(&folded), &plain, &mut dice, seed);
+    }
+}
+
+fn compare(one: &dyn View, other: &dyn View, dice: &mut Dice, seed: u64) {
+    for _ in 0..20 {
+        let bounds = (bound(dice), bound(dice));
+        let direction =
+            [Direction::Ascending, Direction::Descending][usize::from(dice.roll(2) == 0)];
+        let projection = [Projection::Keys, Projection::Records][usize::from(dice.roll(2) == 0)];
+        let walk = dice.roll(1 << 40);
+        let look = |view: &dyn View| walked(view, &bounds, (direction, projection), Dice(walk));
+        assert_eq!(look(one), look(other), "seed {seed}");
+        let key = dice.key();
+        assert_eq!(one.get(TABLE, &key), other.get(TABLE, &key));
     }
 }
 

@@ -139,7 +139,7 @@ fn check_memory(world: &World) {
 /// The cached heads equal those in the engine.
 fn check_heads(world: &World) {
     for (key, head) in world.heads.all() {
-        let value = world.snapshot.view().get(HEADS, key).expect("no faults");
+        let value = crate::Unfolded(&**world.snapshot.view()).get(HEADS, key).expect("no faults");
         let said = Head::read(&value.expect("a cached head exists")).expect("a head is valid");
         assert_eq!(said, head, "{key:?}");
     }

@@ -18,7 +18,7 @@ use core::{fmt, mem};
 
 use backend::{Backend, Fault, Records, Table};
 use bytes::Bytes;
-use mvcc::{Group, Heads, KEY_BYTES_MAX, Overlay, RevisionKey, Snapshot, Stored};
+use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
@@ -226,15 +226,6 @@ impl Loading<'_, '_> {
                 return Err(self.file.damaged(KEY, &place, "its position is not after the last"));
             }
             let key = stored.record.as_ref().map(mvcc::Record::key).unwrap_or_default();
-            if key.len() > KEY_BYTES_MAX {
-                let what = format!(
-                    "etcdd supports keys of up to {KEY_BYTES_MAX} bytes, and \"{}…\" has {}; \
-                     delete it, and compact the history",
-                    key[..64].escape_ascii(),
-                    key.len()
-                );
-                return Err(self.file.damaged(KEY, &place, what));
-            }
             let Some(inserted) = self.group.insert(&stored)? else { continue };
             let living = stored.record.filter(|_| !stored.tombstone);
             let lease = living.map_or(LeaseId::NONE, |record| record.meta.lease);

@@ -148,12 +148,14 @@ fn changed_records_are_found_and_cause_no_panic() {
 }
 
 #[test]
-fn a_key_that_is_too_long_is_named() {
-    let mut world = World::new();
-    world.put("short", "");
-    let mut buckets = dumped(&world);
-    let long = KeyValue { key: "x".repeat(40_000).into(), mod_revision: 2, ..KeyValue::default() };
-    buckets.get_mut(KEY).expect("there is a key")[0].1 = long.encode_to_vec().into();
-    let error = loaded(&buckets).err().expect("the key is too long").to_string();
-    assert!(error.contains("revision 2") && error.contains("xx…\" has 40000"), "{error}");
+fn a_long_key_is_loaded() {
+    let (mut world, long) = (World::new(), "x".repeat(70_000));
+    world.put(&long, "1");
+    world.put(&long, "2");
+    let copy = loaded(&dumped(&world)).expect("the file is valid");
+    for (revision, value) in [(2, "1"), (3, "2")] {
+        let found =
+            copy.published().snapshot.reader().get(long.as_bytes(), units::Revision(revision));
+        assert_eq!(found.expect("no faults").expect("the key exists").value(), value);
+    }
 }

@@ -9,7 +9,7 @@ use units::{EntryKind, Index, Revision};
 
 use super::world::{World, all, bytes, delete, op, put, range};
 use crate::check::{self, Invalid};
-use crate::{Command, Outcome, Refusal};
+use crate::{Command, Level, Outcome, Refusal, needed_by};
 
 #[test]
 fn kv_4_p1_what_is_wrong_with_a_put() {
@@ -20,10 +20,6 @@ fn kv_4_p1_what_is_wrong_with_a_put() {
     let keeps_lease = |lease| PutRequest { ignore_lease: true, lease, ..put("k", "v") };
     assert_eq!(check::put(&keeps_lease(5)), Err(Invalid::LeaseProvided));
     assert_eq!(check::put(&keeps_lease(0)), Ok(()));
-    let long = "k".repeat(mvcc::KEY_BYTES_MAX + 1);
-    assert_eq!(check::put(&put(&long, "")), Err(Invalid::KeyTooLong));
-    assert_eq!(check::put(&put(&long[1..], "")), Ok(()));
-    assert_eq!(check::delete_range(&delete("", "z")), Err(Invalid::EmptyKey));
 }
 
 #[test]
@@ -226,4 +222,15 @@ fn what_is_asked_for_may_be_longer_than_any_key() {
     assert_eq!(deleted(&mut world, &endless, "\0"), 2);
     assert_eq!(world.keys(), ["a"]);
     assert_eq!(world.restart(0).keys(), ["a"]);
+}
+
+#[test]
+fn long_keys_need_their_level_wherever_they_are_put() {
+    let long = "k".repeat(mvcc::PLAIN_KEY_BYTES_MAX + 1);
+    for (key, level) in [(&long[1..], Level::FIRST), (&long, Level(4))] {
+        let inner = TxnRequest { failure: vec![op(put(key, ""))], ..TxnRequest::default() };
+        let txn = TxnRequest { success: vec![op(inner)], ..TxnRequest::default() };
+        assert_eq!(needed_by(&Command { txn: Some(txn), ..Command::default() }), level);
+        assert_eq!(needed_by(&Command { put: Some(put(key, "")), ..Command::default() }), level);
+    }
 }

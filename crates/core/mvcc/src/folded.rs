@@ -1,0 +1,201 @@
+//! Tables whose keys can be longer than an engine allows.
+//!
+//! ```text
+//!   a short key    key                                → value
+//!   a long key     its beginning · SHA-256 of its end → length of its end · its end · value
+//! ```
+//!
+//! Long keys with the same beginning are neighbours in the engine, but in random order. A scan that
+//! reaches them sorts them.
+
+use alloc::borrow::Cow;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::{Bound, RangeBounds};
+
+use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+use crate::overlay::{Overlay, is_before};
+use crate::record::{read_varint, write_varint};
+use crate::tables::{damaged, scan_stored};
+
+/// The length of the longest short key. Released versions store only short keys in these tables.
+/// Small in tests, so that long keys are common there.
+const BEGINNING_BYTES: usize = if cfg!(test) { 2 } else { 32 << 10 };
+
+/// The bytes that a scan sorts at once. If there are more, it reads them several times.
+const SORTED_BYTES_MAX: usize = if cfg!(test) { 200 } else { 16 << 20 };
+
+/// The memory of a sorted record besides its key and value.
+const SORTED_OVERHEAD: usize = 64;
+
+/// Reads tables that were written with [`Overlay::put_folded`].
+pub struct Unfolded<'a>(pub &'a dyn View);
+
+impl Overlay {
+    /// Sets the value of a key of any length.
+    pub fn put_folded(&mut self, table: Table, key: Bytes, value: Bytes) {
+        let Cow::Owned(folded) = fold(&key) else { return self.put(table, key, value) };
+        let (end, mut length) = (&key[BEGINNING_BYTES..], Vec::new());
+        write_varint(&mut length, end.len() as u64);
+        self.put(table, folded, [&length, end, &value].concat());
+    }
+
+    /// Deletes a key of any length.
+    pub fn delete_folded(&mut self, table: Table, key: &[u8]) {
+        self.delete(table, fold(key).into_owned());
+    }
+}
+
+impl View for Unfolded<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        match self.0.get(table, &fold(key))? {
+            Some(stored) if is_long(key) => Ok(Some(stored.slice_ref(split(table, &stored)?.1))),
+            found => Ok(found),
+        }
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        projection: Projection,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
+    ) -> Result<(), Fault> {
+        let (low, high) = (widen(bounds.0, u8::MIN), widen(bounds.1, u8::MAX));
+        let stored = (low.as_ref().map(|key| &key[..]), high.as_ref().map(|key| &key[..]));
+        let (view, target) = (self.0, None);
+        let mut scan = Scan { view, table, bounds, direction, projection, visit, target };
+        let mut sorted = Vec::new();
+        scan_stored(view, table, stored, (direction, projection), &mut |key, value| {
+            if !is_long(key) {
+                return Ok(scan.show(key, value));
+            }
+            let beginning = &key[..BEGINNING_BYTES];
+            if sorted == beginning {
+                return Ok(Step::Next);
+            }
+            sorted = beginning.to_vec();
+            scan.show_sorted(beginning)
+        })
+    }
+}
+
+struct Scan<'a> {
+    view: &'a dyn View,
+    table: Table,
+    bounds: Bounds<'a>,
+    direction: Direction,
+    projection: Projection,
+    visit: &'a mut dyn FnMut(&[u8], &[u8]) -> Step,
+    /// The key to which the visitor asked to seek last.
+    target: Option<Vec<u8>>,
+}
+
+impl Scan<'_> {
+    /// Passes a record to the visitor, unless a seek skips it. Returns the step for the engine.
+    fn show(&mut self, key: &[u8], value: &[u8]) -> Step {
+        let target = match self.target.take() {
+            Some(target) if is_before(self.direction, key, &target) => target,
+            _ => match (self.visit)(key, value) {
+                Step::Seek(target) => target,
+                step => return step,
+            },
+        };
+        let target = self.target.insert(target);
+        let side = if self.direction == Direction::Ascending { u8::MIN } else { u8::MAX };
+        Step::Seek(if is_long(target) { edge(target, side) } else { target.clone() })
+    }
+
+    /// Passes all long keys with this beginning to the visitor.
+    fn show_sorted(&mut self, beginning: &[u8]) -> Result<Step, Fault> {
+        let mut after = None;
+        loop {
+            let (records, is_all) = self.sort(beginning, after.as_deref())?;
+            for (end, value) in records {
+                let key = [beginning, &end].concat();
+                let is_within = RangeBounds::<[u8]>::contains(&self.bounds, &key[..]);
+                if is_within && self.show(&key, &value) == Step::Stop {
+                    return Ok(Step::Stop);
+                }
+                after = Some(end);
+            }
+            if is_all {
+                return Ok(Step::Next);
+            }
+        }
+    }
+
+    /// The next ends of keys with this beginning, and whether they are the last ones.
+    fn sort(&self, beginning: &[u8], after: Option<&[u8]>) -> Result<(Vec<Ended>, bool), Fault> {
+        let is_ascending = self.direction == Direction::Ascending;
+        let size = |end: &[u8], value: &[u8]| SORTED_OVERHEAD + end.len() + value.len();
+        let (mut records, mut bytes) = (BTreeMap::new(), 0);
+        // The first end that did not fit. All later ones must wait, too.
+        let mut dropped: Option<Vec<u8>> = None;
+        let last = edge(beginning, u8::MAX);
+        let bounds = (Bound::Excluded(beginning), Bound::Included(&last[..]));
+        let how = (Direction::Ascending, Projection::Records);
+        scan_stored(self.view, self.table, bounds, how, &mut |_, stored| {
+            let (end, value) = split(self.table, stored)?;
+            let value = if self.projection == Projection::Keys { &[] } else { value };
+            if after.is_none_or(|after| is_before(self.direction, after, end))
+                && dropped.as_ref().is_none_or(|dropped| is_before(self.direction, end, dropped))
+            {
+                bytes += size(end, value);
+                records.insert(end.to_vec(), value.to_vec());
+            }
+            while bytes > SORTED_BYTES_MAX && records.len() > 1 {
+                let furthest = if is_ascending { records.pop_last() } else { records.pop_first() };
+                let (end, value) = furthest.expect("there are several records");
+                bytes -= size(&end, &value);
+                dropped = Some(end);
+            }
+            Ok(Step::Next)
+        })?;
+        let records = records.into_iter();
+        let records = if is_ascending { records.collect() } else { records.rev().collect() };
+        Ok((records, dropped.is_none()))
+    }
+}
+
+/// The end of a long key, and its value.
+type Ended = (Vec<u8>, Vec<u8>);
+
+fn is_long(key: &[u8]) -> bool {
+    key.len() > BEGINNING_BYTES
+}
+
+/// The key in the engine.
+fn fold(key: &[u8]) -> Cow<'_, [u8]> {
+    if !is_long(key) {
+        return key.into();
+    }
+    let (beginning, end) = key.split_at(BEGINNING_BYTES);
+    [beginning, &Sha256::digest(end)[..]].concat().into()
+}
+
+/// Splits what is stored for a long key into the key's end and the value.
+fn split(table: Table, stored: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
+    read_varint(stored, 0)
+        .and_then(|(length, at)| stored[at..].split_at_checked(usize::try_from(length).ok()?))
+        .ok_or_else(|| damaged(table, "the end of a long key is malformed"))
+}
+
+/// The lowest or highest key in the engine that can stand for a long key with this beginning.
+fn edge(key: &[u8], side: u8) -> Vec<u8> {
+    [&key[..BEGINNING_BYTES], &[side; 32]].concat()
+}
+
+/// Moves a long bound outwards, so that it includes all long keys with its beginning.
+fn widen(bound: Bound<&[u8]>, side: u8) -> Bound<Cow<'_, [u8]>> {
+    match bound {
+        Bound::Included(key) | Bound::Excluded(key) if is_long(key) => {
+            Bound::Included(edge(key, side).into())
+        }
+        short => short.map(Cow::from),
+    }
+}
