@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use super::profile::{await_ready, start_member, url};
+use super::profile::{answered, await_ready, start_member, url};
 use crate::build::output;
 
 const PORT: u16 = 24_579;
@@ -85,10 +85,7 @@ fn count_with(programs: &Path, pid: u32, load: &str, clients: u32) -> Result<Vec
     if !done.status.success() {
         return Err(format!("perf: {counted}"));
     }
-    // The count must include the warm-up, because that of `perf` does.
-    let answered =
-        printed.trim().split("; ").find_map(|part| part.strip_suffix(" in all")?.parse().ok());
-    let answered: f64 = answered.filter(|all| *all > 0.0).ok_or_else(|| printed.to_string())?;
+    let answered = answered(&printed)? as f64;
     let of = |names: &[&str]| {
         let counts = names.iter().map(|name| {
             let line = counted.lines().find(|line| line.split(';').any(|field| field == *name));

@@ -40,8 +40,8 @@ const ROWS: [(&str, &str); 15] = [
     ("    looked up in the engine", "<backend_lsm::view::LsmView as backend::contract::View>::get"),
     ("  the batch into the engine's memory", "backend_lsm::tree::Tree::write"),
     ("  watchers", "watch::hub::Hub::handle"),
-    ("the engine's files: written", "backend_lsm::tree::Tree::flush_memtables"),
-    ("the engine's files: merged", "backend_lsm::tree::Tree::merge_files"),
+    ("the engine's files: written", "backend_lsm::tree::Tree::write_sealed"),
+    ("the engine's files: merged", "backend_lsm::tree::Tree::merge"),
     ("all of it: memory copied", "memcpy"),
 ];
 
@@ -140,8 +140,14 @@ fn measure(programs: &Path, member: &mut Child, log: &Path, load: &str) -> Resul
     let printed = generator(load, &["--clients=1000", &format!("--seconds={SECONDS}")])?;
     control(&["--instr=off"])?;
     control(&["--dump"])?;
-    let rate = printed.split_once(" per second").and_then(|(rate, _)| rate.parse::<u64>().ok());
-    rate.map(|rate| rate * SECONDS).filter(|answered| *answered > 0).ok_or(printed)
+    answered(&printed)
+}
+
+/// The number of requests in the output of the generator. It includes the warm-up, because the
+/// counted events do.
+pub(super) fn answered(printed: &str) -> Result<u64, String> {
+    let number = |part: &str| part.strip_suffix(" in all")?.parse().ok();
+    printed.trim().split("; ").find_map(number).ok_or_else(|| printed.to_owned())
 }
 
 /// The instructions of each function, including those of the functions that it calls. The largest

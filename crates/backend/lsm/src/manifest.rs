@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   current   number u64 · XXH3 of the list u128 · 0
-//!   vNUMBER   an `sfa` archive. Its section "tables" has levels of runs of files, the newest first:
+//!   vNUMBER   an `sfa` archive. Its section "tables" has levels of runs of files, newest first:
 //!             levels u8 · (runs u8 · (files u32 · (id u64 · 0 · XXH3 u128 · base u64)…)…)…
 //! ```
 //!
