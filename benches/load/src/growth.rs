@@ -96,7 +96,7 @@ fn measure(
     let mut pool = connect()?;
     let snapshot = framed(&SnapshotRequest {});
     let snapshot = seconds(&mut pool, "/etcdserverpb.Maintenance/Snapshot", &snapshot)?;
-    let answer = pool.ask(RANGE, &get_any(), PATIENCE)?;
+    let answer = pool.ask(RANGE, &get_any(), PATIENCE).map_err(|failure| failure.to_string())?;
     let revision = number_of(bytes_of(&answer, 1).unwrap_or_default(), 3).cast_signed();
     let compaction = framed(&CompactionRequest { revision, physical: true });
     let compaction = seconds(&mut pool, COMPACT, &compaction)?;

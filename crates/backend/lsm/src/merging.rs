@@ -67,7 +67,7 @@ pub(crate) struct Room {
 /// The start of a merge: its time, and the disk space that was available then.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Begin {
-    spare: u64,
+    pub(crate) spare: u64,
     at: Instant,
 }
 

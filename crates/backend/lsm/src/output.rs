@@ -115,10 +115,20 @@ impl Open {
             .use_data_block_size(BLOCK_BYTES)
             .use_data_block_compression(compression(sample))
             .use_partitioned_index()
-            .use_partitioned_filter();
+            .use_partitioned_filter()
+            .use_meta_partition_size(section_bytes(sample));
         let file = fs::File::options().write(true).open(name.path())?;
         Ok(Self { writer, file, synced_bytes: 0, name })
     }
+}
+
+/// The size of the sections of index and filter. The last key of each section stays in memory, so a
+/// section must have many keys even if they are long.
+fn section_bytes(sample: &[InternalValue]) -> u32 {
+    const KEYS_MIN: usize = 32;
+    let bytes: usize = sample.iter().map(|record| record.key.user_key.len()).sum();
+    let bytes = u32::try_from(KEYS_MIN * (bytes / sample.len())).expect("a key has up to 64 KB");
+    bytes.max(4 << 10)
 }
 
 /// Compresses the values block by block, to find out whether that is worth it. Keys are left out,

@@ -59,7 +59,7 @@ pub(crate) fn choose<F: Extent>(
 ) -> Option<Plan<'_, F>> {
     // Released versions wrote files with several tables. Writing such a file again splits it.
     for (lowest, run) in runs.iter().enumerate() {
-        if let Some(at) = run.iter().position(|file| file.first()[0] != file.last()[0]) {
+        if let Some(at) = run.iter().position(is_mixed) {
             return Some(Plan { parts: vec![&run[at..=at]], lowest, cuts: Vec::new() });
         }
     }
@@ -81,9 +81,24 @@ pub(crate) fn choose<F: Extent>(
         Pressing::Defragmenting if bytes <= part_bytes => f64::MIN_POSITIVE,
         Pressing::Defragmenting => WASTE_LEFT,
     };
-    let plans = tables.iter().flat_map(|table| candidates(table, part_bytes));
-    let plan = best(plans.filter(|plan| plan.lowest == 0), Plan::waste)?;
-    (plan.waste() >= least).then(|| plan.bounded(part_bytes))
+    wasteful(&tables, part_bytes, |plan| plan.waste() >= least)
+}
+
+/// Replaces a merge for which the disk may lack space by one that frees space, if there is one.
+pub(crate) fn affordable<'a, F: Extent>(
+    plan: Plan<'a, F>,
+    runs: &'a [Vec<F>],
+    file_bytes: u64,
+    spare_bytes: u64,
+) -> Plan<'a, F> {
+    if plan.bytes().sum::<u64>() <= spare_bytes || runs.iter().flatten().any(is_mixed) {
+        return plan;
+    }
+    let fits = |plan: &Plan<F>| {
+        let written = plan.bytes().sum::<u64>() as f64 - wasted_bytes(&plan.parts);
+        plan.waste() >= WASTE_WORTHWHILE && written <= spare_bytes as f64
+    };
+    wasteful(&tables(runs), MERGED_FILES * file_bytes, fits).unwrap_or(plan)
 }
 
 /// Estimates the share of waste in all files.
@@ -125,6 +140,22 @@ impl<F: Extent> Plan<'_, F> {
         assert!(!self.parts.is_empty(), "the highest part is one file, or small");
         self
     }
+}
+
+/// Whether a file has records of several tables.
+fn is_mixed(file: &impl Extent) -> bool {
+    file.first()[0] != file.last()[0]
+}
+
+/// The wanted merge with the largest share of waste.
+fn wasteful<'a, F: Extent>(
+    tables: &[Vec<&'a [F]>],
+    part_bytes: u64,
+    is_wanted: impl Fn(&Plan<F>) -> bool,
+) -> Option<Plan<'a, F>> {
+    let plans = tables.iter().flat_map(|table| candidates(table, part_bytes));
+    let plan = best(plans.filter(|plan| plan.lowest == 0 && is_wanted(plan)), Plan::waste)?;
+    Some(plan.bounded(part_bytes))
 }
 
 /// The runs of each table that has files.

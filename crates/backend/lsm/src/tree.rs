@@ -17,7 +17,7 @@ use crate::memtable::{Change, Memtable};
 use crate::merging::Merging;
 use crate::output::Output;
 use crate::pace::{Leisure, Pace};
-use crate::plan::{Plan, Pressing, choose};
+use crate::plan::{Plan, Pressing, affordable, choose};
 use crate::runs::{Extent, of_table, stack};
 use crate::view::{LsmView, State};
 
@@ -203,6 +203,7 @@ impl Tree {
         let room = &merging.room;
         let begin = if pressing == Pressing::Defragmenting { room.look() } else { room.begin() };
         let Some(begin) = begin else { return Ok(Merged::NoRoom) };
+        let plan = affordable(plan, &runs, self.file_bytes, begin.spare);
         let files = guarded(|| merging.run(&self.folder, &plan))
             .unwrap_or_else(|panic| Err(fault::corrupt(self.folder.place.path(), panic)));
         match files.and_then(|files| self.exchange(&plan, files)) {

@@ -14,8 +14,8 @@ use crate::revision::RevisionKey;
 use crate::size;
 use crate::store::Snapshot;
 use crate::tables::{
-    COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, HEADS, Head, KEYSPACE, Life, REVISIONS, Version,
-    damaged, scan, write_dead_head, write_head, write_version,
+    COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, HEADS, Head, KEYSPACE, Life, PLAIN_KEY_BYTES_MAX,
+    REVISIONS, Version, damaged, scan, write_dead_head, write_head, write_version,
 };
 
 /// A version in etcd's database file.
@@ -92,6 +92,7 @@ impl Group {
         self.store.revision = self.store.revision.max(at.main);
         let Some(Record { bytes, meta }) = &stored.record else { return Ok(None) };
         let key = meta.key(bytes);
+        self.store.has_long_keys |= key.len() > PLAIN_KEY_BYTES_MAX;
         let life = Life { create: meta.create, version: meta.version, lease: meta.lease };
         let record =
             KeyValue { value: meta.value(bytes), ..life.without_value(key, meta.modified) };
@@ -129,11 +130,10 @@ impl Group {
         let store = &mut self.store;
         (store.compacted, store.finished) = (scheduled.max(finished), finished);
         store.revision = store.revision.max(store.compacted);
-        for (name, revision) in [
-            (CURRENT, store.revision),
-            (COMPACT_SCHEDULED, store.compacted),
-            (COMPACT_FINISHED, store.finished),
-        ] {
+        self.overlay.put(KEYSPACE, CURRENT, store.current());
+        for (name, revision) in
+            [(COMPACT_SCHEDULED, store.compacted), (COMPACT_FINISHED, store.finished)]
+        {
             self.overlay.put(KEYSPACE, name, revision.0.to_be_bytes().to_vec());
         }
     }

@@ -117,8 +117,7 @@ impl Scan<'_> {
             let (records, is_all) = self.sort(beginning, after.as_deref())?;
             for (end, value) in records {
                 let key = [beginning, &end].concat();
-                let is_within = RangeBounds::<[u8]>::contains(&self.bounds, &key[..]);
-                if is_within && self.show(&key, &value) == Step::Stop {
+                if self.show(&key, &value) == Step::Stop {
                     return Ok(Step::Stop);
                 }
                 after = Some(end);
@@ -127,6 +126,11 @@ impl Scan<'_> {
                 return Ok(Step::Next);
             }
         }
+    }
+
+    fn wants(&self, key: &[u8]) -> bool {
+        RangeBounds::<[u8]>::contains(&self.bounds, key)
+            && self.target.as_ref().is_none_or(|target| !is_before(self.direction, key, target))
     }
 
     /// The next ends of keys with this beginning, and whether they are the last ones.
@@ -144,6 +148,7 @@ impl Scan<'_> {
             let value = if self.projection == Projection::Keys { &[] } else { value };
             if after.is_none_or(|after| is_before(self.direction, after, end))
                 && dropped.as_ref().is_none_or(|dropped| is_before(self.direction, end, dropped))
+                && self.wants(&[beginning, end].concat())
             {
                 bytes += size(end, value);
                 records.insert(end.to_vec(), value.to_vec());

@@ -21,8 +21,8 @@ use crate::size;
 use crate::store::{Snapshot, Store};
 use crate::tables::scan;
 use crate::tables::{
-    COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, Head, KEYSPACE, Life, REVISIONS, SIZE, history_key,
-    history_value, write_dead_head, write_head, write_version,
+    COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, Head, KEYSPACE, Life, PLAIN_KEY_BYTES_MAX,
+    REVISIONS, SIZE, history_key, history_value, write_dead_head, write_head, write_version,
 };
 
 /// Commands that are written and published together. Each command sees the changes of those before
@@ -130,6 +130,7 @@ impl Group {
         lease: LeaseId,
     ) -> Result<Option<Former>, Fault> {
         assert!(!key.is_empty(), "a key must not be empty");
+        self.store.has_long_keys |= key.len() > PLAIN_KEY_BYTES_MAX;
         self.operations.puts += 1;
         self.operations.put_bytes += (key.len() + value.len()) as u64;
         let at = self.next_place();
@@ -239,7 +240,7 @@ impl Group {
         self.store.fences.write(&self.former.fences, &mut self.overlay);
         self.store.lately.seal(self.store.revision);
         if self.store.revision != self.former.revision {
-            self.overlay.put(KEYSPACE, CURRENT, self.store.revision.0.to_be_bytes().to_vec());
+            self.overlay.put(KEYSPACE, CURRENT, self.store.current());
         }
         let size = size::encode(&self.store);
         if size != size::encode(&self.former) {

@@ -27,6 +27,11 @@ const FIRST: Revision = Revision(1);
 /// The compacted revision of a store that was never compacted, as in etcd.
 const NOTHING: Revision = Revision(-1);
 
+/// Follows the stored revision if the store has long keys. Versions that would misread them cannot
+/// parse that record, and stop. The cluster's level does not suffice for this, because a restored
+/// snapshot can contain long keys at any level.
+const LONG_KEYS: &[u8] = b"long keys";
+
 /// State of the keyspace that is kept in memory beside the engine. It is small and cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Store {
@@ -42,6 +47,8 @@ pub struct Store {
     /// If a compaction was interrupted before the store was opened, the revision of that
     /// compaction: versions that were superseded up to here may be gone already. Otherwise −1.
     pub(crate) interrupted: Revision,
+    /// Whether a key was ever stored that released versions cannot read.
+    pub(crate) has_long_keys: bool,
     pub(crate) fences: Fences,
     pub(crate) lately: Lately,
 }
@@ -63,10 +70,25 @@ impl Store {
         let revision = current.max(last_written(view)?).max(compacted);
         let interrupted = if finished < compacted { compacted } else { NOTHING };
         let (fences, lately) = (Fences::open(view)?, Lately::new(revision));
-        let mut store =
-            Self { revision, compacted, finished, size: 0, interrupted, fences, lately };
+        let has_long_keys = view.get(KEYSPACE, CURRENT)?.is_some_and(|it| it.ends_with(LONG_KEYS));
+        let mut store = Self {
+            revision,
+            compacted,
+            finished,
+            size: 0,
+            interrupted,
+            has_long_keys,
+            fences,
+            lately,
+        };
         store.size = size::open(view, &store)?;
         Ok(store)
+    }
+
+    /// The record of the newest revision.
+    pub(crate) fn current(&self) -> Vec<u8> {
+        [&self.revision.0.to_be_bytes()[..], if self.has_long_keys { LONG_KEYS } else { &[] }]
+            .concat()
     }
 
     /// Subtracts the bytes of removed versions. The size is used only for the quota, so a wrong
@@ -81,7 +103,7 @@ fn named(view: &dyn View, name: &[u8]) -> Result<Option<Revision>, Fault> {
     let Some(bytes) = view.get(KEYSPACE, name)? else {
         return Ok(None);
     };
-    let bytes = <[u8; 8]>::try_from(&bytes[..])
+    let bytes = <[u8; 8]>::try_from(bytes.strip_suffix(LONG_KEYS).unwrap_or(&bytes))
         .map_err(|_| damaged(KEYSPACE, "a revision has the wrong length"))?;
     Ok(Some(Revision(i64::from_be_bytes(bytes))))
 }

@@ -121,7 +121,6 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Status {
         Refusal::Compacted => compacted(),
         Refusal::Corrupt => corrupt(),
         Refusal::Future => future_revision(),
-        // etcd accepts such a key.
         Refusal::KeyLength => request_too_large(),
         Refusal::KeyNotFound => key_not_found(),
         Refusal::LastVoter => not_enough_started(),

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use fastrand::Rng;
 
-use super::{MERGED_FILES, Pressing, RUNS_MAX, choose};
+use super::{MERGED_FILES, Pressing, RUNS_MAX, affordable, choose};
 use crate::runs::{Extent, Size, stack};
 
 /// Each record counts as one byte.
@@ -145,4 +145,18 @@ fn small_files_are_joined() {
     }
     assert!(world.runs[0].len() <= 640 / 4, "{} files", world.runs[0].len());
     assert!(world.rewritten <= 3 * 640, "{} records", world.rewritten);
+}
+
+#[test]
+fn a_nearly_full_disk_first_loses_its_deleted_records() {
+    let mut world = World::default();
+    for (table, value) in [(1, Some(0)), (1, None)].into_iter().chain([(2, Some(0)); RUNS_MAX + 1])
+    {
+        world.flush((0..32).map(|at| (key(table, at), value)));
+    }
+    for (spare_bytes, table) in [(1000, 2), (10, 1)] {
+        let plan = choose(&world.runs, FILE_BYTES, Pressing::Usual).expect("a table is deep");
+        let plan = affordable(plan, &world.runs, FILE_BYTES, spare_bytes);
+        assert_eq!(plan.parts[0][0].first()[0], table);
+    }
 }

@@ -440,3 +440,16 @@ fn a_size_that_is_missing_or_outdated_is_counted() {
         assert_eq!(opened.size(), expected);
     }
 }
+
+/// Released versions refuse a revision that does not have eight bytes.
+#[test]
+fn a_long_key_marks_the_store_for_good() {
+    use crate::tables::{CURRENT, KEYSPACE};
+    let (mut world, long) = (World::new(), "k".repeat(crate::PLAIN_KEY_BYTES_MAX + 1));
+    for (key, is_marked) in [(&long[1..], false), (&long, true), ("a", true)] {
+        world.run(&[put(key, "")]);
+        world.snapshot = crate::Snapshot::open(world.backend.view()).expect("no faults");
+        let stored = world.snapshot.view().get(KEYSPACE, CURRENT).expect("no faults");
+        assert_eq!(stored.expect("the revision is stored").len() != 8, is_marked);
+    }
+}
