@@ -79,10 +79,6 @@ impl Within {
         is_above(key, self.high())
     }
 
-    pub(crate) fn holds(&self, key: &[u8]) -> bool {
-        !self.is_below(key) && !self.is_above(key)
-    }
-
     pub(crate) fn low(&self) -> &Bound<Vec<u8>> {
         match self.direction {
             Direction::Ascending => &self.near,

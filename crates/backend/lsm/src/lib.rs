@@ -66,6 +66,7 @@
 //! [`LsmBackend`], then `tree.rs` and `runs.rs`.
 
 mod bounds;
+mod changes;
 mod engine;
 mod fault;
 mod file;

@@ -5,15 +5,16 @@ use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use backend::{Batch, Direction, Fault, Operation, Projection, Step, Table, View};
+use backend::{Batch, Fault};
 use home::hold;
-use lsm_tree::{InternalValue, SeqNo, UserKey, UserValue, ValueType};
+use lsm_tree::{InternalValue, SeqNo, ValueType};
 
-use crate::bounds::{FLAT, Within};
+use crate::bounds::FLAT;
+use crate::changes;
 use crate::fault::{self, guarded};
 use crate::file::{File, Folder};
 use crate::manifest::Manifest;
-use crate::memtable::{Change, Memtable};
+use crate::memtable::Memtable;
 use crate::merging::Merging;
 use crate::output::Output;
 use crate::pace::{Leisure, Pace};
@@ -131,7 +132,7 @@ impl Tree {
 
     /// Inserts a batch and makes it visible. Must not be called concurrently.
     pub(crate) fn write(&self, batch: Batch) -> Result<(), Fault> {
-        let changes = self.changes(batch)?;
+        let changes = changes::of(batch, &*self.view())?;
         let active = hold(&self.active);
         assert!(hold(&self.state).shows(&active), "the published state lacks the active memtable");
         let seqno = self.visible.load(Ordering::Acquire);
@@ -276,46 +277,6 @@ impl Tree {
         self.disk_bytes.load(Ordering::Relaxed)
     }
 
-    /// Converts a batch into changes of single keys.
-    fn changes(&self, batch: Batch) -> Result<Vec<Change>, Fault> {
-        let mut changes: Vec<Change> = Vec::with_capacity(batch.operations().len());
-        let mut bytes = Vec::new();
-        let mut in_tree = |table: Table, key: &[u8]| {
-            bytes.clear();
-            bytes.push(table.id);
-            bytes.extend_from_slice(key);
-            UserKey::from(bytes.as_slice())
-        };
-        let gone = |key| (key, None);
-        for (table, operation) in batch.into_operations() {
-            match operation {
-                Operation::Put { key, value } => {
-                    let value = UserValue::from(&*value);
-                    changes.push((in_tree(table, &key), Some(value)));
-                }
-                Operation::Delete { key } => changes.push(gone(in_tree(table, &key))),
-                Operation::DeleteRange { start, end } => {
-                    let bounds = range_of(&start, end.as_deref());
-                    let up = Direction::Ascending;
-                    let Some(within) = Within::of(table, bounds, up) else { continue };
-                    // The view does not contain the earlier changes of this batch.
-                    let mut keys: Vec<UserKey> = changes
-                        .iter()
-                        .map(|change| &change.0)
-                        .filter(|key| within.holds(key))
-                        .cloned()
-                        .collect();
-                    self.view().scan(table, bounds, up, Projection::Keys, &mut |key, _| {
-                        keys.push(in_tree(table, key));
-                        Step::Next
-                    })?;
-                    changes.extend(keys.into_iter().map(gone));
-                }
-            }
-        }
-        Ok(changes)
-    }
-
     /// Returns the current state, which stays current until the manifest is unlocked.
     fn lock(&self) -> (MutexGuard<'_, Manifest>, Arc<State>) {
         let manifest = hold(&self.manifest);
@@ -359,11 +320,6 @@ impl Tree {
 fn table_ends(runs: &[Vec<File>]) -> Vec<Vec<u8>> {
     let last = |table| of_table(runs, table).iter().map(|run| run[run.len() - 1].last()).max();
     (0..=u8::MAX).filter_map(last).map(|key| [key, &[0]].concat()).collect()
-}
-
-fn range_of<'a>(start: &'a [u8], end: Option<&'a [u8]>) -> backend::Bounds<'a> {
-    use std::ops::Bound;
-    (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::plan;
 use crate::scan::Scan;
 
 /// Smaller values are copied out of their block, because copying is cheaper than sharing.
-const COPIED_BYTES_MAX: usize = 1024;
+pub(crate) const COPIED_BYTES_MAX: usize = 1024;
 
 /// The memtables and files of a tree at one moment. Files exist as long as a state contains them.
 pub(crate) struct State {

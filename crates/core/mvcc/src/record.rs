@@ -81,6 +81,7 @@ impl Meta {
     /// Parses an encoded `KeyValue`. The fields must be in ascending order, which is how every
     /// protobuf library writes them: the record without value and lease is then a prefix of the
     /// whole.
+    #[inline]
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let mut meta = Self { head: bytes.len(), ..Self::default() };
         let mut at = 0;
@@ -217,6 +218,7 @@ pub(crate) fn write_varint(out: &mut Vec<u8>, mut number: u64) {
 }
 
 /// Reads the varint at `at`. Returns the number and the position after it.
+#[inline]
 pub(crate) fn read_varint(bytes: &[u8], at: usize) -> Option<(u64, usize)> {
     let mut number = 0;
     // A number of 64 bits takes at most ten bytes. More of them would overflow the shift.

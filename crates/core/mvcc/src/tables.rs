@@ -227,6 +227,7 @@ impl Whole<'_> {
 }
 
 /// Parses a head, and its `KeyValue` if the head is whole.
+#[inline]
 pub(crate) fn read_head(value: &[u8]) -> Result<(Head, Option<Whole<'_>>), Fault> {
     let read = || {
         let kind = *value.first()?;

@@ -1,5 +1,6 @@
 //! A decoded block of records.
 
+use std::hint::black_box;
 use std::ops::Range;
 
 use lsm_tree::table::{Block, DataBlock};
@@ -7,6 +8,11 @@ use lsm_tree::{SeqNo, Slice};
 
 use super::Record;
 use crate::bounds::Within;
+
+/// The size of a line in the processor's cache.
+const LINE_BYTES: usize = 64;
+/// The lines of a block that are read in advance. A longer block ends with one large value.
+const LINES_MAX: usize = 128;
 
 /// The records of a block with their complete keys. The buffers are reused for the next block. A
 /// scan can therefore move in both directions at no further cost, and a seek is a binary search.
@@ -32,6 +38,9 @@ impl Unpacked {
         self.records.clear();
         let block = DataBlock::new(block);
         let data = block.as_slice();
+        // Each record tells where the next one begins, so decoding would wait for memory once for
+        // each. These reads do not depend on each other, and the processor makes many at once.
+        black_box(data.iter().step_by(LINE_BYTES).take(LINES_MAX).fold(0, |all, byte| all | byte));
         for item in block.iter() {
             let start = self.keys.len();
             if let Some(prefix) = item.prefix {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use backend::{Direction, Projection, Step, Table, View};
 use lsm_tree::{AbstractTree, CompressionType, Config, Guard, SequenceNumberCounter};
 
 use super::*;
@@ -38,7 +39,7 @@ fn the_library_and_this_tree_take_turns_on_one_directory() {
         assert_eq!(theirs.iter(SeqNo::MAX, None).flat_map(Guard::key).count(), model.len());
         for (key, value) in &model {
             let found = theirs.get(key, SeqNo::MAX).expect("it is readable");
-            assert_eq!(found.as_deref(), Some(&Vec::as_slice(value)[..]));
+            assert_eq!(found.as_deref(), Some(Vec::as_slice(value)));
         }
         for flush in 0..3 {
             for _ in 0..100 {

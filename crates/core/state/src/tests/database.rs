@@ -10,9 +10,7 @@ use alloc::vec::Vec;
 use backend::{Fault, MemBackend, MemDisk};
 use bytes::Bytes;
 use fastrand::Rng;
-use prost::Message;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
-use proto::mvccpb::KeyValue;
 use units::Revision;
 
 use super::world::{CONFIG, World, all, delete, op, put, range};
@@ -154,8 +152,7 @@ fn a_long_key_is_loaded() {
     world.put(&long, "2");
     let copy = loaded(&dumped(&world)).expect("the file is valid");
     for (revision, value) in [(2, "1"), (3, "2")] {
-        let found =
-            copy.published().snapshot.reader().get(long.as_bytes(), units::Revision(revision));
+        let found = copy.published().snapshot.reader().get(long.as_bytes(), Revision(revision));
         assert_eq!(found.expect("no faults").expect("the key exists").value(), value);
     }
 }
