@@ -75,6 +75,7 @@ static KEYS: [Command; 7] = [
          get, put or del with its arguments and flags.",
         txn::txn,
     )
+    .short("t")
     .flags(&txn::FLAGS),
     Command::new(
         "watch",
@@ -301,7 +302,7 @@ static MEMBER: [Command; 6] = [
     Command::new("list", "", "Lists the members and their URLs.", member::list)
         .flags(&member::LIST_FLAGS),
     Command::new("promote", "<member_id>", "Makes a learner a voting member.", member::promote),
-    Command::new("remove", "<member_id>", "Removes a member.", member::remove),
+    Command::new("remove", "<member_id>", "Removes a member.", member::remove).short("re"),
     Command::new(
         "repair",
         "<member_id>",

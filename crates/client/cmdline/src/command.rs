@@ -13,6 +13,9 @@ mod tests;
 pub struct Command<C: 'static> {
     /// The name of the command.
     pub name: &'static str,
+    /// This beginning of the name, and each shorter one, means this command although other names
+    /// begin with it. That keeps abbreviations valid when a command is added.
+    pub short: &'static str,
     /// The arguments that the command takes, as its help shows them.
     pub arguments: &'static str,
     /// The first line says what the command does. Lists of commands show only this line. Details
@@ -51,14 +54,14 @@ impl<C> Command<C> {
         about: &'static str,
         run: Run<C>,
     ) -> Self {
-        Self { name, arguments, about, flags: &[], shared: &[], does: Does::Run(run) }
+        Self { name, arguments, about, flags: &[], shared: &[], short: "", does: Does::Run(run) }
     }
 
     /// A command that only has subcommands.
     #[must_use]
     pub const fn group(name: &'static str, about: &'static str, children: Groups<C>) -> Self {
         let does = Does::Group(children);
-        Self { name, arguments: "", about, flags: &[], shared: &[], does }
+        Self { name, arguments: "", about, flags: &[], shared: &[], short: "", does }
     }
 
     /// The command that prints the help of other commands.
@@ -66,7 +69,22 @@ impl<C> Command<C> {
     pub const fn help() -> Self {
         let about = "Shows the help of a command.";
         let does = Does::Help;
-        Self { name: "help", arguments: "[command]", about, flags: &[], shared: &[], does }
+        Self {
+            name: "help",
+            arguments: "[command]",
+            about,
+            flags: &[],
+            shared: &[],
+            short: "",
+            does,
+        }
+    }
+
+    /// Reserves an abbreviation.
+    #[must_use]
+    pub const fn short(mut self, short: &'static str) -> Self {
+        self.short = short;
+        self
     }
 
     /// Sets the flags of this command alone.
@@ -94,7 +112,9 @@ impl<C> Command<C> {
 
     /// The subcommand with this name, or else the only one whose name has this prefix.
     fn child(&self, name: &[u8]) -> Option<&'static Self> {
-        if let Some(child) = self.children().find(|child| child.name.as_bytes() == name) {
+        let is_short = |child: &Self| !name.is_empty() && child.short.as_bytes().starts_with(name);
+        let is_meant = |child: &&Self| child.name.as_bytes() == name || is_short(child);
+        if let Some(child) = self.children().find(is_meant) {
             return Some(child);
         }
         // etcd's programs also accept the beginning of a name if no other name begins in the same

@@ -19,7 +19,7 @@ static COMMANDS: [Command<Parsed>; 9] = [
     plain("elect"),
     Command::group("endpoint", "", &[("Commands:", &HEALTH)]).shared(&CLUSTER_FLAG),
     plain("get"),
-    Command::group("lease", "", &[("Commands:", &LIST)]),
+    Command::group("lease", "", &[("Commands:", &LIST)]).short("le"),
     plain("lock"),
     Command::group("member", "", &[("Commands:", &LIST)]),
     plain("put"),
@@ -60,6 +60,7 @@ fn a_beginning_is_enough_if_there_is_but_one() {
     assert_eq!(found("compact 7"), "compaction: 7");
     assert_eq!(found("mem l"), "member list:");
     assert_eq!(found("e"), ": e");
+    assert_eq!(found("l list"), "lease list:", "the abbreviation is reserved");
 }
 
 #[test]
