@@ -74,6 +74,9 @@ fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure
         integration::eventually(PATIENCE, "writing keys", step);
     }
     wait_until_idle(pid)?;
+    // The log is trimmed meanwhile. Removing its files can stall the disk, and flatter the ratio.
+    thread::sleep(CALM);
+    rustix::fs::sync();
 
     let mut save = Command::new(tool("etcdctl"));
     save.args(["--endpoints", &endpoints[0], "snapshot", "save"]).arg(&file);

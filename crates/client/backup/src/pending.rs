@@ -112,7 +112,7 @@ impl PendingFile {
 /// Errors name the file, in the words of Go's library.
 impl Write for &PendingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file().write(bytes).map_err(|cause| {
+        write_steadily(self.file(), bytes).map_err(|cause| {
             let words = go::system_words(&cause);
             io::Error::new(cause.kind(), format!("write {:?}: {words}", self.path()))
         })
@@ -121,6 +121,30 @@ impl Write for &PendingFile {
     fn flush(&mut self) -> io::Result<()> {
         self.file().flush()
     }
+}
+
+/// Bytes after which a download is passed to the disk. A disk writes them in about the time of a
+/// sync.
+const STEADY_BYTES: u64 = 256 << 10;
+
+/// The last bytes of a download that may stay in the kernel's cache. All earlier ones are on the
+/// disk by then, and would only displace the files of a member.
+const CACHED_BYTES: u64 = 8 << 20;
+
+/// Writes, and lets the kernel pass the data to the disk in small pieces. It would otherwise write
+/// gigabytes at once, and delay the syncs of a member on the same disk.
+fn write_steadily(mut file: &File, bytes: &[u8]) -> io::Result<usize> {
+    let written = file.write(bytes)?;
+    let end = file.stream_position()?;
+    let to = end - end % STEADY_BYTES;
+    #[cfg(target_os = "linux")]
+    if to > end - written as u64 {
+        let from = to.saturating_sub(CACHED_BYTES);
+        let length = std::num::NonZero::new(to - from);
+        // A file system may refuse this advice. The sync at the end reports failed writes.
+        let _ = rustix::fs::fadvise(file, from, length, rustix::fs::Advice::DontNeed);
+    }
+    Ok(written)
 }
 
 /// Makes the creation or the removal of `path` durable.

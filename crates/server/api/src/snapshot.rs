@@ -72,9 +72,9 @@ impl Service {
     async fn download(&self, to_client: &mpsc::Sender<SnapshotResponse>) -> Result<(), Status> {
         let _turn = self.downloads.acquire().await.map_err(|_| error::stopped())?;
         let (sender, mut messages) = mpsc::channel(QUEUED_MAX);
-        let pace = Pace::new(self.handle.watch_published());
+        let writes = Writes { states: self.handle.watch_published(), quiet: 0 };
         let read = async {
-            let sent = self.handle.read(move |published| send(published, &sender, pace)).await;
+            let sent = self.handle.read(move |published| send(published, &sender, writes)).await;
             sent.map_err(error::of_read)?.map_err(|error| Status::unknown(error.to_string()))
         };
         let forward = async {
@@ -96,16 +96,16 @@ impl Service {
 fn send(
     published: &Published,
     sender: &mpsc::Sender<SnapshotResponse>,
-    mut pace: Pace,
+    mut writes: Writes,
 ) -> Result<io::Result<()>, Fault> {
     let began = Instant::now();
     let mut pass = |out: &mut dyn Write| -> Result<io::Result<Head>, Fault> {
-        let mut writer = Writer::new(out);
+        let (mut writer, mut pace) = (Writer::new(out), host::Pace::begin());
         let dumped = dump(published, &mut |item| match item {
             _ if sender.is_closed() => Err(io::ErrorKind::BrokenPipe.into()),
             Item::Bucket(name) => writer.bucket(name.as_bytes()),
             Item::Record(key, value) => {
-                pace.rest();
+                pace.worked(key.len() + value.len(), || writes.go_on());
                 writer.put(key, value)
             }
         })?;
@@ -191,39 +191,20 @@ impl Write for Messages<'_> {
     }
 }
 
-/// The time that a download works without a rest: about the time that a request takes.
-const STRETCH: Duration = Duration::from_micros(200);
-
-/// The rest after each stretch while the member applies entries.
-const REST: Duration = Duration::from_micros(400);
-
-/// After so many stretches without a new entry, the member counts as idle.
+/// After so many stretches of work without a new entry, the member counts as idle.
 const IDLE_AFTER: u32 = 200;
 
-/// Lets a download rest often while clients write, so that their requests find a free processor.
-struct Pace {
+/// Notices whether clients write. A download from an idle member does not rest.
+struct Writes {
     states: watch::Receiver<Arc<Published>>,
-    began: Instant,
     /// The stretches since the last new state.
     quiet: u32,
 }
 
-impl Pace {
-    fn new(states: watch::Receiver<Arc<Published>>) -> Self {
-        Self { states, began: Instant::now(), quiet: 0 }
-    }
-
-    fn rest(&mut self) {
-        if self.began.elapsed() < STRETCH {
-            return;
-        }
-        if self.states.borrow_and_update().has_changed() {
-            self.quiet = 0;
-        }
-        if self.quiet < IDLE_AFTER {
-            self.quiet += 1;
-            std::thread::sleep(REST);
-        }
-        self.began = Instant::now();
+impl Writes {
+    fn go_on(&mut self) -> bool {
+        let has_changed = self.states.borrow_and_update().has_changed();
+        self.quiet = if has_changed { 0 } else { self.quiet.saturating_add(1) };
+        self.quiet < IDLE_AFTER
     }
 }

@@ -7,8 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
@@ -18,21 +16,12 @@ use units::Revision;
 
 use crate::Ending;
 use crate::ask::Hashed;
+use crate::pace::Pace;
 use crate::running::caught;
 use crate::shared::Shared;
 
 /// How many hashes are kept. The oldest revision is dropped first. etcd's number.
 const KEPT_MAX: usize = 10;
-
-/// How long a computation works before it rests: less time than a single request may take.
-const STRETCH: Duration = Duration::from_millis(1);
-
-/// A rest takes this many times as long as the work before it, so a computation uses a quarter of a
-/// core.
-const REST_TO_STRETCH: u32 = 3;
-
-/// The records between two checks of the clock.
-const LOOK_RECORDS: u32 = 64;
 
 /// Hashes by revision. A hash that is still being computed has an entry without a value.
 pub(crate) struct Hashes {
@@ -155,21 +144,13 @@ impl View for Paced {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (mut began, mut records) = (Instant::now(), 0_u32);
+        let (mut pace, mut is_running) = (Pace::begin(), true);
         self.view.scan(table, bounds, direction, projection, &mut |key, value| {
-            records += 1;
-            if records == LOOK_RECORDS {
-                records = 0;
-                if self.ended.borrow().is_some() {
-                    return Step::Stop;
-                }
-                let worked = began.elapsed();
-                if worked >= STRETCH {
-                    thread::sleep(worked * REST_TO_STRETCH);
-                    began = Instant::now();
-                }
-            }
-            visit(key, value)
+            pace.worked(key.len() + value.len(), || {
+                is_running = self.ended.borrow().is_none();
+                is_running
+            });
+            if is_running { visit(key, value) } else { Step::Stop }
         })
     }
 }
