@@ -53,7 +53,7 @@
 //! # Known limits
 //!
 //! - Deleted and superseded records take up to a quarter of the files. Their size is estimated from
-//!   their number, so a few large values among many small ones can stay longer.
+//!   their number, so a few large values among many small ones can stay until a defragmentation.
 //! - Merges use processor time and disk bandwidth beside requests, and need space for a few files.
 //! - A view keeps the files that it reads on the disk.
 //!

@@ -22,7 +22,7 @@ const SMALL_FILES: usize = 8;
 const WASTE_USUAL: f64 = 1.0 / 4.0;
 /// The least share of waste for which files are written again.
 const WASTE_WORTHWHILE: f64 = 1.0 / 8.0;
-/// The share of waste that a defragmentation may leave.
+/// The share of superseded records that a defragmentation may leave.
 const WASTE_LEFT: f64 = 1.0 / 32.0;
 
 /// How much waste, which is deleted and superseded records, the files may keep.
@@ -81,7 +81,10 @@ pub(crate) fn choose<F: Extent>(
         Pressing::Defragmenting if bytes <= part_bytes => f64::MIN_POSITIVE,
         Pressing::Defragmenting => WASTE_LEFT,
     };
-    wasteful(&tables, part_bytes, |plan| plan.waste() >= least)
+    // The estimate misses a few large values among many small ones. A defragmentation must return
+    // their space, so it merges every deletion.
+    let is_thorough = pressing == Pressing::Defragmenting;
+    wasteful(&tables, part_bytes, |plan| plan.waste() >= least || is_thorough && plan.deletes())
 }
 
 /// Replaces a merge for which the disk may lack space by one that frees space, if there is one.
@@ -116,6 +119,10 @@ impl<F: Extent> Plan<'_, F> {
     /// whose merge achieves most for each byte that it writes.
     fn balance(&self) -> f64 {
         1.0 - self.bytes().max().unwrap_or(0) as f64 / self.bytes().sum::<u64>() as f64
+    }
+
+    fn deletes(&self) -> bool {
+        self.parts.iter().any(|part| Size::of(part).deletions > 0)
     }
 
     fn waste(&self) -> f64 {

@@ -160,3 +160,15 @@ fn a_nearly_full_disk_first_loses_its_deleted_records() {
         assert_eq!(plan.parts[0][0].first()[0], table);
     }
 }
+
+/// A single deleted value can be larger than thousands of its neighbours.
+#[test]
+fn a_defragmentation_removes_even_a_few_deleted_records() {
+    let mut world = World::default();
+    for file in 0..20 {
+        world.flush((0..32).map(|at| (key(1, file * 32 + at), Some(0))));
+    }
+    world.flush([0, 300, 639].map(|at| (key(1, at), None)));
+    world.settle(Pressing::Defragmenting);
+    assert_eq!(world.bytes(), 637);
+}
