@@ -40,7 +40,7 @@ const DELAY_OF_BYTE: Duration = Duration::from_nanos(10);
 const DELAY_MIN: Duration = Duration::from_millis(1);
 /// The longest delay of one batch, so that writes slow down but do not stop.
 const DELAY_MAX: Duration = Duration::from_millis(20);
-/// From this share of deleted and superseded records on, merges do not rest.
+/// From this share of deleted and superseded records on, merges take only the shortest rests.
 const WASTE_URGENT: f64 = 0.5;
 /// Files have the size of a memtable, but at least this size, because each one costs syncs.
 const FILE_BYTES_MIN: u64 = 64 << 10;

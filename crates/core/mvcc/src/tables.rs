@@ -68,8 +68,8 @@ pub(crate) const SIZE: &[u8] = b"size";
 pub const PLAIN_KEY_BYTES_MAX: usize =
     (backend::KEY_BYTES_MAX - KEY_END.len() - REVISION_KEY_BYTES) / ESCAPED_ZERO.len();
 
-/// Records up to this size are also stored in the head, so that a get reads the engine once. For a
-/// larger record the head holds only the numbers.
+/// In a small store, records up to this size are also stored in the head, so that a get reads the
+/// engine once. For a larger record the head holds only the numbers.
 ///
 /// Storing a value twice costs a put the bytes to write and to merge. Storing it only with its
 /// version costs a get a second access, and a page of 500 keys that were written in random order

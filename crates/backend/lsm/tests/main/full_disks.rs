@@ -20,8 +20,7 @@ fn tables(directory: &Path) -> usize {
     fs::read_dir(directory.join("tree-1/tables")).expect("the directory exists").count()
 }
 
-/// Repeated attempts must not add files to level 0, because the tree stores their number in one
-/// byte.
+/// Repeated attempts must not add runs, because the list of files stores their number in one byte.
 #[test]
 fn many_attempts_on_a_full_disk_make_no_more_files() {
     let Some(disk) = Disk::mount() else { return };
