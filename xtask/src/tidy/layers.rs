@@ -92,7 +92,11 @@ const LAYERS: &[Layer] = &[
         &[UNITS, "crates/consensus/contract"],
         &["crates/consensus/raft"],
     ),
-    layer("crates/raftlog/wal", &[UNITS, "crates/etcd/proto", "crates/raftlog/contract"], &[]),
+    layer(
+        "crates/raftlog/wal",
+        &[UNITS, "crates/etcd/proto", "crates/raftlog/contract", "crates/storage/home"],
+        &[],
+    ),
     layer(
         "crates/raftlog/rocksdb",
         &["crates/storage/home", "crates/raftlog/keyed", "crates/storage/rocksdb"],

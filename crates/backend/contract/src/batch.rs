@@ -16,6 +16,8 @@ pub struct Table {
 
 /// Changes that become visible and durable together. They take effect in the order in which they
 /// were added.
+///
+/// Small keys and values may share a buffer, so an engine should copy those that it keeps.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     operations: Vec<(Table, Operation)>,
@@ -51,6 +53,12 @@ impl Batch {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates an empty batch with room for so many changes.
+    #[must_use]
+    pub fn with_capacity(changes: usize) -> Self {
+        Self { operations: Vec::with_capacity(changes), bytes: 0 }
     }
 
     /// Sets the value of a key.

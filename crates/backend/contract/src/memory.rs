@@ -192,7 +192,10 @@ impl Backend for MemBackend {
             match operation {
                 Operation::Delete { key } => tree.remove(&key),
                 Operation::DeleteRange { start, end } => tree.remove_range(&start, end.as_deref()),
-                Operation::Put { key, value } => tree.insert(key, value),
+                // They may be slices of a larger buffer, which must not stay in memory.
+                Operation::Put { key, value } => {
+                    tree.insert(Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
+                }
             }
         }
         disk.states.push_back(next);

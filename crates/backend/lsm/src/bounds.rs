@@ -11,10 +11,12 @@ pub(crate) const FLAT: Flat = Flat::behind(b"");
 /// The bounds and the direction of a scan.
 #[derive(Clone, Debug)]
 pub(crate) struct Within {
+    /// The number of the table.
+    pub(crate) table: u8,
     pub(crate) direction: Direction,
     /// The bound at which the scan begins: the lower one if it ascends, the upper one if it
     /// descends.
-    near: Bound<Vec<u8>>,
+    pub(crate) near: Bound<Vec<u8>>,
     far: Bound<Vec<u8>>,
 }
 
@@ -26,7 +28,7 @@ impl Within {
             Direction::Ascending => (low, high),
             Direction::Descending => (high, low),
         };
-        Some(Self { direction, near, far })
+        Some(Self { table: table.id, direction, near, far })
     }
 
     /// Moves the beginning to this key, which must not lie before the current beginning.
@@ -44,6 +46,15 @@ impl Within {
                 Bound::Included(high) | Bound::Excluded(high),
             ) => low >= high,
             _ => false,
+        }
+    }
+
+    /// One of the bounds, for a search among the keys of the table alone. The upper bound may
+    /// belong to the next table.
+    pub(crate) fn inside<'a>(&self, bound: &'a Bound<Vec<u8>>) -> Bound<&'a [u8]> {
+        match bound {
+            Bound::Included(key) | Bound::Excluded(key) if key[0] != self.table => Bound::Unbounded,
+            _ => bound.as_ref().map(Vec::as_slice),
         }
     }
 

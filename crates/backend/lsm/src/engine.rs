@@ -24,7 +24,7 @@ const BACKLOG_SLOW: u64 = 2;
 /// From this many memtables' worth of unwritten changes on, writes wait for the flusher. This
 /// bounds memory; the flusher may hold as much again.
 const BACKLOG_MAX: u64 = 4;
-/// Up to this many runs, merges rest between stretches of work. This is one and a half
+/// Up to this many runs, flushes and merges may take their time. This is one and a half
 /// times the number that triggers a merge.
 const RUNS_LEISURELY: u64 = 12;
 /// From this many runs on, writes are delayed, because a read may have to search a file
@@ -40,8 +40,6 @@ const DELAY_OF_BYTE: Duration = Duration::from_nanos(10);
 const DELAY_MIN: Duration = Duration::from_millis(1);
 /// The longest delay of one batch, so that writes slow down but do not stop.
 const DELAY_MAX: Duration = Duration::from_millis(20);
-/// From this share of deleted and superseded records on, merges take only the shortest rests.
-const WASTE_URGENT: f64 = 0.5;
 /// Files have the size of a memtable, but at least this size, because each one costs syncs.
 const FILE_BYTES_MIN: u64 = 64 << 10;
 /// How often a thread that lacks disk space checks for it again.
@@ -473,9 +471,7 @@ impl Shared {
     }
 
     fn set_leisure(&self, work: &Work) {
-        let state = self.tree().state();
-        let is_leisurely = work.is_leisurely(state.runs.len() as u64);
-        self.merging.leisure.set(is_leisurely && state.waste < WASTE_URGENT);
+        self.merging.leisure.set(work.is_leisurely(self.tree().state().runs.len() as u64));
     }
 
     fn flush_forever(&self) {
@@ -529,7 +525,7 @@ impl Work {
         self.no_room[FLUSHER] || self.merges_lack_room() && runs >= RUNS_SLOW
     }
 
-    /// Whether merges may rest between stretches of work: there is little to merge, no call waits
+    /// Whether flushes and merges may take their time: there is little to merge, no call waits
     /// for a merge, and no thread lacks the disk space that merges free.
     fn is_leisurely(&self, runs: u64) -> bool {
         runs <= RUNS_LEISURELY && !self.is_awaited && !self.no_room.contains(&true)

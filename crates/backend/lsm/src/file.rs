@@ -111,8 +111,11 @@ impl Drop for Name {
     fn drop(&mut self) {
         self.folder.descriptors.remove_for_table(&(self.folder.tree, self.id).into());
         if !*self.is_listed.get_mut() {
+            let open = fs::File::options().write(true).open(self.path());
             // If this fails, the next opening of the tree removes the file.
-            let _ = fs::remove_file(self.path());
+            if let (Ok(()), Ok(file)) = (fs::remove_file(self.path()), open) {
+                home::free_gradually(&file);
+            }
         }
     }
 }

@@ -55,6 +55,7 @@
 //! - Deleted and superseded records take up to a quarter of the files. Their size is estimated from
 //!   their number, so a few large values among many small ones can stay until a defragmentation.
 //! - Merges use processor time and disk bandwidth beside requests, and need space for a few files.
+//! - Insertions become slower if a huge batch puts millions of keys into one memtable.
 //! - A view keeps the files that it reads on the disk.
 //!
 //! # What it does not know
@@ -70,6 +71,7 @@ mod changes;
 mod engine;
 mod fault;
 mod file;
+mod index;
 mod manifest;
 mod memtable;
 mod merging;

@@ -1,70 +1,69 @@
 //! Memtables: the changes that are gathered before they are written to files.
 //!
-//! A memtable is a skip list of keys, each with a chain of its versions. One thread inserts, and
-//! nothing is removed, so readers need neither locks nor reference counts. The keys of a batch
-//! usually ascend, and the search for each one starts at the previous one.
+//! ```text
+//!   a table's Index ──► newest Version of a key ──► older Version
+//!                              └──► key and value, in a chunk
+//! ```
+//!
+//! Chunks and versions are only appended, so readers need no lock for them. An index is locked for
+//! one search or a few insertions at a time.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hint::black_box;
 use std::iter::successors;
 use std::ops::Bound;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
-use backend::Direction;
-use home::hold;
-use lsm_tree::{InternalValue, SeqNo, UserKey, UserValue, ValueType};
+use backend::{Direction, Table};
+use bytes::Bytes;
+use lsm_tree::{InternalValue, SeqNo, ValueType};
 
 use crate::bounds::Within;
+use crate::index::{Index, excerpt};
+use crate::view::COPIED_BYTES_MAX;
 
 /// The number of possible table numbers.
 const TABLES: usize = 1 << u8::BITS;
-/// The levels of the list. Each has a quarter of the keys of the one below, so searches are short
-/// with up to a million keys.
-const LEVELS: usize = 10;
-/// The node before the first key. A link to it means the end of the list.
-const HEAD: u32 = 0;
-/// The end of a chain of versions.
-const NO_VERSION: u32 = u32::MAX;
+/// The most changes in a chunk. Inserting them locks an index for some ten microseconds.
+const CHUNK_CHANGES: usize = 48;
+/// The memory for a change besides its key and value: its version, and its share of an index.
+const CHANGE_BYTES: usize = size_of::<Version>() + 24;
+/// The size of a line in the processor's cache.
+pub(crate) const LINE_BYTES: usize = 64;
+/// The lines of a change that are loaded in advance. The processor foresees the others.
+const LINES_MAX: usize = 8;
 
-/// A key and its new value; `None` deletes it.
-pub(crate) type Change = (UserKey, Option<UserValue>);
+/// A key of a table with its new value; `None` deletes it.
+pub(crate) type Change = (Table, Bytes, Option<Bytes>);
 
 /// Changes in the order of their keys.
-///
-/// # Invariants
-///
-/// - A node or version is complete before a link to it is stored.
 pub(crate) struct Memtable {
-    nodes: boxcar::Vec<Node>,
+    chunks: boxcar::Vec<Bytes>,
     versions: boxcar::Vec<Version>,
-    writer: Mutex<Writer>,
-    bytes: AtomicU64,
-    /// The key ranges, by table number. They save the search for keys outside of them, which are
+    /// The keys, by table number. The span saves the search for keys outside of it, which are
     /// common in tables that grow at one end.
-    spans: Box<[Span]>,
-}
-
-/// A key in the list.
-#[derive(Default)]
-pub(crate) struct Node {
-    pub(crate) key: UserKey,
-    newest: AtomicU32,
-    previous: AtomicU32,
-    next: [AtomicU32; LEVELS],
+    tables: Box<[(Span, RwLock<Index>)]>,
+    bytes: AtomicU64,
 }
 
 /// A value of a key, or its deletion.
 pub(crate) struct Version {
-    pub(crate) seqno: SeqNo,
-    pub(crate) value: Option<UserValue>,
+    seqno: SeqNo,
+    chunk: u32,
+    /// Where the key begins in the chunk, where the value begins, and where it ends.
+    places: [u32; 3],
+    /// The key's previous version, or this one if there is none.
     older: u32,
+    is_value: bool,
 }
 
-struct Writer {
-    /// For each level, the last node up to the position of the previous insertion.
-    path: [u32; LEVELS],
-    /// Decides the levels of nodes. Clients cannot predict it, so they cannot make searches long.
-    random: RandomState,
+/// A version of a key.
+#[derive(Clone, Copy)]
+pub(crate) struct Record<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) seqno: SeqNo,
+    /// `None` for a deletion.
+    pub(crate) value: Option<&'a [u8]>,
 }
 
 /// The lowest and the highest beginning of a table's keys.
@@ -77,100 +76,111 @@ impl Memtable {
     pub(crate) fn new() -> Self {
         let none = || Span { first: AtomicU64::new(u64::MAX), last: AtomicU64::new(0) };
         Self {
-            nodes: [Node::default()].into_iter().collect(),
+            chunks: boxcar::Vec::new(),
             versions: boxcar::Vec::new(),
-            writer: Mutex::new(Writer { path: [HEAD; LEVELS], random: RandomState::new() }),
+            tables: (0..TABLES).map(|_| (none(), RwLock::default())).collect(),
             bytes: AtomicU64::new(0),
-            spans: std::iter::repeat_with(none).take(TABLES).collect(),
         }
     }
 
-    /// Inserts the changes of a batch. The last change of a key counts.
-    pub(crate) fn insert(&self, changes: Vec<Change>, seqno: SeqNo) {
-        let (mut writer, mut bytes) = (hold(&self.writer), 0);
-        for (key, value) in changes {
-            bytes += size_of::<Version>() + value.as_deref().map_or(0, <[u8]>::len);
-            let add = |older| index(self.versions.push(Version { seqno, value, older }));
-            let after = self.approach(&mut writer.path, &key);
-            if *after.key == *key {
-                after.newest.store(add(link(&after.newest)), Ordering::Release);
-                continue;
+    /// Inserts the changes of a batch. The last change of a key counts. Must not be called
+    /// concurrently.
+    pub(crate) fn insert(&self, changes: &[Change], seqno: SeqNo) {
+        // A large value gets its own chunk, because readers keep it without a copy.
+        let is_small = |change| length(change) <= COPIED_BYTES_MAX;
+        let alike = |one: &Change, next: &Change| one.0.id == next.0.id;
+        for mut rest in changes.chunk_by(alike) {
+            while !rest.is_empty() {
+                let small = rest.iter().take(CHUNK_CHANGES).take_while(|one| is_small(*one));
+                let (chunk, after) = rest.split_at(small.count().max(1));
+                self.insert_chunk(chunk, seqno);
+                rest = after;
             }
-            bytes += size_of::<Node>() + key.len();
-            self.spans[usize::from(key[0])].include(beginning(&key));
-            let (newest, previous) = (add(NO_VERSION).into(), writer.path[0].into());
-            let new = index(self.nodes.push(Node { key, newest, previous, ..Node::default() }));
-            let levels = 1 + writer.random.hash_one(new).trailing_zeros() as usize / 2;
-            for (level, before) in writer.path.iter_mut().enumerate().take(levels) {
-                let from = &self.node(*before).next[level];
-                self.node(new).next[level].store(link(from), Ordering::Relaxed);
-                from.store(new, Ordering::Release);
-                *before = new;
-            }
-            after.previous.store(new, Ordering::Release);
         }
-        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Returns the newest version of the key below the sequence number.
     pub(crate) fn get(&self, key: &[u8], seqno: SeqNo) -> Option<&Version> {
         let beginning = beginning(key);
-        if !self.spans[usize::from(key[0])].meets(beginning, beginning) {
+        if !self.tables[usize::from(key[0])].0.meets(beginning, beginning) {
             return None;
         }
-        let node = self.node(self.search(|other| other < key).1);
-        if *node.key == *key { self.version(node, seqno) } else { None }
+        let newest = self.index(key[0]).get(key, |at| self.key(at))?;
+        self.visible(newest, seqno)
+    }
+
+    /// The value of a version, which may outlive the memtable. `None` for a deletion.
+    pub(crate) fn value(&self, version: &Version) -> Option<Bytes> {
+        let value = self.record(version).value?;
+        Some(if value.len() <= COPIED_BYTES_MAX {
+            Bytes::copy_from_slice(value)
+        } else {
+            self.chunks[version.chunk as usize].slice_ref(value)
+        })
     }
 
     /// Whether the memtable may contain records within the bounds.
     pub(crate) fn meets(&self, within: &Within) -> bool {
-        let (Bound::Included(low) | Bound::Excluded(low)) = within.low() else { return true };
-        // The upper bound may belong to the next table.
-        let high = match within.high() {
-            Bound::Included(high) | Bound::Excluded(high) if high[0] == low[0] => beginning(high),
-            _ => u64::MAX,
+        let edge = |bound, open| match within.inside(bound) {
+            Bound::Included(key) | Bound::Excluded(key) => beginning(key),
+            Bound::Unbounded => open,
         };
-        self.spans[usize::from(low[0])].meets(beginning(low), high)
+        let (span, _) = &self.tables[usize::from(within.table)];
+        span.meets(edge(within.low(), 0), edge(within.high(), u64::MAX))
     }
 
-    /// The first key that a scan within the bounds reaches. It may lie beyond the far bound.
-    pub(crate) fn start(&self, within: &Within) -> Option<&Node> {
-        self.existing(match within.direction {
-            Direction::Ascending => self.search(|key| within.is_below(key)).1,
-            Direction::Descending => self.search(|key| !within.is_above(key)).0,
-        })
+    /// The numbers of the newest versions of the next few keys of a table, as [`Index::from`].
+    pub(crate) fn from(&self, table: u8, bound: Bound<&[u8]>, direction: Direction) -> Vec<u32> {
+        self.index(table).from(bound, direction, |at| self.key(at)).to_vec()
     }
 
-    /// The neighbour of a key.
-    pub(crate) fn step(&self, node: &Node, direction: Direction) -> Option<&Node> {
-        self.existing(link(match direction {
-            Direction::Ascending => &node.next[0],
-            Direction::Descending => &node.previous,
-        }))
+    /// Loads versions into the processor's cache. They are scattered, and the processor waits for
+    /// all of them at once here.
+    pub(crate) fn prefetch(&self, numbers: &[u32]) {
+        let versions = || numbers.iter().map(|at| &self.versions[*at as usize]);
+        black_box(versions().fold(0, |all, version| all | version.chunk));
+        let lines = versions().flat_map(|Version { chunk, places: [start, _, end], .. }| {
+            let bytes = &self.chunks[*chunk as usize][*start as usize..*end as usize];
+            bytes.iter().step_by(LINE_BYTES).take(LINES_MAX).chain(bytes.last())
+        });
+        black_box(lines.fold(0, |all, byte| all | byte));
     }
 
-    /// The newest version of a key below the sequence number.
-    pub(crate) fn version(&self, node: &Node, seqno: SeqNo) -> Option<&Version> {
-        let mut at = link(&node.newest);
-        while at != NO_VERSION {
+    /// The version with this number or the next older one that is below the sequence number.
+    pub(crate) fn visible(&self, mut at: u32, seqno: SeqNo) -> Option<&Version> {
+        loop {
             let version = &self.versions[at as usize];
             if version.seqno < seqno {
                 return Some(version);
             }
-            at = version.older;
+            at = Some(version.older).filter(|older| *older != at)?;
         }
-        None
+    }
+
+    /// The key of the version with this number.
+    pub(crate) fn key(&self, at: u32) -> &[u8] {
+        self.record(&self.versions[at as usize]).key
+    }
+
+    pub(crate) fn record(&self, version: &Version) -> Record<'_> {
+        let chunk = &self.chunks[version.chunk as usize];
+        let [key, value, end] = version.places.map(|place| place as usize);
+        let (key, value) = (&chunk[key..value], version.is_value.then(|| &chunk[value..end]));
+        Record { key, seqno: version.seqno, value }
     }
 
     /// Returns the newest version of each key, to be written to a file. Views that need older
     /// versions hold the memtable itself.
     pub(crate) fn newest(&self) -> impl Iterator<Item = InternalValue> + '_ {
-        let nodes = successors(Some(self.node(HEAD)), |node| self.step(node, Direction::Ascending));
-        nodes.skip(1).map(|node| {
-            let Version { seqno, value, .. } = &self.versions[link(&node.newest) as usize];
+        let leaves = (0..=u8::MAX).flat_map(move |table| {
+            let from = move |bound| Some(self.from(table, bound, Direction::Ascending));
+            let after = move |leaf: &Vec<u32>| from(Bound::Excluded(self.key(*leaf.last()?)));
+            successors(from(Bound::Unbounded), after)
+        });
+        leaves.inspect(|leaf| self.prefetch(leaf)).flatten().map(|at| {
+            let Record { key, seqno, value } = self.record(&self.versions[at as usize]);
             let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
-            let value = value.clone().unwrap_or_default();
-            InternalValue::from_components(node.key.clone(), value, *seqno, kind)
+            InternalValue::from_components(key, value.unwrap_or_default(), seqno, kind)
         })
     }
 
@@ -179,63 +189,47 @@ impl Memtable {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    fn node(&self, at: u32) -> &Node {
-        &self.nodes[at as usize]
-    }
-
-    fn existing(&self, at: u32) -> Option<&Node> {
-        (at != HEAD).then(|| self.node(at))
-    }
-
-    /// Returns the last node whose key is passed, and the node after it.
-    fn search(&self, passes: impl Fn(&[u8]) -> bool) -> (u32, u32) {
-        (0..LEVELS).rev().fold((HEAD, HEAD), |between, level| self.walk(between, level, &passes))
-    }
-
-    /// Narrows the gap between a node that is passed and one that is not, on one level.
-    fn walk(
-        &self,
-        (mut at, end): (u32, u32),
-        level: usize,
-        passes: impl Fn(&[u8]) -> bool,
-    ) -> (u32, u32) {
-        let mut next = link(&self.node(at).next[level]);
-        while next != end
-            && let Some(node) = self.existing(next).filter(|node| passes(&node.key))
-        {
-            (at, next) = (next, link(&node.next[level]));
+    /// Inserts changes of one table.
+    fn insert_chunk(&self, changes: &[Change], seqno: SeqNo) {
+        let mut bytes = Vec::with_capacity(changes.iter().map(length).sum());
+        for (table, key, value) in changes {
+            bytes.push(table.id);
+            bytes.extend_from_slice(key);
+            bytes.extend_from_slice(value.as_deref().unwrap_or_default());
         }
-        (at, next)
+        let size = size_of::<Bytes>() + bytes.len() + changes.len() * CHANGE_BYTES;
+        self.bytes.fetch_add(size as u64, Ordering::Relaxed);
+        let chunk = self.chunks.push(bytes.into());
+        let (span, index) = &self.tables[usize::from(changes[0].0.id)];
+        let mut index = index.write().unwrap_or_else(PoisonError::into_inner);
+        let (bytes, chunk, mut start) = (&self.chunks[chunk][..], small(chunk), 0);
+        for change @ (_, key, value) in changes {
+            let (key, end) = (&bytes[start..=start + key.len()], start + length(change));
+            let (places, is_value) = ([start, start + key.len(), end].map(small), value.is_some());
+            let add = |older: Option<u32>| {
+                small(self.versions.push_with(|own| {
+                    let older = older.unwrap_or(small(own));
+                    Version { seqno, chunk, places, older, is_value }
+                }))
+            };
+            span.include(beginning(key));
+            index.set(key, |at| self.key(at), add);
+            start = end;
+        }
     }
 
-    /// Moves the path to the position before a key. Returns the node after that position.
-    fn approach(&self, path: &mut [u32; LEVELS], key: &[u8]) -> &Node {
-        let is_behind = |level: &usize| {
-            let next = self.existing(link(&self.node(path[*level]).next[*level]));
-            next.is_some_and(|next| *next.key < *key)
-        };
-        // If one level is at its position, all higher ones are.
-        let (levels, start) = if *self.node(path[0]).key < *key {
-            let levels = (0..LEVELS).take_while(is_behind).count();
-            (levels, path[levels.saturating_sub(1)])
-        } else {
-            (LEVELS, HEAD)
-        };
-        let mut between = (start, HEAD);
-        for level in (0..levels).rev() {
-            between = self.walk(between, level, |other| other < key);
-            path[level] = between.0;
-        }
-        self.node(link(&self.node(path[0]).next[0]))
+    fn index(&self, table: u8) -> RwLockReadGuard<'_, Index> {
+        self.tables[usize::from(table)].1.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn link(link: &AtomicU32) -> u32 {
-    link.load(Ordering::Acquire)
+/// The bytes of a change in a chunk.
+fn length((_, key, value): &Change) -> usize {
+    1 + key.len() + value.as_ref().map_or(0, Bytes::len)
 }
 
-fn index(at: usize) -> u32 {
-    u32::try_from(at).expect("2^32 changes do not fit into memory")
+fn small(number: usize) -> u32 {
+    u32::try_from(number).expect("a value has fewer than 2^32 bytes, and a memtable fewer changes")
 }
 
 impl Span {
@@ -253,12 +247,7 @@ impl Span {
     }
 }
 
-/// The first eight bytes of a key after its table's number. They sort like the keys, but several
-/// keys may have the same beginning.
+/// The first eight bytes of a key after its table's number.
 fn beginning(key: &[u8]) -> u64 {
-    let mut bytes = [0; 8];
-    let rest = &key[1..];
-    let length = rest.len().min(bytes.len());
-    bytes[..length].copy_from_slice(&rest[..length]);
-    u64::from_be_bytes(bytes)
+    excerpt(key, 1)
 }

@@ -13,7 +13,7 @@ use lsm_tree::{InternalValue, UserKey};
 use crate::fault;
 use crate::file::{File, Folder};
 use crate::output::Output;
-use crate::pace::{Leisure, Pace};
+use crate::pace::{Job, Leisure, Pace};
 use crate::plan::Plan;
 
 /// The disk space that merges leave to others, because merges can wait: for the log's next file (64
@@ -117,7 +117,7 @@ impl Merging {
         let doing = || "merging files".to_string();
         let mut output = Output::new(folder, self.file_bytes, &plan.cuts);
         let (mut pace, mut last, mut written) =
-            (Pace::new(self.leisure.clone()), UserKey::default(), 0);
+            (Pace::new(Job::Merge, self.leisure.clone()), UserKey::default(), 0);
         let parts = plan.parts.iter().map(|part| part.iter().flat_map(records));
         for record in Merger::new(parts.collect()) {
             if self.stop.is_stopped() {
@@ -126,6 +126,7 @@ impl Merging {
             let record = record.map_err(unreadable)?;
             let bytes = record.key.user_key.len() + record.value.len();
             pace.worked(bytes);
+            output.has_time = pace.spares_disk();
             // The newest version of a key comes first. Views that need an older one hold its file.
             if *record.key.user_key == *last {
                 continue;

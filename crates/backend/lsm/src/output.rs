@@ -13,13 +13,17 @@ use crate::file::{File, Folder, Name};
 /// The size of the first records of a file, which decide whether it is compressed. The size of the
 /// file is also checked after so many bytes.
 const SAMPLE_BYTES: usize = 64 << 10;
+/// The most records of that sample, because they are written without a rest.
+const SAMPLE_RECORDS_MAX: usize = 512;
 /// A file is compressed if that saves one in this many bytes. Less is not worth the time of reads.
 const SAVED_PART: usize = 4;
 /// The size of a block, which a get reads as a whole.
 const BLOCK_BYTES: u32 = 4 << 10;
-/// A file is synced after so many bytes. A sync of the raft log waits for the data that the disk
-/// writes at that moment, so this must take about as long as a request.
+/// A file is synced after so many bytes. A sync of the raft log waits until the disk has written
+/// them.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
+/// The same if there is time. Writing them takes less time than a request.
+const UNSYNCED_BYTES_MIN: u64 = 32 << 10;
 
 /// New files. Each has records of one table. Dropping this value removes them.
 pub(crate) struct Output<'a> {
@@ -30,11 +34,14 @@ pub(crate) struct Output<'a> {
     cuts: &'a [&'a [u8]],
     /// The table of the last record.
     table: u8,
-    /// The records that are not written yet, and their size.
+    /// The first records of a file that is not open yet.
     waiting: Vec<InternalValue>,
-    waiting_bytes: usize,
+    /// The size of the records since the file's size was checked.
+    unchecked_bytes: usize,
     open: Option<Open>,
     done: Vec<File>,
+    /// Whether there is time to sync in small pieces.
+    pub(crate) has_time: bool,
 }
 
 /// The file that is being written.
@@ -49,7 +56,17 @@ struct Open {
 impl<'a> Output<'a> {
     pub(crate) fn new(folder: &'a Arc<Folder>, file_bytes: u64, cuts: &'a [&'a [u8]]) -> Self {
         let (waiting, done) = (Vec::new(), Vec::new());
-        Self { folder, file_bytes, cuts, table: 0, waiting, waiting_bytes: 0, open: None, done }
+        Self {
+            folder,
+            file_bytes,
+            cuts,
+            table: 0,
+            waiting,
+            unchecked_bytes: 0,
+            open: None,
+            done,
+            has_time: false,
+        }
     }
 
     /// Adds a record, whose key must be above the previous one.
@@ -60,9 +77,12 @@ impl<'a> Output<'a> {
             (self.cuts, self.table) = (&self.cuts[passed..], key[0]);
             self.end_file()?;
         }
-        self.waiting_bytes += key.len() + record.value.len();
-        self.waiting.push(record);
-        if self.waiting_bytes >= SAMPLE_BYTES
+        self.unchecked_bytes += key.len() + record.value.len();
+        match &mut self.open {
+            Some(open) => open.writer.write(record).map_err(|error| self.fault(&error))?,
+            None => self.waiting.push(record),
+        }
+        if (self.unchecked_bytes >= SAMPLE_BYTES || self.waiting.len() == SAMPLE_RECORDS_MAX)
             && self.write().map_err(|error| self.fault(&error))? >= self.file_bytes
         {
             self.end_file()?;
@@ -80,6 +100,7 @@ impl<'a> Output<'a> {
         if !self.waiting.is_empty() {
             self.write().map_err(|error| self.fault(&error))?;
         }
+        self.unchecked_bytes = 0;
         if let Some(Open { writer, name, .. }) = self.open.take() {
             let finished = writer.finish().map_err(|error| self.fault(&error))?;
             let (_, checksum) = finished.expect("a file begins with its first record");
@@ -94,10 +115,11 @@ impl<'a> Output<'a> {
             Some(open) => open,
             none => none.insert(Open::new(self.folder.name(), &self.waiting)?),
         };
-        self.waiting_bytes = 0;
+        self.unchecked_bytes = 0;
         self.waiting.drain(..).try_for_each(|record| open.writer.write(record))?;
         let bytes = open.file.metadata()?.len();
-        if bytes >= open.synced_bytes + UNSYNCED_BYTES_MAX {
+        let unsynced = if self.has_time { UNSYNCED_BYTES_MIN } else { UNSYNCED_BYTES_MAX };
+        if bytes >= open.synced_bytes + unsynced {
             open.file.sync_data()?;
             open.synced_bytes = bytes;
         }

@@ -4,38 +4,72 @@
 //! virtual machines, a busy processor handles disk interrupts only at its next clock tick. A sync
 //! of the log then takes two ticks, 8 ms, instead of 0.1 ms. If the thread rests even for a moment,
 //! the processor handles them at once.
+//!
+//! A sync of the log also waits for all data that the disk has accepted for other files. Work that
+//! has time therefore syncs in small pieces, and rests longer the longer a piece has taken. It has
+//! time as long as it stays well ahead of the writer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The length of a stretch: about the time that a request takes.
-const STRETCH: Duration = Duration::from_micros(200);
+/// The length of a stretch: less than the time that a request takes.
+const STRETCH: Duration = Duration::from_micros(100);
+/// The same for work in a hurry, because each rest costs a context switch.
+const STRETCH_HURRIED: Duration = Duration::from_micros(400);
 /// The size of the records between two looks at the clock: some ten microseconds of work.
 const LOOK_BYTES: usize = 4 << 10;
 /// The shortest rest. Any rest lets the processor handle interrupts. With this one, the work still
-/// gets two thirds of a processor.
+/// gets most of a processor.
 const REST_MIN: Duration = Duration::from_micros(50);
-/// The ratio of rest to work if merges have time. A stretch takes longer if the processor or the
+/// The ratio of rest to work if the work has time. A stretch takes longer if the processor or the
 /// disk is busy, and then the rest is longer, too.
 const LEISURE_TIMES: u32 = 3;
 /// The longest rest. A rest does not end early if a caller begins to wait for the merge.
 const REST_MAX: Duration = Duration::from_millis(2);
+/// Work has time while it has processed this many times the bytes that were written meanwhile.
+const LEAD_TIMES: u64 = 4;
+/// The written bytes that do not count for that, so that work has time at its beginning.
+const LEAD_BYTES: u64 = 256 << 10;
 
-/// Whether merges can take longer rests, because nothing needs their result soon. The engine
-/// decides this in `set_leisure`.
+/// The facts that decide whether work has time.
 #[derive(Clone, Default)]
-pub(crate) struct Leisure(Arc<AtomicBool>);
+pub(crate) struct Leisure {
+    /// Whether nothing needs the result soon. The engine decides this in `set_leisure`.
+    is_allowed: Arc<AtomicBool>,
+    /// The bytes of all batches so far.
+    written: Arc<AtomicU64>,
+}
 
 impl Leisure {
-    pub(crate) fn set(&self, is_leisurely: bool) {
-        self.0.store(is_leisurely, Ordering::Relaxed);
+    pub(crate) fn set(&self, is_allowed: bool) {
+        self.is_allowed.store(is_allowed, Ordering::Relaxed);
     }
+
+    /// Counts a batch of this size.
+    pub(crate) fn wrote(&self, bytes: usize) {
+        self.written.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+}
+
+/// A piece of work that writes files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Job {
+    /// A caller may wait for it, so it takes its time only if there are writes to disturb.
+    Flush,
+    Merge,
 }
 
 /// The pace of one piece of work.
 pub(crate) struct Pace {
+    job: Job,
     leisure: Leisure,
+    /// The bytes of all batches before the work began.
+    written_before: u64,
+    /// The size of the records up to the last look at the clock.
+    done: u64,
+    /// Whether the work had time at the end of the last stretch.
+    has_time: bool,
     /// The size of the records since the last look at the clock.
     bytes: usize,
     /// The start of the current stretch.
@@ -44,8 +78,9 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// Starts the first stretch.
-    pub(crate) fn new(leisure: Leisure) -> Self {
-        Self { leisure, bytes: 0, began: Instant::now() }
+    pub(crate) fn new(job: Job, leisure: Leisure) -> Self {
+        let (written_before, began) = (leisure.written.load(Ordering::Relaxed), Instant::now());
+        Self { job, leisure, written_before, done: 0, has_time: true, bytes: 0, began }
     }
 
     /// Counts a record of this size. Rests if the current stretch is over.
@@ -54,12 +89,29 @@ impl Pace {
         if self.bytes < LOOK_BYTES {
             return;
         }
-        self.bytes = 0;
+        self.done += std::mem::take(&mut self.bytes) as u64;
         let worked = self.began.elapsed();
-        if worked >= STRETCH {
-            std::thread::sleep(rest(worked, self.leisure.0.load(Ordering::Relaxed)));
+        if worked >= if self.has_time { STRETCH } else { STRETCH_HURRIED } {
+            self.has_time = self.is_ahead();
+            std::thread::sleep(rest(worked, self.has_time));
             self.began = Instant::now();
         }
+    }
+
+    /// Whether to sync in small pieces: the work has time, and there are writes to disturb.
+    pub(crate) fn spares_disk(&self) -> bool {
+        self.has_time && self.written() > 0
+    }
+
+    fn written(&self) -> u64 {
+        self.leisure.written.load(Ordering::Relaxed) - self.written_before
+    }
+
+    fn is_ahead(&self) -> bool {
+        let written = self.written();
+        self.leisure.is_allowed.load(Ordering::Relaxed)
+            && (written > 0 || self.job == Job::Merge)
+            && written <= LEAD_BYTES + self.done / LEAD_TIMES
     }
 }
 
@@ -76,6 +128,23 @@ mod tests {
     fn leisurely_work_rests_longer_than_it_works() {
         assert_eq!(rest(STRETCH, true), STRETCH * LEISURE_TIMES);
         assert_eq!(rest(STRETCH, false), REST_MIN);
+    }
+
+    #[test]
+    fn work_hurries_until_it_is_ahead_of_the_writer() {
+        let leisure = Leisure::default();
+        leisure.set(true);
+        leisure.wrote(1 << 30);
+        let mut pace = Pace::new(Job::Flush, leisure.clone());
+        assert!(!pace.is_ahead(), "there are no writes to disturb");
+        leisure.wrote(100);
+        assert!(pace.is_ahead());
+        leisure.wrote(1 << 20);
+        assert!(!pace.is_ahead());
+        pace.worked(4 << 20);
+        assert!(pace.is_ahead());
+        leisure.set(false);
+        assert!(!pace.is_ahead());
     }
 
     #[test]

@@ -105,7 +105,7 @@ pub(crate) fn affordable<'a, F: Extent>(
 }
 
 /// Estimates the share of waste in all files.
-pub(crate) fn waste<F: Extent>(runs: &[Vec<F>]) -> f64 {
+fn waste<F: Extent>(runs: &[Vec<F>]) -> f64 {
     let wasted: f64 = tables(runs).iter().map(|table| wasted_bytes(table)).sum();
     wasted / runs.iter().map(|run| Size::of(run).bytes).sum::<u64>().max(1) as f64
 }

@@ -22,7 +22,7 @@ use lsm_tree::{Result, SeqNo, TreeId};
 
 use crate::bounds::Within;
 use crate::file::File;
-use crate::memtable::Memtable;
+use crate::memtable::{Memtable, Record};
 use memory::Memory;
 use run::Run;
 
@@ -30,15 +30,6 @@ use run::Run;
 /// everything once, and would replace the blocks that requests need. A range over 100,000 small
 /// values stays below this.
 const CACHED_BYTES_MAX: usize = 36 << 20;
-
-/// A version of a key.
-#[derive(Clone, Copy)]
-struct Record<'a> {
-    key: &'a [u8],
-    seqno: SeqNo,
-    /// `None` for a deletion.
-    value: Option<&'a [u8]>,
-}
 
 /// Receives the keys, without the table's number, and the values.
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Step;

@@ -17,7 +17,7 @@ use crate::manifest::Manifest;
 use crate::memtable::Memtable;
 use crate::merging::Merging;
 use crate::output::Output;
-use crate::pace::{Leisure, Pace};
+use crate::pace::{Job, Leisure, Pace};
 use crate::plan::{Plan, Pressing, affordable, choose};
 use crate::runs::{Extent, of_table, stack};
 use crate::view::{LsmView, State};
@@ -53,6 +53,7 @@ pub(crate) struct Tree {
     flushing: Mutex<()>,
     /// Locked during a merge. A flush only adds files, so those of the merge stay in their runs.
     merging: Mutex<Merging>,
+    leisure: Leisure,
     /// The size at which a file ends, in bytes.
     file_bytes: u64,
     disk_bytes: AtomicU64,
@@ -104,6 +105,7 @@ impl Tree {
             newest: Mutex::default(),
             flushing: Mutex::default(),
             file_bytes: merging.file_bytes,
+            leisure: merging.leisure.clone(),
             merging: Mutex::new(merging),
             disk_bytes: AtomicU64::new(folder.place.disk_bytes()),
             folder,
@@ -132,11 +134,12 @@ impl Tree {
 
     /// Inserts a batch and makes it visible. Must not be called concurrently.
     pub(crate) fn write(&self, batch: Batch) -> Result<(), Fault> {
+        self.leisure.wrote(batch.bytes());
         let changes = changes::of(batch, &*self.view())?;
         let active = hold(&self.active);
         assert!(hold(&self.state).shows(&active), "the published state lacks the active memtable");
         let seqno = self.visible.load(Ordering::Acquire);
-        active.insert(changes, seqno);
+        active.insert(&changes, seqno);
         self.visible.store(seqno + 1, Ordering::Release);
         Ok(())
     }
@@ -171,11 +174,10 @@ impl Tree {
         let ends = table_ends(&self.state().runs);
         let cuts: Vec<&[u8]> = ends.iter().map(Vec::as_slice).collect();
         let mut output = Output::new(&self.folder, self.file_bytes, &cuts);
-        // No rest longer than necessary, because a flush frees memory and the writer may wait for
-        // it.
-        let mut pace = Pace::new(Leisure::default());
+        let mut pace = Pace::new(Job::Flush, self.leisure.clone());
         for record in sealed.newest() {
             pace.worked(record.key.user_key.len() + record.value.len());
+            output.has_time = pace.spares_disk();
             output.push(record)?;
         }
         self.add(output.finish()?)?;

@@ -11,7 +11,6 @@ use crate::bounds::{FLAT, Within};
 use crate::fault;
 use crate::file::{File, Folder};
 use crate::memtable::Memtable;
-use crate::plan;
 use crate::scan::Scan;
 
 /// Smaller values are copied out of their block, because copying is cheaper than sharing.
@@ -23,8 +22,6 @@ pub(crate) struct State {
     pub(crate) memtables: Vec<Arc<Memtable>>,
     /// The runs, the lowest first. A read may have to search a file of each.
     pub(crate) runs: Vec<Vec<File>>,
-    /// The estimated share of deleted and superseded records in the files.
-    pub(crate) waste: f64,
     /// The first sequence number that was invisible when this state was created. Views with a lower
     /// limit must not use this state, because its files may lack versions that they see.
     since: SeqNo,
@@ -38,7 +35,7 @@ impl State {
         since: SeqNo,
         folder: Arc<Folder>,
     ) -> Self {
-        Self { memtables, waste: plan::waste(&runs), runs, since, folder }
+        Self { memtables, runs, since, folder }
     }
 
     pub(crate) fn shows(&self, memtable: &Arc<Memtable>) -> bool {
@@ -50,8 +47,10 @@ impl State {
     }
 
     fn get(&self, key: &[u8], seqno: SeqNo) -> Result<Option<Bytes>, Fault> {
-        if let Some(found) = self.memtables.iter().find_map(|memtable| memtable.get(key, seqno)) {
-            return Ok(found.value.as_ref().map(shared));
+        for memtable in &self.memtables {
+            if let Some(version) = memtable.get(key, seqno) {
+                return Ok(memtable.value(version));
+            }
         }
         let found = self.get_from_files(key, seqno).map_err(|error| self.fault(&error))?;
         Ok(found.filter(|found| !found.is_tombstone()).map(|found| shared(&found.value)))

@@ -72,11 +72,6 @@ impl Encoder {
         self.data.shrink_to(ROOM_MAX);
     }
 
-    /// Appends zeros, which readers take for the end of the records.
-    pub(crate) fn zeros(&mut self, count: usize) {
-        self.bytes.resize(self.bytes.len() + count, 0);
-    }
-
     /// Writes the records that every segment begins with.
     pub(crate) fn head(&mut self, identity: Identity) {
         self.data.clear();

@@ -30,11 +30,16 @@ const GROUP_BYTES_MAX: usize = 16 << 20;
 /// The number of zeros written after a small group if that range of the segment is allocated but
 /// was never written. The first write to an allocated range changes the file's metadata, so the
 /// file system commits its journal, and the sync waits for that. Because of the zeros, only one
-/// sync in many has this cost. A group of 30 kB takes 0.10 ms instead of 0.17 ms on an idle ext4.
-const AHEAD_BYTES: usize = 1 << 20;
+/// sync in many has this cost.
+const AHEAD_BYTES: u64 = 128 << 10;
 
-/// The largest group that is followed by such zeros.
-const SMALL_GROUP_BYTES: usize = AHEAD_BYTES / 8;
+/// The zeros of one write. The kernel caches a longer write as one large page, and each later sync
+/// of a few bytes goes through all blocks of that page.
+static ZEROS: [u8; 16 << 10] = [0; _];
+
+/// The largest group that is followed by zeros. For larger groups, writing each byte twice costs
+/// more than the journal.
+const SMALL_GROUP_BYTES: usize = 8 << 10;
 
 /// The temporary name of a segment that is being prepared. etcd uses the same name, and both ignore
 /// such a file when they open a log.
@@ -252,12 +257,10 @@ impl Wal {
         }
         let length = self.encoder.bytes().len();
         let end = begin + length as u64;
-        if end > filled && length < SMALL_GROUP_BYTES {
-            let left = segment.room.saturating_sub(end);
-            self.encoder.zeros(AHEAD_BYTES.min(usize::try_from(left).unwrap_or(AHEAD_BYTES)));
-        }
         let began = Instant::now();
         segment.write(self.encoder.bytes(), begin)?;
+        let is_small_and_new = end > filled && length < SMALL_GROUP_BYTES;
+        let filled = if is_small_and_new { write_ahead(&segment, end)? } else { filled.max(end) };
         let writing = began.elapsed();
         if !planted!(SkippedSync) {
             segment.sync()?;
@@ -275,7 +278,7 @@ impl Wal {
         }
         self.segment = segment;
         self.end = end;
-        self.filled = filled.max(begin + self.encoder.bytes().len() as u64);
+        self.filled = filled;
         self.changed = false;
         Ok(())
     }
@@ -314,11 +317,22 @@ impl Wal {
             }
             let gone = contents.pop_segment();
             drop(contents);
-            // The removal needs no sync. If a crash undoes it, the next start removes the segment
-            // again.
             self.directory.remove(&gone.name.to_string())?;
+            // Closing a removed file may truncate it. A crash must not bring its name back then.
+            self.directory.sync()?;
         }
     }
+}
+
+/// Writes zeros from this offset on, within the allocated range. Returns their end.
+fn write_ahead(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
+    let end = segment.room.min(at + AHEAD_BYTES);
+    while at < end {
+        let next = (at + 1).next_multiple_of(ZEROS.len() as u64).min(segment.room);
+        segment.write(&ZEROS[..usize::try_from(next - at).expect("a piece is short")], at)?;
+        at = next;
+    }
+    Ok(at)
 }
 
 /// Creates an empty segment under a temporary name, which is removed when the log is opened again.

@@ -39,6 +39,7 @@ mod books;
 mod copy;
 mod engine;
 mod fault;
+mod freeing;
 mod home;
 mod place;
 #[cfg(feature = "testing")]
@@ -49,6 +50,7 @@ mod watermark;
 pub use books::Books;
 pub use engine::{Content, Engine, hold};
 pub use fault::{Fault, guarded, is_of_content};
+pub use freeing::free_gradually;
 pub use home::{Home, Kind};
 pub use place::{Place, sync_below, sync_directory};
 pub use watermark::Watermark;

@@ -8,9 +8,8 @@ use lsm_tree::{SeqNo, Slice};
 
 use super::Record;
 use crate::bounds::Within;
+use crate::memtable::LINE_BYTES;
 
-/// The size of a line in the processor's cache.
-const LINE_BYTES: usize = 64;
 /// The lines of a block that are read in advance. A longer block ends with one large value.
 const LINES_MAX: usize = 128;
 

@@ -511,8 +511,7 @@ impl Disk {
     }
 
     /// Picks the sector of a write that will be misdirected, and returns its current content. The
-    /// sector is one of the first of the write, because the last ones may contain only zeros
-    /// written ahead.
+    /// sector is one of the first of the write.
     fn picks_misdirected(&mut self, node: u64, written: Range<u64>) -> Option<(u64, Sector)> {
         /// A page.
         const SECTORS: u64 = 8;

@@ -84,6 +84,12 @@ impl Files for System {
     }
 }
 
+impl Drop for Open {
+    fn drop(&mut self) {
+        home::free_gradually(&self.file);
+    }
+}
+
 impl Open {
     /// Locks the file with `flock`, which excludes only other locks of this kind.
     fn lock_file(&self) -> io::Result<bool> {

@@ -1,0 +1,103 @@
+//! Frees the space of removed files in small steps.
+//!
+//! A file system frees a removed file when its last handle is closed. If it also tells the disk to
+//! discard the blocks, syncs of the raft log wait for that: about a millisecond for each megabyte.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::sync::Mutex;
+use std::thread;
+use std::time::Duration;
+
+use crate::engine::hold;
+
+/// The bytes of one step. A disk discards them in about the time of a sync.
+const STEP_BYTES: u64 = 128 << 10;
+/// The rest after each step. Some 50 MB are freed in a second.
+const REST: Duration = Duration::from_millis(2);
+/// The most files that wait. Each takes a descriptor.
+const WAITING_MAX: usize = 32;
+/// The most bytes that wait. Further files are freed at once.
+const WAITING_BYTES_MAX: u64 = 256 << 20;
+/// On a disk with less free space, files are freed at once. This is well above the space at which a
+/// member refuses writes.
+const FREE_BYTES_MIN: u64 = 2 << 30;
+
+/// The files that wait, with their lengths. `None` if no thread works on them.
+static WAITING: Mutex<Option<VecDeque<(File, u64)>>> = Mutex::new(None);
+
+/// If the file has no name any more, empties it in the background. The handle must allow writing,
+/// and the caller must not use the file afterwards.
+///
+/// This cannot fail: after any error, the file is freed as usual when it is closed.
+pub fn free_gradually(file: &File) {
+    // A file with another hard link may belong to a backup.
+    let Some(removed) = file.metadata().ok().filter(|file| file.nlink() == 0) else { return };
+    if removed.len() <= STEP_BYTES || !has_room(file) {
+        return;
+    }
+    let mut waiting = hold(&WAITING);
+    if waiting.is_none() && thread::Builder::new().name("free".into()).spawn(free_all).is_err() {
+        return;
+    }
+    let waiting = waiting.get_or_insert_default();
+    let bytes = removed.len() + waiting.iter().map(|(_, bytes)| bytes).sum::<u64>();
+    if waiting.len() < WAITING_MAX && bytes <= WAITING_BYTES_MAX {
+        waiting.extend(file.try_clone().map(|file| (file, removed.len())));
+    }
+}
+
+fn free_all() {
+    while let Some((file, bytes)) = next() {
+        for step in (0..bytes.div_ceil(STEP_BYTES)).rev() {
+            if !has_room(&file) || file.set_len(step * STEP_BYTES).is_err() {
+                break;
+            }
+            thread::sleep(REST);
+        }
+    }
+}
+
+/// The next file. If there is none, records that the thread ends.
+fn next() -> Option<(File, u64)> {
+    let mut waiting = hold(&WAITING);
+    waiting.take_if(|waiting| waiting.is_empty());
+    waiting.as_mut()?.pop_front()
+}
+
+fn has_room(file: &File) -> bool {
+    let disk = rustix::fs::fstatvfs(file);
+    disk.is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= FREE_BYTES_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn only_files_without_any_name_are_emptied() -> std::io::Result<()> {
+        const BYTES: u64 = 3 * STEP_BYTES + 1;
+        let folder = tempfile::tempdir()?;
+        let [named, linked, backup, removed] =
+            ["named", "linked", "backup", "removed"].map(|name| folder.path().join(name));
+        let files = [File::create(named)?, File::create(&linked)?, File::create(&removed)?];
+        fs::hard_link(&linked, backup)?;
+        fs::remove_file(linked)?;
+        fs::remove_file(removed)?;
+        for file in &files {
+            file.set_len(BYTES)?;
+            free_gradually(file);
+        }
+        while hold(&WAITING).is_some() {
+            thread::yield_now();
+        }
+        let left = if has_room(&files[2]) { 0 } else { BYTES };
+        for (file, bytes) in files.iter().zip([BYTES, BYTES, left]) {
+            assert_eq!(file.metadata()?.len(), bytes);
+        }
+        Ok(())
+    }
+}
