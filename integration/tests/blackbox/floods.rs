@@ -155,6 +155,47 @@ fn answers_in_json_that_are_never_read() {
     never_read("/v3/kv/txn", txn, (43 + (3 + 1) * 32) * MIB);
 }
 
+#[test]
+fn long_ranges_are_read_while_they_are_sent() {
+    if !is_limited() {
+        return;
+    }
+    const KEYS: usize = 400;
+    /// The engine's cache, the beginning of the answer, and three pieces.
+    const RANGE_BYTES_MAX: usize = (64 + 32 + 3 * 5) * MIB;
+    let mut cluster = Cluster::start_with(1, &["--unsafe-no-fsync"]);
+    let value = |number: usize| format!("{number:04}").repeat(MIB / 4);
+    let mut writer = cluster.client();
+    for number in 0..KEYS {
+        let put = || writer.put(&format!("long/{number:03}"), &value(number));
+        integration::eventually(PATIENCE, "a put", put);
+    }
+    cluster.terminate(0);
+    cluster.start_all();
+    let mut flooded = Flooded::of(cluster);
+    // The start has read the log, so the peak of the memory is reset.
+    let pid = flooded.cluster.members[0].process().pid();
+    fs::write(format!("/proc/{pid}/clear_refs"), "5").expect("the member is a child");
+
+    let get = ["get", "--prefix", "long/", "--print-value-only", "--command-timeout=5m"];
+    let answer = flooded.cluster.etcdctl("3.5.1").run(&get);
+    assert!(answer.lines().eq((0..KEYS).map(value)), "{} lines", answer.lines().count());
+    // On a busy machine, the allocator returns freed memory late.
+    flooded.check("a long range", 2 * RANGE_BYTES_MAX);
+
+    let (key, range_end) = ("long/".into(), "long0".into());
+    let range = RangeRequest { key, range_end, ..RangeRequest::default() };
+    let mut unread = Frames::connect(flooded.url());
+    unread.call("/etcdserverpb.KV/Range", &prefixed(&range.encode_to_vec()), 1);
+    unread.await_answer();
+    let limited = flooded.cluster.etcdctl("3.5.1").run(&[&get[..], &["--limit=40"]].concat());
+    assert!(limited.lines().eq((0..40).map(value)));
+    drop(unread);
+    let ended =
+        flooded.cluster.members[0].process().wait_for_line("failed to send range", PATIENCE);
+    assert!(ended.expect("the read ends with its client").contains("context canceled"));
+}
+
 /// Reads the key `large` in many calls, without accepting the answers.
 fn never_read(path: &str, request: &[u8], unsent_bytes_max: usize) {
     if !is_limited() {

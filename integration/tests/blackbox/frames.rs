@@ -97,11 +97,16 @@ impl Frames {
     /// Waits until the server has read everything that was sent.
     pub(crate) fn settle(&mut self) {
         self.write(&frame(PING, 0, 0, &[1; 8]));
-        while !self.read() {}
+        while self.read() != Some(PING) {}
     }
 
-    /// Reads a frame. Returns whether it answers a ping.
-    fn read(&mut self) -> bool {
+    /// Waits until the server begins an answer.
+    pub(crate) fn await_answer(&mut self) {
+        while self.read() != Some(HEADERS) {}
+    }
+
+    /// Reads a frame. Returns its kind, or `None` for the server's own ping.
+    fn read(&mut self) -> Option<u8> {
         let mut head = [0; HEAD_BYTES];
         self.stream.read_exact(&mut head).expect("the connection is open");
         let [a, b, c, kind, flags, stream @ ..] = head;
@@ -109,7 +114,7 @@ impl Frames {
         self.stream.read_exact(&mut payload).expect("the connection is open");
         match kind {
             GOAWAY => panic!("the member closes the connection: {payload:?}"),
-            PING => return flags & ACK != 0,
+            PING if flags & ACK == 0 => return None,
             SETTINGS if flags & ACK == 0 => {
                 let settings = payload.chunks(6).map(|setting| {
                     let (name, value) = setting.split_at(2);
@@ -132,7 +137,7 @@ impl Frames {
             }
             _ => {}
         }
-        false
+        Some(kind)
     }
 
     fn write(&mut self, bytes: &[u8]) {

@@ -125,11 +125,11 @@ impl Write for &PendingFile {
 
 /// Bytes after which a download is passed to the disk. A disk writes them in about the time of a
 /// sync.
-const STEADY_BYTES: u64 = 256 << 10;
+const STEADY_BYTES: u64 = 64 << 10;
 
 /// The last bytes of a download that may stay in the kernel's cache. All earlier ones are on the
 /// disk by then, and would only displace the files of a member.
-const CACHED_BYTES: u64 = 8 << 20;
+const CACHED_BYTES: u64 = 2 << 20;
 
 /// Writes, and lets the kernel pass the data to the disk in small pieces. It would otherwise write
 /// gigabytes at once, and delay the syncs of a member on the same disk.

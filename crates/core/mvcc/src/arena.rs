@@ -1,5 +1,7 @@
 //! Memory for small records: many of them share one allocation.
 
+use alloc::vec::Vec;
+
 use bytes::{Bytes, BytesMut};
 
 /// Bytes of a page: enough for several records of the usual size. A single record that outlives the
@@ -9,11 +11,13 @@ const PAGE_BYTES: usize = 16 << 10;
 /// Records of at least this size get their own allocation, so that no page is mostly unused.
 pub(crate) const OWN_BYTES: usize = PAGE_BYTES / 4;
 
-/// Copies records that a scan lends, so that an answer of 500 records costs a few allocations
+/// Copies records that a scan lends or a group writes, so that 500 records cost a few allocations
 /// instead of 500. A page is freed when the last record in it is dropped.
 #[derive(Debug, Default)]
 pub struct Arena {
     page: BytesMut,
+    /// The record that is being encoded.
+    draft: Vec<u8>,
 }
 
 impl Arena {
@@ -21,6 +25,22 @@ impl Arena {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Keeps the bytes that `write` appends to an empty vector. There are about `length` of them.
+    pub(crate) fn encode(&mut self, length: usize, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+        if length >= OWN_BYTES {
+            let mut own = Vec::with_capacity(length);
+            write(&mut own);
+            return own.into();
+        }
+        let mut draft = core::mem::take(&mut self.draft);
+        draft.clear();
+        draft.reserve(length);
+        write(&mut draft);
+        let kept = self.keep(&draft);
+        self.draft = draft;
+        kept
     }
 
     /// Copies the bytes. The copy is independent of the arena's lifetime.

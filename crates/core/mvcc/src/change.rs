@@ -87,7 +87,7 @@ pub(crate) fn encode_delete(record: &KeyValue<'_>) -> Bytes {
 
 /// The key in an event that was encoded from this record, shared with the event's bytes.
 pub(crate) fn key_of(encoded: &Bytes, record: &KeyValue<'_>) -> Bytes {
-    encoded.slice(encoded.len() - record.len()..).slice(record.key_place())
+    encoded.slice_ref(&encoded[encoded.len() - record.len()..][record.key_place()])
 }
 
 impl Reader<'_> {

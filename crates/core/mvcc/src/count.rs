@@ -1,8 +1,10 @@
 //! Counting the living keys of an interval.
 
+use alloc::vec::Vec;
 use core::ops::Bound;
 
 use backend::{Bounds, Direction, Fault, Projection, Step};
+use bytes::Bytes;
 use units::Revision;
 
 use crate::fences::Block;
@@ -54,6 +56,26 @@ impl Reader<'_> {
             return Ok(count);
         }
         self.walked_at(keys.bounds(), at)
+    }
+
+    /// A key near the middle of an interval, if its estimated number of keys is within `counts`.
+    #[must_use]
+    pub fn middle(&self, keys: &Interval, counts: core::ops::Range<u64>) -> Option<Bytes> {
+        let fences = &self.store.fences;
+        let second = fences.after(&fences.block(keys.start()));
+        let blocks = core::iter::successors(second, |block| fences.after(block));
+        let (mut starts, mut count) = (Vec::new(), 0);
+        for block in blocks.take_while(|block| keys.contains(block.start)) {
+            starts.push((count, block.start));
+            count += block.living;
+            if count >= counts.end {
+                return None;
+            }
+        }
+        // As the end of an interval, a single zero would mean that there is no end.
+        let (_, middle) =
+            starts.iter().find(|(below, key)| *below >= count / 2 && key[..] != [0])?;
+        counts.contains(&count).then(|| Bytes::clone(middle))
     }
 
     fn lives(&self, key: &[u8], at: Revision) -> Result<bool, Fault> {

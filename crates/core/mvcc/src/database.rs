@@ -98,13 +98,14 @@ impl Group {
             KeyValue { value: meta.value(bytes), ..life.without_value(key, meta.modified) };
         let head = self.reader().head(key)?;
         let living = head.filter(Head::lives);
-        let (place, version) = write_version(at, tombstone, living.as_ref(), &record);
+        let (place, version) =
+            write_version(&mut self.arena, at, tombstone, living.as_ref(), &record);
         self.store.size += size::of_version(key.len(), record.len() as u64);
         let written = if tombstone {
-            write_dead_head(key, at)
+            write_dead_head(&mut self.arena, key, at)
         } else {
             self.store.size += size::of_copy(record.len() as u64);
-            write_head(at, &record, self.store.fences.keys())
+            write_head(&mut self.arena, at, &record, self.store.fences.keys())
         };
         self.overlay.put_folded(HEADS, written.0, written.1);
         if let Some(head) = &head {

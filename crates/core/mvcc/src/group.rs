@@ -2,7 +2,6 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::mem;
 
 use backend::{Batch, Direction, Fault, Projection, Step};
 use bytes::Bytes;
@@ -36,6 +35,8 @@ use crate::tables::{
 /// so check whether a command is allowed before its first change.
 pub struct Group {
     pub(crate) overlay: Overlay,
+    /// The memory of small versions and heads.
+    pub(crate) arena: Arena,
     pub(crate) store: Store,
     /// The heads of recently written keys, after the commands so far.
     heads: Heads,
@@ -77,6 +78,7 @@ impl Group {
         Self {
             overlay: Overlay::new(snapshot.view().clone()),
             store: Store::clone(snapshot.store()),
+            arena: Arena::new(),
             heads,
             former: snapshot.store().clone(),
             events: Vec::new(),
@@ -118,6 +120,11 @@ impl Group {
         &mut self.overlay
     }
 
+    /// Loads the cached heads of keys that the next commands need into the processor's cache.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.heads.prefetch(keys);
+    }
+
     /// Puts a key. Returns its previous version if the key existed.
     ///
     /// # Errors
@@ -144,12 +151,12 @@ impl Group {
         // A new generation has no link to the tombstone before it. The missing link shows that the
         // key was created, and a compaction finds the tombstone by itself.
         let previous = head.as_ref().filter(|head| head.lives());
-        let (place, version) = write_version(at, false, previous, &record);
+        let (place, version) = write_version(&mut self.arena, at, false, previous, &record);
         let encoded = encode_put(&version[version.len() - record.len()..]);
         self.overlay.put(REVISIONS, place, version);
         let bytes = record.len() as u64;
         self.store.size += size::of_version(key.len(), bytes) + size::of_copy(bytes);
-        let written = write_head(at, &record, self.store.fences.keys());
+        let written = write_head(&mut self.arena, at, &record, self.store.fences.keys());
         self.write_head(key, Head { at, life: Some(life), bytes }, written);
         if let Some(head) = &head {
             self.supersede(key, head);
@@ -210,7 +217,10 @@ impl Group {
         let revision = self.newest();
         assert!(revision > self.store.revision, "a change must raise the revision");
         self.store.revision = revision;
-        Some(Arc::new(Changes { revision, events: mem::take(&mut self.events) }))
+        // Changes stay in memory for watchers, so their vector has no spare room.
+        let mut events = Vec::with_capacity(self.events.len());
+        events.append(&mut self.events);
+        Some(Arc::new(Changes { revision, events }))
     }
 
     /// Schedules a compaction: reads below the revision are refused from this command on.
@@ -266,10 +276,11 @@ impl Group {
     fn delete(&mut self, key: &Bytes, head: &Head) -> Result<(), Fault> {
         let at = self.next_place();
         let record = KeyValue { key, ..KeyValue::default() };
-        let (place, version) = write_version(at, true, Some(head), &record);
+        let (place, version) = write_version(&mut self.arena, at, true, Some(head), &record);
         self.overlay.put(REVISIONS, place, version);
         self.store.size += size::of_version(key.len(), record.len() as u64);
-        self.write_head(key, Head { at, life: None, bytes: 0 }, write_dead_head(key, at));
+        let written = write_dead_head(&mut self.arena, key, at);
+        self.write_head(key, Head { at, life: None, bytes: 0 }, written);
         self.supersede(key, head);
         if !planted!(FenceForgetsDelete) {
             self.store.fences.turn(&self.overlay, key, Turn::Died)?;
@@ -324,8 +335,9 @@ impl Group {
         }
         if head.at.main > self.former.revision {
             // Watchers receive the group's events before its batch is published, so the previous
-            // version may not be readable yet. The event therefore contains it.
-            return Ok(Previous::Record(self.reader().version(head.at)?.bytes));
+            // version may not be readable yet. The event therefore contains a copy.
+            let record = self.reader().version(head.at)?;
+            return Ok(Previous::Record(Bytes::copy_from_slice(&record.bytes)));
         }
         Ok(Previous::At(head.at))
     }

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::hint::black_box;
 
 use crate::crc::Crc32c;
 use crate::tables::Head;
@@ -60,9 +61,20 @@ impl Heads {
         Some(known.head)
     }
 
+    /// Reads the memory that [`find`](Self::find) needs for these keys. A search waits for three
+    /// places, one after the other. Here the processor waits for each step of all keys at once.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let places: Vec<_> = keys.filter(|key| is_remembered(key)).map(place).collect();
+        let buckets = || places.iter().filter_map(|(at, tag)| Some((self.buckets.get(*at)?, *tag)));
+        black_box(buckets().fold(0, |all, (bucket, _)| all | bucket.len()));
+        black_box(buckets().flat_map(|(bucket, _)| bucket).fold(0, |all, known| all | known.tag));
+        let found = buckets().filter_map(|(bucket, tag)| bucket.iter().find(|one| one.tag == tag));
+        black_box(found.filter_map(|known| known.key.first()).fold(0, |all, byte| all | byte));
+    }
+
     /// Notes the key's new head.
     pub(crate) fn note(&mut self, key: &[u8], head: Head) {
-        if key.len() > REMEMBERED_KEY_BYTES_MAX {
+        if !is_remembered(key) {
             return;
         }
         if self.buckets.is_empty() {
@@ -110,6 +122,10 @@ impl Known {
     fn is(&self, key: &[u8], tag: u32) -> bool {
         self.tag == tag && *self.key == *key
     }
+}
+
+fn is_remembered(key: &[u8]) -> bool {
+    key.len() <= REMEMBERED_KEY_BYTES_MAX
 }
 
 /// The key's bucket, and its tag there.

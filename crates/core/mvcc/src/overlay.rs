@@ -4,6 +4,8 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::borrow::Borrow;
+use core::cmp::Ordering;
 use core::iter::Peekable;
 use core::ops::Bound;
 
@@ -23,7 +25,37 @@ pub struct Overlay {
 }
 
 /// The new values of keys; `None` for deleted keys.
-type Changes = BTreeMap<Bytes, Option<Bytes>>;
+type Changes = BTreeMap<Key, Option<Bytes>>;
+
+/// A key that sorts like its bytes, but is compared without a call of `memcmp`.
+#[derive(PartialEq, Eq)]
+struct Key(Bytes);
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let mut words = self.0.as_chunks().0.iter().zip(other.0.as_chunks().0);
+        match words.find(|(own, other): &(&[u8; 8], &[u8; 8])| own != other) {
+            Some((own, other)) => u64::from_be_bytes(*own).cmp(&u64::from_be_bytes(*other)),
+            None => {
+                let same = self.0.len().min(other.0.len()) / 8 * 8;
+                self.0[same..].iter().cmp(&other.0[same..])
+            }
+        }
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        &self.0
+    }
+}
 
 impl Overlay {
     /// An overlay without changes.
@@ -34,26 +66,26 @@ impl Overlay {
 
     /// Sets the value of a key.
     pub fn put(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        self.changes_mut(table).insert(key.into(), Some(value.into()));
+        self.changes_mut(table).insert(Key(key.into()), Some(value.into()));
     }
 
     /// Deletes a key.
     pub fn delete(&mut self, table: Table, key: impl Into<Bytes>) {
-        self.changes_mut(table).insert(key.into(), None);
+        self.changes_mut(table).insert(Key(key.into()), None);
     }
 
     /// The keys of a table whose values the changes set, in ascending order.
     pub fn written(&self, table: Table) -> impl Iterator<Item = &Bytes> {
         let changes = self.changes(table).into_iter().flatten();
-        changes.filter(|(_, value)| value.is_some()).map(|(key, _)| key)
+        changes.filter(|(_, value)| value.is_some()).map(|(Key(key), _)| key)
     }
 
     /// Converts the changes into a batch.
     #[must_use]
     pub fn into_batch(self) -> Batch {
-        let mut batch = Batch::new();
+        let mut batch = Batch::with_capacity(self.tables.iter().map(|(_, all)| all.len()).sum());
         for (table, changes) in self.tables {
-            for (key, value) in changes {
+            for (Key(key), value) in changes {
                 match value {
                     Some(value) => batch.put(table, key, value),
                     None => batch.delete(table, key),
@@ -64,11 +96,11 @@ impl Overlay {
     }
 
     fn changes(&self, table: Table) -> Option<&Changes> {
-        self.tables.iter().find(|(one, _)| *one == table).map(|(_, changes)| changes)
+        self.tables.iter().find(|(one, _)| one.id == table.id).map(|(_, changes)| changes)
     }
 
     fn changes_mut(&mut self, table: Table) -> &mut Changes {
-        let place = self.tables.iter().position(|(one, _)| *one == table);
+        let place = self.tables.iter().position(|(one, _)| one.id == table.id);
         let place = place.unwrap_or_else(|| {
             self.tables.push((table, Changes::new()));
             self.tables.len() - 1
@@ -215,7 +247,7 @@ impl Merge<'_, '_> {
 }
 
 fn between<'a>(changes: &'a Changes, bounds: Bounds<'_>, direction: Direction) -> Mine<'a> {
-    let range = changes.range::<[u8], _>(bounds);
+    let range = changes.range::<[u8], _>(bounds).map(|(Key(key), value)| (key, value));
     match direction {
         Direction::Ascending => Box::new(range),
         Direction::Descending => Box::new(range.rev()),

@@ -66,6 +66,8 @@ pub struct Found<'a> {
 enum Text<'a> {
     Lent(&'a [u8]),
     Shared(Bytes),
+    /// The record without its value, and the length of the whole one; 0 if that is unknown.
+    Short(&'a [u8], u64),
 }
 
 /// A version that a put or a deletion has superseded, without its value. [`Reader::record`] reads
@@ -227,7 +229,7 @@ impl<'a> Reader<'a> {
                 short.clear();
                 life.without_value(key, head.at.main).write(&mut short);
                 let meta = Meta::read(&short).expect("it was just written");
-                Some(visit(Found { meta, text: Text::Lent(&short) }))
+                Some(visit(Found { meta, text: Text::Short(&short, head.bytes) }))
             } else {
                 None
             };
@@ -300,8 +302,18 @@ impl Found<'_> {
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match &self.text {
-            Text::Lent(bytes) => bytes,
+            Text::Lent(bytes) | Text::Short(bytes, _) => bytes,
             Text::Shared(bytes) => bytes,
+        }
+    }
+
+    /// The length of the encoded `KeyValue` with its value, even if the scan did not read that.
+    /// `None` for a head of format 1 that lacks the value.
+    #[must_use]
+    pub fn whole_length(&self) -> Option<usize> {
+        match self.text {
+            Text::Short(_, length) => usize::try_from(length).ok().filter(|length| *length > 0),
+            Text::Lent(_) | Text::Shared(_) => Some(self.bytes().len()),
         }
     }
 
@@ -327,7 +339,7 @@ impl Found<'_> {
     #[must_use]
     pub fn shared(&self) -> Option<&Bytes> {
         match &self.text {
-            Text::Lent(_) => None,
+            Text::Lent(_) | Text::Short(..) => None,
             Text::Shared(bytes) => Some(bytes),
         }
     }
@@ -337,7 +349,7 @@ impl Found<'_> {
     pub fn record(mut self, arena: &mut Arena) -> Record {
         let meta = mem::take(&mut self.meta);
         let bytes = match self.text {
-            Text::Lent(bytes) => arena.keep(bytes),
+            Text::Lent(bytes) | Text::Short(bytes, _) => arena.keep(bytes),
             Text::Shared(bytes) => bytes,
         };
         Record { bytes, meta }

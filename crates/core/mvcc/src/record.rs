@@ -81,38 +81,18 @@ impl Meta {
     /// Parses an encoded `KeyValue`. The fields must be in ascending order, which is how every
     /// protobuf library writes them: the record without value and lease is then a prefix of the
     /// whole.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
-        let mut meta = Self { head: bytes.len(), ..Self::default() };
-        let mut at = 0;
-        let mut last = 0;
-        while at < bytes.len() {
-            let tag = bytes[at];
-            if tag <= last {
-                return None;
-            }
-            if tag >= VALUE {
-                meta.head = meta.head.min(at);
-            }
-            last = tag;
-            let (number, next) = read_varint(bytes, at + 1)?;
-            at = next;
-            match tag {
-                KEY | VALUE => {
-                    let end = at.checked_add(usize::try_from(number).ok()?)?;
-                    bytes.get(at..end)?;
-                    let field = if tag == KEY { &mut meta.key } else { &mut meta.value };
-                    *field = at..end;
-                    at = end;
-                }
-                CREATE => meta.create = Revision(number.cast_signed()),
-                MODIFIED => meta.modified = Revision(number.cast_signed()),
-                VERSION => meta.version = number.cast_signed(),
-                LEASE => meta.lease = LeaseId(number.cast_signed()),
-                _ => return None,
-            }
-        }
-        (!meta.key.is_empty()).then_some(meta)
+        let mut fields = Fields { bytes, at: 0 };
+        let key = fields.text(KEY)?;
+        let create = Revision(fields.number(CREATE)?);
+        let modified = Revision(fields.number(MODIFIED)?);
+        let version = fields.number(VERSION)?;
+        let head = fields.at;
+        let value = fields.text(VALUE)?;
+        let lease = LeaseId(fields.number(LEASE)?);
+        let is_valid = fields.at == bytes.len() && !key.is_empty();
+        is_valid.then_some(Self { create, modified, version, lease, key, value, head })
     }
 
     /// The fields of a record whose bytes are not loaded.
@@ -134,6 +114,33 @@ impl Meta {
 
     pub(crate) fn key_only<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         &bytes[..self.head]
+    }
+}
+
+/// Reads the fields of a record in their order. The methods return `None` for a malformed field.
+struct Fields<'a> {
+    bytes: &'a [u8],
+    at: usize,
+}
+
+impl Fields<'_> {
+    /// The number after this tag; 0 if another tag comes next.
+    #[inline]
+    fn number(&mut self, tag: u8) -> Option<i64> {
+        let mut number = 0;
+        if self.bytes.get(self.at) == Some(&tag) {
+            (number, self.at) = read_varint(self.bytes, self.at + 1)?;
+        }
+        Some(number.cast_signed())
+    }
+
+    /// The place of the bytes after this tag, which may exceed the record.
+    #[inline]
+    fn text(&mut self, tag: u8) -> Option<Range<usize>> {
+        let length = usize::try_from(self.number(tag)?).ok()?;
+        let start = self.at;
+        self.at = start.checked_add(length)?;
+        Some(if length == 0 { 0..0 } else { start..self.at })
     }
 }
 

@@ -35,6 +35,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use units::{LeaseId, Revision};
 
+use crate::arena::Arena;
 use crate::folded::Unfolded;
 use crate::record::{KeyValue, Meta, Record, read_varint, varint_len, write_varint};
 use crate::revision::{REVISION_KEY_BYTES, RevisionKey};
@@ -154,6 +155,7 @@ impl<'a> Version<'a> {
 /// Encodes the entry of a version in `revisions`, key and value. `previous` is the head that the
 /// version supersedes.
 pub(crate) fn write_version(
+    arena: &mut Arena,
     at: RevisionKey,
     tombstone: bool,
     previous: Option<&Head>,
@@ -163,13 +165,13 @@ pub(crate) fn write_version(
     let (main, sub) = (previous.main.0.cast_unsigned(), u64::from(previous.sub));
     let flags = previous_bytes << 1 | if tombstone { TOMBSTONE } else { 0 };
     let links = varint_len(flags) + varint_len(main) + varint_len(sub);
-    let mut bytes = Vec::with_capacity(REVISION_KEY_BYTES + links + record.len());
-    bytes.extend_from_slice(&at.encode());
-    write_varint(&mut bytes, flags);
-    write_varint(&mut bytes, main);
-    write_varint(&mut bytes, sub);
-    record.write(&mut bytes);
-    let mut key = Bytes::from(bytes);
+    let mut key = arena.encode(REVISION_KEY_BYTES + links + record.len(), |bytes| {
+        bytes.extend_from_slice(&at.encode());
+        write_varint(bytes, flags);
+        write_varint(bytes, main);
+        write_varint(bytes, sub);
+        record.write(bytes);
+    });
     let value = key.split_off(REVISION_KEY_BYTES);
     (key, value)
 }
@@ -227,42 +229,50 @@ impl Whole<'_> {
 }
 
 /// Parses a head, and its `KeyValue` if the head is whole.
-#[inline]
+#[inline(always)]
 pub(crate) fn read_head(value: &[u8]) -> Result<(Head, Option<Whole<'_>>), Fault> {
-    let read = || {
-        let kind = *value.first()?;
-        let (sub, start) = read_varint(value, 1)?;
-        let sub = u32::try_from(sub).ok()?;
-        if kind == WHOLE {
-            let record = &value[start..];
-            let meta = Meta::read(record)?;
-            let at = RevisionKey { main: meta.modified, sub };
-            let life = Life { create: meta.create, version: meta.version, lease: meta.lease };
-            let head = Head { at, life: Some(life), bytes: record.len() as u64 };
-            return Some((head, Some(Whole { start, record, meta })));
-        }
-        let (main, next) = read_varint(value, start)?;
-        let at = RevisionKey { main: Revision(i64::try_from(main).ok()?), sub };
-        if kind == DEAD {
-            return Some((Head { at, life: None, bytes: 0 }, None));
-        }
-        let (create, next) = read_varint(value, next)?;
-        let (version, next) = read_varint(value, next)?;
-        let (lease, next) = read_varint(value, next)?;
-        let bytes = if next < value.len() { read_varint(value, next)?.0 } else { 0 };
-        let life = Life {
-            create: Revision(create.cast_signed()),
-            version: version.cast_signed(),
-            lease: LeaseId(lease.cast_signed()),
-        };
-        (kind == SHORT).then_some((Head { at, life: Some(life), bytes }, None))
+    parse_head(value).ok_or_else(|| damaged(HEADS, "a head is malformed"))
+}
+
+/// A scan calls this for each key. Returning the result through memory costs more than parsing it.
+#[inline(always)]
+fn parse_head(value: &[u8]) -> Option<(Head, Option<Whole<'_>>)> {
+    let kind = *value.first()?;
+    let (sub, start) = read_varint(value, 1)?;
+    let sub = u32::try_from(sub).ok()?;
+    if kind == WHOLE {
+        let record = &value[start..];
+        let meta = Meta::read(record)?;
+        let at = RevisionKey { main: meta.modified, sub };
+        let life = Life { create: meta.create, version: meta.version, lease: meta.lease };
+        let head = Head { at, life: Some(life), bytes: record.len() as u64 };
+        return Some((head, Some(Whole { start, record, meta })));
+    }
+    let (main, next) = read_varint(value, start)?;
+    let at = RevisionKey { main: Revision(i64::try_from(main).ok()?), sub };
+    if kind == DEAD {
+        return Some((Head { at, life: None, bytes: 0 }, None));
+    }
+    let (create, next) = read_varint(value, next)?;
+    let (version, next) = read_varint(value, next)?;
+    let (lease, next) = read_varint(value, next)?;
+    let bytes = if next < value.len() { read_varint(value, next)?.0 } else { 0 };
+    let life = Life {
+        create: Revision(create.cast_signed()),
+        version: version.cast_signed(),
+        lease: LeaseId(lease.cast_signed()),
     };
-    read().ok_or_else(|| damaged(HEADS, "a head is malformed"))
+    (kind == SHORT).then_some((Head { at, life: Some(life), bytes }, None))
 }
 
 /// Encodes the entry of a living key in `heads`, in a store with this many living keys. Returns the
 /// key and the value of the entry.
-pub(crate) fn write_head(at: RevisionKey, record: &KeyValue<'_>, keys: u64) -> (Bytes, Bytes) {
+pub(crate) fn write_head(
+    arena: &mut Arena,
+    at: RevisionKey,
+    record: &KeyValue<'_>,
+    keys: u64,
+) -> (Bytes, Bytes) {
     if record.len() > HEAD_BYTES_MAX || keys >= WHOLE_HEADS_MAX {
         let numbers = [
             record.modified.0.cast_unsigned(),
@@ -271,35 +281,40 @@ pub(crate) fn write_head(at: RevisionKey, record: &KeyValue<'_>, keys: u64) -> (
             record.lease.0.cast_unsigned(),
             record.len() as u64,
         ];
-        return write_numbers(record.key, (SHORT, at.sub), &numbers);
+        return write_numbers(arena, record.key, (SHORT, at.sub), &numbers);
     }
     let sub = u64::from(at.sub);
-    let mut bytes = Vec::with_capacity(1 + varint_len(sub) + record.len());
-    bytes.push(WHOLE);
-    write_varint(&mut bytes, sub);
-    let start = bytes.len();
-    record.write(&mut bytes);
-    let value = Bytes::from(bytes);
-    (value.slice(start..).slice(record.key_place()), value)
+    let start = 1 + varint_len(sub);
+    let value = arena.encode(start + record.len(), |bytes| {
+        bytes.push(WHOLE);
+        write_varint(bytes, sub);
+        record.write(bytes);
+    });
+    (value.slice_ref(&value[start..][record.key_place()]), value)
 }
 
 /// Encodes the entry of a deleted key in `heads`. Returns the key and the value of the entry.
-pub(crate) fn write_dead_head(key: &[u8], at: RevisionKey) -> (Bytes, Bytes) {
-    write_numbers(key, (DEAD, at.sub), &[at.main.0.cast_unsigned()])
+pub(crate) fn write_dead_head(arena: &mut Arena, key: &[u8], at: RevisionKey) -> (Bytes, Bytes) {
+    write_numbers(arena, key, (DEAD, at.sub), &[at.main.0.cast_unsigned()])
 }
 
-/// Encodes a head that holds only numbers. Key and value share one allocation.
-fn write_numbers(key: &[u8], (kind, sub): (u8, u32), numbers: &[u64]) -> (Bytes, Bytes) {
+/// Encodes a head that holds only numbers.
+fn write_numbers(
+    arena: &mut Arena,
+    key: &[u8],
+    (kind, sub): (u8, u32),
+    numbers: &[u64],
+) -> (Bytes, Bytes) {
     let sub = u64::from(sub);
     let length: usize = numbers.iter().map(|number| varint_len(*number)).sum();
-    let mut bytes = Vec::with_capacity(key.len() + 1 + varint_len(sub) + length);
-    bytes.extend_from_slice(key);
-    bytes.push(kind);
-    write_varint(&mut bytes, sub);
-    for number in numbers {
-        write_varint(&mut bytes, *number);
-    }
-    let mut key_bytes = Bytes::from(bytes);
+    let mut key_bytes = arena.encode(key.len() + 1 + varint_len(sub) + length, |bytes| {
+        bytes.extend_from_slice(key);
+        bytes.push(kind);
+        write_varint(bytes, sub);
+        for number in numbers {
+            write_varint(bytes, *number);
+        }
+    });
     let value = key_bytes.split_off(key.len());
     (key_bytes, value)
 }
@@ -328,11 +343,11 @@ fn escaped(key: &[u8]) -> Vec<u8> {
         return [&HASHED[..], &Sha256::digest(key)[..]].concat();
     }
     let mut bytes = Vec::with_capacity(key.len() + KEY_END.len() + REVISION_KEY_BYTES);
-    for byte in key {
-        match byte {
-            0 => bytes.extend_from_slice(&ESCAPED_ZERO),
-            _ => bytes.push(*byte),
+    for (place, part) in key.split(|byte| *byte == 0).enumerate() {
+        if place > 0 {
+            bytes.extend_from_slice(&ESCAPED_ZERO);
         }
+        bytes.extend_from_slice(part);
     }
     bytes.extend_from_slice(&KEY_END);
     bytes

@@ -15,7 +15,7 @@ use watch::Hub;
 use crate::effect::{Answer, Effect};
 use crate::environment::Environment;
 use crate::order;
-use crate::pace::Pace;
+use crate::pace::{Growth, Pace};
 use crate::queue::Owner;
 
 /// The orderer's thread applies at most this many bytes of commands itself. That takes a fraction
@@ -37,6 +37,8 @@ pub struct Applier {
     too_late: Vec<(Ticket, LeaseId)>,
     /// The limit for one step of a compaction.
     compaction_budget: Budget,
+    /// `None` if all steps have that limit.
+    compaction_growth: Option<Growth>,
     compaction_pace: Pace,
     compaction_rest: Option<Duration>,
     /// Whether watchers have to catch up.
@@ -103,16 +105,14 @@ pub enum Work {
 }
 
 impl Work {
-    /// Whether the work is short enough for the orderer's thread.
-    pub(crate) fn is_short(&self) -> bool {
-        match self {
-            Self::Entries(entries) => {
-                let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
-                bytes <= INLINE_BYTES_MAX
-            }
-            Self::TakeSnapshot { .. } => true,
-            _ => false,
-        }
+    /// Whether all this work is short enough for the orderer's thread.
+    pub(crate) fn is_short(all: &[Self]) -> bool {
+        let bytes = all.iter().map(|work| match work {
+            Self::Entries(entries) => Some(entries.iter().map(|one| one.data.len()).sum::<usize>()),
+            Self::TakeSnapshot { .. } => Some(0),
+            _ => None,
+        });
+        bytes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= INLINE_BYTES_MAX)
     }
 }
 
@@ -126,6 +126,7 @@ impl Applier {
             term: Term(0),
             too_late: Vec::new(),
             compaction_budget,
+            compaction_growth: None,
             compaction_pace: Pace::new(),
             compaction_rest: None,
             is_behind: true,
@@ -136,6 +137,12 @@ impl Applier {
     #[must_use]
     pub fn with_compaction_rest(self, compaction_rest: Option<Duration>) -> Self {
         Self { compaction_rest, ..self }
+    }
+
+    /// Lets the steps of a compaction exceed their budget under a heavy load, and without writes.
+    #[must_use]
+    pub fn with_growing_steps(self) -> Self {
+        Self { compaction_growth: Some(Growth::new()), ..self }
     }
 
     /// Whether watchers have to catch up.
@@ -180,7 +187,8 @@ impl Applier {
         }
         let began = environment.now();
         if began >= self.compaction_pace.due()
-            && let Some(compacted) = self.machine.compaction_step(self.compaction_budget)?
+            && let budget = self.next_budget(began)
+            && let Some(compacted) = self.machine.compaction_step(budget)?
         {
             let took = environment.now().since(began);
             environment.perform(Effect::Compacted { step: &compacted, took })?;
@@ -194,6 +202,11 @@ impl Applier {
             }
         }
         self.catch_up(environment)
+    }
+
+    fn next_budget(&mut self, now: Time) -> Budget {
+        let least = self.compaction_budget;
+        self.compaction_growth.as_mut().map_or(least, |growth| growth.next(now, least))
     }
 
     /// Advances one watcher that is behind by one step.
@@ -296,6 +309,11 @@ impl Applier {
             managed: _,
             tally: _,
         } = applied;
+        if let Some(growth) = &mut self.compaction_growth {
+            let versions = events.iter().filter(|_| published.is_compacting());
+            growth
+                .applied(ended, versions.flat_map(|all| &all.events).map(|one| one.encoded.len()));
+        }
         if !events.is_empty() {
             self.hub.handle(began, watch::Event::Changed { changes: events });
         }

@@ -36,6 +36,11 @@ pub trait Environment {
     /// do not count, because a leader without clients handles them one by one.
     fn requests_in_flight(&self) -> usize;
 
+    /// Whether a client of this member waits for new entries: for an answer, or as a watcher.
+    fn awaits_entries(&self) -> bool {
+        self.requests_in_flight() > 0
+    }
+
     /// Carries out the effect. Must not block, because that would delay all other work of this
     /// member.
     ///

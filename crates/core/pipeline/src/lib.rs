@@ -40,6 +40,7 @@ extern crate alloc;
 mod apply;
 mod effect;
 mod environment;
+mod gather;
 mod log;
 mod order;
 mod pace;

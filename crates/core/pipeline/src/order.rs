@@ -3,13 +3,15 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use node::{Effect as NodeEffect, Event, Marker, Node, Role, Ticket};
 use state::Export;
-use units::{NodeId, Time, planted};
+use units::{EntryKind, NodeId, Time, planted};
 
 use crate::effect::{Answer, Effect};
 use crate::environment::{Environment, Inline};
+use crate::gather::Gathering;
 use crate::queue::{Owner, Queue};
 use crate::{apply, log};
 
@@ -19,6 +21,7 @@ pub struct Orderer {
     /// Work for the log and the state machine, gathered while the node is polled.
     log_work: Vec<log::Work>,
     state_work: Vec<apply::Work>,
+    gathering: Gathering,
     /// Snapshots that are ready but not sent yet. The node limits their number.
     snapshots: BTreeMap<NodeId, Export>,
 }
@@ -53,7 +56,20 @@ impl Orderer {
     #[must_use]
     pub fn new(node: Node) -> Self {
         let (log_work, state_work) = (Vec::new(), Vec::new());
-        Self { node, log_work, state_work, snapshots: BTreeMap::new() }
+        Self {
+            node,
+            log_work,
+            state_work,
+            gathering: Gathering::new(None),
+            snapshots: BTreeMap::new(),
+        }
+    }
+
+    /// Lets a follower apply entries in larger groups, once they have flowed for this time without
+    /// a client that [waits](Environment::awaits_entries) for them.
+    #[must_use]
+    pub fn gathering_after(self, after: Duration) -> Self {
+        Self { gathering: Gathering::new(Some(after)), ..self }
     }
 
     /// The node.
@@ -213,16 +229,36 @@ impl Orderer {
         Ok(has_learned)
     }
 
+    /// Whether this member follows, and all work for the state machine consists of short commands.
+    fn may_gather(&self) -> bool {
+        let is_plain = |work: &apply::Work| match work {
+            apply::Work::Entries(entries) => {
+                entries.iter().all(|entry| entry.kind == EntryKind::Normal)
+            }
+            _ => false,
+        };
+        self.node.leadership().role == Role::Follower
+            && self.state_work.iter().all(is_plain)
+            && apply::Work::is_short(&self.state_work)
+    }
+
     /// Applies entries inline, or adds the work to the queue, as `write_log` does for the log.
     fn apply<E: Environment>(
         &mut self,
         environment: &E,
         inline: Inline,
     ) -> Result<bool, E::Ending> {
+        let now = environment.now();
         if self.state_work.is_empty() {
+            self.gathering.idle(now);
             return Ok(false);
         }
-        let applier = if inline.apply && self.state_work.iter().all(apply::Work::is_short) {
+        if !self.may_gather() || environment.awaits_entries() {
+            self.gathering.interrupt(now);
+        } else if self.gathering.keeps(now) {
+            return Ok(false);
+        }
+        let applier = if inline.apply && apply::Work::is_short(&self.state_work) {
             environment.applier().take_idle_after(environment.orderer())
         } else {
             None
@@ -245,6 +281,6 @@ impl Owner for Orderer {
     type Work = Work;
 
     fn deadline(&self) -> Option<Time> {
-        self.node.deadline()
+        self.node.deadline().into_iter().chain(self.gathering.deadline()).min()
     }
 }

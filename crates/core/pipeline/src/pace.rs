@@ -2,11 +2,11 @@
 //! rest.
 //!
 //! Background work that ran whenever the member is idle would occupy a whole core most of the time.
-//! Other threads, other members and clients may need that core. So the pace is the same on an idle
-//! member as on a busy one.
+//! Other threads, other members and clients may need that core. So an idle member rests too.
 
 use core::time::Duration;
 
+use mvcc::Budget;
 use units::Time;
 
 /// The rest after a step is this many times as long as the step, so background work takes a tenth
@@ -15,7 +15,13 @@ const REST_TO_STEP: u32 = 9;
 
 /// The longest rest. A step can take long only because the machine is busy. Without this limit, the
 /// rest after it would be so long that compaction falls behind the writes.
-const REST_MAX: Duration = Duration::from_millis(10);
+const REST_MAX: Duration = Duration::from_millis(3);
+
+/// A step of a compaction grows to at most this many times its budget.
+const STEP_TIMES_MAX: usize = 16;
+
+/// After this time without entries, steps have their largest size, because they delay only writes.
+const QUIET: Duration = Duration::from_secs(1);
 
 /// Decides when the next step may begin.
 #[derive(Debug)]
@@ -45,6 +51,41 @@ impl Pace {
     }
 }
 
+/// Decides how large the next step of a compaction is. It also reads twice the versions that were
+/// written since the last one. Steps can so be short, and still overtake a heavy load.
+#[derive(Debug)]
+pub(crate) struct Growth {
+    /// The number of versions since the last step, and their bytes.
+    written: (usize, usize),
+    applied_at: Time,
+}
+
+impl Growth {
+    pub(crate) fn new() -> Self {
+        Self { written: (0, 0), applied_at: Time::ZERO }
+    }
+
+    /// Records a group of entries that has written versions of these sizes.
+    pub(crate) fn applied(&mut self, now: Time, sizes: impl Iterator<Item = usize>) {
+        self.written = sizes.fold(self.written, |(count, bytes), size| (count + 1, bytes + size));
+        self.applied_at = now;
+    }
+
+    /// The budget of a step that begins.
+    pub(crate) fn next(&mut self, now: Time, least: Budget) -> Budget {
+        let (versions, bytes) = core::mem::take(&mut self.written);
+        let grow = |least: usize, written: usize| {
+            let most = least.saturating_mul(STEP_TIMES_MAX);
+            let is_quiet = now >= self.applied_at + QUIET;
+            if is_quiet { most } else { most.min(least.saturating_add(2 * written)) }
+        };
+        Budget {
+            versions_max: grow(least.versions_max, versions),
+            bytes_max: grow(least.bytes_max, bytes),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,15 +103,30 @@ mod tests {
     }
 
     #[test]
+    fn steps_grow_with_many_writes_and_without_any() {
+        let (mut growth, least) = (Growth::new(), Budget { versions_max: 10, bytes_max: 1000 });
+        for (versions, after, expected) in [
+            (3, Duration::ZERO, (16, 1300)),
+            (0, Duration::ZERO, (10, 1000)),
+            (100, Duration::ZERO, (160, 11_000)),
+            (0, QUIET, (160, 16_000)),
+        ] {
+            growth.applied(Time::ZERO, core::iter::repeat_n(50, versions));
+            let budget = growth.next(Time::ZERO + after, least);
+            assert_eq!((budget.versions_max, budget.bytes_max), expected);
+        }
+    }
+
+    #[test]
     fn it_takes_a_tenth_of_the_time() {
-        let (span, each) = (Duration::from_secs(10), Duration::from_micros(500));
+        let (span, each) = (Duration::from_secs(10), Duration::from_micros(200));
         let busy = each * steps_in(span, each);
         assert!(busy > span / 11 && busy < span / 9, "{busy:?} of {span:?}");
     }
 
     #[test]
     fn it_never_comes_to_a_stop() {
-        let (span, each) = (Duration::from_millis(9_900), Duration::from_millis(90));
+        let (span, each) = (Duration::from_millis(9_900), Duration::from_millis(97));
         assert_eq!(steps_in(span, each), 100, "the rest after each step is `REST_MAX`");
     }
 }

@@ -202,19 +202,7 @@ impl Machine {
         let group = Group::new(&former.snapshot, mem::take(&mut self.heads));
         let own = (&mut self.lessor, &mut self.writers);
         let mut work = Work::new(&former, group, own, &self.config, now);
-        let (mut completions, mut changes) = (Vec::new(), Vec::new());
-        for entry in entries.iter().filter(|entry| entry.index > former.applied.index) {
-            assert_eq!(entry.index, applied.index.next(), "entries must be without gaps");
-            work.index = entry.index;
-            let end = work.entry(entry)?;
-            if entry.kind != EntryKind::Normal {
-                changes.push((entry.index, end.as_ref().is_some_and(|(_, end)| end.is_ok())));
-            }
-            if let Some((request, result)) = end.filter(|(request, _)| *request != 0) {
-                completions.push(Completion { index: entry.index, request, result });
-            }
-            applied = Position { term: entry.term, index: entry.index };
-        }
+        let (completions, changes) = work.entries(entries, &mut applied)?;
         let proposals = work.proposals();
         let Work { mut group, members, conf_state, alarms, auth, tokens, managed, .. } = work;
         let (cluster_version, downgrade, level) =
@@ -312,6 +300,12 @@ impl Machine {
     }
 }
 
+/// So many commands are decoded together, so that the processor can load their heads at once.
+const DECODED_AHEAD: usize = 16;
+
+/// The fields `completions` and `changes` of [`Applied`].
+type Results = (Vec<Completion>, Vec<(Index, bool)>);
+
 /// A request id, 0 if there is none, and the result of the request.
 type End = (u64, Result<Outcome, Refusal>);
 
@@ -348,19 +342,50 @@ impl<'a> Work<'a> {
         }
     }
 
+    /// Applies the entries after a position, and advances it.
+    fn entries(&mut self, entries: &[Entry], applied: &mut Position) -> Result<Results, Halt> {
+        let fresh = &entries[entries.partition_point(|entry| entry.index <= applied.index)..];
+        let (mut completions, mut changes) = (Vec::with_capacity(fresh.len()), Vec::new());
+        let mut commands = Vec::with_capacity(fresh.len().min(DECODED_AHEAD));
+        for entries in fresh.chunks(DECODED_AHEAD) {
+            commands.clear();
+            commands.extend(entries.iter().map(|entry| match entry.kind {
+                EntryKind::Normal => decode(entry.data.clone()),
+                EntryKind::ConfChange | EntryKind::ConfChangeV2 => Ok(Command::default()),
+            }));
+            self.group.prefetch(commands.iter().flatten().filter_map(main_key));
+            for (entry, command) in entries.iter().zip(&commands) {
+                assert_eq!(entry.index, applied.index.next(), "entries must be without gaps");
+                let end = self.entry(entry, command)?;
+                if entry.kind != EntryKind::Normal {
+                    changes.push((entry.index, end.as_ref().is_some_and(|(_, end)| end.is_ok())));
+                }
+                if let Some((request, result)) = end.filter(|(request, _)| *request != 0) {
+                    completions.push(Completion { index: entry.index, request, result });
+                }
+                *applied = Position { term: entry.term, index: entry.index };
+            }
+        }
+        Ok((completions, changes))
+    }
+
     /// Applies one entry. Returns `None` for an empty one.
-    fn entry(&mut self, entry: &Entry) -> Result<Option<End>, Halt> {
+    fn entry(
+        &mut self,
+        entry: &Entry,
+        command: &Result<Command, prost::DecodeError>,
+    ) -> Result<Option<End>, Halt> {
+        self.index = entry.index;
         match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => Ok(None),
             EntryKind::Normal => {
-                let command =
-                    decode(entry.data.clone()).map_err(|error| unreadable(entry, &error))?;
+                let command = command.as_ref().map_err(|error| unreadable(entry, error))?;
                 // The member stops before the entry takes effect. A newer version can then apply
                 // it.
-                check(raised_by(&command), self.config.level)?;
+                check(raised_by(command), self.config.level)?;
                 let header = command.header.as_ref().map_or(0, |header| header.id);
                 let request = if header == 0 { command.id } else { header };
-                Ok(Some((request, self.command(&command)?)))
+                Ok(Some((request, self.command(command)?)))
             }
             EntryKind::ConfChange => {
                 let change = raftpb::ConfChange::decode(entry.data.clone())
@@ -391,6 +416,14 @@ impl<'a> Work<'a> {
             alarm: AlarmType::Nospace.into(),
         });
         alloc::vec![Command { alarm, ..Command::default() }]
+    }
+}
+
+/// The key whose head a command most likely reads.
+fn main_key(command: &Command) -> Option<&[u8]> {
+    match &command.put {
+        Some(put) => Some(&put.key),
+        None => Some(&command.txn.as_ref()?.compare.first()?.key),
     }
 }
 

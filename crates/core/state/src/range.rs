@@ -1,5 +1,6 @@
 //! Answering ranges: selecting, sorting and limiting keys.
 
+use alloc::boxed::Box;
 use alloc::vec::{self, Vec};
 use core::cmp::Ordering;
 use core::ops::ControlFlow;
@@ -20,26 +21,38 @@ pub(crate) fn range(
     reader: &Reader<'_>,
     request: &RangeRequest,
 ) -> Result<Result<RangeResponse, Refusal>, Fault> {
+    Ok(beginning(reader, request, usize::MAX)?.map(|(response, _)| response))
+}
+
+/// The request for the records that an answer lacks because of its size.
+pub(crate) type Rest = Option<Box<RangeRequest>>;
+
+/// Like [`range`], but collects no further records in the order of keys once they have `bytes_max`
+/// bytes. `more` is unknown if there is a rest.
+pub(crate) fn beginning(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    bytes_max: usize,
+) -> Result<Result<(RangeResponse, Rest), Refusal>, Fault> {
     let at = match reader.resolve(Revision(request.revision)) {
         Ok(at) => at,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    let keys = Interval::new(request.key.clone(), request.range_end.clone());
+    let query = Query::new(request);
     let mut response =
         RangeResponse { header: header(reader.newest()), ..RangeResponse::default() };
     if request.count_only {
-        response.count = wire(reader.count(&keys, at)?);
-        return Ok(Ok(response));
+        response.count = wire(reader.count(&query.keys, at)?);
+        return Ok(Ok((response, None)));
     }
-    let query = Query::new(request, keys);
-    let page = query.read(reader, at)?;
+    let page = query.read(reader, at, bytes_max)?;
     response.count = wire(match (page.seen, &page.counter) {
         (Some(seen), _) => seen,
         (None, Some(counter)) => reader.count_on(&query.keys, counter)?,
         (None, None) => reader.count(&query.keys, at)?,
     });
     (response.kvs, response.more) = (page.kvs, page.more);
-    Ok(Ok(response))
+    Ok(Ok((response, page.rest)))
 }
 
 /// The result of a range that is sorted by another field than the key. It is read as a whole.
@@ -62,7 +75,7 @@ pub(crate) fn sorted(
         Ok(at) => at,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    let query = Query::new(request, Interval::new(request.key.clone(), request.range_end.clone()));
+    let query = Query::new(request);
     let by = query.target.unwrap_or(SortTarget::Key);
     let (records, more, seen) = query.sorted(reader, at, by)?;
     let count = seen.map_or_else(|| reader.count(&query.keys, at), Ok)?;
@@ -71,7 +84,7 @@ pub(crate) fn sorted(
 }
 
 /// A parsed range request.
-struct Query<'a> {
+pub(crate) struct Query<'a> {
     request: &'a RangeRequest,
     keys: Interval,
     /// The maximum number of records.
@@ -87,8 +100,9 @@ struct Query<'a> {
 
 /// The result of a query.
 #[derive(Default)]
-struct Page<'a> {
-    kvs: Records,
+pub(crate) struct Page<'a> {
+    pub(crate) kvs: Records,
+    pub(crate) rest: Rest,
     /// Whether the limit left out records.
     more: bool,
     /// The number of keys in the interval, if the scan has read all of them.
@@ -100,7 +114,7 @@ struct Page<'a> {
 impl<'a> Query<'a> {
     /// Unknown numbers for order and target mean the default, as in etcd once its checks have
     /// passed.
-    fn new(request: &'a RangeRequest, keys: Interval) -> Self {
+    pub(crate) fn new(request: &'a RangeRequest) -> Self {
         let order = SortOrder::try_from(request.sort_order).unwrap_or(SortOrder::None);
         let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
         let by_key = target == SortTarget::Key;
@@ -109,7 +123,7 @@ impl<'a> Query<'a> {
         let whole = !request.keys_only || target == SortTarget::Value;
         Self {
             request,
-            keys,
+            keys: Interval::new(request.key.clone(), request.range_end.clone()),
             limit: usize::try_from(request.limit)
                 .ok()
                 .filter(|limit| *limit > 0)
@@ -123,15 +137,20 @@ impl<'a> Query<'a> {
         }
     }
 
-    fn read<'r>(&self, reader: &'r Reader<'_>, at: Revision) -> Result<Page<'r>, Fault> {
+    fn read<'r>(
+        &self,
+        reader: &'r Reader<'_>,
+        at: Revision,
+        bytes_max: usize,
+    ) -> Result<Page<'r>, Fault> {
         if let Some(key) = self.keys.as_single() {
             return Ok(self.single(reader.get(key, at)?));
         }
         match self.target {
-            None => self.in_order(reader, at),
+            None => self.in_order(reader, at, bytes_max),
             Some(target) => {
                 let (records, more, seen) = self.sorted(reader, at, target)?;
-                Ok(Page { kvs: self.all_shown(&records), more, seen, counter: None })
+                Ok(Page { kvs: self.all_shown(&records), more, seen, ..Page::default() })
             }
         }
     }
@@ -139,11 +158,16 @@ impl<'a> Query<'a> {
     fn single(&self, record: Option<Record>) -> Page<'static> {
         let seen = Some(u64::from(record.is_some()));
         let wanted = record.filter(|record| self.wants(&record.meta));
-        Page { kvs: self.all_shown(wanted.as_slice()), more: false, seen, counter: None }
+        Page { kvs: self.all_shown(wanted.as_slice()), seen, ..Page::default() }
     }
 
     /// Reads in the order of keys, which is the engine's order.
-    fn in_order<'r>(&self, reader: &'r Reader<'_>, at: Revision) -> Result<Page<'r>, Fault> {
+    pub(crate) fn in_order<'r>(
+        &self,
+        reader: &'r Reader<'_>,
+        at: Revision,
+        bytes_max: usize,
+    ) -> Result<Page<'r>, Fault> {
         let mut page = Page::default();
         let mut seen = 0;
         // A counter saves work only if a limit can end the scan. It needs the keys in ascending
@@ -160,15 +184,64 @@ impl<'a> Query<'a> {
                     page.more = true;
                     return ControlFlow::Break(());
                 }
+                if page.kvs.encoded_len() >= bytes_max {
+                    page.rest = Some(self.rest(found.key(), page.kvs.len(), at));
+                    return ControlFlow::Break(());
+                }
                 self.keep(&found, &mut page.kvs);
             }
             // The count includes the keys that the filters leave out, as in etcd.
             seen += 1;
             ControlFlow::Continue(())
         })?;
-        page.seen = (!page.more).then_some(seen);
+        page.seen = (!page.more && page.rest.is_none()).then_some(seen);
         page.counter = counter;
         Ok(page)
+    }
+
+    /// The request for the records from this key on, after `taken` others.
+    fn rest(&self, key: &[u8], taken: usize, at: Revision) -> Box<RangeRequest> {
+        let mut rest = Box::new(RangeRequest { revision: at.0, ..self.request.clone() });
+        match self.order {
+            Direction::Ascending => rest.key = Bytes::copy_from_slice(key),
+            Direction::Descending => rest.range_end = [key, &[0]].concat().into(),
+        }
+        if rest.limit > 0 {
+            rest.limit -= wire(taken as u64);
+        }
+        rest
+    }
+
+    /// Finds the result of [`in_order`](Self::in_order) without reading values. Returns the number
+    /// of records, the length of their encoding, and whether the limit leaves out some.
+    pub(crate) fn measure(
+        &self,
+        reader: &Reader<'_>,
+        at: Revision,
+    ) -> Result<(usize, usize, bool), Fault> {
+        let (mut records, mut bytes, mut more) = (0, 0, Ok(false));
+        let length = |found: &Found<'_>| match found.whole_length() {
+            _ if self.request.keys_only => Ok(found.key_only().len()),
+            Some(length) => Ok(length),
+            None => Ok(reader.get(found.key(), at)?.map_or(0, |record| record.bytes.len())),
+        };
+        let walk = Walk { order: self.order, projection: Projection::Keys, ahead: self.ahead() };
+        reader.scan(&self.keys, at, walk, &mut |found| {
+            if !self.wants(&found.meta) {
+                return ControlFlow::Continue(());
+            }
+            match length(&found) {
+                Ok(length) if records < self.limit => {
+                    (records, bytes) = (records + 1, bytes + Records::encoded_len_of(length));
+                    ControlFlow::Continue(())
+                }
+                beyond => {
+                    more = beyond.map(|_| true);
+                    ControlFlow::Break(())
+                }
+            }
+        })?;
+        more.map(|more| (records, bytes, more))
     }
 
     /// Reads the records, sorts them by another field, and applies the limit. Returns the records,

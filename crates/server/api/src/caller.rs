@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderValue};
 
 use crate::room::Room;
 use crate::trace::Traces;
@@ -42,8 +42,8 @@ impl Caller {
         Self {
             connection: Arc::clone(connection),
             token: token(headers),
-            requires_leader: headers.get("hasleader").is_some_and(|value| value == "true"),
-            is_forwarded: headers.contains_key("grpcgateway-accept"),
+            requires_leader: metadata(headers, "hasleader").is_some_and(|value| value == "true"),
+            is_forwarded: metadata(headers, "grpcgateway-accept").is_some(),
             traces: Traces::default(),
         }
     }
@@ -66,10 +66,16 @@ impl fmt::Debug for Caller {
     }
 }
 
+/// The first value of a header, whose name is given in lower case. A call has few headers, so
+/// comparing their names costs less than parsing and hashing this one.
+pub(crate) fn metadata<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
+    headers.get(headers.keys().find(|known| known.as_str() == name)?)
+}
+
 /// The token, from the places where etcd expects it: the first value of `token`, or else of
 /// `authorization`, which may begin with `Bearer`.
 fn token(headers: &HeaderMap) -> Option<Arc<str>> {
-    let value = headers.get("token").or_else(|| headers.get("authorization"))?;
+    let value = metadata(headers, "token").or_else(|| metadata(headers, "authorization"))?;
     // A token with other bytes than ASCII is wrong, but it is not missing.
     let text = String::from_utf8_lossy(value.as_bytes());
     Some(text.strip_prefix("Bearer ").unwrap_or(&text).into())
@@ -77,7 +83,7 @@ fn token(headers: &HeaderMap) -> Option<Arc<str>> {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::{HeaderName, HeaderValue};
+    use axum::http::HeaderName;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use tonic::Status;
 
 use crate::caller::Caller;
 use crate::clients::{Routes, encoded};
-use crate::unary::{self, Body};
+use crate::unary::Body;
 
 /// What a caller needs if authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ macro_rules! calls {
                 &self,
                 method: Method,
                 caller: &Caller,
-                request: Request<B>,
+                request: Box<Request<B>>,
             ) -> Result<Response<Body>, Status>
             where
                 B: HttpBody<Data = Bytes> + Send + 'static,
@@ -114,11 +114,11 @@ macro_rules! often {
     }};
 }
 
-/// The same for a range, whose records are encoded already.
+/// The same for a range, whose handler frames the answer itself.
 macro_rules! range {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {{
         let request = $routes.message($method, $caller, $request).await?;
-        unary::range($routes.service.$handler($caller, request).await?)
+        $routes.service.$handler($caller, request).await
     }};
 }
 
@@ -142,7 +142,7 @@ macro_rules! stream {
             service.admit($method, &caller).await?;
             service.$handler(&caller, request).await
         };
-        $routes.stream($method, $caller, $request, answer).await
+        $routes.stream($method, $caller, *$request, answer).await
     }};
 }
 
@@ -154,13 +154,13 @@ macro_rules! talk {
             service.admit($method, &caller).await?;
             service.$handler(&caller, requests).await
         };
-        $routes.talk($method, $caller, $request, answer).await
+        $routes.talk($method, $caller, *$request, answer).await
     }};
 }
 
 calls! {
     // method, members that answer it, permission that it needs, how it is answered
-    KvRange any Keys range(range);
+    KvRange any Keys range(send_range);
     KvRangeStream voter Keys stream(range_stream);
     KvPut voter Keys often(put);
     KvDeleteRange voter Keys often(delete_range);

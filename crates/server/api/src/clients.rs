@@ -120,6 +120,8 @@ where
             return Box::pin(async move { Ok(Body::other(routes.other(request).await)) });
         };
         let mut caller = Caller::new(&self.connection, request.headers());
+        // Each nested future would otherwise have room for the request until the call ends.
+        let request = Box::new(request);
         Box::pin(async move { Ok(routes.answer(method, &mut caller, request).await) })
     }
 }
@@ -165,7 +167,7 @@ impl Routes {
         &self,
         method: Method,
         caller: &mut Caller,
-        request: Request<B>,
+        request: Box<Request<B>>,
     ) -> Response<Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
@@ -214,7 +216,7 @@ impl Routes {
         &self,
         method: Method,
         caller: &Caller,
-        request: Request<B>,
+        request: Box<Request<B>>,
     ) -> Result<M, Status>
     where
         M: Message + Default,

@@ -6,7 +6,7 @@ use axum::response::Response;
 use proto::Method;
 use tonic::Status;
 
-use crate::caller::Caller;
+use crate::caller::{Caller, metadata};
 use crate::{calls, error};
 
 /// The member's state, as far as it decides which calls are accepted.
@@ -42,7 +42,7 @@ pub(crate) fn admit(
     if standing.is_learner && !calls::is_for_learners(method) {
         return Err(error::not_supported_for_learner());
     }
-    let version = headers.get("client-api-version");
+    let version = metadata(headers, "client-api-version");
     if version.is_some_and(|version| std::str::from_utf8(version.as_bytes()).is_err()) {
         return Err(error::invalid_client_api_version());
     }

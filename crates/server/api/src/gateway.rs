@@ -129,7 +129,7 @@ impl Routes {
         let mut caller = Caller::new(connection, &headers);
         let mut call = Request::new(body);
         *call.headers_mut() = headers;
-        let answer = self.answer(method, &mut caller, call).await;
+        let answer = self.answer(method, &mut caller, Box::new(call)).await;
         let (messages, kind) = (Messages::new(answer), json::described(method).output());
         Answers { messages, kind, connection: Arc::clone(connection) }
     }

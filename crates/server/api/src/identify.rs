@@ -69,7 +69,7 @@ impl Service {
     ///
     /// When the call has an invalid token. A call without a token has no user.
     pub(crate) async fn identify(&self, caller: &Caller) -> Result<Identity, Status> {
-        if !self.handle.published().auth.is_enabled() {
+        if !self.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(Identity::default());
         }
         // Boxed, so that the futures of all calls stay small if authentication is disabled.

@@ -8,10 +8,10 @@ use prost::Message;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
-use proto::spliced::{
-    DeleteRangeResponse, PutResponse, RangeResponse, RangeStreamResponse, TxnResponse,
+use proto::spliced::{DeleteRangeResponse, PutResponse, RangeStreamResponse, TxnResponse};
+use state::{
+    Command, Published, RangePiece, RangeRest, RangeStream, StreamRefusal, check, permit, read,
 };
-use state::{Command, Published, RangeStream, StreamRefusal, check, permit, read};
 use tonic::Status;
 use units::Revision;
 
@@ -24,24 +24,29 @@ use crate::service::{Answers, Service, expect_outcome};
 use crate::slow::Reading;
 
 impl Service {
-    pub(crate) async fn range(
+    /// Reads a range, or its beginning if its records have more than `bytes_max` bytes.
+    pub(crate) async fn begin_range(
         &self,
         caller: &Caller,
-        request: RangeRequest,
-    ) -> Result<RangeResponse, Status> {
+        request: &RangeRequest,
+        bytes_max: usize,
+    ) -> Result<RangePiece, Status> {
         // The gate admits learners to every range, because it has not read the request.
         if !request.serializable {
             self.refuse_learner()?;
         }
-        check::range(&request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("range", &request);
+        check::range(request).map_err(error::of_invalid)?;
+        let _step = caller.traces.step("range", request);
         let reading = Reading::begin(self.handle.figures(), self.options.slow_read);
-        let answer = self.read_range(caller, &request).await;
-        reading.end_range(&request, &answer);
-        let mut response = answer?;
+        let answer = self.read_range(caller, request, bytes_max).await;
+        reading.end_range(request, &answer);
+        let (mut response, rest) = answer?;
         self.complete(&mut response.header);
-        self.activity.count(&request.key, &request, &response);
-        Ok(response)
+        self.activity.count(&request.key, request, &response);
+        if let Some(rest) = &rest {
+            self.activity.count_key(&request.key, || sent(rest.bytes()));
+        }
+        Ok((response, rest))
     }
 
     pub(crate) async fn range_stream(
@@ -132,7 +137,7 @@ impl Service {
         let kept = self.activity.keep(&request);
         let mut response = if state::is_read_only(&request) {
             let reading = Reading::begin(self.handle.figures(), self.options.slow_read);
-            let answer = self.read_txn(caller, &request).await;
+            let answer = Box::pin(self.read_txn(caller, &request)).await;
             reading.end_txn(&request, &answer);
             answer?
         } else {
@@ -172,20 +177,18 @@ impl Service {
         &self,
         caller: &Caller,
         request: &RangeRequest,
-    ) -> Result<RangeResponse, Status> {
+        bytes_max: usize,
+    ) -> Result<RangePiece, Status> {
         if !request.serializable {
             self.linearize().await?;
         }
         let identity = self.identify(caller).await?;
-        let read =
-            |state: &Published, request: &RangeRequest, identity: &Identity| match permit::range(
-                state,
-                identity.caller(),
-                request,
-            ) {
-                Ok(()) => read::range(state, request),
+        let read = move |state: &Published, request: &RangeRequest, identity: &Identity| {
+            match permit::range(state, identity.caller(), request) {
+                Ok(()) => RangeRest::begin(state, request, bytes_max, host::together),
                 Err(refusal) => Ok(Err(refusal)),
-            };
+            }
+        };
         let room = &caller.connection.room;
         let (began, answer) = if request.range_end.is_empty() {
             room.to_send(Kind::Answer).await;
@@ -193,7 +196,9 @@ impl Service {
         } else {
             let _place = room.for_a_long_answer().await;
             let (began, request) = (Instant::now(), request.clone());
-            (began, self.read(move |state| read(state, &request, &identity)).await)
+            // Boxed, because it would enlarge the future of every call.
+            let read = Box::pin(self.read(move |state| read(state, &request, &identity)));
+            (began, read.await)
         };
         self.handle.figures().ranges[usize::from(answer.is_ok())].took(began.elapsed());
         answer

@@ -50,6 +50,7 @@ mod inspect;
 mod kv;
 mod lease;
 mod locks;
+mod long_range;
 mod maintenance;
 mod messages;
 mod metrics_page;

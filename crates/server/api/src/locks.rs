@@ -148,7 +148,7 @@ impl Keyspace for Keys {
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
         let (service, caller) = &*self.0;
-        Ok(unspliced(&service.range(caller, request).await?))
+        Ok(unspliced(&service.begin_range(caller, &request, usize::MAX).await?.0))
     }
 
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {

@@ -9,6 +9,7 @@ use proto::Method;
 use tonic::{Code, Status};
 use watch::{Body, Response};
 
+use crate::caller::metadata;
 use crate::calls::{Streams, streams};
 use crate::trace::Traces;
 
@@ -214,7 +215,7 @@ impl Monitor {
     /// Counts a call that begins. Its traces end with it.
     pub(crate) fn begin(&self, method: Method, headers: &HeaderMap, traces: Traces) -> Call<&Self> {
         self.counts(method).started.add(1);
-        let version = headers.get("client-api-version").and_then(|value| value.to_str().ok());
+        let version = metadata(headers, "client-api-version").and_then(|value| value.to_str().ok());
         let version = version.map_or(&self.unversioned, |name| self.version(name));
         let count = match streams(method) {
             Streams::None => version.unary.own(),

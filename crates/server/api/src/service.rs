@@ -115,7 +115,7 @@ impl Service {
         let id = self.handle.identity().node;
         gate::Standing {
             has_leader: self.leader().is_some(),
-            is_learner: self.handle.published().conf_state.learners.contains(&id),
+            is_learner: self.handle.peek(|state| state.conf_state.learners.contains(&id)),
         }
     }
 
@@ -144,7 +144,7 @@ impl Service {
 
     /// A header without a revision, as changes of members have it.
     pub(crate) fn header_without_revision(&self) -> ResponseHeader {
-        self.header_of(&self.handle.published())
+        self.handle.peek(|state| self.header_of(state))
     }
 
     /// Adds the ids of the cluster and this member, and the term, to a header that has only a
@@ -162,7 +162,7 @@ impl Service {
         let cost = state::cost(&command);
         // Commands that are not applied yet are not counted here. The state machine checks the
         // quota exactly.
-        let size = self.handle.published().size();
+        let size = self.handle.peek(Published::size);
         let is_allowed = self.options.quota.allows(size, cost);
         let proposed = is_allowed.then(|| self.handle.propose(command));
         async move {

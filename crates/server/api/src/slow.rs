@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use host::Figures;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
-use proto::spliced::{RangeResponse, Response, TxnResponse};
-use state::{Kind, describe};
+use proto::spliced::{Response, TxnResponse};
+use state::{Kind, RangePiece, describe};
 use tonic::Status;
 use tracing::warn;
 
@@ -23,13 +23,15 @@ impl<'a> Reading<'a> {
     }
 
     /// Ends the read of a range.
-    pub(crate) fn end_range(self, request: &RangeRequest, answer: &Result<RangeResponse, Status>) {
+    pub(crate) fn end_range(self, request: &RangeRequest, answer: &Result<RangePiece, Status>) {
         let took = self.begin.elapsed();
         self.figures.requests.took(Kind::Range, answer.is_ok(), took);
         self.figures.range_reads.add(1);
         self.end(took, "read-only range ", || {
-            let answer = answer.as_ref().map(|response| {
-                format!("range_response_count:{} size:{}", response.kvs.len(), size(response))
+            let answer = answer.as_ref().map(|(first, rest)| {
+                let records = first.kvs.len() + rest.as_ref().map_or(0, |rest| rest.records());
+                let bytes = size(first) + rest.as_ref().map_or(0, |rest| rest.bytes());
+                format!("range_response_count:{records} size:{bytes}")
             });
             (describe::range(request), answer)
         });

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use bolt::digest::Hasher;
 use bolt::{Head, Writer};
 use futures_util::{StreamExt, stream};
+use host::Pace;
 use proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use state::database::{Item, dump};
 use state::{Fault, Published};
@@ -26,6 +27,7 @@ use tracing::{info, warn};
 
 use crate::caller::Caller;
 use crate::error;
+use crate::long_range::STALL_MAX;
 use crate::service::{Answers, Service};
 
 /// Downloads that run at once; others wait. Each occupies one of the threads for long reads.
@@ -36,10 +38,6 @@ const MESSAGE_BYTES: usize = 32 << 10;
 
 /// Messages in each of the two queues of a download. They bridge the time to wake a thread.
 const QUEUED_MAX: usize = 16;
-
-/// A download ends if its client accepts nothing for so long, because its view keeps old files of
-/// the engine on the disk.
-const STALL_MAX: Duration = Duration::from_secs(600);
 
 impl Service {
     pub(crate) async fn snapshot(
@@ -99,8 +97,8 @@ fn send(
     mut writes: Writes,
 ) -> Result<io::Result<()>, Fault> {
     let began = Instant::now();
-    let mut pass = |out: &mut dyn Write| -> Result<io::Result<Head>, Fault> {
-        let (mut writer, mut pace) = (Writer::new(out), host::Pace::begin());
+    let mut pass = |out: &mut dyn Write, mut pace: Pace| -> Result<io::Result<Head>, Fault> {
+        let mut writer = Writer::new(out);
         let dumped = dump(published, &mut |item| match item {
             _ if sender.is_closed() => Err(io::ErrorKind::BrokenPipe.into()),
             Item::Bucket(name) => writer.bucket(name.as_bytes()),
@@ -111,7 +109,7 @@ fn send(
         })?;
         Ok(dumped.and_then(|()| writer.finish()).map(|(_, head)| head))
     };
-    let head = match pass(&mut io::sink())? {
+    let head = match pass(&mut io::sink(), Pace::begin())? {
         Ok(head) => head,
         Err(error) => return Ok(Err(error)),
     };
@@ -128,7 +126,7 @@ fn send(
     announce("sending database snapshot to client", None);
     let (blob, remaining) = (head.pages(), head.size());
     let mut out = Messages { sender, version: &version, blob, remaining, hasher: Hasher::new() };
-    Ok(pass(&mut out)?.and_then(|again| {
+    Ok(pass(&mut out, Pace::begin_sending())?.and_then(|again| {
         assert_eq!(head, again, "a view does not change");
         info!(
             "total-bytes" = head.size(),

@@ -17,10 +17,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Frame, SizeHint};
 use prost::Message;
 use proto::spliced::RangeResponse;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
 pub use self::data::Data;
-use crate::caller::Connection;
+use crate::caller::{Connection, metadata};
+use crate::error;
 use crate::monitor::{Call, Monitor};
 use crate::room::{Kind, Room, Unsent};
 
@@ -45,6 +48,8 @@ pub struct Body(Payload);
 enum Payload {
     /// A message with its prefix, followed by the status OK.
     Message(Data),
+    /// The same for a message whose rest is still being read.
+    Begun(Data, Box<Rest>),
     /// The status OK is still to be sent.
     WentWell,
     Done,
@@ -52,6 +57,13 @@ enum Payload {
     Stream(axum::body::Body, Call<Arc<Monitor>>),
     /// The body of any other response.
     Other(axum::body::Body),
+}
+
+/// The rest of a message, which a task sends piece by piece.
+pub(crate) struct Rest {
+    pub(crate) bytes: usize,
+    pub(crate) pieces: mpsc::Receiver<Data>,
+    pub(crate) task: JoinHandle<Result<(), Status>>,
 }
 
 /// An empty body.
@@ -64,7 +76,7 @@ impl Default for Body {
 impl Body {
     /// Counts a message as unsent until the client has received it.
     pub(crate) fn counted(mut self, connection: &Arc<Connection>) -> Self {
-        if let Self(Payload::Message(data)) = &mut self {
+        if let Self(Payload::Message(data) | Payload::Begun(data, _)) = &mut self {
             data.count(Unsent::new(connection, Kind::Answer, data.remaining()));
         }
         self
@@ -87,6 +99,7 @@ impl Body {
     pub(crate) fn message_bytes(&self) -> usize {
         match &self.0 {
             Payload::Message(message) => message.remaining() - PREFIX_BYTES,
+            Payload::Begun(first, rest) => first.remaining() + rest.bytes - PREFIX_BYTES,
             _ => 0,
         }
     }
@@ -111,6 +124,22 @@ impl HttpBody for Body {
             }
             return Poll::Ready(frame.map(|frame| Ok(frame?.map_data(Data::from))));
         }
+        if let Payload::Begun(first, rest) = content {
+            if first.has_remaining() {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(first)))));
+            }
+            if let Some(piece) = ready!(rest.pieces.poll_recv(context)) {
+                return Poll::Ready(Some(Ok(Frame::data(piece))));
+            }
+            let sent = ready!(Pin::new(&mut rest.task).poll(context));
+            if let Err(status) = sent.unwrap_or_else(|_| Err(error::stopped())) {
+                *content = Payload::Done;
+                let mut trailers = HeaderMap::new();
+                let added = status.add_header(&mut trailers).map_err(axum::Error::new);
+                return Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))));
+            }
+            *content = Payload::WentWell;
+        }
         let frame = match std::mem::replace(content, Payload::Done) {
             Payload::Message(message) => {
                 *content = Payload::WentWell;
@@ -120,14 +149,14 @@ impl HttpBody for Body {
                 let status = (header::HeaderName::from_static("grpc-status"), WELL);
                 Some(Frame::trailers(HeaderMap::from_iter([status])))
             }
-            Payload::Done | Payload::Other(_) | Payload::Stream(..) => None,
+            Payload::Done | Payload::Begun(..) | Payload::Other(_) | Payload::Stream(..) => None,
         };
         Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Payload::Message(_) | Payload::WentWell => false,
+            Payload::Message(_) | Payload::Begun(..) | Payload::WentWell => false,
             Payload::Done => true,
             Payload::Other(body) | Payload::Stream(body, _) => body.is_end_stream(),
         }
@@ -138,7 +167,9 @@ impl HttpBody for Body {
             Payload::Other(body) | Payload::Stream(body, _) => body.size_hint(),
             // If the length were known, the server would send it in a header that etcd does not
             // send.
-            Payload::Message(_) | Payload::WentWell | Payload::Done => SizeHint::default(),
+            Payload::Message(_) | Payload::Begun(..) | Payload::WentWell | Payload::Done => {
+                SizeHint::default()
+            }
         }
     }
 }
@@ -152,7 +183,7 @@ const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 ///
 /// When the message is compressed.
 pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
-    match headers.get("grpc-encoding").filter(|encoding| *encoding != "identity") {
+    match metadata(headers, "grpc-encoding").filter(|encoding| *encoding != "identity") {
         None => Ok(()),
         Some(encoding) => Err(Status::unimplemented(format!(
             "grpc: Decompressor is not installed for grpc-encoding {encoding:?}"
@@ -208,7 +239,7 @@ pub(crate) fn response(message: &impl Message) -> Result<Response<Body>, Status>
     let bytes = message.encoded_len();
     let mut buffer = prefixed(bytes, bytes)?;
     message.encode(&mut buffer).expect("the buffer has room for it");
-    Ok(sent(buffer.freeze().into()))
+    Ok(sent(Payload::Message(buffer.freeze().into())))
 }
 
 /// The same for a range. The records of a long range are not copied.
@@ -222,7 +253,17 @@ pub(crate) fn range(range: RangeResponse) -> Result<Response<Body>, Status> {
         return response(&range);
     }
     let buffer = prefixed(bytes, HEADER_BYTES)?;
-    Ok(sent(range.into_pieces(buffer).into()))
+    Ok(sent(Payload::Message(range.into_pieces(buffer).into())))
+}
+
+/// The same for a range of which only the beginning is read.
+///
+/// # Errors
+///
+/// As [`response`].
+pub(crate) fn long_range(first: RangeResponse, rest: Rest) -> Result<Response<Body>, Status> {
+    let buffer = prefixed(first.encoded_len() + rest.bytes, HEADER_BYTES)?;
+    Ok(sent(Payload::Begun(first.into_pieces(buffer).into(), Box::new(rest))))
 }
 
 /// A buffer that begins with the prefix of a message of this length, and has `room` for more bytes.
@@ -239,8 +280,8 @@ fn prefixed(length: usize, room: usize) -> Result<BytesMut, Status> {
     Ok(buffer)
 }
 
-fn sent(message: Data) -> Response<Body> {
-    let mut response = Response::new(Body(Payload::Message(message)));
+fn sent(message: Payload) -> Response<Body> {
+    let mut response = Response::new(Body(message));
     response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
     response
 }

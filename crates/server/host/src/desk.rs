@@ -9,6 +9,10 @@ use units::Time;
 
 use crate::clock::Clock;
 
+/// So many pieces of work wake a thread even if they were offered quietly. Gathering more would
+/// leave processors idle.
+const QUIET_MAX: usize = 48;
+
 /// A [`WorkQueue`] behind a lock.
 pub(crate) struct Desk<O: Owner> {
     state: Mutex<State<O>>,
@@ -46,6 +50,31 @@ impl<O: Owner> Desk<O> {
         state.queue.offer(work, waiting_max)?;
         self.ring(state);
         Ok(())
+    }
+
+    /// Like [`offer`](Self::offer), but lets the owner's thread sleep until more work has gathered.
+    /// Returns whether this is the first such work. The caller must then call [`wake`](Self::wake)
+    /// soon.
+    pub(crate) fn offer_quietly(
+        &self,
+        work: O::Work,
+        waiting_max: usize,
+    ) -> Result<bool, Rejected<O::Work>> {
+        let mut state = self.state();
+        let is_first = state.asleep.is_some() && !state.queue.has_work();
+        state.queue.offer(work, waiting_max)?;
+        if state.queue.work().nth(QUIET_MAX).is_some() {
+            self.ring(state);
+        }
+        Ok(is_first)
+    }
+
+    /// Wakes the owner's thread if work waits.
+    pub(crate) fn wake(&self) {
+        let state = self.state();
+        if state.queue.has_work() {
+            self.ring(state);
+        }
     }
 
     /// For the owner's thread: waits until there is something to do, then returns the owner, with

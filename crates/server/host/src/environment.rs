@@ -53,6 +53,10 @@ impl Environment for Shared {
         self.waiters.len()
     }
 
+    fn awaits_entries(&self) -> bool {
+        self.waiters.len() > 0 || !self.streams.is_empty()
+    }
+
     fn perform(&self, effect: Effect<'_>) -> Result<(), Ending> {
         match effect {
             Effect::Answer { ticket, answer: Answer::Rejected(why) } => {

@@ -69,6 +69,12 @@ impl Handle {
         self.shared().published()
     }
 
+    /// Takes a field of that state, which costs less than [`published`](Self::published). No state
+    /// is published meanwhile.
+    pub fn peek<T>(&self, field: impl FnOnce(&Published) -> T) -> T {
+        field(&self.shared().published.borrow())
+    }
+
     /// The state that this member has applied, and all later states.
     #[must_use]
     pub fn watch_published(&self) -> watch::Receiver<Arc<Published>> {
@@ -164,6 +170,29 @@ impl Handle {
             return Err(Error::TooManyRequests);
         };
         shared.read(read).await
+    }
+
+    /// Continues a [`read`](Self::read) that has kept its view. It is not refused, however many
+    /// reads wait, because its client has a part of the answer.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`].
+    pub async fn read_on<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.shared().read(|_| read()).await
+    }
+
+    /// Runs work that keeps a view of the engine. A member that stops drops the work before it
+    /// closes the engine, and the result is `None` then.
+    pub async fn with_view<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let _kept = self.shared().reads.views.read().await;
+        tokio::select! {
+            done = work => Some(done),
+            _ = self.ended() => None,
+        }
     }
 
     /// Runs a read on the calling thread. It may access only a few records. The engine's caches

@@ -86,6 +86,7 @@ pub use leading::Leading;
 pub use leases::Keys;
 pub use pace::Pace;
 pub use pipeline::Inline;
+pub use reading::together;
 pub use repair::{OpenEngine, Rescue, Scratch, Unrepaired, fit_log};
 pub use space::{Disk, Look, Room, Space};
 pub use start::{found, start};

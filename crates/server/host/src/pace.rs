@@ -19,6 +19,7 @@ const LOOK_BYTES: usize = 8 << 10;
 /// Lets a long read rest often, so that requests find a free processor and a free disk.
 #[derive(Debug)]
 pub struct Pace {
+    rest_times: u32,
     began: Instant,
     bytes: usize,
 }
@@ -27,7 +28,14 @@ impl Pace {
     /// Begins the first stretch.
     #[must_use]
     pub fn begin() -> Self {
-        Self { began: Instant::now(), bytes: 0 }
+        Self { rest_times: REST_TO_STRETCH, began: Instant::now(), bytes: 0 }
+    }
+
+    /// Begins a read whose records are sent. It rests twice as long, because other threads
+    /// then work too, and the receiver may write to the member's disk.
+    #[must_use]
+    pub fn begin_sending() -> Self {
+        Self { rest_times: 2 * REST_TO_STRETCH, ..Self::begin() }
     }
 
     /// Counts a record of this size. At the end of a stretch, rests if `should_rest` says so.
@@ -40,7 +48,7 @@ impl Pace {
         let worked = self.began.elapsed();
         if worked >= STRETCH {
             if should_rest() {
-                thread::sleep((worked * REST_TO_STRETCH).min(REST_MAX));
+                thread::sleep((worked * self.rest_times).min(REST_MAX));
             }
             self.began = Instant::now();
         }

@@ -1,9 +1,10 @@
 //! Long reads, which run on threads for blocking calls.
 
 use std::sync::Arc;
+use std::thread;
 
 use state::{Fault, Published};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, RwLock, Semaphore};
 use units::{NodeId, Revision};
 
 use crate::ask::{self, Answer, Question};
@@ -22,6 +23,8 @@ pub(crate) struct Reads {
     running: Arc<Semaphore>,
     /// Permits for reads of clients that run or wait.
     pub(crate) waiting: Semaphore,
+    /// Shared by the tasks that keep a view between their reads.
+    pub(crate) views: RwLock<()>,
     pub(crate) hashes: Hashes,
     pub(crate) sampling: Sampling,
     /// Held while the engine is defragmented.
@@ -36,6 +39,7 @@ impl Reads {
             running_max: running_max.max(1),
             running: Arc::new(Semaphore::new(running_max.max(1))),
             waiting: Semaphore::new(WAITING_MAX),
+            views: RwLock::default(),
             hashes: Hashes::new(),
             sampling: Sampling::default(),
             defragmenting: Arc::default(),
@@ -89,6 +93,7 @@ impl Shared {
         // This fails if the member was stopped before, because the semaphore is closed then.
         drop(self.reads.running.acquire_many(all).await);
         self.reads.running.close();
+        drop(self.reads.views.write().await);
         self.reads.hashes.end().await;
     }
 
@@ -105,5 +110,17 @@ impl Shared {
         let ask::Hashed { hash, revision, compacted, newest } = hashed;
         let (revision, compacted) = (Revision(revision), Revision(compacted));
         Ok(Hashed { hash, revision, compacted, newest: Revision(newest) })
+    }
+}
+
+/// Runs `one` on a new thread while `other` runs, or afterwards if no thread can be started.
+pub fn together(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
+    let has_run = thread::scope(|scope| {
+        let started = thread::Builder::new().name("range".into()).spawn_scoped(scope, &mut *one);
+        other();
+        started.is_ok()
+    });
+    if !has_run {
+        one();
     }
 }

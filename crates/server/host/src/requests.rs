@@ -8,10 +8,11 @@ use prost::Message;
 use state::{
     Command, Kind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
 };
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::time::timeout;
 use units::{NodeId, Term};
 
+use crate::environment::rejected_as;
 use crate::figures::Figures;
 use crate::shared::{Reply, Shared};
 use crate::{Cause, Error};
@@ -20,6 +21,9 @@ use crate::{Cause, Error};
 /// refused. The limit for peers' frames is higher, so that clients cannot keep a member from
 /// voting.
 const CLIENT_WORK_MAX: usize = 16_384;
+
+/// With more requests in flight, the node's thread is woken once for those that arrive together.
+const CROWD: usize = 32;
 
 /// How long a command waits until all members know such commands. The leader of a new cluster finds
 /// that out in less time. During an upgrade, the command is refused after it.
@@ -37,6 +41,17 @@ impl Drop for Waiting<'_> {
         let Self { shared, ticket } = *self;
         if shared.waiters.take(ticket).is_some() {
             shared.post(Event::Withdraw { ticket });
+        }
+    }
+}
+
+/// Wakes the node's thread when it is dropped, so also if its task never runs.
+struct Wake(Weak<Shared>);
+
+impl Drop for Wake {
+    fn drop(&mut self) {
+        if let Some(shared) = self.0.upgrade() {
+            shared.orderer.wake();
         }
     }
 }
@@ -266,7 +281,7 @@ impl Shared {
             Ok(answered) => answered,
             Err(error) => return Some(Err(error.into())),
         };
-        if let Err(error) = self.bring(Work::Event(event), CLIENT_WORK_MAX) {
+        if let Err(error) = self.submit(Work::Event(event)) {
             // There is nothing to withdraw, and the queue may be full.
             self.waiters.take(ticket);
             return Some(Err(error));
@@ -274,8 +289,25 @@ impl Shared {
         // If the client gives up, this future is dropped, and `waiting` withdraws the request.
         let waiting = Waiting { shared: self, ticket };
         let answered = timeout(span, answered).await.ok();
-        drop(waiting);
+        if answered.is_some() {
+            // The ticket was taken out with the answer.
+            std::mem::forget(waiting);
+        }
         answered.map(|reply| reply.unwrap_or(Err(Error::Stopped)))
+    }
+
+    /// Gives a request to the node. Under load, the node's thread is woken by a task, which runs
+    /// after this thread has submitted the other requests that it has read.
+    fn submit(&self, work: Work) -> Result<(), Error> {
+        if self.waiters.len() <= CROWD {
+            return self.bring(work, CLIENT_WORK_MAX);
+        }
+        let offered = self.orderer.offer_quietly(work, CLIENT_WORK_MAX);
+        if offered.map_err(|rejected| rejected_as(&rejected))? {
+            let wake = Wake(self.weak());
+            tokio::spawn(async move { drop(wake) });
+        }
+        Ok(())
     }
 
     /// The error of a proposal that was not answered in time. `leaderless` is whether no leader was

@@ -3,6 +3,7 @@
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
+use std::time::Duration;
 
 use backend::{Backend, Fault};
 use consensus::Misfit;
@@ -31,13 +32,19 @@ use crate::space::Level;
 use crate::spool::Spool;
 use crate::stores::Open;
 
-/// The limits of one step of a compaction. A step takes half a millisecond, so that other work
-/// waits no longer than for another request. Even with the longest rests between steps, a
-/// compaction drops some twenty thousand small versions a second, or 25 MB of large ones.
-const COMPACTION_BUDGET: Budget = Budget { versions_max: 250, bytes_max: 256 << 10 };
+/// The limits of one step of a compaction on a calm member. A step takes about as long as a sync of
+/// the log, so requests hardly notice it.
+const COMPACTION_BUDGET: Budget = Budget { versions_max: 64, bytes_max: 128 << 10 };
 
 /// The most bytes of a step whose number of versions is configured. A step is one batch in memory.
 const CONFIGURED_STEP_BYTES_MAX: usize = 16 << 20;
+
+/// The versions of a step if only the rest after it is configured, as in etcd.
+const RESTED_STEP_VERSIONS: usize = 1000;
+
+/// A follower applies in larger groups once entries have flowed for this time. A script that writes
+/// some keys and then reads them is done before.
+const GATHERING_AFTER: Duration = Duration::from_millis(500);
 
 /// Starts a member. `peers` are those that it must know at the start. The member learns of all
 /// others from its own state.
@@ -81,7 +88,7 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
         identity,
         clock,
         ids,
-        orderer: Orderer::new(node),
+        orderer: Orderer::new(node).gathering_after(GATHERING_AFTER),
         stores: Open { backend, reader: opened.log.reader() },
         log_writer: LogWriter::new(Box::new(Metered::new(opened.log, Arc::clone(&figures)))),
         figures,
@@ -198,6 +205,10 @@ pub fn found(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fau
 
 fn applier(machine: Machine, hub: Hub, config: &Config) -> Applier {
     let configured = |versions_max| Budget { versions_max, bytes_max: CONFIGURED_STEP_BYTES_MAX };
-    let budget = config.compaction_versions_max.map_or(COMPACTION_BUDGET, configured);
-    Applier::new(machine, hub, budget).with_compaction_rest(config.compaction_rest)
+    let rested = config.compaction_rest.map(|_| RESTED_STEP_VERSIONS);
+    let applier = match config.compaction_versions_max.or(rested) {
+        Some(versions_max) => Applier::new(machine, hub, configured(versions_max)),
+        None => Applier::new(machine, hub, COMPACTION_BUDGET).with_growing_steps(),
+    };
+    applier.with_compaction_rest(config.compaction_rest)
 }

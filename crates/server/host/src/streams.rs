@@ -40,6 +40,10 @@ impl Streams {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open().is_empty()
+    }
+
     /// Ends all streams, because the member has stopped.
     pub(crate) fn close(&self) {
         self.open().clear();

@@ -23,12 +23,12 @@ use tokio::sync::oneshot;
 
 mod hangup;
 
-/// The most bytes that are collected: a few hundred small answers.
-const GATHERED_BYTES_MAX: usize = 64 << 10;
+/// The most bytes that are collected: a thousand small answers, or 15 frames of a long one.
+const GATHERED_BYTES_MAX: usize = 256 << 10;
 
 /// Pieces up to this size are copied and collected. Larger ones are written directly, because a
 /// separate write is then cheap in comparison.
-const PIECE_BYTES_MAX: usize = 8 << 10;
+const PIECE_BYTES_MAX: usize = 32 << 10;
 
 /// The most bytes that the task reads in one turn. A large request takes several turns. Between
 /// them, the task begins the requests that it has read, and the thread's other connections have
@@ -177,7 +177,9 @@ impl<S: AsyncWrite + Unpin> Wire<S> {
             }
         }
         // An idle connection uses no memory for writes.
-        self.gathered = BytesMut::new();
+        if !self.holding {
+            self.gathered = BytesMut::new();
+        }
         Poll::Ready(Ok(()))
     }
 

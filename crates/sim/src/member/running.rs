@@ -187,9 +187,10 @@ impl Running {
             rotten: BTreeSet::new(),
             next_spool: 0,
         };
+        let orderer = Orderer::new(Node::new(config, begin, Box::new(consensus)));
         Self {
             machine,
-            orderer: Desk::new(Orderer::new(Node::new(config, begin, Box::new(consensus)))),
+            orderer: Desk::new(orderer.gathering_after(Duration::ZERO)),
             log_writer: Desk::new(LogWriter::new(Box::new(log))),
             applier: Desk::new(Applier::new(state, hub, COMPACTION_BUDGET)),
             syncing: None,

@@ -8,7 +8,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::world::{World, delete, range, unspliced};
-use crate::{RangeStream, Refusal, StreamRefusal};
+use crate::{RangeRest, RangeStream, Refusal, StreamRefusal};
 
 fn world() -> World {
     let mut world = World::new();
@@ -113,4 +113,80 @@ fn kv_3_a_compaction_in_between_ends_it() {
     world.compact(revision).expect("it can be");
     assert_eq!(stream.next(world.published()), Ok(Err(Refusal::Compacted)));
     assert_eq!(stream.next(world.published()), Ok(Ok(None)), "it has ended");
+}
+
+#[test]
+fn the_pieces_of_a_long_answer_are_its_encoding_despite_later_changes() {
+    let mut world = world();
+    for number in (0..100).step_by(3) {
+        world.put(&format!("{number:02}"), &"long".repeat(number * 5));
+        world.delete(delete(&format!("{:02}", number + 1), "")).expect("it is done");
+    }
+    let mut begun = Vec::new();
+    for (limit, bytes_max) in [(0, 1), (0, 90), (-1, 90), (2, 1), (30, 90), (67, 90), (66, 1)] {
+        for bits in 0..32 {
+            let has = |bit: u8| bits >> bit & 1 == 1;
+            let request = RangeRequest {
+                limit,
+                keys_only: has(0),
+                revision: if has(1) { 150 } else { 0 },
+                min_mod_revision: if has(2) { 60 } else { 0 },
+                sort_order: if has(3) { SortOrder::Descend } else { SortOrder::None }.into(),
+                ..if has(4) { range("05", "95") } else { range("00", "\0") }
+            };
+            let whole = world.range(&request).expect("it can be read");
+            let first = RangeRest::begin(world.published(), &request, bytes_max, in_turn);
+            begun.push((whole, first.expect("no faults").expect("it can be read"), bytes_max));
+        }
+    }
+    world.delete(delete("00", "\0")).expect("it is done");
+    world.compact(world.revision()).expect("it is done");
+    world.finish_compaction();
+    for (whole, (first, mut next), bytes_max) in begun {
+        let (mut bytes, mut records) = (first.encode_to_vec(), first.kvs.len());
+        assert!(next.is_some());
+        while let Some(rest) = next {
+            assert_eq!(bytes.len() + rest.bytes(), whole.encoded_len());
+            assert_eq!(records + rest.records(), whole.kvs.len());
+            let piece;
+            (piece, next) = rest.read(bytes_max).expect("no faults");
+            assert!(piece.kvs.len() <= bytes_max.div_ceil(10));
+            bytes.extend(piece.encode_to_vec());
+            records += piece.kvs.len();
+        }
+        assert_eq!(bytes, whole.encode_to_vec());
+    }
+}
+
+fn in_turn(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
+    one();
+    other();
+}
+
+#[test]
+fn a_range_that_is_read_in_halves_is_the_same() {
+    let mut world = World::new();
+    for number in 0..2100 {
+        world.put(&format!("{number:04}"), &"v".repeat(if number < 1700 { 1 } else { 1000 }));
+    }
+    let keys = mvcc::Interval::new("0003".into(), "1795".into());
+    assert!(world.published().snapshot.reader().middle(&keys, 100..2000).is_some());
+    // The beginning ends in the first half, in the second one, or not at all.
+    for bytes_max in [10_000, 100_000, usize::MAX] {
+        for (revision, min_mod_revision) in [(0, 0), (300, 0), (0, 1750)] {
+            let request = RangeRequest { revision, min_mod_revision, ..range("0003", "1795") };
+            let begun = RangeRest::begin(world.published(), &request, bytes_max, in_turn);
+            let (mut piece, mut next) = begun.expect("no faults").expect("it can be read");
+            let mut bytes = piece.encode_to_vec();
+            assert_eq!(
+                (piece.encoded_len(), piece.kvs.len()),
+                (bytes.len(), piece.kvs.iter().count())
+            );
+            while let Some(rest) = next {
+                (piece, next) = rest.read(bytes_max).expect("no faults");
+                bytes.extend(piece.encode_to_vec());
+            }
+            assert_eq!(bytes, world.range(&request).expect("it can be read").encode_to_vec());
+        }
+    }
 }

@@ -90,6 +90,17 @@ impl Records {
         laid.pieces.push(record);
     }
 
+    /// Adds other records, without a copy.
+    pub fn append(&mut self, others: Self) {
+        let Some(others) = others.0 else { return };
+        let laid = self.0.get_or_insert_default();
+        laid.close();
+        laid.pieces.extend(others.pieces);
+        (laid.open, laid.last) = (others.open, others.last);
+        laid.len += others.len;
+        laid.bytes += others.bytes;
+    }
+
     /// The records, in order.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let mut pieces = self.pieces();
@@ -119,8 +130,15 @@ impl Records {
         Some(&piece[piece.len() - last..])
     }
 
+    /// The bytes that a record of this length adds to the encoding.
+    #[must_use]
+    pub fn encoded_len_of(record_bytes: usize) -> usize {
+        1 + prost::length_delimiter_len(record_bytes) + record_bytes
+    }
+
     /// The length of the encoding, in bytes.
-    pub(crate) fn encoded_len(&self) -> usize {
+    #[must_use]
+    pub fn encoded_len(&self) -> usize {
         self.0.as_ref().map_or(0, |laid| laid.bytes)
     }
 

@@ -44,7 +44,7 @@ impl From<Vec<Bytes>> for Data {
 
 impl Data {
     /// Keeps the count of these bytes until they are sent.
-    pub(super) fn count(&mut self, unsent: Option<Unsent>) {
+    pub(crate) fn count(&mut self, unsent: Option<Unsent>) {
         self.unsent = unsent.map(Box::new);
     }
 }

@@ -193,3 +193,17 @@ fn what_is_done_on_the_spot_overtakes_no_report() {
     thread.join().expect("the thread ends by itself");
     assert!(heard.is_sorted(), "overtaken: {:?}", heard.windows(2).find(|two| two[0] > two[1]));
 }
+
+#[test]
+fn quiet_work_wakes_the_thread_on_request_or_when_there_is_much() {
+    for count in [2, QUIET_MAX + 1] {
+        let desk = desk();
+        desk.state().asleep = Some(None);
+        for number in 0..count {
+            assert_eq!(desk.offer_quietly(1, usize::MAX).ok(), Some(number == 0));
+        }
+        assert_eq!(desk.state().asleep.is_none(), count > QUIET_MAX);
+        desk.wake();
+        assert!(desk.state().asleep.is_none());
+    }
+}

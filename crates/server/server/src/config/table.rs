@@ -231,7 +231,7 @@ pub(crate) static FLAGS: [Flag; 119] = [
         Kind::Int,
         "0",
         Group::Features,
-        "most versions in one step of a compaction (0: 250)",
+        "most versions in one step of a compaction (0: by the load)",
     ),
     ours(
         "compaction-sleep-interval",

@@ -1,0 +1,75 @@
+//! Sends the answer to a range in bounded memory: its rest is read while the client receives it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::Response;
+use bytes::{Buf, BytesMut};
+use proto::etcdserverpb::RangeRequest;
+use state::RangeRest;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tonic::Status;
+use tracing::warn;
+
+use crate::caller::{Caller, Connection};
+use crate::error;
+use crate::room::{Kind, Unsent};
+use crate::service::Service;
+use crate::unary::{self, Body, Data};
+
+/// The most bytes of records that are collected before an answer begins. The heads of further keys
+/// are read twice. A connection may have as many unsent bytes.
+const COLLECTED_BYTES_MAX: usize = 32 << 20;
+
+/// The size of later pieces. Each begins with a search, and may read 1 MiB beyond its end.
+const PIECE_BYTES: usize = 4 << 20;
+
+/// An answer ends if its client accepts no piece for so long, because its view keeps old files of
+/// the engine on the disk.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(600);
+
+impl Service {
+    /// Answers a range.
+    pub(crate) async fn send_range(
+        &self,
+        caller: &Caller,
+        request: RangeRequest,
+    ) -> Result<Response<Body>, Status> {
+        let (first, rest) = self.begin_range(caller, &request, COLLECTED_BYTES_MAX).await?;
+        let Some(rest) = rest else { return unary::range(first) };
+        let (sender, pieces) = mpsc::channel(1);
+        let bytes = rest.bytes();
+        let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
+        // A body is not polled while its client does not read. The view must be released then too.
+        let task = tokio::spawn(async move {
+            let sent = service.handle.with_view(service.send_rest(rest, &sender, &connection));
+            sent.await.unwrap_or_else(|| Err(error::stopped())).inspect_err(|status| {
+                warn!("error" = status.message(), "failed to send range to client");
+            })
+        });
+        unary::long_range(first, unary::Rest { bytes, pieces, task })
+    }
+
+    async fn send_rest(
+        &self,
+        rest: Box<RangeRest>,
+        sender: &mpsc::Sender<Data>,
+        connection: &Arc<Connection>,
+    ) -> Result<(), Status> {
+        let mut next = Some(rest);
+        while let Some(rest) = next {
+            let place = timeout(STALL_MAX, sender.reserve())
+                .await
+                .map_err(|_| Status::deadline_exceeded("the client has stopped reading the range"))?
+                .map_err(|_| Status::cancelled("context canceled"))?;
+            let piece;
+            let read = self.handle.read_on(move || rest.read(PIECE_BYTES));
+            (piece, next) = read.await.map_err(error::of_read)?;
+            let mut data = Data::from(piece.into_pieces(BytesMut::new()));
+            data.count(Unsent::new(connection, Kind::Answer, data.remaining()));
+            place.send(data);
+        }
+        Ok(())
+    }
+}
