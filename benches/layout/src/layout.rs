@@ -3,15 +3,16 @@
 //! - A: the history contains all records. A second table maps revisions to keys.
 //! - B: records are stored by revision. The head of a key contains its metadata only.
 //! - C: like B, but the head also contains the value if it is small.
+//! - D: a current record is stored once, in its head. A put moves its predecessor to the history.
 
 use crate::engine::{Batch, Engine};
 
-/// `(key, revision descending) → record` in A. B and C store superseded versions only, without a
-/// value.
+/// `(key, revision descending) → record` in A and D. B and C store superseded versions only,
+/// without a value.
 const HISTORY: u8 = 1;
-/// `key → newest version` in B and C.
+/// `key → newest version` in B, C and D.
 const HEAD: u8 = 2;
-/// `revision → record` in B and C, `revision → key` in A.
+/// `revision → record` in B and C, `revision → key` in A and D.
 const REVISION: u8 = 3;
 /// The longest value that C stores in the head.
 const INLINE_BYTES: usize = 1024;
@@ -86,6 +87,7 @@ pub(crate) enum Layout {
     A,
     B,
     C,
+    D,
 }
 
 impl Layout {
@@ -94,23 +96,14 @@ impl Layout {
             "a" => Self::A,
             "b" => Self::B,
             "c" => Self::C,
-            _ => panic!("unknown layout {name}: choose a, b or c"),
+            "d" => Self::D,
+            _ => panic!("unknown layout {name}: choose a, b, c or d"),
         }
     }
 
-    /// The metadata of the newest version, which a put needs.
-    fn newest(self, engine: &dyn Engine, key: &[u8]) -> Option<Meta> {
-        match self {
-            Self::A => {
-                let mut found = None;
-                engine.scan(HISTORY, &history_key(key, u64::MAX), &mut |at, record| {
-                    found = (split_history(at).0 == key).then(|| meta(record));
-                    false
-                });
-                found
-            }
-            Self::B | Self::C => engine.get(HEAD, key).map(|head| meta(&head)),
-        }
+    /// The newest version, which a put needs. It may lack its value.
+    fn newest(self, engine: &dyn Engine, key: &[u8]) -> Option<Vec<u8>> {
+        if self == Self::A { self.get(engine, key) } else { engine.get(HEAD, key) }
     }
 
     pub(crate) fn put(
@@ -119,7 +112,8 @@ impl Layout {
         batch: &mut Batch,
         (revision, key, value): (u64, &[u8], &[u8]),
     ) {
-        let former = self.newest(engine, key);
+        let newest = self.newest(engine, key);
+        let former = newest.as_deref().map(meta);
         let meta = Meta {
             create: former.map_or(revision, |meta| meta.create),
             modified: revision,
@@ -134,7 +128,13 @@ impl Layout {
             return;
         }
         if let Some(former) = former {
-            batch.put(HISTORY, history_key(key, former.modified), Vec::new());
+            let moved = newest.filter(|_| self == Self::D).unwrap_or_default();
+            batch.put(HISTORY, history_key(key, former.modified), moved);
+        }
+        if self == Self::D {
+            batch.put(HEAD, key.to_vec(), record);
+            batch.put(REVISION, at, key.to_vec());
+            return;
         }
         let inline = self == Self::C && value.len() <= INLINE_BYTES;
         let head = if inline { record.clone() } else { encode(meta, key, &[]) };
@@ -152,7 +152,7 @@ impl Layout {
                 });
                 found
             }
-            Self::B | Self::C => {
+            Self::B | Self::C | Self::D => {
                 let head = engine.get(HEAD, key)?;
                 if has_value(&head) {
                     return Some(head);
@@ -177,12 +177,18 @@ impl Layout {
             let newest = meta(head).modified;
             let record = if newest > revision {
                 let mut at = None;
-                engine.scan(HISTORY, &history_key(key, revision), &mut |found, _| {
+                engine.scan(HISTORY, &history_key(key, revision), &mut |found, record| {
                     let (owner, revision) = split_history(found);
-                    at = (owner == key).then_some(revision);
+                    at = (owner == key).then(|| (revision, record.to_vec()));
                     false
                 });
-                at.and_then(|at| engine.get(REVISION, &at.to_be_bytes()))
+                at.and_then(|(at, record)| {
+                    if self == Self::D {
+                        Some(record)
+                    } else {
+                        engine.get(REVISION, &at.to_be_bytes())
+                    }
+                })
             } else if has_value(head) {
                 visit(head);
                 left -= 1;
@@ -208,9 +214,9 @@ impl Layout {
     ) {
         let mut left = limit;
         engine.scan(REVISION, &revision.to_be_bytes(), &mut |at, record| {
-            if self == Self::A {
-                let at = history_key(record, word(at, 0));
-                visit(&engine.get(HISTORY, &at).expect("every revision has a record"));
+            if matches!(self, Self::A | Self::D) {
+                let old = engine.get(HISTORY, &history_key(record, word(at, 0)));
+                visit(&old.or_else(|| engine.get(HEAD, record)).expect("a revision has a record"));
             } else {
                 visit(record);
             }

@@ -10,7 +10,7 @@ const GROUP: u64 = 100;
 const GETS: u64 = 200_000;
 const PAGE: usize = 500;
 const PAGES: u64 = 1000;
-const PACED_BATCHES: u32 = 4000;
+const PACED_BATCHES: u32 = 600;
 const PACED_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A simple generator of pseudorandom numbers (SplitMix64).
@@ -217,7 +217,9 @@ impl Run {
     }
 
     fn report_space(&self, dir: &Path) {
-        println!("  disk {} MiB, resident {} MiB", bytes_below(dir) >> 20, resident_mib());
+        self.engine.sync();
+        let (disk, written) = (bytes_below(dir) >> 20, own_figure("io", "wchar:") >> 20);
+        println!("  disk {disk} MiB, written {written} MiB, resident {} MiB", resident_mib());
     }
 }
 
@@ -246,10 +248,14 @@ impl Times {
 }
 
 fn resident_mib() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").expect("this benchmark needs Linux");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("VmRSS, see proc(5)");
-    let kib = line.split_whitespace().nth(1).expect("VmRSS has a value");
-    kib.parse::<u64>().expect("the value of VmRSS is a number") / 1024
+    own_figure("status", "VmRSS:") / 1024
+}
+
+/// A number from one of the kernel's files about this process.
+fn own_figure(file: &str, name: &str) -> u64 {
+    let text = std::fs::read_to_string(format!("/proc/self/{file}")).expect("this needs Linux");
+    let figure = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
+    figure.and_then(|figure| figure.parse().ok()).expect("the figure is a number, see proc(5)")
 }
 
 fn bytes_below(dir: &Path) -> u64 {

@@ -2,7 +2,7 @@
 //! decision.
 //!
 //! One run measures one layout over one engine:
-//! `layout-bench <lsm|fjall|redb> <a|b|c> <keys> <value bytes> <directory>`.
+//! `layout-bench <lsm|fjall|redb> <a|b|c|d> <keys> <value bytes> <directory>`.
 
 mod engine;
 mod layout;
@@ -14,7 +14,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [engine, layout, keys, value_bytes, dir] = args.as_slice() else {
-        eprintln!("usage: layout-bench <lsm|fjall|redb> <a|b|c> <keys> <value bytes> <dir>");
+        eprintln!("usage: layout-bench <lsm|fjall|redb> <a|b|c|d> <keys> <value bytes> <dir>");
         return ExitCode::FAILURE;
     };
     let keys = keys.parse().expect("<keys> must be a number");

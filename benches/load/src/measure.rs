@@ -135,9 +135,8 @@ pub(crate) enum Target {
     AtMost(f64),
 }
 
-/// Each row applies to the loads whose names begin with its text. It contains a measure, the target
-/// for one member, and the target for larger clusters.
-const TARGETS: &[(&str, Measure, Target, Target)] = {
+/// Each row applies to the loads whose names begin with its text.
+const TARGETS: &[(&str, Measure, Target)] = {
     use Measure::{
         CpuPerThousand, DiskMib, LongestToCalm, P50Ms, P99Ms, P99ToCalm, PerSecond, ResidentMib,
         ResidentToFew, Seconds, SecondsToFew,
@@ -145,32 +144,34 @@ const TARGETS: &[(&str, Measure, Target, Target)] = {
     use Target::{AtMost, Better};
     &[
         // 15 MB.
-        ("idle", ResidentMib, AtMost(14.3), AtMost(14.3)),
-        ("put, 1000 clients", CpuPerThousand, Better(1.0 / 0.45), Better(1.0 / 0.40)),
-        ("linearizable get, 1000 clients", CpuPerThousand, Better(1.0 / 0.55), Better(1.0 / 0.55)),
-        ("put, 1000 clients", PerSecond, Better(1.6), Better(1.6)),
-        ("linearizable get, 1000 clients", PerSecond, Better(1.6), Better(1.6)),
-        ("put, 1 client", P50Ms, Better(1.0 / 0.85), Better(1.0 / 0.7)),
-        ("page of 500", PerSecond, Better(8.0), Better(8.0)),
-        ("whole range", PerSecond, Better(4.0), Better(4.0)),
-        ("1000 watchers of 600 puts a second", P99Ms, Better(4.0), Better(4.0)),
-        ("keep-alives of 10000 leases", PerSecond, Better(1.5), Better(1.5)),
-        ("1000 puts a second during compaction", P99ToCalm, AtMost(1.5), AtMost(1.5)),
-        ("1000 puts a second during Defragment", LongestToCalm, AtMost(1.0), AtMost(1.0)),
-        ("1000000 keys", ResidentMib, Better(1.0 / 0.3), Better(1.0 / 0.3)),
-        ("1000000 keys", DiskMib, Better(1.0 / 0.6), Better(1.0 / 0.6)),
-        ("restart with 1000000 keys", Seconds, Better(1.0 / 0.12), Better(1.0 / 0.12)),
+        ("idle", ResidentMib, AtMost(14.3)),
+        ("put, 1000 clients", CpuPerThousand, Better(3.0)),
+        ("transaction, 1000 clients", CpuPerThousand, Better(3.0)),
+        ("linearizable get, 1000 clients", CpuPerThousand, Better(3.0)),
+        ("put, 1000 clients", PerSecond, Better(3.0)),
+        ("transaction, 1000 clients", PerSecond, Better(3.0)),
+        ("linearizable get, 1000 clients", PerSecond, Better(3.0)),
+        ("put, 1 client", P50Ms, Better(1.0 / 0.6)),
+        ("page of 500", PerSecond, Better(8.0)),
+        ("whole range", PerSecond, Better(6.0)),
+        ("1000 watchers of 600 puts a second", P99Ms, Better(4.0)),
+        ("keep-alives of 10000 leases", PerSecond, Better(1.5)),
+        ("1000 puts a second during compaction", P99ToCalm, AtMost(1.5)),
+        ("1000 puts a second during Defragment", LongestToCalm, AtMost(1.0)),
+        ("1000000 keys", ResidentMib, Better(1.0 / 0.3)),
+        ("1000000 keys", DiskMib, Better(2.0)),
+        ("restart with 1000000 keys", Seconds, Better(1.0 / 0.12)),
         // Memory and restart must not grow with the number of keys. The rest is a tolerance,
         // because timing and elections vary.
-        ("1000000 keys", ResidentToFew, AtMost(1.25), AtMost(1.25)),
-        ("restart with 1000000 keys", SecondsToFew, AtMost(1.25), AtMost(1.25)),
+        ("1000000 keys", ResidentToFew, AtMost(1.25)),
+        ("restart with 1000000 keys", SecondsToFew, AtMost(1.25)),
     ]
 };
 
 /// The target for a measure of a load, if there is one.
-pub(crate) fn target(load: &str, measure: Measure, members: usize) -> Option<Target> {
+pub(crate) fn target(load: &str, measure: Measure) -> Option<Target> {
     let found = TARGETS.iter().find(|(prefix, of, ..)| *of == measure && begins(load, prefix));
-    found.map(|&(_, _, alone, together)| if members == 1 { alone } else { together })
+    found.map(|&(.., target)| target)
 }
 
 /// Whether `name` begins with `words`, and the last of them is a whole word.
@@ -200,13 +201,13 @@ mod tests {
 
     #[test]
     fn targets_are_found_by_whole_words() {
-        let cpu = |load, members| target(load, Measure::CpuPerThousand, members);
-        assert_eq!(cpu("put, 1000 clients", 3), Some(Target::Better(2.5)));
-        assert_eq!(cpu("put, 10000 clients", 3), None);
-        assert_eq!(cpu("put of 1 KiB, 1000 clients", 1), None);
-        let page = target("page of 500 of 100000 keys, 4 clients", Measure::PerSecond, 1);
+        let cpu = |load| target(load, Measure::CpuPerThousand);
+        assert_eq!(cpu("put, 1000 clients"), Some(Target::Better(3.0)));
+        assert_eq!(cpu("put, 10000 clients"), None);
+        assert_eq!(cpu("put of 1 KiB, 1000 clients"), None);
+        let page = target("page of 500 of 100000 keys, 4 clients", Measure::PerSecond);
         assert_eq!(page, Some(Target::Better(8.0)));
-        assert_eq!(target("page of 5000 keys", Measure::PerSecond, 1), None);
+        assert_eq!(target("page of 5000 keys", Measure::PerSecond), None);
     }
 
     #[test]

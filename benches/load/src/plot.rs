@@ -45,7 +45,7 @@ fn better(report: &Report) -> Option<String> {
         for members in report.members() {
             for reference in 0..references {
                 let gain = report.gain(reference, members, row.load, row.measure);
-                let wanted = match target(row.load, row.measure, members) {
+                let wanted = match target(row.load, row.measure) {
                     Some(Target::Better(wanted)) => Some(wanted),
                     _ => None,
                 };

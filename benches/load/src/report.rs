@@ -181,7 +181,7 @@ impl Report {
                 row.load,
                 row.measure.name(),
                 cells.join(" | "),
-                self.targets(row, &members)
+                self.target(row).map(Target::text).unwrap_or_default()
             )
             .expect("writing to a String does not fail");
         }
@@ -208,24 +208,16 @@ impl Report {
         text
     }
 
-    fn target(&self, row: &Row<'_>, members: usize) -> Option<Target> {
-        let target = target(row.load, row.measure, members);
+    fn target(&self, row: &Row<'_>) -> Option<Target> {
+        let target = target(row.load, row.measure);
         target.filter(|_| !self.is_about_authentication)
-    }
-
-    /// The targets for these sizes of clusters. Equal ones are not repeated.
-    fn targets(&self, row: &Row<'_>, members: &[usize]) -> String {
-        let targets = members.iter().filter_map(|&members| self.target(row, members));
-        let mut texts: Vec<String> = targets.map(Target::text).collect();
-        texts.dedup();
-        texts.join(" / ")
     }
 
     fn cell(&self, row: &Row<'_>, (reference, members): (usize, usize)) -> String {
         let of = |server| self.median(server, members, row.load, row.measure);
         let candidate = of(self.servers.len() - 1);
         let gain = self.gain(reference, members, row.load, row.measure);
-        let target = self.target(row, members);
+        let target = self.target(row);
         let mark = match target.and_then(|target| target.is_met(candidate, gain)) {
             None => "",
             Some(true) => " ✓",
@@ -258,7 +250,7 @@ impl Report {
                     "members": members,
                     "load": row.load,
                     "measure": row.measure.name(),
-                    "target": self.target(&row, members).map(Target::text),
+                    "target": self.target(&row).map(Target::text),
                     "servers": numbers,
                 }));
             }

@@ -26,7 +26,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(600);
 const PUT_PAUSE: Duration = Duration::from_millis(2);
 
 /// How long puts are measured without a snapshot.
-const CALM: Duration = Duration::from_secs(10);
+const CALM: Duration = Duration::from_secs(20);
 
 /// How often memory is sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);

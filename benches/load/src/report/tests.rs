@@ -53,15 +53,15 @@ fn targets_stand_beside_what_was_reached() {
         &[
             (0, 1, load, cpu, 10.0),
             (0, 3, load, cpu, 10.0),
-            (1, 1, load, cpu, 4.0),
+            (1, 1, load, cpu, 2.5),
             (1, 3, load, cpu, 5.0),
         ],
     );
     let text = report.markdown();
-    let row = "| 10.0 / 4.00 = 2.50× ✓ | 10.0 / 5.00 = 2.00× ✗ | ≥ 2.22× / ≥ 2.50× |";
+    let row = "| 10.0 / 2.50 = 4.00× ✓ | 10.0 / 5.00 = 2.00× ✗ | ≥ 3.00× |";
     assert!(text.contains(row), "{text}");
     let text = Report { is_about_authentication: true, ..report }.markdown();
-    assert!(text.contains("| 10.0 / 4.00 = 2.50× | 10.0 / 5.00 = 2.00× |  |"), "{text}");
+    assert!(text.contains("| 10.0 / 2.50 = 4.00× | 10.0 / 5.00 = 2.00× |  |"), "{text}");
 }
 
 #[test]

@@ -96,6 +96,9 @@ pub(crate) struct Connection {
     decoder: Decoder,
     /// The start of an incomplete frame.
     rest: Vec<u8>,
+    /// The largest buffer of an ended stream. New memory for each long response would cost more
+    /// than receiving it.
+    spare: Vec<u8>,
     /// An incomplete block of headers: its stream, whether it ends the stream, and its start.
     block: Option<(u32, bool, Vec<u8>)>,
     /// Bytes received since the last window update for the connection.
@@ -124,25 +127,29 @@ impl Connection {
             window: WINDOW_BYTES_INITIAL.into(),
             window_initial: WINDOW_BYTES_INITIAL.into(),
         };
-        Self { streams, decoder: Decoder::default(), rest: Vec::new(), block: None, received: 0 }
+        let (decoder, rest, spare) = Default::default();
+        Self { streams, decoder, rest, spare, block: None, received: 0 }
     }
 
     /// Processes received bytes, and passes the events to `on`.
     pub(crate) fn receive(
         &mut self,
-        bytes: &[u8],
+        mut bytes: &[u8],
         on: &mut impl FnMut(Event<'_>, &mut Streams),
     ) -> Result<(), Broken> {
-        if self.rest.is_empty() {
-            let used = self.frames(bytes, on)?;
-            self.rest.extend_from_slice(&bytes[used..]);
-        } else {
-            let mut all = mem::take(&mut self.rest);
-            all.extend_from_slice(bytes);
-            let used = self.frames(&all, on)?;
-            all.drain(..used);
-            self.rest = all;
+        // Only a frame that began in an earlier read is copied.
+        let mut rest = mem::take(&mut self.rest);
+        while !rest.is_empty() && !bytes.is_empty() {
+            let whole = frame::HEADER_LEN + Header::parse(&rest).map_or(0, |header| header.len);
+            let missing;
+            (missing, bytes) = bytes.split_at(bytes.len().min(whole - rest.len()));
+            rest.extend_from_slice(missing);
+            let used = self.frames(&rest, on)?;
+            rest.drain(..used);
         }
+        let used = self.frames(bytes, on)?;
+        rest.extend_from_slice(&bytes[used..]);
+        self.rest = rest;
         Ok(())
     }
 
@@ -225,7 +232,7 @@ impl Connection {
         payload: &[u8],
         on: &mut impl FnMut(Event<'_>, &mut Streams),
     ) -> Result<(), Broken> {
-        let Self { streams, received, .. } = self;
+        let Self { streams, received, spare, .. } = self;
         // Flow control counts the whole payload, including its padding (RFC 9113, §6.1).
         grant(&mut streams.out, 0, received, header.len as u32);
         // Data may still arrive for a stream that has ended. It only counts for the window.
@@ -249,6 +256,9 @@ impl Connection {
             used += PREFIX_LEN + body.len();
         }
         if in_place {
+            if used < payload.len() && partial.capacity() == 0 {
+                partial = mem::take(spare);
+            }
             partial.extend_from_slice(&payload[used..]);
         } else {
             partial.drain(..used);
@@ -293,7 +303,11 @@ impl Connection {
         result: Result<(), Failure>,
         on: &mut impl FnMut(Event<'_>, &mut Streams),
     ) {
-        if let Some(Stream { token, .. }) = self.streams.open.remove(&stream) {
+        if let Some(Stream { token, mut partial, .. }) = self.streams.open.remove(&stream) {
+            if partial.capacity() > self.spare.capacity() {
+                partial.clear();
+                self.spare = partial;
+            }
             on(Event::Ended { token, result }, &mut self.streams);
         }
     }
