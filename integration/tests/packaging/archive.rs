@@ -11,7 +11,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 35] = [
+const CONTENTS: [&str; 36] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -19,6 +19,7 @@ const CONTENTS: [&str; 35] = [
     "benches/KUBERNETES.md",
     "benches/PARTS.md",
     "benches/PROFILE.md",
+    "benches/growth.svg",
     "benches/kubernetes.svg",
     "completions/etcdctl.bash",
     "completions/etcdctl.fish",

@@ -1,5 +1,6 @@
 //! A directory that one part has to itself. This crate records the directory's owner, locks it,
-//! determines its current content, and records how much of that content is durable.
+//! determines its current content, and records how much of that content is durable. It also
+//! frees removed files [gradually](free_gradually).
 //!
 //! ```text
 //!   member/fjall/ engine       the marker: the directory's owner, its format, the current content
