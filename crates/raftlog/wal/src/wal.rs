@@ -318,8 +318,9 @@ impl Wal {
             let gone = contents.pop_segment();
             drop(contents);
             self.directory.remove(&gone.name.to_string())?;
-            // Closing a removed file may truncate it. A crash must not bring its name back then.
-            self.directory.sync()?;
+            // Closing a removed file may truncate it. If the sync fails, a crash can bring its name
+            // back, so the file stays open until the process ends.
+            self.directory.sync().inspect_err(|_| mem::forget(gone))?;
         }
     }
 }
