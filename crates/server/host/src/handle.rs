@@ -69,8 +69,8 @@ impl Handle {
         self.shared().published()
     }
 
-    /// Takes a field of that state, which costs less than [`published`](Self::published). No state
-    /// is published meanwhile.
+    /// Reads a field of the applied state. This costs less than [`published`](Self::published), but
+    /// holds a lock: `field` must be short, and must not read the applied state again.
     pub fn peek<T>(&self, field: impl FnOnce(&Published) -> T) -> T {
         field(&self.shared().published.borrow())
     }

@@ -45,7 +45,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Wakes the node's thread when it is dropped, so also if its task never runs.
+/// Wakes the node's thread when it is dropped. That also happens if its task never runs.
 struct Wake(Weak<Shared>);
 
 impl Drop for Wake {
