@@ -12,7 +12,9 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest};
 
+use crate::debug::metric;
 use crate::frames::{Frames, endless_headers, prefixed};
+use crate::gateway;
 use crate::websockets::{Socket, handshake};
 
 const MIB: usize = 1 << 20;
@@ -194,6 +196,24 @@ fn long_ranges_are_read_while_they_are_sent() {
     let ended =
         flooded.cluster.members[0].process().wait_for_line("failed to send range", PATIENCE);
     assert!(ended.expect("the read ends with its client").contains("context canceled"));
+    let canceled = "grpc_server_handled_total{grpc_code=\"Canceled\",grpc_method=\"Range\",\
+                    grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"}";
+    integration::eventually(PATIENCE, "the count of the canceled range", || {
+        let count = metric(&flooded.cluster, canceled);
+        if count == 1.0 { Ok(()) } else { Err(count) }
+    });
+
+    // The gateway collects the pieces.
+    let json = r#"{"key":"bG9uZy8=","range_end":"bG9uZzA=","limit":40}"#;
+    let answer = gateway::call(flooded.url(), "kv/range", json);
+    assert_eq!(answer["kvs"].as_array().map(Vec::len), Some(40));
+    assert!(answer["more"] == true && answer["count"] == "400");
+
+    // The view of a range that is not read does not keep the member from stopping.
+    let mut unread = Frames::connect(flooded.url());
+    unread.call("/etcdserverpb.KV/Range", &prefixed(&range.encode_to_vec()), 1);
+    unread.await_answer();
+    assert!(flooded.cluster.terminate(0).success());
 }
 
 /// Reads the key `large` in many calls, without accepting the answers.

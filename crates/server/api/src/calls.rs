@@ -110,7 +110,7 @@ macro_rules! learner {
 macro_rules! often {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {{
         let request = $routes.message($method, $caller, $request).await?;
-        encoded($routes.service.$handler($caller, request).await?).await
+        encoded($routes.service.$handler($caller, request).await?, &$caller.connection).await
     }};
 }
 
@@ -128,7 +128,7 @@ macro_rules! seldom {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {
         Box::pin(async {
             let request = $routes.message($method, $caller, $request).await?;
-            encoded($routes.service.$handler($caller, request).await?).await
+            encoded($routes.service.$handler($caller, request).await?, &$caller.connection).await
         })
         .await
     };

@@ -25,7 +25,7 @@ use crate::caller::{Caller, Connection};
 use crate::calls::{Streams, streams};
 use crate::codec::Counted;
 use crate::messages::Messages;
-use crate::room::Kind;
+use crate::room::{Kind, Unsent};
 use crate::service::{Answers, Service};
 use crate::trace::Traces;
 use crate::unary::{self, Body};
@@ -131,8 +131,15 @@ where
 const SHORT_BYTES_MAX: usize = 512 << 10;
 
 /// Encodes an answer, on a thread for blocking calls if it is long.
-pub(crate) async fn encoded(answer: impl Message + 'static) -> Result<Response<Body>, Status> {
-    on_suitable_thread(answer.encoded_len(), move || unary::response(&answer)).await
+pub(crate) async fn encoded(
+    answer: impl Message + 'static,
+    connection: &Arc<Connection>,
+) -> Result<Response<Body>, Status> {
+    let bytes = answer.encoded_len();
+    // The answer counts while it waits for a thread. Otherwise reads that are faster than the
+    // encoding would find room for any number of answers.
+    let _unsent = Unsent::new(connection, Kind::Answer, bytes);
+    on_suitable_thread(bytes, move || unary::response(&answer)).await
 }
 
 /// Does the work for an answer of this size, on a thread for blocking calls if it is long. This
@@ -199,8 +206,12 @@ impl Routes {
                 let bytes = answer.body().message_bytes();
                 monitor.sent(method, bytes);
                 self.service.activity.count_client(&caller.connection, || sent(bytes));
+                let answer = answer.map(|body| body.counted(&caller.connection));
+                if !answer.body().is_whole() {
+                    return answer.map(|body| body.monitored(call.kept(monitor)));
+                }
                 call.end(Code::Ok);
-                answer.map(|body| body.counted(&caller.connection))
+                answer
             }
             Ok(answer) => answer.map(|body| body.monitored(call.kept(monitor))),
             Err(status) => {
@@ -320,5 +331,32 @@ where
     fn call(&mut self, request: tonic::Request<M>) -> Self::Future {
         let answer = self.0.take().expect("the library calls a handler once")(request.into_inner());
         Box::pin(async move { answer.await.map(tonic::Response::new) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures_util::FutureExt;
+    use proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn answers_that_wait_for_their_encoding_take_room() {
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build();
+        runtime.expect("a runtime starts").block_on(async {
+            let (release, released) = mpsc::channel::<()>();
+            let busy = spawn_blocking(move || released.recv().is_err());
+            let connection = Arc::<Connection>::default();
+            let has_room = || connection.room.to_send(Kind::Answer).now_or_never().is_some();
+            let answer = KeyValue { value: vec![0; 32 << 20].into(), ..KeyValue::default() };
+            let mut encoding = Box::pin(encoded(answer, &connection));
+            assert!((&mut encoding).now_or_never().is_none() && !has_room());
+            drop(release);
+            assert!(encoding.await.is_ok() && has_room());
+            assert!(busy.await.is_ok_and(|was_released| was_released));
+        });
     }
 }

@@ -130,8 +130,9 @@ impl Routes {
         let mut call = Request::new(body);
         *call.headers_mut() = headers;
         let answer = self.answer(method, &mut caller, Box::new(call)).await;
+        let collected = Unsent::new(connection, Kind::Answer, answer.body().message_bytes());
         let (messages, kind) = (Messages::new(answer), json::described(method).output());
-        Answers { messages, kind, connection: Arc::clone(connection) }
+        Answers { messages, collected, kind, connection: Arc::clone(connection) }
     }
 
     fn text_bytes_max(&self) -> usize {
@@ -203,6 +204,8 @@ async fn stream_of(kind: MessageDescriptor, mut objects: Objects) -> Result<Body
 /// The answers to a call.
 struct Answers {
     messages: Messages,
+    /// Counts a single message while its pieces are collected.
+    collected: Option<Unsent>,
     kind: MessageDescriptor,
     connection: Arc<Connection>,
 }
@@ -228,7 +231,8 @@ impl Answers {
             Err(status) => return Some(Err(status)),
         };
         let (kind, bytes) = (self.kind.clone(), message.len());
-        let _unsent = Unsent::new(&self.connection, Kind::Answer, bytes);
+        let count = || Unsent::new(&self.connection, Kind::Answer, bytes);
+        let _unsent = self.collected.take().or_else(count);
         let text = on_suitable_thread(bytes, move || json::write(&kind, &message)).await;
         Some(text.map(|text| Text { text, _unsent }))
     }

@@ -49,7 +49,7 @@ enum Payload {
     /// A message with its prefix, followed by the status OK.
     Message(Data),
     /// The same for a message whose rest is still being read.
-    Begun(Data, Box<Rest>),
+    Begun(Box<Begun>),
     /// The status OK is still to be sent.
     WentWell,
     Done,
@@ -57,6 +57,13 @@ enum Payload {
     Stream(axum::body::Body, Call<Arc<Monitor>>),
     /// The body of any other response.
     Other(axum::body::Body),
+}
+
+/// The beginning of a message, its rest, and the call that ends with the rest.
+struct Begun {
+    first: Data,
+    rest: Rest,
+    call: Option<Call<Arc<Monitor>>>,
 }
 
 /// The rest of a message, which a task sends piece by piece.
@@ -76,9 +83,12 @@ impl Default for Body {
 impl Body {
     /// Counts a message as unsent until the client has received it.
     pub(crate) fn counted(mut self, connection: &Arc<Connection>) -> Self {
-        if let Self(Payload::Message(data) | Payload::Begun(data, _)) = &mut self {
-            data.count(Unsent::new(connection, Kind::Answer, data.remaining()));
-        }
+        let data = match &mut self.0 {
+            Payload::Message(data) => data,
+            Payload::Begun(begun) => &mut begun.first,
+            _ => return self,
+        };
+        data.count(Unsent::new(connection, Kind::Answer, data.remaining()));
         self
     }
 
@@ -87,10 +97,20 @@ impl Body {
         response.into_response().map(|body| Self(Payload::Other(body)))
     }
 
-    /// The same body, if it is a stream. The call ends when the stream does.
+    /// Whether the body is a message that is complete, so that its call cannot fail any more.
+    pub(crate) fn is_whole(&self) -> bool {
+        matches!(self.0, Payload::Message(_))
+    }
+
+    /// The same body, if it is a stream or a message that is still being read. The call ends when
+    /// the body does.
     pub(crate) fn monitored(self, call: Call<Arc<Monitor>>) -> Self {
         match self.0 {
             Payload::Other(body) => Self(Payload::Stream(body, call)),
+            Payload::Begun(mut begun) => {
+                begun.call = Some(call);
+                Self(Payload::Begun(begun))
+            }
             content => Self(content),
         }
     }
@@ -99,7 +119,7 @@ impl Body {
     pub(crate) fn message_bytes(&self) -> usize {
         match &self.0 {
             Payload::Message(message) => message.remaining() - PREFIX_BYTES,
-            Payload::Begun(first, rest) => first.remaining() + rest.bytes - PREFIX_BYTES,
+            Payload::Begun(begun) => begun.first.remaining() + begun.rest.bytes - PREFIX_BYTES,
             _ => 0,
         }
     }
@@ -124,7 +144,8 @@ impl HttpBody for Body {
             }
             return Poll::Ready(frame.map(|frame| Ok(frame?.map_data(Data::from))));
         }
-        if let Payload::Begun(first, rest) = content {
+        if let Payload::Begun(begun) = content {
+            let Begun { first, rest, call } = &mut **begun;
             if first.has_remaining() {
                 return Poll::Ready(Some(Ok(Frame::data(std::mem::take(first)))));
             }
@@ -132,7 +153,11 @@ impl HttpBody for Body {
                 return Poll::Ready(Some(Ok(Frame::data(piece))));
             }
             let sent = ready!(Pin::new(&mut rest.task).poll(context));
-            if let Err(status) = sent.unwrap_or_else(|_| Err(error::stopped())) {
+            let sent = sent.unwrap_or_else(|_| Err(error::stopped()));
+            if let Some(call) = call {
+                call.end(sent.as_ref().map_or_else(Status::code, |()| Code::Ok));
+            }
+            if let Err(status) = sent {
                 *content = Payload::Done;
                 let mut trailers = HeaderMap::new();
                 let added = status.add_header(&mut trailers).map_err(axum::Error::new);
@@ -263,7 +288,8 @@ pub(crate) fn range(range: RangeResponse) -> Result<Response<Body>, Status> {
 /// As [`response`].
 pub(crate) fn long_range(first: RangeResponse, rest: Rest) -> Result<Response<Body>, Status> {
     let buffer = prefixed(first.encoded_len() + rest.bytes, HEADER_BYTES)?;
-    Ok(sent(Payload::Begun(first.into_pieces(buffer).into(), Box::new(rest))))
+    let first = first.into_pieces(buffer).into();
+    Ok(sent(Payload::Begun(Box::new(Begun { first, rest, call: None }))))
 }
 
 /// A buffer that begins with the prefix of a message of this length, and has `room` for more bytes.
