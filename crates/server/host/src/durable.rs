@@ -4,6 +4,7 @@
 //! time between two syncs therefore decides only how much of the log is kept, and how much a start
 //! applies again.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use backend::Fault;
@@ -60,11 +61,13 @@ enum Room {
 fn is_much(shared: &Shared, durable: Option<Index>) -> bool {
     let applied = shared.published().applied.index.0;
     let fresh = applied.saturating_sub(durable.unwrap_or_default().0);
-    fresh >= shared.config.trim.step_entries
+    let trim = shared.config.trim;
+    fresh >= trim.step_entries || shared.unsynced_bytes.load(Ordering::Relaxed) >= trim.step_bytes
 }
 
 /// Syncs the engine, unless everything that is applied is known to be durable.
 fn sync(shared: &Shared, durable: &mut Option<Index>) -> Result<Room, Ending> {
+    shared.unsynced_bytes.store(0, Ordering::Relaxed);
     // The engine has written everything that is published.
     let index = shared.published().applied.index;
     if Some(index) > *durable {

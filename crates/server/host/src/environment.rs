@@ -1,6 +1,7 @@
 //! Carries out the pipeline's effects with threads, disks and the transport.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use backend::Fault;
@@ -68,6 +69,8 @@ impl Environment for Shared {
             Effect::Answer { ticket, answer } => self.inquiries.answer(ticket, Ok(answer)),
             Effect::Applied { entries, applied, took } => {
                 self.note_mark(entries, &applied.published);
+                let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
+                self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
                 applied.managed.iter().for_each(accounts::log);
                 self.figures.applied(&applied.tally, took);
                 if took > self.config.slow_apply {

@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) applier: Desk<Applier>,
     /// The wait between two syncs of the engine.
     pub(crate) durable: Pause,
+    /// The bytes of the entries that were applied since the last of these syncs began.
+    pub(crate) unsynced_bytes: AtomicU64,
     /// The wait between two checks of the disks.
     pub(crate) looking: Pause,
     /// Proposals and reads that wait for a reply.
@@ -114,6 +116,7 @@ impl Shared {
         Arc::new_cyclic(|itself| Self {
             identity: made.identity,
             durable: Pause::default(),
+            unsynced_bytes: AtomicU64::new(0),
             looking: Pause::default(),
             reads: Reads::new(made.config.reads_max),
             tokens: Tokens::new(made.config.token_ttl),

@@ -1,5 +1,7 @@
 //! Writes and reads, while members stop and start.
 
+use std::time::Duration;
+
 use host::{Ending, Error};
 use state::{Command, Outcome, Refusal};
 use units::NodeId;
@@ -196,4 +198,23 @@ async fn the_log_is_trimmed_behind_the_engine() {
     let mut world = World::new(1);
     world.trim_log(ONE).await;
     assert_eq!(read(world.member(ONE), "many").await.as_deref(), Some("99"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_bytes_in_few_entries_make_the_engine_sync_early() {
+    let world = World::with(1, |config| {
+        config.sync_every = Duration::MAX;
+        (config.trim.step_entries, config.trim.step_bytes) = (u64::MAX, 10_000);
+    });
+    let (value, mut before, mut syncs) = ("x".repeat(1_000), 0, 0);
+    within("syncs", async {
+        // One sync belongs to the start.
+        while syncs < 2 {
+            write(world.member(ONE), "key", &value).await;
+            let unsynced = world.seats[&ONE].engine.unsynced();
+            syncs += usize::from(unsynced <= before);
+            before = unsynced;
+        }
+    })
+    .await;
 }
