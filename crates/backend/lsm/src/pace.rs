@@ -25,8 +25,12 @@ const REST_MIN: Duration = Duration::from_micros(50);
 /// The ratio of rest to work if the work has time. A stretch takes longer if the processor or the
 /// disk is busy, and then the rest is longer, too.
 const LEISURE_TIMES: u32 = 3;
-/// The longest rest. A rest does not end early if a caller begins to wait for the merge.
+/// The longest rest, before [`GENTLE_TIMES`]. A rest does not end early if a caller begins to wait
+/// for the merge.
 const REST_MAX: Duration = Duration::from_millis(2);
+/// If there are writes to disturb, the rests of work that has time are this many times as long.
+/// Flushes and merges then leave a processor to requests even if members share a machine.
+const GENTLE_TIMES: u32 = 3;
 /// Work has time while it has processed this many times the bytes that were written meanwhile.
 const LEAD_TIMES: u64 = 4;
 /// The written bytes that do not count for that, so that work has time at its beginning.
@@ -93,7 +97,8 @@ impl Pace {
         let worked = self.began.elapsed();
         if worked >= if self.has_time { STRETCH } else { STRETCH_HURRIED } {
             self.has_time = self.is_ahead();
-            std::thread::sleep(rest(worked, self.has_time));
+            let times = if self.spares_disk() { GENTLE_TIMES } else { 1 };
+            std::thread::sleep(rest(worked, self.has_time) * times);
             self.began = Instant::now();
         }
     }

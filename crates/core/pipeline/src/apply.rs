@@ -15,7 +15,7 @@ use watch::Hub;
 use crate::effect::{Answer, Effect};
 use crate::environment::Environment;
 use crate::order;
-use crate::pace::{Growth, Pace};
+use crate::pace::{Growth, Haste, Pace};
 use crate::queue::Owner;
 
 /// The orderer's thread applies at most this many bytes of commands itself. That takes a fraction
@@ -187,7 +187,7 @@ impl Applier {
         }
         let began = environment.now();
         if began >= self.compaction_pace.due()
-            && let budget = self.next_budget(began)
+            && let (budget, haste) = self.next_step(began)
             && let Some(compacted) = self.machine.compaction_step(budget)?
         {
             let took = environment.now().since(began);
@@ -196,7 +196,7 @@ impl Applier {
             if compacted.finished.is_some() {
                 environment.perform(Effect::MergeSoon)?;
             }
-            self.compaction_pace.stepped(began, environment.now());
+            self.compaction_pace.stepped(began, environment.now(), haste);
             if let (Some(rest), None) = (self.compaction_rest, compacted.finished) {
                 self.compaction_pace.rest_until(environment.now() + rest);
             }
@@ -204,9 +204,11 @@ impl Applier {
         self.catch_up(environment)
     }
 
-    fn next_budget(&mut self, now: Time) -> Budget {
+    fn next_step(&mut self, now: Time) -> (Budget, Haste) {
         let least = self.compaction_budget;
-        self.compaction_growth.as_mut().map_or(least, |growth| growth.next(now, least))
+        self.compaction_growth
+            .as_mut()
+            .map_or((least, Haste::Usual), |growth| growth.next(now, least))
     }
 
     /// Advances one watcher that is behind by one step.

@@ -17,6 +17,10 @@ const REST_TO_STEP: u32 = 9;
 /// rest after it would be so long that compaction falls behind the writes.
 const REST_MAX: Duration = Duration::from_millis(3);
 
+/// While there are few writes, the rest and its limit are this many times as long. Short steps then
+/// still overtake the writes, and requests find a free processor even if members share a machine.
+const GENTLE_TIMES: u32 = 2;
+
 /// A step of a compaction grows to at most this many times its budget.
 const STEP_TIMES_MAX: usize = 16;
 
@@ -27,6 +31,14 @@ const QUIET: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Pace {
     due: Time,
+}
+
+/// How soon the next step follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Haste {
+    Usual,
+    /// There are writes to disturb, but too few to get ahead of the compaction.
+    Gentle,
 }
 
 impl Pace {
@@ -46,8 +58,9 @@ impl Pace {
     }
 
     /// Records a finished step.
-    pub(crate) fn stepped(&mut self, began: Time, ended: Time) {
-        self.due = ended + (ended.since(began) * REST_TO_STEP).min(REST_MAX);
+    pub(crate) fn stepped(&mut self, began: Time, ended: Time, haste: Haste) {
+        let rest = (ended.since(began) * REST_TO_STEP).min(REST_MAX);
+        self.due = ended + if haste == Haste::Gentle { rest * GENTLE_TIMES } else { rest };
     }
 }
 
@@ -71,18 +84,18 @@ impl Growth {
         self.applied_at = now;
     }
 
-    /// The budget of a step that begins.
-    pub(crate) fn next(&mut self, now: Time, least: Budget) -> Budget {
+    /// The budget of a step that begins. The step is gentle unless it has grown to twice its size.
+    pub(crate) fn next(&mut self, now: Time, least: Budget) -> (Budget, Haste) {
         let (versions, bytes) = core::mem::take(&mut self.written);
         let grow = |least: usize, written: usize| {
             let most = least.saturating_mul(STEP_TIMES_MAX);
             let is_quiet = now >= self.applied_at + QUIET;
             if is_quiet { most } else { most.min(least.saturating_add(2 * written)) }
         };
-        Budget {
-            versions_max: grow(least.versions_max, versions),
-            bytes_max: grow(least.bytes_max, bytes),
-        }
+        let (versions_max, bytes_max) =
+            (grow(least.versions_max, versions), grow(least.bytes_max, bytes));
+        let is_short = versions_max / 2 < least.versions_max && bytes_max / 2 < least.bytes_max;
+        (Budget { versions_max, bytes_max }, if is_short { Haste::Gentle } else { Haste::Usual })
     }
 }
 
@@ -91,12 +104,12 @@ mod tests {
     use super::*;
 
     /// How many steps of this length run in the span.
-    fn steps_in(span: Duration, each: Duration) -> u32 {
+    fn steps_in(span: Duration, each: Duration, haste: Haste) -> u32 {
         let (mut pace, mut now, mut steps) = (Pace::new(), Time::ZERO, 0);
         while now < Time::ZERO + span {
             let began = now.max(pace.due());
             now = began + each;
-            pace.stepped(began, now);
+            pace.stepped(began, now, haste);
             steps += 1;
         }
         steps
@@ -106,27 +119,34 @@ mod tests {
     fn steps_grow_with_many_writes_and_without_any() {
         let (mut growth, least) = (Growth::new(), Budget { versions_max: 10, bytes_max: 1000 });
         for (versions, after, expected) in [
-            (3, Duration::ZERO, (16, 1300)),
-            (0, Duration::ZERO, (10, 1000)),
-            (100, Duration::ZERO, (160, 11_000)),
-            (0, QUIET, (160, 16_000)),
+            (3, Duration::ZERO, (16, 1300, Haste::Gentle)),
+            (0, Duration::ZERO, (10, 1000, Haste::Gentle)),
+            (5, Duration::ZERO, (20, 1500, Haste::Usual)),
+            (100, Duration::ZERO, (160, 11_000, Haste::Usual)),
+            (0, QUIET, (160, 16_000, Haste::Usual)),
         ] {
             growth.applied(Time::ZERO, core::iter::repeat_n(50, versions));
-            let budget = growth.next(Time::ZERO + after, least);
-            assert_eq!((budget.versions_max, budget.bytes_max), expected);
+            let (budget, haste) = growth.next(Time::ZERO + after, least);
+            assert_eq!((budget.versions_max, budget.bytes_max, haste), expected);
         }
     }
 
     #[test]
     fn it_takes_a_tenth_of_the_time() {
         let (span, each) = (Duration::from_secs(10), Duration::from_micros(200));
-        let busy = each * steps_in(span, each);
+        let busy = each * steps_in(span, each, Haste::Usual);
         assert!(busy > span / 11 && busy < span / 9, "{busy:?} of {span:?}");
+        let busy = each * steps_in(span, each, Haste::Gentle);
+        assert!(busy > span / 20 && busy < span / 18, "{busy:?} of {span:?}");
     }
 
     #[test]
     fn it_never_comes_to_a_stop() {
         let (span, each) = (Duration::from_millis(9_900), Duration::from_millis(97));
-        assert_eq!(steps_in(span, each), 100, "the rest after each step is `REST_MAX`");
+        assert_eq!(
+            steps_in(span, each, Haste::Usual),
+            100,
+            "the rest after each step is `REST_MAX`"
+        );
     }
 }

@@ -24,6 +24,7 @@ impl Shared {
         let mut published = self.published.subscribe();
         let mut ending = self.ending.subscribe();
         let turn = Arc::clone(&self.reads.defragmenting).lock_owned().await;
+        self.reads.hashes.hurry();
         tokio::select! {
             compacted = published.wait_for(|state| !state.is_compacting()) => {
                 drop(compacted.map_err(|_| Error::Stopped)?);

@@ -6,6 +6,7 @@
 //! [`Shared::hashed`] answers with it until the process ends.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
@@ -23,18 +24,30 @@ use crate::shared::Shared;
 /// How many hashes are kept. The oldest revision is dropped first. etcd's number.
 const KEPT_MAX: usize = 10;
 
+/// While no call waits for the hash of a compaction, it rests this many times as long as other
+/// hashes, because the compaction needs a processor at the same time.
+const UNAWAITED_SLOWNESS: u32 = 3;
+
 /// Hashes by revision. A hash that is still being computed has an entry without a value.
 pub(crate) struct Hashes {
     kept: Mutex<BTreeMap<Revision, Pending>>,
     /// Held while a hash is computed. A stop waits for it.
     hashing: Arc<Semaphore>,
+    /// How many times longer that computation rests.
+    slowness: Arc<AtomicU32>,
 }
 
 type Pending = watch::Receiver<Option<Hashed>>;
 
 impl Hashes {
     pub(crate) fn new() -> Self {
-        Self { kept: Mutex::default(), hashing: Arc::new(Semaphore::new(1)) }
+        let (hashing, slowness) = (Arc::new(Semaphore::new(1)), Arc::new(AtomicU32::new(1)));
+        Self { kept: Mutex::default(), hashing, slowness }
+    }
+
+    /// Lets the running computation go on at the pace of other hashes.
+    pub(crate) fn hurry(&self) {
+        self.slowness.store(1, Ordering::Relaxed);
     }
 
     fn keep(&self, at: Revision, hash: Pending) {
@@ -59,6 +72,9 @@ impl Hashes {
     pub(crate) async fn find(&self, at: Revision) -> Option<Hashed> {
         let pending = self.kept.lock().unwrap_or_else(PoisonError::into_inner).get(&at).cloned();
         let mut pending = pending?;
+        if pending.borrow().is_none() {
+            self.hurry();
+        }
         // An error means that the computation was given up.
         let hash = pending.wait_for(Option::is_some).await.ok()?;
         *hash
@@ -67,6 +83,7 @@ impl Hashes {
     /// Waits for the running computation, if there is one. It keeps files open that a
     /// defragmentation has replaced.
     pub(crate) async fn idle(&self) {
+        self.hurry();
         drop(self.hashing.acquire().await);
     }
 
@@ -87,12 +104,14 @@ impl Shared {
             // compactions. Members then compare other revisions.
             return;
         };
+        let slowness = Arc::clone(&self.reads.hashes.slowness);
+        slowness.store(UNAWAITED_SLOWNESS, Ordering::Relaxed);
         let (hash, pending) = watch::channel(None);
         // This entry exists before the compaction drops versions. A question for its revision then
         // waits for the hash, and does not read the changed keyspace.
         self.reads.hashes.keep(published.snapshot.compacted(), pending);
         let ended = self.ending.subscribe();
-        let published = paced(published, ended.clone());
+        let published = slowed(published, ended.clone(), slowness);
         let shared = self.weak();
         self.runtime.spawn_blocking(move || {
             let hashed =
@@ -122,13 +141,23 @@ impl Shared {
 
 /// The same state, read through a [`Paced`] view.
 pub(crate) fn paced(published: &Published, ended: watch::Receiver<Option<Ending>>) -> Published {
-    published.with_view(Arc::new(Paced { view: Arc::clone(published.snapshot.view()), ended }))
+    slowed(published, ended, Arc::new(AtomicU32::new(1)))
+}
+
+fn slowed(
+    published: &Published,
+    ended: watch::Receiver<Option<Ending>>,
+    slowness: Arc<AtomicU32>,
+) -> Published {
+    let view = Arc::clone(published.snapshot.view());
+    published.with_view(Arc::new(Paced { view, ended, slowness }))
 }
 
 /// A view whose scans rest between short stretches of work, and stop when the member has ended.
 struct Paced {
     view: Arc<dyn View>,
     ended: watch::Receiver<Option<Ending>>,
+    slowness: Arc<AtomicU32>,
 }
 
 impl View for Paced {
@@ -146,6 +175,7 @@ impl View for Paced {
     ) -> Result<(), Fault> {
         let (mut pace, mut is_running) = (Pace::begin(), true);
         self.view.scan(table, bounds, direction, projection, &mut |key, value| {
+            pace.slow_down(self.slowness.load(Ordering::Relaxed));
             pace.worked(key.len() + value.len(), || {
                 is_running = self.ended.borrow().is_none();
                 is_running

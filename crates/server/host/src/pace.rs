@@ -20,6 +20,8 @@ const LOOK_BYTES: usize = 8 << 10;
 #[derive(Debug)]
 pub struct Pace {
     rest_times: u32,
+    /// How many times longer all rests are, because the result is not needed soon.
+    slowness: u32,
     began: Instant,
     bytes: usize,
 }
@@ -28,7 +30,7 @@ impl Pace {
     /// Begins the first stretch.
     #[must_use]
     pub fn begin() -> Self {
-        Self { rest_times: REST_TO_STRETCH, began: Instant::now(), bytes: 0 }
+        Self { rest_times: REST_TO_STRETCH, slowness: 1, began: Instant::now(), bytes: 0 }
     }
 
     /// Begins a read whose records are sent. It rests twice as long, because other threads
@@ -36,6 +38,11 @@ impl Pace {
     #[must_use]
     pub fn begin_sending() -> Self {
         Self { rest_times: 2 * REST_TO_STRETCH, ..Self::begin() }
+    }
+
+    /// Makes the following rests, and their limit, this many times as long.
+    pub(crate) fn slow_down(&mut self, times: u32) {
+        self.slowness = times;
     }
 
     /// Counts a record of this size. At the end of a stretch, rests if `should_rest` says so.
@@ -48,7 +55,7 @@ impl Pace {
         let worked = self.began.elapsed();
         if worked >= STRETCH {
             if should_rest() {
-                thread::sleep((worked * self.rest_times).min(REST_MAX));
+                thread::sleep((worked * self.rest_times).min(REST_MAX) * self.slowness);
             }
             self.began = Instant::now();
         }
