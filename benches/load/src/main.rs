@@ -366,7 +366,7 @@ fn drive(name: &str, arguments: &[String]) -> Result<ExitCode, String> {
         "maintenance" => {
             let per_second = options.number("--rate", 1_000)?;
             let steady = Steady { per_second, keys, value_bytes, phase: measured };
-            return maintain(&mut pool, steady, endpoints.len());
+            return maintain(&mut pool, steady, endpoints.len(), &pids);
         }
         _ => return Err(format!("unknown command {name}")),
     };
@@ -374,8 +374,13 @@ fn drive(name: &str, arguments: &[String]) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn maintain(pool: &mut Pool, steady: Steady, members: usize) -> Result<ExitCode, String> {
-    let upkeep = upkeep(pool, steady, members).map_err(|broken| broken.to_string())?;
+fn maintain(
+    pool: &mut Pool,
+    steady: Steady,
+    members: usize,
+    pids: &[u32],
+) -> Result<ExitCode, String> {
+    let upkeep = upkeep(pool, steady, members, pids).map_err(|broken| broken.to_string())?;
     let Upkeep { calm, compaction, defragment, .. } = upkeep;
     for (name, phase) in [("calm", &calm), ("compaction", &compaction), ("defragment", &defragment)]
     {

@@ -85,6 +85,9 @@ impl Recorder {
         self.note_latencies(load, &phase.outcome);
         let longest = phase.outcome.latencies.longest();
         self.note(load, Measure::LongestMs, longest.as_secs_f64() * 1_000.0);
+        if phase.outcome.answered > 0 {
+            self.note(load, Measure::CpuPerThousand, phase.outcome.cpu_per_thousand());
+        }
     }
 
     /// Adds the longest latency of each slot of time.

@@ -8,7 +8,7 @@ use proto::etcdserverpb::{CompactionRequest, DefragmentRequest};
 
 use crate::histogram::Histogram;
 use crate::message::{Noise, Template, bytes_of, number_of};
-use crate::outcome::Outcome;
+use crate::outcome::{Meter, Outcome};
 use crate::pace::Pace;
 use crate::pool::Pool;
 use crate::request::{PREFIX, PUT, RANGE, get_any, put_of};
@@ -68,21 +68,27 @@ pub struct Upkeep {
 }
 
 /// Sends puts at a steady rate, and maintenance requests at the same time. The first `members`
-/// connections of the pool must lead to different members.
+/// connections of the pool must lead to different members. `pids` are the processes whose CPU time
+/// is measured.
 ///
 /// # Errors
 ///
 /// If a connection breaks, or a maintenance request fails.
-pub fn upkeep(pool: &mut Pool, steady: Steady, members: usize) -> Result<Upkeep, Broken> {
+pub fn upkeep(
+    pool: &mut Pool,
+    steady: Steady,
+    members: usize,
+    pids: &[u32],
+) -> Result<Upkeep, Broken> {
     let mut writer = Writer::new(steady);
     // The first phase fills the server's caches. Its results are dropped.
-    writer.phase(pool, Vec::new())?;
-    writer.phase(pool, Vec::new())?;
+    writer.phase(pool, pids, Vec::new())?;
+    writer.phase(pool, pids, Vec::new())?;
     let revision = newest_revision(pool, &mut writer)?;
     let compaction = CompactionRequest { revision, physical: true };
-    writer.phase(pool, vec![(0, COMPACT, framed(&compaction))])?;
+    writer.phase(pool, pids, vec![(0, COMPACT, framed(&compaction))])?;
     let defragment = |member| (member, DEFRAGMENT, framed(&DefragmentRequest {}));
-    writer.phase(pool, (0..members).map(defragment).collect())?;
+    writer.phase(pool, pids, (0..members).map(defragment).collect())?;
     writer.finish(pool)?;
     let mut phases = writer.phases.into_iter().skip(1);
     let mut next = || phases.next().expect("four phases have run");
@@ -147,7 +153,8 @@ impl Writer {
     }
 
     /// Runs a phase: sends puts until all chores are done, and at least for [`Steady::phase`].
-    fn phase(&mut self, pool: &mut Pool, chores: Vec<Chore>) -> Result<(), Broken> {
+    fn phase(&mut self, pool: &mut Pool, pids: &[u32], chores: Vec<Chore>) -> Result<(), Broken> {
+        let meter = Meter::start(pids)?;
         let began = Instant::now();
         let phase = Phase { began: began - self.start, ..Phase::default() };
         self.phases.push(phase);
@@ -159,8 +166,7 @@ impl Writer {
         while began.elapsed() < self.steady.phase {
             self.turn(pool)?;
         }
-        self.phases[number].outcome.measured = began.elapsed();
-        Ok(())
+        Ok(meter.stop(&mut self.phases[number].outcome)?)
     }
 
     /// Makes one other request while puts continue, and returns its response.

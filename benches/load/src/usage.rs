@@ -10,6 +10,11 @@ use rustix::fs::{major, minor, syncfs};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::time::{ClockId, clock_gettime};
 
+/// Entries of the folder `member` that do not belong to the engine: the raft log, and the space
+/// that etcdd reserves for a full disk. The names of other raft logs begin with [`OTHER_LOGS`].
+const NOT_OF_ENGINES: [&str; 2] = ["wal", "reserve"];
+const OTHER_LOGS: &str = "raft-";
+
 /// The resources that a group of processes uses, added up.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Usage {
@@ -105,6 +110,21 @@ pub(crate) fn bytes_below(dir: &Path) -> io::Result<u64> {
     Ok(sum)
 }
 
+/// The disk space of a member's engine.
+pub(crate) fn engine_bytes(member: &Path) -> io::Result<u64> {
+    let mut sum = 0;
+    for entry in member.read_dir()? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        let is_of_engine = !NOT_OF_ENGINES.contains(&&*name) && !name.starts_with(OTHER_LOGS);
+        if is_of_engine && entry.path().is_dir() {
+            sum += bytes_below(&entry.path())?;
+        }
+    }
+    Ok(sum)
+}
+
 /// How many file descriptors a process has open.
 ///
 /// # Errors
@@ -128,7 +148,7 @@ fn word(text: &str, position: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Usage, bytes_below, cpu_ticks, disk_written, own_cpu};
+    use super::{Usage, bytes_below, cpu_ticks, disk_written, engine_bytes, own_cpu};
 
     fn own() -> Usage {
         Usage::of(&[std::process::id()]).expect("this process exists")
@@ -165,6 +185,17 @@ mod tests {
         let before = bytes_below(dir.path()).expect("the folder is readable");
         std::fs::write(deep.join("c"), [7; 10_000]).expect("a file");
         assert!(bytes_below(dir.path()).expect("the folder is readable") >= before + 10_000);
+    }
+
+    #[test]
+    fn logs_do_not_count_for_the_engine() {
+        let dir = tempfile::tempdir().expect("a folder");
+        for folder in ["wal", "raft-rocksdb", "lsm"] {
+            std::fs::create_dir(dir.path().join(folder)).expect("a folder in it");
+            std::fs::write(dir.path().join(folder).join("file"), vec![1; 1 << 20]).expect("a file");
+        }
+        let bytes = engine_bytes(dir.path()).expect("readable");
+        assert!((1 << 20..2 << 20).contains(&bytes), "{bytes}");
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::recorder::Recorder;
 use crate::report::{Report, plural};
 use crate::request::{Load, RANGE, get_any};
 use crate::upkeep::{Steady, upkeep};
-use crate::usage::{Usage, bytes_below, disk_written};
+use crate::usage::{Usage, bytes_below, disk_written, engine_bytes};
 use crate::users;
 use crate::watch::{Watching, watch};
 use crate::wire::Broken;
@@ -345,7 +345,8 @@ impl Turn<'_> {
             value_bytes: VALUE_BYTES,
             phase: self.plan.measured,
         };
-        let upkeep = upkeep(&mut self.pool(cluster)?, steady, self.members)?;
+        let pids = pids(cluster);
+        let upkeep = upkeep(&mut self.pool(cluster)?, steady, self.members, &pids)?;
         let load = format!("{STEADY_PUTS} puts a second");
         let (p99, longest) = {
             let calm = &upkeep.calm.outcome.latencies;
@@ -377,11 +378,14 @@ impl Turn<'_> {
                 None => self.resident_with_few = Some(resident),
                 Some(few) => self.recorder.note(&name, Measure::ResidentToFew, resident / few),
             }
-            let mut files = 0;
+            let (mut files, mut engines) = (0, 0);
             for member in &cluster.members {
                 files += bytes_below(&member.data_dir)?;
+                engines += engine_bytes(&member.data_dir.join("member"))?;
             }
             self.recorder.note(&name, Measure::DiskMib, files as f64 / MIB);
+            let of_engines = format!("engine's files with {name}");
+            self.recorder.note(&of_engines, Measure::DiskMib, engines as f64 / MIB);
         }
         if self.plan.has(Trial::Restart) {
             self.restart(&format!("restart with {name}"), cluster)?;

@@ -1,7 +1,6 @@
 //! Measures the processes and files of a system's members, and restarts members regularly.
 
 use std::io;
-use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -10,12 +9,7 @@ use integration::Cluster;
 
 use super::samples::{Sample, series};
 use super::{News, Scenario};
-use crate::usage::{Usage, bytes_below, descriptors};
-
-/// Entries of the folder `member` that do not belong to the engine: the raft log, and the space
-/// that etcdd reserves for a full disk. The names of other raft logs begin with [`OTHER_LOGS`].
-const NOT_OF_ENGINES: [&str; 2] = ["wal", "reserve"];
-const OTHER_LOGS: &str = "raft-";
+use crate::usage::{Usage, bytes_below, descriptors, engine_bytes};
 
 /// The member to restart.
 #[derive(Clone, Copy, Debug)]
@@ -142,38 +136,5 @@ impl Meter<'_> {
         let sample = Sample { at, system: self.system, member: Some(member), series, value };
         // The receiver is dropped only if the whole run fails. `run` returns that error.
         drop(self.news.send(News::Sample(sample)));
-    }
-}
-
-/// The disk space of a member's engine.
-fn engine_bytes(member: &Path) -> io::Result<u64> {
-    let mut sum = 0;
-    for entry in member.read_dir()? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        let is_of_engine = !NOT_OF_ENGINES.contains(&&*name) && !name.starts_with(OTHER_LOGS);
-        if is_of_engine && entry.path().is_dir() {
-            sum += bytes_below(&entry.path())?;
-        }
-    }
-    Ok(sum)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::engine_bytes;
-
-    #[test]
-    fn logs_do_not_count_for_the_engine() {
-        let dir = tempfile::tempdir().expect("a folder");
-        for folder in ["wal", "raft-rocksdb", "lsm"] {
-            fs::create_dir(dir.path().join(folder)).expect("a folder in it");
-            fs::write(dir.path().join(folder).join("file"), vec![1; 1 << 20]).expect("a file");
-        }
-        let bytes = engine_bytes(dir.path()).expect("readable");
-        assert!((1 << 20..2 << 20).contains(&bytes), "{bytes}");
     }
 }
