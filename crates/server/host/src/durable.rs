@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use backend::Fault;
 use node::Event;
-use units::Index;
+use units::{Entry, Index};
 
 use crate::Ending;
 use crate::shared::Shared;
@@ -47,6 +47,12 @@ pub(crate) fn run(shared: &Shared) -> Result<(), Ending> {
         sync(shared, &mut durable)?;
     }
     Ok(())
+}
+
+/// Counts entries that were applied, because many bytes make a sync due.
+pub(crate) fn count(shared: &Shared, entries: &[Entry]) {
+    let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
+    shared.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
 }
 
 /// Whether the disk had room for a sync.

@@ -1,7 +1,6 @@
 //! Carries out the pipeline's effects with threads, disks and the transport.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use backend::Fault;
@@ -19,6 +18,7 @@ use crate::accounts;
 use crate::compacting::Compacting;
 use crate::content::Export;
 use crate::desk::Desk;
+use crate::durable;
 use crate::repair::is_mark;
 use crate::requests::On;
 use crate::running::caught;
@@ -69,14 +69,10 @@ impl Environment for Shared {
             Effect::Answer { ticket, answer } => self.inquiries.answer(ticket, Ok(answer)),
             Effect::Applied { entries, applied, took } => {
                 self.note_mark(entries, &applied.published);
-                let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
-                self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
+                durable::count(self, entries);
                 applied.managed.iter().for_each(accounts::log);
                 self.figures.applied(&applied.tally, took);
-                if took > self.config.slow_apply {
-                    self.figures.slow_applies.add(1);
-                    log_slow(entries, took, self.config.slow_apply);
-                }
+                self.note_if_slow(entries, took);
             }
             Effect::Compacted { step, took } => self.figures.compacted(step, took),
             Effect::Completed(completions) => {
@@ -153,6 +149,14 @@ impl Environment for Shared {
 }
 
 impl Shared {
+    /// Counts and logs a group of entries if applying it has taken too long.
+    fn note_if_slow(&self, entries: &[Entry], took: Duration) {
+        if took > self.config.slow_apply {
+            self.figures.slow_applies.add(1);
+            log_slow(entries, took, self.config.slow_apply);
+        }
+    }
+
     /// Gives work to the node from a thread that serves sockets.
     ///
     /// # Errors
