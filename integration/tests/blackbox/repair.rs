@@ -115,6 +115,18 @@ fn a_leader_that_differs_is_named_by_the_first_check_and_repaired_under_load() {
 }
 
 #[test]
+fn an_alarm_without_a_member_gives_way_once_there_is_a_majority() {
+    let mut cluster = restored([1, 0, 0], &[CHECK]);
+    cluster.start_these(&[0, 1]);
+    wait_for_alarms(&cluster, "alarm:CORRUPT");
+    cluster.members[2].start();
+    let id = cluster.member_id(0);
+    wait_for_alarms(&cluster, &format!("memberID:{id} alarm:CORRUPT"));
+    eventually(PATIENCE, "the repair", || repair(&mut cluster));
+    eventually(PATIENCE, "a put", || cluster.client().put("other", "1"));
+}
+
+#[test]
 fn a_member_of_the_majority_passes_the_initial_check() {
     let mut cluster = restored([1, 0, 0], &[]);
     cluster.start_all();

@@ -2,7 +2,8 @@
 //!
 //! The alarm stops all writes, so only a proven difference raises it. A member that does not
 //! answer, lags, or has compacted in the meantime is skipped. The majority decides which members
-//! are named, so the leader can name itself.
+//! are named, so the leader can name itself. An alarm that names no member gives way to one that
+//! does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,21 +33,71 @@ const UNKNOWN: NodeId = NodeId(0);
 /// Compares the stored keyspaces at the newest revision. Returns the members that have answered, if
 /// all of them agree and include a majority of the voters.
 pub(crate) async fn check_keyspace(shared: &Arc<Shared>) -> Result<Vec<NodeId>, Error> {
+    let was_unexplained = has_alarm(shared, UNKNOWN);
+    let mut found = compare_keyspaces(shared).await?;
+    let mut suspects: Vec<NodeId> = found.members.current.keys().copied().collect();
+    if found.alarmed == [UNKNOWN] && !was_unexplained {
+        // The alarm has stopped the writes, so all intact members now give the same answer.
+        suspects = found.answered;
+        found = compare_keyspaces(shared).await?;
+    }
+    let Comparison { members, answered, named, alarmed } = found;
+    if named.is_empty() {
+        let is_confirmed = members.is_majority(|id| answered.contains(&id));
+        return Ok(if is_confirmed { answered } else { Vec::new() });
+    }
+    let is_explained = named != [UNKNOWN] && suspects.iter().all(|id| answered.contains(id));
+    if is_explained && alarmed == named && has_alarm(shared, UNKNOWN) {
+        // Otherwise the cluster would still reject writes after the repair of the named members.
+        change_alarm(shared, AlarmAction::Deactivate, UNKNOWN).await?;
+    }
+    Ok(Vec::new())
+}
+
+/// The result of one comparison of the keyspaces.
+struct Comparison {
+    members: Arc<Members>,
+    /// The members whose hashes were compared.
+    answered: Vec<NodeId>,
+    /// See [`differing`].
+    named: Vec<NodeId>,
+    /// The named members that have an alarm.
+    alarmed: Vec<NodeId>,
+}
+
+/// Asks all members for a hash of their keyspaces, and raises the alarm if the hashes differ.
+async fn compare_keyspaces(shared: &Arc<Shared>) -> Result<Comparison, Error> {
     let before = Progress::of(shared);
     let Progress { index, revision, .. } = before;
     let sample = Sample { check: shared.ids.draw(), index, revision, of_compaction: false };
     let (hashes, members) = collect(shared, sample).await;
     // Afterwards this member has applied every entry that another one had applied for its hash.
     shared.linearize(shared.request_timeout()).await?;
-    let after = Progress::of(shared);
-    let content = |(id, hashed)| Some((id, Content::between(before, after, hashed)?));
-    let contents: BTreeMap<NodeId, Content> = hashes.into_iter().filter_map(content).collect();
-    let named = differing(&contents, &members);
-    raise(shared, before, &named, &contents, "found hash mismatch").await;
+    let (contents, named) = evaluate(before, Progress::of(shared), hashes, &members);
+    let alarmed = raise(shared, before, &named, &contents, "found hash mismatch").await;
     let peers = contents.keys().filter(|id| **id != shared.identity.node).count();
     info!("number-of-peers-checked" = peers, "finished peer corruption check");
-    let is_confirmed = named.is_empty() && members.is_majority(|id| contents.contains_key(&id));
-    Ok(if is_confirmed { contents.into_keys().collect() } else { Vec::new() })
+    Ok(Comparison { members, answered: contents.into_keys().collect(), named, alarmed })
+}
+
+/// Returns the contents of members that have hashed between two states of the leader, and the
+/// members that differ.
+///
+/// An answer with another revision than the leader's proves a difference from the leader. But
+/// during writes it depends on the moment of the hash, so that two intact members can answer
+/// differently. Such answers therefore name no member.
+fn evaluate(
+    before: Progress,
+    after: Progress,
+    hashes: Vec<(NodeId, Hashed)>,
+    members: &Members,
+) -> (BTreeMap<NodeId, Content>, Vec<NodeId>) {
+    let content = |(id, hashed)| Some((id, Content::between(before, after, hashed)?));
+    let contents: BTreeMap<NodeId, Content> = hashes.into_iter().filter_map(content).collect();
+    let named = differing(&contents, members);
+    let is_apart = |content: &Content| content.is_ahead || content.revision != before.revision;
+    let is_uncertain = before.revision != after.revision && contents.values().any(is_apart);
+    (contents, if is_uncertain && !named.is_empty() { vec![UNKNOWN] } else { named })
 }
 
 /// Compares the hashes of the compactions after `verified`, the newest first, until one differs or
@@ -183,14 +234,16 @@ fn differing(contents: &BTreeMap<NodeId, Content>, members: &Members) -> Vec<Nod
     if others.is_empty() || majority.is_some() { others } else { vec![UNKNOWN] }
 }
 
-/// Logs the difference, and raises the alarm for each named member that has none yet.
+/// Logs the difference, and raises the alarm for each named member that has none yet. Returns the
+/// named members that have an alarm afterwards.
 async fn raise(
     shared: &Shared,
     before: Progress,
     named: &[NodeId],
     contents: &BTreeMap<NodeId, Content>,
     message: &str,
-) {
+) -> Vec<NodeId> {
+    let mut alarmed = Vec::new();
     for id in named {
         let hashes = contents.iter().map(|(id, Content { hash, revision, compacted, .. })| {
             format!("{id}: hash {hash}, revision {revision}, compact revision {compacted}")
@@ -202,55 +255,70 @@ async fn raise(
             "hashes" = hashes.collect::<Vec<_>>().join("; "),
             "{message}"
         );
-        let alarms = shared.published().alarms.of(AlarmType::Corrupt);
+        // This is read before the repairs are counted, because a repair clears the alarm.
+        let is_raised = has_alarm(shared, *id);
         // An operator may have removed the member and disarmed its alarm while this check ran.
         let members = Arc::clone(&shared.published().members);
         let is_outdated = contents.keys().any(|id| members.removed.contains(id));
-        // A hash can also be that of data that a repair has replaced since.
-        let is_repaired = shared.repairs.announcements() != before.repairs;
-        if is_outdated || is_repaired || alarms.iter().any(|alarm| alarm.member_id == id.0) {
+        // A hash can also be that of data that a repair has replaced since. This member's own
+        // repair changes the revision that all answers are compared with, before it is announced.
+        let is_repaired =
+            shared.repairs.is_running() || shared.repairs.announcements() != before.repairs;
+        if is_outdated || is_repaired {
             continue;
         }
-        let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
-        let alarm = Some(AlarmRequest { action, member_id: id.0, alarm });
-        let command = Command { alarm, ..Command::default() };
-        if let Err(error) = shared.propose(command, Urgency::Urgent, On::Request).await {
+        if !is_raised && let Err(error) = change_alarm(shared, AlarmAction::Activate, *id).await {
             warn!("error" = %error, "failed to raise the alarm CORRUPT; the next check retries");
+            continue;
         }
+        alarmed.push(*id);
     }
+    alarmed
+}
+
+/// Whether the alarm CORRUPT names this member.
+pub(crate) fn has_alarm(shared: &Shared, id: NodeId) -> bool {
+    shared.published().alarms.of(AlarmType::Corrupt).iter().any(|alarm| alarm.member_id == id.0)
+}
+
+async fn change_alarm(shared: &Shared, action: AlarmAction, id: NodeId) -> Result<(), Error> {
+    let (action, alarm) = (action.into(), AlarmType::Corrupt.into());
+    let alarm = Some(AlarmRequest { action, member_id: id.0, alarm });
+    let command = Command { alarm, ..Command::default() };
+    shared.propose(command, Urgency::Urgent, On::Request).await.map(drop)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const INTACT: Hashed = Hashed { hash: 1, revision: 10, compacted: 3, newest: 11 };
+    const INTACT: Hashed = Hashed { hash: 1, revision: 10, compacted: 3, newest: 10 };
 
-    /// The members that these answers name among the voters 1, 2 and 3, and the learner 4.
-    fn named(hashes: &[Hashed]) -> Vec<u64> {
+    /// The members that these answers name among the voters 1, 2 and 3, and the learner 4. The
+    /// leader is at revision 10 before the hashes, and at `revision` after them.
+    fn named_until(revision: i64, hashes: &[Hashed]) -> Vec<u64> {
         let before = Progress { index: 20, revision: 10, compacted: 3, repairs: 0 };
-        let after = Progress { index: 23, revision: 12, compacted: 5, repairs: 0 };
-        let contents = (1..).zip(hashes).filter_map(|(id, hashed)| {
-            Some((NodeId(id), Content::between(before, after, *hashed)?))
-        });
+        let after = Progress { index: 23, revision, compacted: 5, repairs: 0 };
         let mut members = Members::default();
         for id in 1..=4 {
             let (peer_urls, client_urls, name) = Default::default();
             let member = state::Member { id, is_learner: id == 4, peer_urls, client_urls, name };
             members.current.insert(NodeId(id), member);
         }
-        differing(&contents.collect(), &members).iter().map(|id| id.0).collect()
+        let hashes = (1..).map(NodeId).zip(hashes.iter().copied()).collect();
+        evaluate(before, after, hashes, &members).1.iter().map(|id| id.0).collect()
     }
 
     #[test]
     fn the_majority_decides_which_member_is_named() {
-        for other in [
-            Hashed { hash: 2, ..INTACT },
-            Hashed { revision: 9, ..INTACT },
-            Hashed { newest: 13, ..INTACT },
-            Hashed { compacted: 2, ..INTACT },
-            Hashed { compacted: 6, ..INTACT },
+        for (revision, other) in [
+            (12, Hashed { hash: 2, ..INTACT }),
+            (12, Hashed { compacted: 2, ..INTACT }),
+            (12, Hashed { compacted: 6, ..INTACT }),
+            (10, Hashed { revision: 9, ..INTACT }),
+            (10, Hashed { newest: 11, ..INTACT }),
         ] {
+            let named = |hashes: &[Hashed]| named_until(revision, hashes);
             assert_eq!(named(&[other, INTACT, INTACT]), [1]);
             assert_eq!(named(&[INTACT, INTACT, other]), [3]);
             assert_eq!(named(&[INTACT, other]), [0]);
@@ -260,11 +328,22 @@ mod tests {
     }
 
     #[test]
+    fn other_revisions_during_writes_name_no_intact_member() {
+        // The leader has lost its newest write. Only the second member has hashed late enough to
+        // show it.
+        let ahead = Hashed { newest: 13, ..INTACT };
+        assert_eq!(named_until(12, &[INTACT, ahead, INTACT]), [0]);
+        // The leader has an extra write. The learner has hashed before it had the revision.
+        let (extra, early) = (Hashed { hash: 2, ..INTACT }, Hashed { revision: 9, ..INTACT });
+        assert_eq!(named_until(12, &[extra, INTACT, INTACT, early]), [0]);
+    }
+
+    #[test]
     fn progress_and_missing_answers_are_no_difference() {
         let (later, compacted) =
             (Hashed { newest: 12, ..INTACT }, Hashed { hash: 2, compacted: 5, ..INTACT });
         for hashes in [&[][..], &[INTACT], &[INTACT, later, compacted]] {
-            assert!(named(hashes).is_empty(), "{hashes:?}");
+            assert!(named_until(12, hashes).is_empty(), "{hashes:?}");
         }
     }
 }

@@ -12,7 +12,6 @@ use backend::Fault;
 use bytes::Bytes;
 use node::Marker;
 use pipeline::{StateWork, marker};
-use proto::etcdserverpb::AlarmType;
 use raftlog::ReadError;
 use state::{Export, Machine, Published};
 use tokio::sync::{oneshot, watch};
@@ -26,6 +25,7 @@ use super::fetch::Destination;
 use super::wire::{Action, Attempt, Calls};
 use super::{DONE, PENDING, Roster, Scratch, Step, Unrepaired};
 use crate::ask::Answer;
+use crate::corruption::has_alarm;
 use crate::recovery::READ_BYTES_MAX;
 use crate::shared::Shared;
 use crate::start::entropy;
@@ -94,10 +94,7 @@ pub(crate) async fn repair_when_named(shared: &Shared) {
         return;
     }
     let own = shared.identity.node;
-    let is_named = || {
-        let alarms = shared.published().alarms.of(AlarmType::Corrupt);
-        alarms.iter().any(|alarm| alarm.member_id == own.0)
-    };
+    let is_named = || has_alarm(shared, own);
     let mut pause = LOOK_EVERY;
     loop {
         sleep(pause).await;
