@@ -208,6 +208,7 @@ fn long_ranges_are_read_while_they_are_sent() {
     let answer = gateway::call(flooded.url(), "kv/range", json);
     assert_eq!(answer["kvs"].as_array().map(Vec::len), Some(40));
     assert!(answer["more"] == true && answer["count"] == "400");
+    assert_eq!(metric(&flooded.cluster, canceled), 1.0);
 
     // The view of a range that is not read does not keep the member from stopping.
     let mut unread = Frames::connect(flooded.url());
