@@ -30,28 +30,53 @@ const PATIENCE: Duration = Duration::from_secs(1_800);
 /// The member in an alarm if no majority has the same data, as in etcd.
 const UNKNOWN: NodeId = NodeId(0);
 
+/// How often a check compares again to find the member that differs. An election or a repair can
+/// spoil a comparison.
+const REPETITIONS_MAX: usize = 3;
+
 /// Compares the stored keyspaces at the newest revision. Returns the members that have answered, if
-/// all of them agree and include a majority of the voters.
+/// all of them agree and include a majority of the voters, and there is no alarm CORRUPT.
 pub(crate) async fn check_keyspace(shared: &Arc<Shared>) -> Result<Vec<NodeId>, Error> {
-    let was_unexplained = has_alarm(shared, UNKNOWN);
-    let mut found = compare_keyspaces(shared).await?;
-    let mut suspects: Vec<NodeId> = found.members.current.keys().copied().collect();
-    if found.alarmed == [UNKNOWN] && !was_unexplained {
-        // The alarm has stopped the writes, so all intact members now give the same answer.
-        suspects = found.answered;
-        found = compare_keyspaces(shared).await?;
+    let (was_raised, repairs) = (has_alarm(shared, UNKNOWN), shared.repairs.announcements());
+    let found = compare_keyspaces(shared).await?;
+    if was_raised {
+        let everyone: Vec<NodeId> = found.members.current.keys().copied().collect();
+        if found.has_named_among(&everyone) {
+            change_alarm(shared, AlarmAction::Deactivate, UNKNOWN).await?;
+        }
+    } else if found.named == [UNKNOWN] {
+        for _ in 0..REPETITIONS_MAX {
+            if let Err(error) = explain_alarm(shared, &found.answered, repairs).await {
+                warn!("error" = %error, "failed to find the member that differs");
+            }
+        }
     }
-    let Comparison { members, answered, named, alarmed } = found;
-    if named.is_empty() {
-        let is_confirmed = members.is_majority(|id| answered.contains(&id));
-        return Ok(if is_confirmed { answered } else { Vec::new() });
+    let is_confirmed = found.named.is_empty()
+        && found.members.is_majority(|id| found.answered.contains(&id))
+        && !shared.published().alarms.any(AlarmType::Corrupt);
+    Ok(if is_confirmed { found.answered } else { Vec::new() })
+}
+
+/// Compares again if the alarm for [`UNKNOWN`] is still raised. It has stopped the writes, so all
+/// intact members give the same answer. Clears that alarm once the differing ones among `suspects`
+/// have their own alarms or are repaired, because it would otherwise outlast their repair.
+///
+/// `repairs` is the number of announced repairs before the difference was found.
+async fn explain_alarm(
+    shared: &Arc<Shared>,
+    suspects: &[NodeId],
+    repairs: u64,
+) -> Result<(), Error> {
+    if !has_alarm(shared, UNKNOWN) {
+        return Ok(());
     }
-    let is_explained = named != [UNKNOWN] && suspects.iter().all(|id| answered.contains(id));
-    if is_explained && alarmed == named && has_alarm(shared, UNKNOWN) {
-        // Otherwise the cluster would still reject writes after the repair of the named members.
+    shared.repairs.idle().await;
+    let found = compare_keyspaces(shared).await?;
+    let is_repaired = shared.repairs.announcements() != repairs && found.is_equal_among(suspects);
+    if is_repaired || found.has_named_among(suspects) {
         change_alarm(shared, AlarmAction::Deactivate, UNKNOWN).await?;
     }
-    Ok(Vec::new())
+    Ok(())
 }
 
 /// The result of one comparison of the keyspaces.
@@ -63,6 +88,24 @@ struct Comparison {
     named: Vec<NodeId>,
     /// The named members that have an alarm.
     alarmed: Vec<NodeId>,
+}
+
+impl Comparison {
+    /// Whether all these members have answered, and no member differs.
+    fn is_equal_among(&self, suspects: &[NodeId]) -> bool {
+        self.named.is_empty() && self.covers(suspects)
+    }
+
+    /// Whether all these members have answered, some member differs from a majority, and each such
+    /// member has an alarm.
+    fn has_named_among(&self, suspects: &[NodeId]) -> bool {
+        let has_named = !self.named.is_empty() && self.named != [UNKNOWN];
+        has_named && self.alarmed == self.named && self.covers(suspects)
+    }
+
+    fn covers(&self, suspects: &[NodeId]) -> bool {
+        suspects.iter().all(|id| self.answered.contains(id))
+    }
 }
 
 /// Asks all members for a hash of their keyspaces, and raises the alarm if the hashes differ.
@@ -336,6 +379,22 @@ mod tests {
         // The leader has an extra write. The learner has hashed before it had the revision.
         let (extra, early) = (Hashed { hash: 2, ..INTACT }, Hashed { revision: 9, ..INTACT });
         assert_eq!(named_until(12, &[extra, INTACT, INTACT, early]), [0]);
+    }
+
+    #[test]
+    fn a_difference_is_explained_only_by_answers_of_all_suspects() {
+        let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
+        let explained = |answered, named, alarmed| {
+            let (answered, named, alarmed) = (ids(answered), ids(named), ids(alarmed));
+            let found = Comparison { members: Arc::default(), answered, named, alarmed };
+            (found.has_named_among(&ids(&[1, 2])), found.is_equal_among(&ids(&[1, 2])))
+        };
+        assert_eq!(explained(&[1, 2, 3], &[2], &[2]), (true, false));
+        assert_eq!(explained(&[1, 2], &[], &[]), (false, true));
+        assert_eq!(explained(&[1, 2, 3], &[0], &[0]), (false, false));
+        assert_eq!(explained(&[1, 2, 3, 4, 5], &[2, 3], &[2]), (false, false));
+        assert_eq!(explained(&[1, 3, 4, 5], &[3], &[3]), (false, false));
+        assert_eq!(explained(&[1, 3], &[], &[]), (false, false));
     }
 
     #[test]
