@@ -9,6 +9,10 @@ use std::{env, fs};
 use integration::{Client, Cluster, PATIENCE, Process, Tools, eventually, free_address};
 use serde_json::{Value, json};
 
+/// The timeout for the first start of a machine, which loads Python and creates or copies a
+/// database. On a busy machine, that takes many times as long as the start of a member.
+const START_TIMEOUT: Duration = PATIENCE.saturating_mul(3);
+
 /// The timeout for a failover. Patroni accepts no lease below 20 s.
 const FAILOVER_TIMEOUT: Duration = PATIENCE.saturating_mul(2);
 
@@ -39,9 +43,9 @@ fn fail_over(crash: impl FnOnce(&mut Node)) {
     let mut cluster = Cluster::start(3);
     let mut nodes = ["first", "second"].map(|name| Node::new(name, &cluster));
     nodes[0].start();
-    eventually(PATIENCE, "a primary", || nodes[0].is("primary"));
+    eventually(START_TIMEOUT, "a primary", || nodes[0].is("primary"));
     nodes[1].start();
-    eventually(PATIENCE, "a replica", || nodes[1].is("replica"));
+    eventually(START_TIMEOUT, "a replica", || nodes[1].is("replica"));
     nodes[0].run("create table entries (name text)").expect("the primary accepts writes");
     nodes[0].run("insert into entries values ('before')").expect("the primary accepts writes");
     eventually(PATIENCE, "replication", || nodes[1].has_entries("before"));
