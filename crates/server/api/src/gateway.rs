@@ -242,7 +242,7 @@ impl Answers {
 async fn one(mut answers: Answers) -> Result<Response, Status> {
     let answer = answers.next().await;
     let text = answer.unwrap_or_else(|| Err(Status::internal("the call has no answer")))?;
-    // A long answer ends its call only with its status. Otherwise the call counts as canceled.
+    // Read the status too, because a long range that is dropped before it counts as canceled.
     answers.messages.next().await.transpose()?;
     Ok((HEADERS, Bytes::from_owner(text)).into_response())
 }

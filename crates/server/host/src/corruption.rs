@@ -2,8 +2,8 @@
 //!
 //! The alarm stops all writes, so only a proven difference raises it. A member that does not
 //! answer, lags, or has compacted in the meantime is skipped. The majority decides which members
-//! are named, so the leader can name itself. An alarm that names no member gives way to one that
-//! does.
+//! are named, so the leader can name itself. If a check cannot name a member, it raises the alarm
+//! for [`UNKNOWN`]. A later comparison replaces that alarm with one for each differing member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ use crate::{Cause, Error};
 /// disk hangs does not prevent all later checks.
 const PATIENCE: Duration = Duration::from_secs(1_800);
 
-/// The member in an alarm if no majority has the same data, as in etcd.
+/// The member in an alarm if no majority has the same data, as in etcd. It is also used if the
+/// answers depend on timing; see [`evaluate`].
 const UNKNOWN: NodeId = NodeId(0);
 
 /// How often a check compares again to find the member that differs. An election or a repair can
@@ -304,7 +305,7 @@ async fn raise(
         let members = Arc::clone(&shared.published().members);
         let is_outdated = contents.keys().any(|id| members.removed.contains(id));
         // A hash can also be that of data that a repair has replaced since. This member's own
-        // repair changes the revision that all answers are compared with, before it is announced.
+        // repair counts before its announcement, because it changes this member's revision.
         let is_repaired =
             shared.repairs.is_running() || shared.repairs.announcements() != before.repairs;
         if is_outdated || is_repaired {
