@@ -33,6 +33,17 @@ async fn change(world: &World, at: NodeId, change: MemberChange) {
     .await;
 }
 
+/// Waits until every member knows that all members have started.
+async fn all_are_known(world: &World) {
+    let have_names = |seen: &state::Published| {
+        seen.members.current.values().all(|member| !member.name.is_empty())
+    };
+    for (_, member) in world.running() {
+        within("it to be known", member.ready()).await.expect("it runs");
+        until(member, "all names", have_names).await;
+    }
+}
+
 /// Long, so that the test notices if the members wait for all of it.
 const LONG_ELECTION: Duration = Duration::from_secs(8);
 
@@ -81,12 +92,20 @@ async fn a_learner_comes_and_is_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_can_follow_the_answer_to_the_previous_one_at_once() {
+    let world = World::with(1, |config| config.inline.apply = false);
+    let one = world.leader().await;
+    for round in 0..1000 {
+        let refused = world.member(one).change(MemberChange::Remove { id: NEW }).await;
+        assert_eq!(refused.err(), Some(Error::Refused(Refusal::MemberNotFound)), "{round}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_member_ends() {
     let world = World::new(3);
     let leader = world.leader().await;
-    for (_, member) in world.running() {
-        within("it to be known", member.ready()).await.expect("it runs");
-    }
+    all_are_known(&world).await;
     let gone = world.other_than(leader);
     change(&world, leader, MemberChange::Remove { id: gone }).await;
     assert_eq!(within("its end", world.member(gone).ended()).await, Ending::Removed);
@@ -102,9 +121,7 @@ async fn a_removed_member_ends() {
 async fn a_removed_leader_ends_and_another_one_is_elected() {
     let mut world = World::new(3);
     let leader = world.leader().await;
-    for (_, member) in world.running() {
-        within("it to be known", member.ready()).await.expect("it runs");
-    }
+    all_are_known(&world).await;
     change(&world, leader, MemberChange::Remove { id: leader }).await;
     assert_eq!(within("its end", world.member(leader).ended()).await, Ending::Removed);
     world.kill(leader);
@@ -117,9 +134,7 @@ async fn a_removed_leader_ends_and_another_one_is_elected() {
 async fn changes_that_could_cost_the_quorum_are_refused() {
     let mut world = World::new(3);
     let leader = world.leader().await;
-    for (_, member) in world.running() {
-        within("it to be known", member.ready()).await.expect("it runs");
-    }
+    all_are_known(&world).await;
     let gone = world.other_than(leader);
     world.kill(gone);
     let stays = world.running().map(|(id, _)| id).find(|id| *id != leader).expect("three less one");
