@@ -115,6 +115,8 @@ impl Raft {
             peer.round = peer.round.max(round);
             self.answer_reads();
         }
+        // A successor ignores the invitation while it may not campaign, so it is repeated.
+        self.complete_transfer(from);
     }
 }
 
