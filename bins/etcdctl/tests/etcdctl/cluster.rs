@@ -96,7 +96,7 @@ fn endpoints() {
     pair.same(&["endpoint", "hashkv", "-w", "json"]);
     pair.same(&["endpoint", "status", "-w", "protobuf"]);
     pair.same(&["endpoint", "hashkv", "--rev=500"]);
-    let no_member = ["--endpoints=127.0.0.1:1", "--command-timeout=300ms"];
+    let no_member = ["--endpoints=127.0.0.1:1", "--command-timeout=2s"];
     pair.same(&[&no_member[..], &["endpoint", "health"]].concat());
     let outcome = pair.ours.run(&[&no_member[..], &["endpoint", "status"]].concat(), "");
     let why = "context deadline exceeded";

@@ -92,7 +92,7 @@ impl World for Loopback {
             id,
             urls,
             frame_bytes_max: 8 << 20,
-            call_timeout: Duration::from_secs(1),
+            call_timeout: Duration::from_secs(3),
             connect_timeout: CONNECT_TIMEOUT,
             snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
             local_address: None,

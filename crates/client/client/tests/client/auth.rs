@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{LeaseKeepAliveResponse, WatchResponse};
 use tonic::Status;
 
-use crate::member::{Answer, Member, response, soon};
+use crate::member::{Answer, Member, RENEWAL, TTL, response, skip, soon};
 
 const INVALID: &str = "etcdserver: invalid auth token";
 const OLD: &str = "etcdserver: revision of auth store is old";
@@ -143,16 +143,17 @@ async fn streams_that_are_opened_again_have_a_new_token() {
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
         let mut peer = member.keep_alive_stream().await;
         peer.request().await;
-        peer.answer(LeaseKeepAliveResponse { header: None, id: 7, ttl: 3 });
+        peer.answer(LeaseKeepAliveResponse { header: None, id: 7, ttl: 2 * TTL });
     });
     let mut keeper = keeper.unwrap();
+    skip(2 * RENEWAL).await;
     let peer = member.keep_alive_stream().await;
     assert_eq!(peer.token.as_deref(), Some("token-2"));
     peer.fail(Status::unauthenticated(INVALID));
     let peer = member.keep_alive_stream().await;
     assert_eq!(peer.token.as_deref(), Some("token-3"));
-    peer.answer(LeaseKeepAliveResponse { header: None, id: 7, ttl: 1 });
-    assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, 1);
+    peer.answer(LeaseKeepAliveResponse { header: None, id: 7, ttl: TTL });
+    assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, TTL);
 }
 
 /// The member checks the token of a stream for each new watch on it, and rejects the watch in a

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{Code, Error, Get, Put, Reason};
 use tonic::Status;
 
-use crate::member::{Answer, Member, client_of, soon};
+use crate::member::{Answer, Member, client_of, skip, soon};
 
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
@@ -133,9 +133,18 @@ async fn time_is_up_for_a_member_that_says_nothing_and_others_are_asked_next() {
     let members = [Member::start(), Member::start()];
     members[0].will(Answer::Silence);
     let client = client_of(&[&members[0], &members[1]]);
-    let hasty = client.with_timeout(Some(Duration::from_millis(50)));
-    let error = soon(hasty.get(Get::new("a"))).await.unwrap_err();
-    assert_eq!(error, Error::Deadline { last: None });
+    let limit = Duration::from_secs(10);
+    let hasty = client.with_timeout(Some(limit));
+    let (answer, ()) = tokio::join!(hasty.get(Get::new("a")), async {
+        soon(async {
+            while members[0].calls().is_empty() {
+                tokio::task::yield_now().await;
+            }
+        })
+        .await;
+        skip(limit).await;
+    });
+    assert_eq!(answer.unwrap_err(), Error::Deadline { last: None });
     client.get(Get::new("a")).await.unwrap();
     client.get(Get::new("a")).await.unwrap();
     assert_eq!((members[0].methods().len(), members[1].methods().len()), (1, 2));
@@ -146,7 +155,7 @@ async fn time_is_up_for_a_member_that_says_nothing_and_others_are_asked_next() {
 async fn a_timeout_without_members_names_the_reason() {
     let mut member = Member::start();
     member.vanish();
-    let client = client_of(&[&member]).with_timeout(Some(Duration::from_millis(200)));
+    let client = client_of(&[&member]).with_timeout(Some(Duration::from_secs(2)));
     let error = soon(client.put(Put::new("a", "1"))).await.unwrap_err();
     let Error::Deadline { last: Some(last) } = &error else { panic!("{error:?}") };
     assert!(matches!(**last, Error::Connect { .. }), "{last:?}");

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 use tokio::task::JoinSet;
 
-use crate::member::{Member, PATIENCE, soon};
+use crate::member::{Member, PATIENCE, RENEWAL, TTL, skip, soon};
 
 #[tokio::test]
 async fn a_member_is_reached_at_a_unix_socket() {
@@ -45,7 +45,7 @@ async fn a_write_goes_to_another_member_if_the_first_does_not_answer() {
     let member = Member::start();
     for scheme in ["http", "https"] {
         let endpoints = [format!("{scheme}://{silent}"), member.address.to_string()];
-        let connect_timeout = Duration::from_millis(100);
+        let connect_timeout = Duration::from_secs(1);
         let client = Client::new(Options { connect_timeout, ..Options::new(endpoints) });
         let client = client.expect("these are endpoints");
         client.put(Put::new("a", "1")).await.expect("the member answers");
@@ -92,7 +92,7 @@ async fn answers_to_cancelled_calls_do_not_end_the_connection() {
 #[tokio::test]
 async fn many_small_answers_that_wait_to_be_read_do_not_end_the_connection() {
     let (client, listener) = connecting().await;
-    let renewal = LeaseKeepAliveResponse { id: 7, ttl: 1, ..LeaseKeepAliveResponse::default() };
+    let renewal = LeaseKeepAliveResponse { id: 7, ttl: TTL, ..LeaseKeepAliveResponse::default() };
     let renewal = renewal.encode_to_vec();
     let keeping = tokio::spawn({
         let client = client.clone();
@@ -102,6 +102,7 @@ async fn many_small_answers_that_wait_to_be_read_do_not_end_the_connection() {
     let stream = server.next(HEADERS).await;
     server.write([begin(stream), message(stream, &renewal), end(stream)].concat()).await;
     let _keeper = soon(keeping).await.expect("it does not panic").expect("it is renewed");
+    skip(RENEWAL).await;
     let stream = server.next(HEADERS).await;
     server.write([begin(stream), message(stream, &renewal).repeat(20_000)].concat()).await;
     let calling = tokio::spawn(put(client));

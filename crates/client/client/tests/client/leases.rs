@@ -4,7 +4,7 @@ use client::{Code, Error, Lost, Reason};
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tonic::Status;
 
-use crate::member::{Member, Peer, client_of, soon};
+use crate::member::{Member, Peer, RENEWAL, TTL, client_of, skip, soon};
 
 type KeepAlives = Peer<LeaseKeepAliveRequest, LeaseKeepAliveResponse>;
 
@@ -44,20 +44,23 @@ async fn a_keeper_renews_over_members_until_the_lease_ends() {
     let mut members = [Member::start(), Member::start()];
     let client = client_of(&[&members[0], &members[1]]);
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut members[0].keep_alive_stream().await, 1).await;
+        renew(&mut members[0].keep_alive_stream().await, TTL).await;
     });
     let mut keeper = keeper.unwrap();
-    assert_eq!(keeper.last().unwrap().ttl, 1);
+    assert_eq!(keeper.last().unwrap().ttl, TTL);
 
+    skip(RENEWAL).await;
     let mut peer = members[1].keep_alive_stream().await;
-    renew(&mut peer, 2).await;
-    assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, 2);
+    renew(&mut peer, 2 * TTL).await;
+    assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, 2 * TTL);
     members[1].vanish();
+    skip(2 * RENEWAL).await;
     let mut peer = members[0].keep_alive_stream().await;
-    renew(&mut peer, 1).await;
-    assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, 1);
-    renew(&mut peer, 1).await;
-    assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, 1);
+    for _ in 0..2 {
+        renew(&mut peer, TTL).await;
+        assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, TTL);
+        skip(RENEWAL).await;
+    }
     renew(&mut peer, 0).await;
     assert_eq!(soon(keeper.lost()).await, Lost::Ended);
     assert_eq!(keeper.last(), Err(Lost::Ended));
@@ -69,10 +72,12 @@ async fn a_keeper_without_answers_reports_a_possible_expiry() {
     let mut member = Member::start();
     let client = client_of(&[&member]);
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut member.keep_alive_stream().await, 1).await;
+        renew(&mut member.keep_alive_stream().await, TTL).await;
     });
     let keeper = keeper.unwrap();
+    skip(RENEWAL).await;
     let _silent = member.keep_alive_stream().await;
+    skip(2 * RENEWAL).await;
     assert_eq!(soon(keeper.lost()).await, Lost::Unanswered);
 }
 
@@ -81,9 +86,10 @@ async fn a_keeper_stops_at_a_refusal() {
     let mut member = Member::start();
     let client = client_of(&[&member]);
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut member.keep_alive_stream().await, 1).await;
+        renew(&mut member.keep_alive_stream().await, TTL).await;
     });
     let keeper = keeper.unwrap();
+    skip(RENEWAL).await;
     member
         .keep_alive_stream()
         .await
@@ -98,11 +104,13 @@ async fn a_dropped_keeper_renews_no_more() {
     let mut member = Member::start();
     let client = client_of(&[&member]);
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut member.keep_alive_stream().await, 1).await;
+        renew(&mut member.keep_alive_stream().await, TTL).await;
     });
+    skip(RENEWAL).await;
     let mut peer = member.keep_alive_stream().await;
-    renew(&mut peer, 1).await;
+    renew(&mut peer, TTL).await;
     drop(keeper.unwrap());
+    skip(RENEWAL).await;
     // The client ends the stream normally or resets it.
     let end = soon(peer.requests.message()).await;
     assert!(!matches!(end, Ok(Some(_))), "{end:?}");

@@ -9,7 +9,7 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::KeyValue;
 
-use crate::member::{Answer, Member, client_of, soon};
+use crate::member::{Answer, Member, RENEWAL, TTL, client_of, skip, soon};
 
 /// Starts a session with the lease 7.
 async fn session(client: &Client, member: &mut Member) -> Session {
@@ -136,11 +136,12 @@ async fn a_leader_proclaims_and_resigns() {
 #[tokio::test]
 async fn a_session_ends_when_it_is_closed() {
     let mut member = Member::start();
-    let session = session_with_ttl(1, &client_of(&[&member]), &mut member).await;
+    let session = session_with_ttl(TTL, &client_of(&[&member]), &mut member).await;
     assert_eq!(session.lease(), 7);
     let other = session.clone();
     session.close().await.unwrap();
     assert_eq!(member.methods(), ["lease_grant", "lease_revoke"]);
+    skip(RENEWAL).await;
     let mut peer = member.keep_alive_stream().await;
     peer.request().await;
     peer.answer(LeaseKeepAliveResponse { header: None, id: 7, ttl: 0 });

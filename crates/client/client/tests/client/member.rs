@@ -3,8 +3,9 @@
 mod auth;
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -87,7 +88,9 @@ pub(crate) struct Peer<Q, A> {
 
 impl Member {
     pub(crate) fn start() -> Self {
-        Self::start_at(SocketAddr::from(([127, 0, 0, 1], 0)))
+        // Each member has its own host, so that no other takes its port after it has shut down.
+        static NEXT: AtomicU32 = AtomicU32::new(Ipv4Addr::new(127, 1, 0, 1).to_bits());
+        Self::start_at(SocketAddr::from((Ipv4Addr::from(NEXT.fetch_add(1, Ordering::Relaxed)), 0)))
     }
 
     /// Starts a member at this address, for example that of one that has shut down.
@@ -180,6 +183,22 @@ pub(crate) fn client_of(members: &[&Member]) -> Client {
 pub(crate) async fn soon<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(PATIENCE, future).await.expect("it is done in time")
 }
+
+/// Advances the client's clock. Tests can thus use times that are longer than any delay of a busy
+/// machine.
+pub(crate) async fn skip(time: Duration) {
+    // The client's tasks set their timers first.
+    tokio::task::yield_now().await;
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+/// The TTL of leases that are renewed, in seconds.
+pub(crate) const TTL: i64 = 30;
+
+/// The time between two renewals of a lease with this [`TTL`].
+pub(crate) const RENEWAL: Duration = Duration::from_secs(TTL.unsigned_abs() / 3);
 
 impl<Q, A> Peer<Q, A> {
     pub(crate) async fn request(&mut self) -> Q {

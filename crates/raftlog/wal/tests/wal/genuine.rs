@@ -13,10 +13,10 @@
 
 use std::env;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
 use prost::Message;
@@ -116,9 +116,12 @@ impl Place {
     }
 }
 
+/// A URL without a listener. The host belongs to this process, and the system never assigns these
+/// ports.
 fn free_url() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    format!("http://{}", listener.local_addr().expect("a listener has an address"))
+    static NEXT: AtomicU16 = AtomicU16::new(10_000);
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    format!("http://127.2.{high}.{low}:{}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
 /// The entries that etcd writes in its bootstrap and its first term, followed by some puts.

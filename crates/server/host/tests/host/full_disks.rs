@@ -106,7 +106,8 @@ async fn a_leader_without_room_makes_way_for_one_that_has_some() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_without_room_elect_another_leader_and_read() {
-    let mut world = World::new(3);
+    // The member that notices first falls behind. It needs the log, because a snapshot needs room.
+    let mut world = World::with(3, |config| config.trim.kept_entries_max = 100_000);
     let former = world.leader().await;
     write(world.member(former), "a", "1").await;
     for id in [1, 2, 3].map(NodeId) {
@@ -134,6 +135,13 @@ async fn an_engine_that_finds_no_room_is_not_given_more() {
     let mut world = World::new(1);
     let one = world.leader().await;
     write(world.member(one), "a", "1").await;
+    // With nothing left to sync, the member can notice the full disk only after the next write.
+    within("a sync", async {
+        while world.seats[&one].engine.unsynced() > 0 {
+            yield_now().await;
+        }
+    })
+    .await;
     world.seats[&one].engine.fill();
     until_refused(world.member(one), || put("b", "1")).await;
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));

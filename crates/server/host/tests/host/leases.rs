@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use host::{Cause, Error, Handle, Inline, Keys};
 use node::LAG_MAX;
-use state::{Command, Outcome, Published, TABLES};
+use state::{Command, Level, Outcome, Published, TABLES};
 use tokio::task::{JoinSet, yield_now};
 use units::{LeaseId, NodeId};
 
@@ -144,12 +144,26 @@ fn puts(member: &Handle, count: u64) -> JoinSet<Result<Outcome, Error>> {
     (0..count).map(put).collect()
 }
 
+/// Waits until the member has made its own proposals, and consensus knows that all entries are
+/// applied. It learns this only after their clients have been answered.
+async fn until_idle(member: &Handle) {
+    within("its name", member.ready()).await.expect("the member runs");
+    until(member, "the level", |seen| seen.level == Level::NEWEST).await;
+    until_status(member, "all entries to be applied", |commit, applied| applied == commit).await;
+}
+
 /// Waits until this many committed entries are not applied.
 async fn until_behind(member: &Handle, entries: u64) {
-    within("entries to be committed", async {
+    let is_behind = |commit, applied| commit >= applied + entries;
+    until_status(member, "entries to be committed", is_behind).await;
+}
+
+/// Waits until the commit index and the applied index fulfil a condition.
+async fn until_status(member: &Handle, what: &str, holds: impl Fn(u64, u64) -> bool) {
+    within(what, async {
         loop {
             let status = member.status().await.expect("the member runs").consensus;
-            if status.commit.0 >= status.applied.0 + entries {
+            if holds(status.commit.0, status.applied.0) {
                 return;
             }
             yield_now().await;
@@ -163,6 +177,7 @@ async fn revoke_under_load(world: World) -> Result<Outcome, Error> {
     let one = world.leader().await;
     let (member, stall) = (world.member(one), &world.seats[&one].stall);
     grant_with_key(&world, one, 60).await;
+    until_idle(member).await;
     stall.begin();
     let puts = puts(member, LAG_MAX + 1);
     until_behind(member, LAG_MAX + 1).await;
@@ -209,6 +224,7 @@ async fn a_renewal_can_wait_for_committed_entries() {
     let (member, stall) = (world.member(one), &world.seats[&one].stall);
     grant_with_key(&world, one, 60).await;
     assert_eq!(within("a renewal", member.keep_alive(LEASE)).await, Ok(Some(60)));
+    until_idle(member).await;
     stall.begin();
     let puts = puts(member, 1);
     until_behind(member, 1).await;

@@ -40,6 +40,8 @@ async fn a_member_that_was_away_for_too_long_gets_a_snapshot() {
     until(member, "the snapshot and the rest", |seen| value_in(seen, "after").is_some()).await;
     assert_eq!(local(member, "before").as_deref(), Some("1"));
     assert_eq!(read(member, "after").await.as_deref(), Some("1"));
+    // The engine installs a snapshot before the log does. A new entry is applied after both.
+    write(member, "installed", "1").await;
     world.assert_equal().await;
     // The member continues from the snapshot, also after a crash, and can lead.
     world.kill(away);

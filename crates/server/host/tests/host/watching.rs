@@ -101,6 +101,8 @@ async fn watchers_outlive_a_snapshot() {
     }
     world.network.mend();
     assert_eq!(revisions(&mut stream, last).await, Vec::from_iter(3..=last));
+    // The engine installs a snapshot before the log does. A new entry is applied after both.
+    write(world.member(away), "a", "after").await;
     // The changes cannot come from the log, because it begins later.
     world.kill(away);
     assert!(world.marker(away).index.0 > 100, "{:?}", world.marker(away));

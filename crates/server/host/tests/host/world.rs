@@ -241,6 +241,15 @@ impl World {
     }
 }
 
+/// A failed test shows the state of the members.
+impl Drop for World {
+    fn drop(&mut self) {
+        for (id, handle) in self.running().filter(|_| std::thread::panicking()) {
+            eprintln!("{id}: {:?}, applied {:?}", handle.leading(), handle.published().applied);
+        }
+    }
+}
+
 impl Seat {
     /// The directory for received snapshots.
     pub(crate) fn snapshots(&self) -> PathBuf {

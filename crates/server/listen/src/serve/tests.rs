@@ -27,7 +27,8 @@ async fn listening_at(url: &str) -> Result<Listening, Unbound> {
 
 #[tokio::test]
 async fn requests_under_way_are_answered_before_the_end() {
-    let bound = listening().await;
+    // No other test uses this host, so the port stays closed after the end.
+    let bound = listening_at("http://127.0.0.2:0").await.expect("a port is free");
     let address = bound.address().expect("it is bound");
     let (begun, begin) = watch::channel(false);
     let (go, gone) = watch::channel(false);

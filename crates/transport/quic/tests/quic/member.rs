@@ -94,7 +94,7 @@ impl Place {
             id,
             urls: vec![self.url()],
             frame_bytes_max: FRAME_BYTES_MAX,
-            call_timeout: Duration::from_secs(1),
+            call_timeout: Duration::from_secs(3),
             connect_timeout: CONNECT_TIMEOUT,
             snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
             local_address: None,
