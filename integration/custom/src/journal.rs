@@ -37,7 +37,17 @@ pub(crate) struct Journal {
     written: u64,
     /// Records that are not in the file yet.
     pending: Vec<u8>,
-    _lock: File,
+    _lock: Lock,
+}
+
+/// A locked file.
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // A process that another thread is starting shares the file, and would keep its lock.
+        let _ends_with_the_file = self.0.unlock();
+    }
 }
 
 /// The data that was written up to some point in time. It can be synced while further records are
@@ -74,8 +84,8 @@ impl Journal {
         fs::create_dir_all(directory).map_err(trouble("creating", directory))?;
         let path = directory.join(LOCK);
         let lock = File::options().create(true).truncate(false).write(true).open(&path);
-        let lock = lock.map_err(trouble("opening", &path))?;
-        lock.try_lock().map_err(|error| match error {
+        let lock = Lock(lock.map_err(trouble("opening", &path))?);
+        lock.0.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Trouble::Locked { directory: directory.into() },
             TryLockError::Error(error) => trouble("locking", &path)(error),
         })?;

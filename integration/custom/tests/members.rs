@@ -13,10 +13,15 @@ use proto::etcdserverpb::PutRequest;
 use proto::etcdserverpb::kv_client::KvClient;
 use server::{Config, Member};
 use tempfile::TempDir;
+use tokio::sync::Mutex;
 use tonic::transport::{Channel, Endpoint};
 
 /// The timeout of all waits.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The tests run one at a time. A program that one test starts shares the sockets of the other for
+/// a moment, and a member could then not listen again after its restart.
+static TURN: Mutex<()> = Mutex::const_new(());
 
 /// The addresses and the data of a member.
 struct Seat {
@@ -116,6 +121,7 @@ impl Drop for Program {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_program_is_a_server_of_these_parts() {
+    let _turn = TURN.lock().await;
     let seat = Seat::new("alone");
     let flags = seat.flags(&format!("alone={}", seat.peers));
     for life in 1..=2 {
@@ -147,6 +153,7 @@ async fn start(seats: &[Seat], cluster: &str) -> Vec<Member> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_of_other_parts_are_members() {
+    let _turn = TURN.lock().await;
     let seats = ["a", "b", "c"].map(Seat::new);
     let listing = |seat: &Seat| format!("{}={}", seat.name, seat.peers);
     let cluster = seats.iter().map(listing).collect::<Vec<_>>().join(",");

@@ -262,6 +262,7 @@ const LAYERS: &[Layer] = &[
             "crates/raftlog/rocksdb",
             "crates/raftlog/sled",
             "crates/raftlog/wal",
+            "crates/storage/home",
         ],
         &[],
     ),

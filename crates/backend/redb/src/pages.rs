@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use home::Lockable;
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -66,6 +67,7 @@ impl Disk for SystemDisk {
     fn open(&self, path: &Path, how: How) -> io::Result<Box<dyn Medium>> {
         let file =
             File::options().read(true).write(true).create_new(how == How::Create).open(path)?;
+        let file = Lockable::from(file);
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => ErrorKind::WouldBlock.into(),
             TryLockError::Error(error) => error,
@@ -74,7 +76,7 @@ impl Disk for SystemDisk {
     }
 }
 
-impl Medium for File {
+impl Medium for Lockable {
     fn len(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }
@@ -88,7 +90,7 @@ impl Medium for File {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        Self::set_len(self, len)
+        File::set_len(self, len)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -4,6 +4,8 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use home::{Access, Lockable};
+
 use crate::directory::refused;
 use crate::progress::Tell;
 use crate::{Error, Progress, Step};
@@ -23,7 +25,7 @@ struct Held {
     /// The index of the root that contains the file. `path` is relative to this root.
     root: usize,
     path: PathBuf,
-    file: File,
+    file: Lockable,
 }
 
 impl Source {
@@ -33,6 +35,7 @@ impl Source {
         for (root, path) in oldest_first(&roots)? {
             let whole = roots[root].join(&path);
             let file = File::open(&whole).map_err(|error| failed("opening", &whole, &error))?;
+            let file = Lockable::from(file);
             if !lock(&file).map_err(|error| refused("locking", &whole, &error))? {
                 return Err(Error::InUse(whole));
             }
@@ -145,37 +148,13 @@ fn failed(doing: &str, path: &Path, error: &io::Error) -> Error {
     }
 }
 
-/// Takes a shared lock. Returns `false` if another process holds an exclusive lock.
-fn lock(file: &File) -> io::Result<bool> {
-    match file.try_lock_shared() {
-        Ok(()) => lock_description(file),
+/// Takes a shared lock of each kind. Returns `false` if another process holds an exclusive lock.
+fn lock(file: &Lockable) -> io::Result<bool> {
+    match file.try_lock_shared().and_then(|()| file.try_lock_description(Access::Shared)) {
+        Ok(()) => Ok(true),
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) => Err(error),
     }
-}
-
-/// Takes the other kind of lock. etcd uses it, and so does the raft log in etcd's format.
-#[cfg(target_os = "linux")]
-fn lock_description(file: &File) -> io::Result<bool> {
-    use nix::errno::Errno;
-    use nix::fcntl::{FcntlArg, fcntl};
-    use nix::libc::{F_RDLCK, SEEK_SET, flock};
-
-    // The constants are small; the fields' types differ between targets.
-    let (l_type, l_whence) = (F_RDLCK as _, SEEK_SET as _);
-    let shared = flock { l_type, l_whence, l_start: 0, l_len: 0, l_pid: 0 };
-    match fcntl(file, FcntlArg::F_OFD_SETLK(&shared)) {
-        Ok(_) => Ok(true),
-        Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
-        // Some sandboxes lack these locks. The lock that `lock` has taken is then enough.
-        Err(Errno::EINVAL) => Ok(true),
-        Err(error) => Err(error.into()),
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn lock_description(_file: &File) -> io::Result<bool> {
-    Ok(true)
 }
 
 #[cfg(test)]

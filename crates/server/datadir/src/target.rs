@@ -6,6 +6,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use home::Lockable;
+
 use crate::Error;
 use crate::directory::{MODE, Names, refused, sync_directory};
 
@@ -22,7 +24,7 @@ pub(crate) struct Target {
     /// Whether the root existed before.
     existed: bool,
     /// Keeps a second process from taking the directory for an interrupted one.
-    _lock: File,
+    _lock: Lockable,
 }
 
 impl Target {
@@ -51,6 +53,7 @@ impl Target {
         let existed = root.exists();
         make(root)?;
         let lock = File::open(root).map_err(|error| refused("opening", root, &error))?;
+        let lock = Lockable::from(lock);
         // Other errors mean that the file system cannot lock directories, as on NFS.
         if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
             return Err(Error::InUse(root.to_owned()));

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fault::Fault;
+use crate::lock::Lockable;
 use crate::place::{Place, sync_directory};
 
 const LOCK: &str = "lock";
@@ -37,8 +38,7 @@ pub struct Home {
     kind: Kind,
     path: PathBuf,
     content: u64,
-    /// Dropping the file releases the lock.
-    _lock: File,
+    _lock: Lockable,
 }
 
 impl Home {
@@ -67,7 +67,7 @@ impl Home {
         kind.read_marker(path)?;
         let at = path.join(LOCK);
         let lock = File::options().create(true).truncate(false).write(true).open(&at);
-        let lock = lock.map_err(|error| Fault::io("opening", &at, &error))?;
+        let lock = Lockable::from(lock.map_err(|error| Fault::io("opening", &at, &error))?);
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Fault::Locked { directory: path.display().to_string() },
             TryLockError::Error(error) => Fault::io("locking", &at, &error),

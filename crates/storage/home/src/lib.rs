@@ -1,6 +1,7 @@
 //! A directory that one part has to itself. This crate records the directory's owner, locks it,
 //! determines its current content, and records how much of that content is durable. It also
-//! frees removed files [gradually](free_gradually).
+//! frees removed files [gradually](free_gradually), and [releases locks](Lockable) when their
+//! owner is dropped.
 //!
 //! ```text
 //!   member/fjall/ engine       the marker: the directory's owner, its format, the current content
@@ -42,6 +43,7 @@ mod engine;
 mod fault;
 mod freeing;
 mod home;
+mod lock;
 mod place;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -53,5 +55,6 @@ pub use engine::{Content, Engine, hold};
 pub use fault::{Fault, guarded, is_of_content};
 pub use freeing::free_gradually;
 pub use home::{Home, Kind};
+pub use lock::{Access, Lockable};
 pub use place::{Place, sync_below, sync_directory};
 pub use watermark::Watermark;

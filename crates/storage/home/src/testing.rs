@@ -34,7 +34,7 @@ pub use full_disks::{
 pub use killed::{
     a_killed_defragmentation_loses_nothing, a_killed_process_leaves_a_prefix,
     a_killed_process_leaves_the_old_content_or_the_new, child_defragments, child_replaces,
-    child_writes, reopen,
+    child_writes,
 };
 pub use subject::Subject;
 

@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use home::{Fault, guarded, is_of_content, sync_directory};
+use home::{Fault, Lockable, guarded, is_of_content, sync_directory};
 use sled::{Batch, Config, Db, Error, Tree};
 
 /// The file with `sled`'s log. `sled` also locks it.
@@ -46,6 +46,12 @@ impl Store {
             let config = Config::default().path(path).cache_capacity(cache_bytes);
             let opened = config.flush_every_ms(None).open();
             opened.map_err(|error| fault("opening", path, &error))
+        });
+        // A failed opening can leave `sled`'s lock held for a while.
+        let database = database.inspect_err(|fault| {
+            if !matches!(fault, Fault::Locked { .. }) {
+                wait_until_closed(path);
+            }
         })?;
         Ok(Self { database: Some(database), path: path.into(), durable: Mutex::default() })
     }
@@ -126,13 +132,19 @@ impl Drop for Store {
             drop(database);
             Ok(())
         });
-        let begin = Instant::now();
-        while let Ok(log) = File::open(self.path.join(LOG)) {
-            if log.try_lock().is_ok() || begin.elapsed() > CLOSES_IN {
-                return;
-            }
-            thread::sleep(LOOK_EVERY);
+        wait_until_closed(&self.path);
+    }
+}
+
+/// Waits until `sled`'s lock has ended. `sled`'s threads can still have the file open, and so can a
+/// child process that is just starting.
+fn wait_until_closed(directory: &Path) {
+    let begin = Instant::now();
+    while let Ok(log) = File::open(directory.join(LOG)).map(Lockable::from) {
+        if log.try_lock().is_ok() || begin.elapsed() > CLOSES_IN {
+            return;
         }
+        thread::sleep(LOOK_EVERY);
     }
 }
 

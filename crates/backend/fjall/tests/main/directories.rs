@@ -12,7 +12,7 @@ use home::testing::{corrupt_file, filled};
 const OPTIONS: Options = Options { cache_bytes: 64 << 10, memtable_bytes: 1 << 20 };
 
 fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
-    Ok(Box::new(home::testing::reopen(|| FjallBackend::open(directory, OPTIONS))?))
+    Ok(Box::new(FjallBackend::open(directory, OPTIONS)?))
 }
 
 home::contents!(open);

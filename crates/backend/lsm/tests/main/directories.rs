@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use backend::{Backend, Batch, Direction, Fault, Projection, Records, Step, Table, View};
 use backend_lsm::{LsmBackend, Options};
 use bytes::Bytes;
-use home::testing::reopen;
 use tempfile::TempDir;
 
 use crate::{SMALL, eventually};
@@ -21,7 +20,7 @@ fn key(number: u32) -> Vec<u8> {
 }
 
 fn open(directory: &Path) -> Result<LsmBackend, Fault> {
-    reopen(|| LsmBackend::open(directory, SMALL))
+    LsmBackend::open(directory, SMALL)
 }
 
 fn write(engine: &LsmBackend, round: u32) {
@@ -161,7 +160,7 @@ fn superseded_records_are_merged_away_by_themselves() {
     let (_holder, directory) = filled();
     // Each round of writes fills two files.
     let options = Options { memtable_bytes: 128 << 10, ..SMALL };
-    let engine = reopen(|| LsmBackend::open(&directory, options)).expect("the engine opens");
+    let engine = LsmBackend::open(&directory, options).expect("the engine opens");
     let before = engine.stats().live_bytes;
     for round in 2..5 {
         write(&engine, round);

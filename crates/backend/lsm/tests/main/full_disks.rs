@@ -13,7 +13,7 @@ use crate::eventually;
 const OPTIONS: Options = Options { cache_bytes: 1 << 20, memtable_bytes: 1 << 20 };
 
 fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
-    Ok(Box::new(home::testing::reopen(|| LsmBackend::open(directory, OPTIONS))?))
+    Ok(Box::new(LsmBackend::open(directory, OPTIONS)?))
 }
 
 fn tables(directory: &Path) -> usize {

@@ -17,7 +17,7 @@ const SMALL: Options = Options { cache_bytes: 64 << 10, memtable_bytes: 16 << 10
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
-    Ok(Box::new(home::testing::reopen(|| LsmBackend::open(directory, SMALL))?))
+    Ok(Box::new(LsmBackend::open(directory, SMALL)?))
 }
 
 /// Waits until the engine's threads have done something.

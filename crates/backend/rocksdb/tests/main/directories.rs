@@ -20,7 +20,7 @@ const LATER: Table = Table { id: 8, name: "later" };
 const BATCHES: u8 = 100;
 
 fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
-    Ok(Box::new(home::testing::reopen(|| RocksdbBackend::open(directory, OPTIONS))?))
+    Ok(Box::new(RocksdbBackend::open(directory, OPTIONS)?))
 }
 
 home::contents!(open);

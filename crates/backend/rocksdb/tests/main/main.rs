@@ -11,7 +11,7 @@ mod directories;
 const SMALL: Options = Options { cache_bytes: 64 << 10, memtable_bytes: 64 << 10 };
 
 fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
-    Ok(Box::new(home::testing::reopen(|| RocksdbBackend::open(directory, SMALL))?))
+    Ok(Box::new(RocksdbBackend::open(directory, SMALL)?))
 }
 
 /// A process is killed while it writes, syncs, merges and replaces.
@@ -33,7 +33,7 @@ mod full_disks {
     const OPTIONS: Options = Options { cache_bytes: 1 << 20, memtable_bytes: 1 << 20 };
 
     fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
-        Ok(Box::new(home::testing::reopen(|| RocksdbBackend::open(directory, OPTIONS))?))
+        Ok(Box::new(RocksdbBackend::open(directory, OPTIONS)?))
     }
 
     home::full_disks!(open);

@@ -11,7 +11,7 @@ const SMALL: Options =
     Options { cache_bytes: 64 << 10, power_failure: PowerFailure::MayCostTheData };
 
 fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
-    Ok(Box::new(home::testing::reopen(|| SledBackend::open(directory, SMALL))?))
+    Ok(Box::new(SledBackend::open(directory, SMALL)?))
 }
 
 /// A process is killed while it writes, syncs, merges and replaces.
@@ -34,7 +34,7 @@ mod full_disks {
         Options { cache_bytes: 1 << 20, power_failure: PowerFailure::MayCostTheData };
 
     fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
-        Ok(Box::new(home::testing::reopen(|| SledBackend::open(directory, OPTIONS))?))
+        Ok(Box::new(SledBackend::open(directory, OPTIONS)?))
     }
 
     home::full_disks!(open);

@@ -6,6 +6,8 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::thread;
 
+use home::{Access, Lockable};
+
 use super::{File, Files};
 
 /// The operating system's files.
@@ -26,13 +28,13 @@ pub enum Syncs {
 }
 
 struct Open {
-    file: fs::File,
+    file: Lockable,
     syncs: Syncs,
 }
 
 impl System {
     fn open_file(self, path: &Path, options: &mut fs::OpenOptions) -> io::Result<Box<dyn File>> {
-        let file = options.read(true).write(true).mode(0o600).open(path)?;
+        let file = options.read(true).write(true).mode(0o600).open(path)?.into();
         Ok(Box::new(Open { file, syncs: self.syncs }))
     }
 }
@@ -90,17 +92,6 @@ impl Drop for Open {
     }
 }
 
-impl Open {
-    /// Locks the file with `flock`, which excludes only other locks of this kind.
-    fn lock_file(&self) -> io::Result<bool> {
-        match self.file.try_lock() {
-            Ok(()) => Ok(true),
-            Err(fs::TryLockError::WouldBlock) => Ok(false),
-            Err(fs::TryLockError::Error(error)) => Err(error),
-        }
-    }
-}
-
 /// How often an interrupted allocation is tried. If a timer keeps sending signals, the allocation
 /// may never succeed.
 #[cfg(target_os = "linux")]
@@ -125,29 +116,12 @@ fn is_allocated(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<boo
 }
 
 impl File for Open {
-    /// Takes a lock that belongs to the open file description, as etcd does. It also excludes other
-    /// handles in this process, and etcd's locks and this one exclude each other.
-    #[cfg(target_os = "linux")]
     fn lock(&self) -> io::Result<bool> {
-        use nix::errno::Errno;
-        use nix::fcntl::{FcntlArg, fcntl};
-        use nix::libc::{F_WRLCK, SEEK_SET, flock};
-
-        // Both constants are small. The types of the fields differ between targets.
-        let (l_type, l_whence) = (F_WRLCK as _, SEEK_SET as _);
-        let whole_file = flock { l_type, l_whence, l_start: 0, l_len: 0, l_pid: 0 };
-        match fcntl(&self.file, FcntlArg::F_OFD_SETLK(&whole_file)) {
-            Ok(_) => Ok(true),
-            Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
-            // Some sandboxes lack these locks. etcd uses `flock` in that case, too.
-            Err(Errno::EINVAL) => self.lock_file(),
-            Err(error) => Err(error.into()),
+        match self.file.try_lock_description(Access::Exclusive) {
+            Ok(()) => Ok(true),
+            Err(fs::TryLockError::WouldBlock) => Ok(false),
+            Err(fs::TryLockError::Error(error)) => Err(error),
         }
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn lock(&self) -> io::Result<bool> {
-        self.lock_file()
     }
 
     fn length(&self) -> io::Result<u64> {
@@ -184,7 +158,7 @@ impl File for Open {
             use nix::fcntl::{FallocateFlags, fallocate};
 
             let signed = i64::try_from(len).map_err(io::Error::other)?;
-            if is_allocated(|| fallocate(&self.file, FallocateFlags::empty(), 0, signed))? {
+            if is_allocated(|| fallocate(&*self.file, FallocateFlags::empty(), 0, signed))? {
                 return Ok(());
             }
         }

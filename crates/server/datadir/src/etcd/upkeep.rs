@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use backend::Fault;
 use bytes::Bytes;
+use home::Lockable;
 use state::Version;
 use state::database::{META, STORAGE_VERSION, TERM};
 
@@ -121,9 +122,10 @@ fn check_known(version: Version) -> Result<(), Error> {
 }
 
 /// Opens etcd's database with the lock that etcd takes.
-fn open_alone(root: &Path) -> Result<(Database, File), Error> {
+fn open_alone(root: &Path) -> Result<(Database, Lockable), Error> {
     let path = snap_folder(root).join(DB);
     let lock = File::open(&path).map_err(|error| refused("opening", &path, &error))?;
+    let lock = Lockable::from(lock);
     match lock.try_lock() {
         Ok(()) => Ok((Database::of_any_version(&path)?, lock)),
         Err(TryLockError::WouldBlock) => Err(Error::InUse(path)),

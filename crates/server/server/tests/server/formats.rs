@@ -5,8 +5,8 @@
 //! lease, and a compaction to revision 12.
 
 use std::fs;
-use std::process::Command;
 
+use flate2::read::GzDecoder;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{CompactionRequest, HashKvRequest, StatusRequest};
@@ -22,9 +22,9 @@ const COMPACTED: i64 = 12;
 async fn format_1_opens_whole() {
     let seat = Seat::new("one");
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1.tar.gz");
-    let mut unpack = Command::new("tar");
-    unpack.arg("-xzf").arg(fixture).arg("-C").arg(seat.folder.path());
-    assert!(unpack.status().expect("tar can be run").success());
+    // No process is started, because it would share the sockets of other tests for a moment.
+    let archive = GzDecoder::new(fs::File::open(fixture).expect("the fixture exists"));
+    tar::Archive::new(archive).unpack(seat.folder.path()).expect("the fixture is an archive");
     fs::rename(seat.folder.path().join("format-1"), seat.folder.path().join("data"))
         .expect("the archive holds the directory");
 

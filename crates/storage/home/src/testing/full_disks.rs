@@ -24,8 +24,6 @@ impl Disk {
     #[must_use]
     pub fn mount() -> Option<Self> {
         let this = Self(tempfile::tempdir().expect("there is room for a directory"));
-        // The system call is used because a child process would briefly inherit all files that are
-        // open, and their locks.
         match mount("tmpfs", this.0.path(), "tmpfs", MountFlags::empty(), DISK) {
             Ok(()) => Some(this),
             Err(error) => {
@@ -60,6 +58,8 @@ impl Disk {
 
     /// Frees the space that [`fill`](Self::fill) took.
     pub fn make_room(&self) {
+        // A process that another test starts may still share the file, and would keep its space.
+        File::create(self.filler()).expect("it can be emptied");
         fs::remove_file(self.filler()).expect("it is there");
     }
 }

@@ -4,7 +4,6 @@ use std::io::{BufRead, BufReader};
 use std::ops::Bound;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{PoisonError, RwLock};
 
 use backend::{Backend, Batch, Direction, Fault, Projection, Records, Step, Table, View};
 use bytes::Bytes;
@@ -23,39 +22,12 @@ const DEFRAGMENTING_KILLS: usize = 6;
 /// The number of records of a replacement.
 const REPLACED: u32 = 2000;
 
-/// Locked while a process is started. Until the child executes its program, it has inherited all
-/// open files of this process, and so their locks.
-static STARTING: RwLock<()> = RwLock::new(());
-
-/// Opens an engine or a log that the test has just closed. The child of another test may still hold
-/// its lock for a moment.
-///
-/// # Errors
-///
-/// The error of `open`.
-pub fn reopen<T>(open: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
-    match open() {
-        Err(Fault::Locked { .. }) => {
-            // A child that is started after this point cannot inherit the closed files.
-            drop(STARTING.read().unwrap_or_else(PoisonError::into_inner));
-            open()
-        }
-        opened => opened,
-    }
-}
-
 fn value(number: u32) -> Bytes {
     Bytes::from(format!("{number:0100}"))
 }
 
 fn opened(open: Open<'_>, directory: &Path) -> Box<dyn Backend> {
-    loop {
-        match open(directory) {
-            // The child of another test holds inherited locks until it executes its program.
-            Err(Fault::Locked { .. }) => std::thread::yield_now(),
-            opened => return opened.expect("the engine opens after a crash"),
-        }
-    }
+    open(directory).expect("the engine opens after a crash")
 }
 
 fn read_number(view: &dyn View, key: &'static str) -> u32 {
@@ -87,14 +59,12 @@ fn kill_after(lines: usize, module: &str, test: &str, directory: &Path) -> u32 {
         Some((_binary, module)) => format!("{module}::{test}"),
         None => test.to_string(),
     };
-    let starting = STARTING.write().unwrap_or_else(PoisonError::into_inner);
     let mut child = Command::new(std::env::current_exe().expect("a test knows its binary"))
         .args(["--exact", &test, "--nocapture", "--test-threads=1"])
         .env(DIRECTORY, directory)
         .stdout(Stdio::piped())
         .spawn()
         .expect("the binary runs again");
-    drop(starting);
     let said = BufReader::new(child.stdout.take().expect("it is piped")).lines();
     let numbers = said.map_while(Result::ok).filter_map(|line| {
         let (_, number) = line.split_once("synced ")?;

@@ -1,0 +1,133 @@
+//! Locks on files that end when their owner is dropped.
+
+use std::fs::{File, TryLockError};
+use std::ops::Deref;
+
+/// An open file that releases its locks when it is dropped.
+///
+/// Closing a [`File`] is not enough, because a lock belongs to all copies of the descriptor. If
+/// another thread starts a child process, the child has a copy until it executes its program.
+#[derive(Debug)]
+pub struct Lockable(File);
+
+/// Which other locks a lock excludes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Excludes only exclusive locks. The file must be open for reading.
+    Shared,
+    /// Excludes all locks. The file must be open for writing.
+    Exclusive,
+}
+
+impl Lockable {
+    /// Takes a lock of the open file description, as etcd does for its log. These locks and those
+    /// of [`File::try_lock`] do not exclude each other. A system that lacks the former gets the
+    /// latter.
+    ///
+    /// # Errors
+    ///
+    /// [`TryLockError::WouldBlock`] if another handle has a conflicting lock, also in this process.
+    pub fn try_lock_description(&self, access: Access) -> Result<(), TryLockError> {
+        #[cfg(target_os = "linux")]
+        {
+            use nix::errno::Errno;
+            use nix::libc::{F_RDLCK, F_WRLCK};
+
+            match self.set_lock(if access == Access::Shared { F_RDLCK } else { F_WRLCK }) {
+                Ok(()) => return Ok(()),
+                Err(Errno::EAGAIN | Errno::EACCES) => return Err(TryLockError::WouldBlock),
+                // Some sandboxes lack these locks. etcd uses `flock` in that case, too.
+                Err(Errno::EINVAL) => {}
+                Err(error) => return Err(TryLockError::Error(error.into())),
+            }
+        }
+        match access {
+            Access::Shared => self.0.try_lock_shared(),
+            Access::Exclusive => self.0.try_lock(),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn set_lock(&self, kind: nix::libc::c_int) -> nix::Result<()> {
+        use nix::fcntl::{FcntlArg, fcntl};
+        use nix::libc::{SEEK_SET, flock};
+
+        // The types of the fields differ between targets.
+        #[expect(clippy::cast_possible_truncation, reason = "both constants are below 4")]
+        let (l_type, l_whence) = (kind as _, SEEK_SET as _);
+        let whole_file = flock { l_type, l_whence, l_start: 0, l_len: 0, l_pid: 0 };
+        fcntl(&self.0, FcntlArg::F_OFD_SETLK(&whole_file)).map(drop)
+    }
+}
+
+impl From<File> for Lockable {
+    fn from(file: File) -> Self {
+        Self(file)
+    }
+}
+
+impl Deref for Lockable {
+    type Target = File;
+
+    fn deref(&self) -> &File {
+        &self.0
+    }
+}
+
+impl Drop for Lockable {
+    fn drop(&mut self) {
+        // After an error, a lock ends when the last copy of the descriptor is closed.
+        let _ends_later = self.0.unlock();
+        #[cfg(target_os = "linux")]
+        let _ends_later = self.set_lock(nix::libc::F_UNLCK);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    type Lock = fn(&Lockable) -> Result<(), TryLockError>;
+
+    /// Each kind of lock, in its shared and its exclusive form.
+    const KINDS: [[Lock; 2]; 2] = [
+        [|file| file.try_lock_shared(), |file| file.try_lock()],
+        [
+            |file| file.try_lock_description(Access::Shared),
+            |file| file.try_lock_description(Access::Exclusive),
+        ],
+    ];
+
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_a_lock() -> io::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        let open = || file.reopen().map(Lockable::from);
+        for [shared, exclusive] in KINDS {
+            for lock in [shared, exclusive] {
+                let owner = open()?;
+                lock(&owner)?;
+                let _inherited = owner.try_clone()?;
+                drop(open()?);
+                assert!(matches!(exclusive(&open()?), Err(TryLockError::WouldBlock)));
+                drop(owner);
+                exclusive(&open()?)?;
+            }
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn a_shared_lock_stays_when_another_one_ends() -> io::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        let open = || file.reopen().map(Lockable::from);
+        for [shared, exclusive] in KINDS {
+            let owner = open()?;
+            shared(&owner)?;
+            shared(&open()?)?;
+            assert!(matches!(exclusive(&open()?), Err(TryLockError::WouldBlock)));
+        }
+        Ok(())
+    }
+}
