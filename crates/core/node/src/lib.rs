@@ -18,8 +18,7 @@
 //!   read began.
 //! - The log is trimmed only up to the engine's durable index, and never beyond the position of a
 //!   snapshot that is being sent or that its receiver is still installing.
-//! - A configuration change takes effect when the state machine has applied and accepted it. The
-//!   next change waits while the state machine applies one.
+//! - A configuration change takes effect when the state machine has applied and accepted it.
 //! - Every queue is limited. A request that does not fit is refused.
 //!
 //! # What it does not know

@@ -112,11 +112,6 @@ impl Membership {
         }
     }
 
-    /// Whether the state machine has a change, and has not reported it as applied.
-    pub(crate) fn is_changing(&self) -> bool {
-        !self.handed_out.is_empty()
-    }
-
     /// Removes the next change up to the applied index and returns it for consensus. A change that
     /// was rejected or is invalid becomes one without steps.
     ///

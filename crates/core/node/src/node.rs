@@ -267,17 +267,9 @@ impl Node {
             && self.closed_term == Some(self.leadership.term)
     }
 
-    /// Whether the next proposal is a configuration change that must wait for the previous one.
-    ///
-    /// The state machine answers the client of a change before it reports to this node. The
-    /// client's next change can therefore arrive first, and consensus would drop it silently.
-    fn is_change_early(&self) -> bool {
-        self.membership.is_changing() && self.proposals.begins_with_change()
-    }
-
     /// Offers the waiting proposals to consensus. Returns whether there were any.
     fn propose(&mut self) -> bool {
-        if !self.proposals.is_ready() || self.is_change_early() {
+        if !self.proposals.is_ready() {
             return false;
         }
         if self.is_leader_closed() {
@@ -296,9 +288,7 @@ impl Node {
             Urgency::Urgent => lag <= 2 * LAG_MAX,
         });
         self.refuse(too_many, Refusal::TooManyRequests);
-        while !self.is_change_early()
-            && let Some(group) = self.proposals.group()
-        {
+        while let Some(group) = self.proposals.group() {
             let count = group.count();
             let result = match group {
                 Group::Commands(commands) => self.consensus.propose(self.now, commands),
@@ -314,18 +304,10 @@ impl Node {
         true
     }
 
-    /// Whether forwarded proposals must wait: for a leader, or like an
-    /// [early change](Self::is_change_early).
-    fn holds_back(&self, entries: &[(EntryKind, Bytes)]) -> bool {
-        let has_change = || entries.iter().any(|(kind, _)| *kind != EntryKind::Normal);
-        self.leadership.leader.is_none() || self.membership.is_changing() && has_change()
-    }
-
-    /// Offers the forwarded proposals that were held back. Returns whether there were any. Refused
-    /// ones are lost, because the peers wait only for the committed entries.
+    /// Offers the proposals that peers forwarded before a leader was known. Returns whether there
+    /// were any. Refused ones are lost, because the peers wait only for the committed entries.
     fn propose_forwarded(&mut self) -> bool {
-        let must_wait = self.leadership.leader.is_none() || self.membership.is_changing();
-        if self.forwarded.is_empty() || must_wait {
+        if self.forwarded.is_empty() || self.leadership.leader.is_none() {
             return false;
         }
         let takes_commands = !self.admission.is_closed();
@@ -369,7 +351,7 @@ impl Node {
                 }
                 match self.admission.admit(message) {
                     Some(Message { body: Body::Propose { entries }, .. })
-                        if self.holds_back(&entries) =>
+                        if self.leadership.leader.is_none() =>
                     {
                         self.forwarded.push(entries);
                     }

@@ -97,11 +97,6 @@ impl Proposals {
         !self.held && !self.queue.is_empty()
     }
 
-    /// Whether the next proposal is a configuration change.
-    pub(crate) fn begins_with_change(&self) -> bool {
-        self.queue.front().is_some_and(|proposal| !proposal.payload.is_command())
-    }
-
     /// As many proposals from the front as fit into one call.
     pub(crate) fn group(&self) -> Option<Group> {
         if self.held {
@@ -222,8 +217,8 @@ const FORWARDED_MAX: usize = 4096;
 /// The most bytes of forwarded proposals that may wait.
 const FORWARDED_BYTES_MAX: usize = 16 << 20;
 
-/// Proposals that peers have forwarded and that must wait, in order of arrival. Proposals that do
-/// not fit are lost, as if the network had lost them.
+/// Proposals that peers have forwarded while no leader is known, in order of arrival. Proposals
+/// that do not fit are lost, as if the network had lost them.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarded {
     queue: VecDeque<(EntryKind, Bytes)>,

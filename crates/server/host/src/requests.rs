@@ -9,7 +9,7 @@ use state::{
     Command, Kind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
 };
 use std::sync::{Arc, Weak};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use units::{NodeId, Term};
 
 use crate::environment::rejected_as;
@@ -21,6 +21,10 @@ use crate::{Cause, Error};
 /// refused. The limit for peers' frames is higher, so that clients cannot keep a member from
 /// voting.
 const CLIENT_WORK_MAX: usize = 16_384;
+
+/// The pause between two checks whether the state machine has reported to the node. The report
+/// follows its answers closely, so this is the timer's shortest time.
+const REPORT_PAUSE: Duration = Duration::from_millis(1);
 
 /// With more requests in flight, the node's thread is woken once for those that arrive together.
 const CROWD: usize = 32;
@@ -153,14 +157,29 @@ impl Shared {
         Ok((ticket, Event::Propose { ticket, command, urgency, by_leader_of }))
     }
 
-    /// Proposes a change of members, and waits until it is applied.
+    /// Proposes a change of members, and waits until it is applied and consensus knows that.
     pub(crate) async fn change(&self, change: &MemberChange) -> Result<Arc<Members>, Error> {
         let ticket = Ticket(self.ids.draw());
         let change = change.to_conf_change(ticket.0);
         let event = Event::ProposeChange { ticket, change };
-        match self.outcome(ticket, event, Instant::now()).await? {
+        let outcome = self.outcome(ticket, event, Instant::now()).await;
+        if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
+            // The outcome is final, so it is returned after a timeout too.
+            let _is_final = timeout(self.request_timeout(), self.applied_is_reported()).await;
+        }
+        match outcome? {
             Outcome::Members(members) => Ok(members),
             outcome => unreachable!("expected a change of members, got {outcome:?}"),
+        }
+    }
+
+    /// Waits until consensus knows that the published state is applied, or until the node gives no
+    /// status. The state machine reports this only after it has answered the requests. Until then,
+    /// a leader silently drops the next change of members.
+    async fn applied_is_reported(&self) {
+        let published = self.published().applied.index;
+        while self.status().await.is_ok_and(|status| status.consensus.applied < published) {
+            sleep(REPORT_PAUSE).await;
         }
     }
 
