@@ -223,7 +223,8 @@ fn use_etcdctl(cluster: &mut Cluster, version: &str) -> Vec<String> {
 fn sign_in(cluster: &mut Cluster, version: &str, user: &str) -> Etcdctl {
     let mut ctl = cluster.etcdctl(version).to(&cluster.running_endpoints());
     if !user.is_empty() {
-        ctl.flags.push(format!("--user={user}"));
+        // The login must end within this time, and its default is short for a busy machine.
+        ctl.flags.extend([format!("--user={user}"), "--dial-timeout=15s".to_owned()]);
     }
     ctl
 }

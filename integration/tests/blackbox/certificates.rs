@@ -243,8 +243,11 @@ fn start(server: &Server, files: &Files, flags: &[&str]) -> Cluster {
 /// Reads a key. The timeout is short if the certificate should be rejected, because the client then
 /// retries until the timeout.
 fn attempt(ctl: &Etcdctl, flags: &[String], row: &Row) -> Result<String, String> {
+    attempt_for(ctl, flags, if row.refused.is_some() { "1s" } else { "15s" })
+}
+
+fn attempt_for(ctl: &Etcdctl, flags: &[String], timeout: &str) -> Result<String, String> {
     let ctl = Etcdctl { flags: flags.to_vec(), ..ctl.clone() };
-    let timeout = if row.refused.is_some() { "1s" } else { "15s" };
     ctl.attempt(&[&format!("--command-timeout={timeout}"), "get", "k"])
 }
 
@@ -295,7 +298,11 @@ fn servers_are_trusted_as_etcds_are() {
                 let attempted = attempt(&ctl, &client, row);
                 let case = (row.tool, &ctl.path, &server.path);
                 assert_eq!(attempted.is_ok(), row.refused.is_none(), "{case:?}: {attempted:?}");
-                if let (Some(why), Err(error)) = (row.refused, attempted) {
+                // On a busy machine, the short timeout can end before the handshake.
+                if let (Some(why), Err(error)) = (row.refused, attempted)
+                    && !error.contains(why)
+                {
+                    let error = attempt_for(&ctl, &client, "15s").expect_err("it is refused");
                     assert!(error.contains(why), "{case:?}: {error}");
                 }
             }

@@ -115,7 +115,7 @@ impl Raft {
             peer.round = peer.round.max(round);
             self.answer_reads();
         }
-        // A successor ignores the invitation while it may not campaign, so it is repeated.
+        // A successor ignores `TimeoutNow` while it may not campaign, so the leader repeats it.
         self.complete_transfer(from);
     }
 }

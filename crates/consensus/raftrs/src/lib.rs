@@ -68,6 +68,7 @@
 //! | leases | Every read needs a round of heartbeats. This member respects other leaders' leases. |
 //! | bytes in flight to a peer | The limit is converted to a number of full messages. |
 //! | repeated transfer to the same member | It starts again only after the first one has failed. |
+//! | transfer to a member that may not campaign yet | It can time out, as in etcd. |
 //! | a missing quorum | The leader notices it up to one heartbeat later. |
 //! | priorities, group commit | They are not used. |
 //! | build | It runs `protoc`, either the one in the path or one that a dependency contains. |

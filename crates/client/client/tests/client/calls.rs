@@ -135,7 +135,7 @@ async fn time_is_up_for_a_member_that_says_nothing_and_others_are_asked_next() {
     let client = client_of(&[&members[0], &members[1]]);
     let limit = Duration::from_secs(10);
     let hasty = client.with_timeout(Some(limit));
-    let (answer, ()) = tokio::join!(hasty.get(Get::new("a")), async {
+    let (answer, ()) = tokio::join!(soon(hasty.get(Get::new("a"))), async {
         soon(async {
             while members[0].calls().is_empty() {
                 tokio::task::yield_now().await;

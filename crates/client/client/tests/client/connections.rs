@@ -114,7 +114,10 @@ async fn many_small_answers_that_wait_to_be_read_do_not_end_the_connection() {
 async fn connecting() -> (Client, TcpListener) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
-    let client = Client::new(Options::new([address.to_string()])).expect("it is an endpoint");
+    // The server of these tests does not answer pings.
+    let keep_alive_every = Duration::from_secs(3600);
+    let options = Options { keep_alive_every, ..Options::new([address.to_string()]) };
+    let client = Client::new(options).expect("it is an endpoint");
     (client.with_timeout(Some(PATIENCE)), listener)
 }
 

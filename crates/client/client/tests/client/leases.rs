@@ -106,10 +106,12 @@ async fn a_dropped_keeper_renews_no_more() {
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
         renew(&mut member.keep_alive_stream().await, TTL).await;
     });
+    let mut keeper = keeper.unwrap();
     skip(RENEWAL).await;
     let mut peer = member.keep_alive_stream().await;
     renew(&mut peer, TTL).await;
-    drop(keeper.unwrap());
+    soon(keeper.renewed()).await.unwrap();
+    drop(keeper);
     skip(RENEWAL).await;
     // The client ends the stream normally or resets it.
     let end = soon(peer.requests.message()).await;

@@ -5,7 +5,7 @@ use state::{Command, Outcome, Refusal};
 use tokio::task::yield_now;
 use units::NodeId;
 
-use crate::world::{World, local, put, read, within, write};
+use crate::world::{World, local, put, read, until_idle, within, write};
 
 const NO_SPACE: Error = Error::Refused(Refusal::NoSpace);
 
@@ -136,6 +136,7 @@ async fn an_engine_that_finds_no_room_is_not_given_more() {
     let one = world.leader().await;
     write(world.member(one), "a", "1").await;
     // With nothing left to sync, the member can notice the full disk only after the next write.
+    until_idle(world.member(one)).await;
     within("a sync", async {
         while world.seats[&one].engine.unsynced() > 0 {
             yield_now().await;

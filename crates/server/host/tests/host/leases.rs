@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use host::{Cause, Error, Handle, Inline, Keys};
 use node::LAG_MAX;
-use state::{Command, Level, Outcome, Published, TABLES};
-use tokio::task::{JoinSet, yield_now};
+use state::{Command, Outcome, Published, TABLES};
+use tokio::task::JoinSet;
 use units::{LeaseId, NodeId};
 
-use crate::world::{World, put, put_with, until, value_in, within};
+use crate::world::{World, put, put_with, until, until_idle, until_status, value_in, within};
 
 const LEASE: LeaseId = LeaseId(77);
 
@@ -144,32 +144,10 @@ fn puts(member: &Handle, count: u64) -> JoinSet<Result<Outcome, Error>> {
     (0..count).map(put).collect()
 }
 
-/// Waits until the member has made its own proposals, and consensus knows that all entries are
-/// applied. It learns this only after their clients have been answered.
-async fn until_idle(member: &Handle) {
-    within("its name", member.ready()).await.expect("the member runs");
-    until(member, "the level", |seen| seen.level == Level::NEWEST).await;
-    until_status(member, "all entries to be applied", |commit, applied| applied == commit).await;
-}
-
 /// Waits until this many committed entries are not applied.
 async fn until_behind(member: &Handle, entries: u64) {
     let is_behind = |commit, applied| commit >= applied + entries;
     until_status(member, "entries to be committed", is_behind).await;
-}
-
-/// Waits until the commit index and the applied index fulfil a condition.
-async fn until_status(member: &Handle, what: &str, holds: impl Fn(u64, u64) -> bool) {
-    within(what, async {
-        loop {
-            let status = member.status().await.expect("the member runs").consensus;
-            if holds(status.commit.0, status.applied.0) {
-                return;
-            }
-            yield_now().await;
-        }
-    })
-    .await;
 }
 
 /// Revokes the lease while so many entries wait to be applied that a put is refused.

@@ -12,7 +12,7 @@ use host::{Config, Error, Handle, Inbox, Parts, Space, found, start};
 use raft::Raft;
 use raftlog::Identity;
 use raftlog::memory::Disk;
-use state::{Command, Member, Outcome, Published};
+use state::{Command, Level, Member, Outcome, Published};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
 use tokio::time::timeout;
@@ -275,6 +275,28 @@ pub(crate) fn member(id: NodeId) -> Member {
 pub(crate) async fn until(handle: &Handle, what: &str, seen: impl Fn(&Published) -> bool) {
     let mut published = handle.watch_published();
     drop(within(what, published.wait_for(|published| seen(published))).await);
+}
+
+/// Waits until the member has made its own proposals, and consensus knows that all entries are
+/// applied. It learns this only after their clients have been answered.
+pub(crate) async fn until_idle(member: &Handle) {
+    within("its name", member.ready()).await.expect("the member runs");
+    until(member, "the level", |seen| seen.level == Level::NEWEST).await;
+    until_status(member, "all entries to be applied", |commit, applied| applied == commit).await;
+}
+
+/// Waits until the commit index and the applied index fulfil a condition.
+pub(crate) async fn until_status(member: &Handle, what: &str, holds: impl Fn(u64, u64) -> bool) {
+    within(what, async {
+        loop {
+            let status = member.status().await.expect("the member runs").consensus;
+            if holds(status.commit.0, status.applied.0) {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
 }
 
 /// The command that puts a value.
