@@ -15,6 +15,9 @@ const TABLE: Table = Table { id: 4, name: "full-disks" };
 const DISK: &CStr = c"size=48m";
 /// The least size of a file.
 const BLOCK_BYTES: usize = 4096;
+/// So few records fit into one memtable. More would start a flush in the background, and that could
+/// free space after the disk was filled.
+const FEW: u32 = 300;
 
 /// A small file system in memory.
 pub struct Disk(TempDir);
@@ -114,16 +117,16 @@ pub fn a_write_without_room_ends_the_engine(open: Open<'_>) {
 pub fn a_replacement_without_room_leaves_the_old_content(open: Open<'_>) {
     let Some(disk) = Disk::mount() else { return };
     let engine = disk.open(open);
-    put(&*engine, 0..3000);
+    put(&*engine, 0..FEW);
     engine.sync().expect("there is room");
     disk.fill();
     let replaced = engine.replace(&mut Many { next: 0, count: 30_000 });
     assert!(matches!(replaced, Err(Fault::Full { .. })), "{replaced:?}");
-    check(&*engine, 3000);
+    check(&*engine, FEW);
     disk.make_room();
-    engine.replace(&mut Many { next: 0, count: 500 }).expect("there is room");
-    check(&*engine, 500);
-    assert_eq!(engine.view().get(TABLE, &600_u32.to_be_bytes()), Ok(None));
+    engine.replace(&mut Many { next: 0, count: 100 }).expect("there is room");
+    check(&*engine, 100);
+    assert_eq!(engine.view().get(TABLE, &200_u32.to_be_bytes()), Ok(None));
 }
 
 /// A defragmentation needs room for the remaining records. Without it, nothing changes, and a later
@@ -131,21 +134,21 @@ pub fn a_replacement_without_room_leaves_the_old_content(open: Open<'_>) {
 pub fn a_defragmentation_without_room_changes_nothing(open: Open<'_>) {
     let Some(disk) = Disk::mount() else { return };
     let engine = disk.open(open);
-    put(&*engine, 0..3001);
+    put(&*engine, 0..FEW + 1);
     engine.sync().expect("there is room");
     let mut batch = Batch::new();
-    batch.delete(TABLE, 3000_u32.to_be_bytes().to_vec());
+    batch.delete(TABLE, FEW.to_be_bytes().to_vec());
     engine.write(batch).expect("it is written");
     disk.fill();
     let defragmented = engine.defragment();
     assert!(matches!(defragmented, Err(Fault::Full { .. })), "{defragmented:?}");
-    check(&*engine, 3000);
+    check(&*engine, FEW);
     disk.make_room();
     engine.defragment().expect("there is room");
-    put(&*engine, 3000..3100);
+    put(&*engine, FEW..FEW + 100);
     engine.sync().expect("the engine still accepts writes");
     drop(engine);
-    check(&*disk.open(open), 3100);
+    check(&*disk.open(open), FEW + 100);
 }
 
 /// A source of records of a thousand bytes.
