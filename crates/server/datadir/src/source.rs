@@ -148,7 +148,8 @@ fn failed(doing: &str, path: &Path, error: &io::Error) -> Error {
     }
 }
 
-/// Takes a shared lock of each kind. Returns `false` if another process holds an exclusive lock.
+/// Takes both kinds of shared locks, because engines use `flock`, but logs in etcd's format lock
+/// the file description. Returns `false` if another process holds an exclusive lock.
 fn lock(file: &Lockable) -> io::Result<bool> {
     match file.try_lock_shared().and_then(|()| file.try_lock_description(Access::Shared)) {
         Ok(()) => Ok(true),

@@ -22,8 +22,8 @@ use crate::{Cause, Error};
 /// voting.
 const CLIENT_WORK_MAX: usize = 16_384;
 
-/// The pause between two checks whether the state machine has reported to the node. The report
-/// follows its answers closely, so this is the timer's shortest time.
+/// The pause between two checks whether the state machine has reported to the node. It is the
+/// shortest time of Tokio's timer, because the report usually follows at once.
 const REPORT_PAUSE: Duration = Duration::from_millis(1);
 
 /// With more requests in flight, the node's thread is woken once for those that arrive together.
@@ -164,7 +164,7 @@ impl Shared {
         let event = Event::ProposeChange { ticket, change };
         let outcome = self.outcome(ticket, event, Instant::now()).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
-            // The outcome is final, so it is returned after a timeout too.
+            // The change is decided, so its outcome is returned even if this wait times out.
             let _is_final = timeout(self.request_timeout(), self.applied_is_reported()).await;
         }
         match outcome? {

@@ -20,9 +20,9 @@ pub enum Access {
 }
 
 impl Lockable {
-    /// Takes a lock of the open file description, as etcd does for its log. These locks and those
-    /// of [`File::try_lock`] do not exclude each other. A system that lacks the former gets the
-    /// latter.
+    /// Takes a lock of the open file description, as etcd does for its log. Such a lock does not
+    /// conflict with one of [`File::try_lock`]. If the system has no such locks, this function uses
+    /// `flock` instead.
     ///
     /// # Errors
     ///

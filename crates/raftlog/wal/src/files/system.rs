@@ -116,6 +116,7 @@ fn is_allocated(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<boo
 }
 
 impl File for Open {
+    /// Takes the same kind of lock as etcd, so that the two programs cannot open one log together.
     fn lock(&self) -> io::Result<bool> {
         match self.file.try_lock_description(Access::Exclusive) {
             Ok(()) => Ok(true),

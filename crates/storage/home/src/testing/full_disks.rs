@@ -15,8 +15,8 @@ const TABLE: Table = Table { id: 4, name: "full-disks" };
 const DISK: &CStr = c"size=48m";
 /// The least size of a file.
 const BLOCK_BYTES: usize = 4096;
-/// So few records fit into one memtable. More would start a flush in the background, and that could
-/// free space after the disk was filled.
+/// A number of records that fits into one memtable. More would start a flush in the background,
+/// which could free space after the disk was filled.
 const FEW: u32 = 300;
 
 /// A small file system in memory.
