@@ -1,6 +1,7 @@
 //! Saves backups with `etcdctl backup`, and starts members from them.
 
 mod files;
+mod history;
 mod s3;
 
 use std::fs;
@@ -135,13 +136,18 @@ impl Site {
 
     /// Replaces the data of the only member with a snapshot. The cluster keeps its ID.
     fn restart_from(&mut self, file: &str) {
+        self.restart_as(file, &self.cluster.members[0].peer_url.clone());
+    }
+
+    /// As [`Self::restart_from`]. The peer URL determines the ID of the cluster.
+    fn restart_as(&mut self, file: &str, peer_url: &str) {
         let mut restore = self.program(self.etcdutl.clone());
         let member = &mut self.cluster.members[0];
         member.kill();
         member.wipe();
         restore.args(["snapshot", "restore", file, "--initial-cluster-token=integration"]);
-        restore.args(["--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url]);
-        restore.arg(format!("--initial-cluster={}={}", member.name, member.peer_url));
+        restore.args(["--name", &member.name, "--initial-advertise-peer-urls", peer_url]);
+        restore.arg(format!("--initial-cluster={}={peer_url}", member.name));
         let output = restore.arg("--data-dir").arg(&member.data_dir).output().expect("runs");
         assert!(output.status.success(), "{output:?}");
         member.start();

@@ -27,9 +27,9 @@ pub(crate) static SAVE_FLAGS: [Flag; 5] = [
         .default("24h"),
     KEEP,
     KEEP_FOR,
-    Flag::new("new-cluster", Kind::Bool, "accept a cluster that was restored or replaced"),
+    NEW_CLUSTER,
 ];
-pub(crate) static PRUNE_FLAGS: [Flag; 2] = [KEEP, KEEP_FOR];
+pub(crate) static PRUNE_FLAGS: [Flag; 3] = [KEEP, KEEP_FOR, NEW_CLUSTER];
 pub(crate) static RESTORE_FLAGS: [Flag; 4] = [
     Flag::new("lease-ttl", Kind::Int, "TTL in seconds for leases whose own TTL is unknown")
         .default("60"),
@@ -41,6 +41,8 @@ pub(crate) static VERIFY_FLAGS: [Flag; 3] = [NUMBER, REVISION, TIME];
 
 const KEEP: Flag = Flag::new("keep", Kind::Int, "keep this many full backups with their changes");
 const KEEP_FOR: Flag = Flag::new("keep-for", Kind::Duration, "keep the backups of this period");
+const NEW_CLUSTER: Flag =
+    Flag::new("new-cluster", Kind::Bool, "accept a cluster that was restored or replaced");
 const NUMBER: Flag = Flag::new("number", Kind::Int, "use the backup with this number");
 const REVISION: Flag = Flag::new("rev", Kind::Int, "use exactly this revision");
 const TIME: Flag = Flag::new("time", Kind::String, "use the last backup up to this RFC 3339 time");
@@ -55,7 +57,10 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     let options = SaveOptions { full_every, allow_new_cluster: flags.bool("new-cluster") };
     let (client, mut progress) = (call.client()?, Progress::new());
     let saved = run(call, backup::save(&client, &store, options, move |at| progress.show(at)))?;
-    show(call, format!("Saved {}", describe(&saved)), saved.to_json())?;
+    show(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
+    if let Some(why) = saved.uncompared {
+        eprintln!("Warning: it is unknown whether this backup continues the earlier ones: {why}");
+    }
     retention.map_or(Ok(()), |retention| apply_retention(call, &store, retention))
 }
 
@@ -115,7 +120,13 @@ pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
 }
 
 fn apply_retention(call: &Call, store: &Store, retention: Retention) -> Result<(), Failure> {
-    let deleted = run(call, backup::prune(store, retention))?;
+    let backup::Pruned { deleted, held, .. } = run(call, backup::prune(store, retention))?;
+    if held > 0 {
+        eprintln!(
+            "Warning: backups that are kept because a later one could not be compared with them: \
+             {held}; if the cluster has not lost data, pass --new-cluster to delete them"
+        );
+    }
     show(call, format!("Deleted backups: {deleted}"), json!({"deleted": deleted}).to_string())
 }
 
@@ -182,7 +193,8 @@ fn retention(call: &Call) -> Result<Option<Retention>, Failure> {
         return Err(Failure::arguments("--keep-for must be positive"));
     }
     let is_wanted = chains.is_some() || !period.is_zero();
-    Ok(is_wanted.then_some(Retention { chains: chains.unwrap_or(1), period }))
+    let allow_new_cluster = call.flags.bool("new-cluster");
+    Ok(is_wanted.then_some(Retention { chains: chains.unwrap_or(1), period, allow_new_cluster }))
 }
 
 fn moment(call: &Call) -> Result<Moment, Failure> {

@@ -34,6 +34,19 @@ pub struct Retention {
     pub chains: u64,
     /// Every time within this period before the present remains restorable.
     pub period: Duration,
+    /// Whether to delete backups even if it is unknown whether the later ones continue them.
+    pub allow_new_cluster: bool,
+}
+
+/// The result of [`prune`].
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Pruned {
+    /// The number of deleted backups.
+    pub deleted: usize,
+    /// The number of backups that are kept only because a later one could not be compared with
+    /// them.
+    pub held: usize,
 }
 
 /// The manifests of all backups, oldest first. A damaged one does not hide the others.
@@ -42,12 +55,19 @@ pub async fn list(store: &Store) -> Result<Vec<Result<Manifest, Error>>, Error> 
     Ok(catalog.each(catalog.numbers.iter().copied()).collect().await)
 }
 
-/// Deletes the chains that are not to be kept. Returns the number of deleted backups.
-pub async fn prune(store: &Store, retention: Retention) -> Result<usize, Error> {
-    let catalog = Catalog::read(store).await?;
+/// Deletes the chains that are not to be kept.
+pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error> {
+    let mut catalog = Catalog::read(store).await?;
+    if retention.allow_new_cluster {
+        while let Some(number) = catalog.holds.pop_first() {
+            store.delete(&hold_name(number)).await?;
+        }
+    }
     let (mut kept_from, mut chains, mut newest) = (u64::MAX, 0, 0);
     loop {
-        let Some(last) = catalog.numbers.range(..kept_from).next_back() else { return Ok(0) };
+        let Some(last) = catalog.numbers.range(..kept_from).next_back() else {
+            return Ok(Pruned::default());
+        };
         let last = catalog.manifest(*last).await?;
         kept_from = last.chain.first;
         // A chain that cannot be restored must not displace one that can.
@@ -58,7 +78,12 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<usize, Error> 
             }
         }
     }
-    if catalog.numbers.range(..kept_from).next().is_some() {
+    let expired = catalog.holds.last().map_or(0, |hold| kept_from.min(*hold))..kept_from;
+    let pruned = Pruned {
+        deleted: catalog.numbers.range(expired.clone()).count(),
+        held: catalog.numbers.range(..expired.start).count(),
+    };
+    if pruned.deleted > 0 {
         // Only the content of the files shows that a backup remains that can be restored.
         for backup in catalog.chain(Moment::Number(newest)).await? {
             store
@@ -68,13 +93,13 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<usize, Error> 
         }
     }
     // In this order, all backups that remain after an interruption can be restored.
-    for number in catalog.numbers.range(..kept_from).rev() {
+    for number in catalog.numbers.range(expired.clone()).rev() {
         store.delete(&manifest_name(*number)).await?;
     }
-    for name in catalog.files.range(..kept_from).flat_map(|(_, names)| names) {
+    for name in catalog.files.range(expired).flat_map(|(_, names)| names) {
         store.delete(name).await?;
     }
-    Ok(catalog.numbers.range(..kept_from).count())
+    Ok(pruned)
 }
 
 /// The names in a store at one time. Names that this crate does not create are left out.
@@ -84,16 +109,21 @@ pub(crate) struct Catalog<'a> {
     numbers: BTreeSet<u64>,
     /// The data files. Interrupted and concurrent attempts at a backup each have their own.
     files: BTreeMap<u64, Vec<String>>,
+    /// The backups that could not be compared with the one before. All earlier ones are kept.
+    holds: BTreeSet<u64>,
 }
 
 impl<'a> Catalog<'a> {
     pub(crate) async fn read(store: &'a Store) -> Result<Self, Error> {
-        let mut catalog = Self { store, numbers: BTreeSet::new(), files: BTreeMap::new() };
+        let (numbers, files, holds) = Default::default();
+        let mut catalog = Self { store, numbers, files, holds };
         for name in store.names().await? {
             if let Some(number) = number_of_data(&name) {
                 catalog.files.entry(number).or_default().push(name);
             } else if let Some((number, ".json")) = split_number(&name) {
                 catalog.numbers.insert(number);
+            } else if let Some((number, ".hold")) = split_number(&name) {
+                catalog.holds.insert(number);
             }
         }
         Ok(catalog)
@@ -107,14 +137,18 @@ impl<'a> Catalog<'a> {
         self.files.get(&number).map_or(&[], Vec::as_slice)
     }
 
+    pub(crate) fn is_held_at(&self, number: u64) -> bool {
+        self.holds.contains(&number)
+    }
+
     pub(crate) async fn newest(&self) -> Result<Option<Manifest>, Error> {
         self.each(self.numbers.last().copied()).try_next().await
     }
 
     /// Whether all files exist that are needed to restore `last`.
     pub(crate) fn is_complete(&self, last: &Manifest) -> bool {
-        (last.chain.first..=last.number)
-            .all(|number| self.numbers.contains(&number) && self.files.contains_key(&number))
+        let exists = |number| self.numbers.contains(&number) && self.files.contains_key(&number);
+        (last.chain.first..last.number).all(exists) && self.files(last.number).contains(&last.file)
     }
 
     /// The backups that are needed to restore a moment. The first one is full.
@@ -209,6 +243,10 @@ pub(crate) fn age(time: Timestamp) -> Duration {
 
 pub(crate) fn manifest_name(number: u64) -> String {
     format!("backup-{number:010}.json")
+}
+
+pub(crate) fn hold_name(number: u64) -> String {
+    format!("backup-{number:010}.hold")
 }
 
 pub(crate) fn new_data_name(number: u64, kind: Kind) -> String {

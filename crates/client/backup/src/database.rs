@@ -136,3 +136,41 @@ async fn hash(path: &Path, length: u64) -> io::Result<[u8; digest::BYTES]> {
     }
     Ok(hasher.finish())
 }
+
+#[cfg(test)]
+pub(crate) mod samples {
+    //! Small databases for tests. Each record has its own revision.
+
+    use proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    pub(crate) fn put(key: &'static str, created: i64, changed: i64, version: i64) -> KeyValue {
+        let (create_revision, mod_revision) = (created, changed);
+        KeyValue { key: key.into(), create_revision, mod_revision, version, ..KeyValue::default() }
+    }
+
+    pub(crate) fn leased(key: &'static str, revision: i64, lease: i64) -> KeyValue {
+        KeyValue { lease, ..put(key, revision, revision, 1) }
+    }
+
+    pub(crate) fn deletion(key: &'static str, revision: i64) -> KeyValue {
+        put(key, 0, revision, 0)
+    }
+
+    pub(crate) async fn database(records: &[KeyValue], leases: &[i64]) -> Input {
+        let file = PendingFile::temporary().expect("created");
+        let mut output = Output::new(&file).expect("written");
+        output.bucket(KEY).expect("written");
+        for record in records {
+            let mut key = revision_key(record.mod_revision, 0);
+            key.extend((record.version == 0).then_some(TOMBSTONE));
+            output.put(&key, &record.encode_to_vec()).await.expect("written");
+        }
+        output.bucket(LEASE).expect("written");
+        let lease = |&id: &i64| (id.cast_unsigned(), Lease { id, ttl: 100, remaining_ttl: 0 });
+        output.put_leases(&leases.iter().map(lease).collect()).await.expect("written");
+        output.finish().await.expect("written");
+        Input::open(file.path(), "sample".to_owned()).expect("opened")
+    }
+}

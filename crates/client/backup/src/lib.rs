@@ -19,6 +19,8 @@
 //! - A chain contains every revision after its snapshot, and has the same users and roles
 //!   throughout. If a backup cannot extend the chain in this way, it begins a new one.
 //! - Data is compared with the SHA-256 in its manifest before it is used.
+//! - Retention deletes a backup only if the later ones are known to continue its history, or if the
+//!   caller accepts a new cluster.
 //!
 //! # What it does not know
 //!
@@ -26,12 +28,13 @@
 //!
 //! # Where to start
 //!
-//! `manifest.rs`, then `save.rs` and `restore.rs`. The tests are in
+//! `manifest.rs`, then `save.rs` and `restore.rs`. Most tests are in
 //! `integration/tests/blackbox/backup.rs`, because they need members.
 
 mod catalog;
 mod database;
 mod error;
+mod history;
 mod manifest;
 mod pending;
 mod restore;
@@ -41,12 +44,12 @@ mod source;
 mod store;
 mod verify;
 
-pub use catalog::{Moment, Retention, list, prune};
+pub use catalog::{Moment, Pruned, Retention, list, prune};
 pub use error::Error;
 pub use manifest::{Kind, Manifest};
 pub use pending::PendingFile;
 pub use restore::{Restored, restore};
 pub use s3::S3Options;
-pub use save::{SaveOptions, save};
+pub use save::{SaveOptions, Saved, save};
 pub use store::Store;
 pub use verify::{Verified, verify};

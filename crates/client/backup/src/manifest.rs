@@ -58,7 +58,8 @@ pub enum Kind {
     AuthChanged,
     /// The server does not report whether users or roles have changed.
     AuthUnknown,
-    /// The revision of the previous backup was compacted.
+    /// A compaction had removed the changes since the previous backup, or the proof that they
+    /// continue it.
     Compacted,
     /// The cluster does not continue the history of the previous backup.
     NewHistory,
@@ -86,7 +87,7 @@ pub(crate) struct Origin {
     pub(crate) auth: Option<(bool, u64)>,
 }
 
-/// The key that was changed last, and the digest of its record at the revision of the backup. A
+/// A key that was written recently, and the digest of its record at the revision of the backup. A
 /// cluster with another record has another history.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Sample {

@@ -1,13 +1,14 @@
 //! Merges a chain of backups into one snapshot file.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::mem;
 use std::path::Path;
 
 use bytes::Bytes;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
+use tokio::task::coop::consume_budget;
 
 use crate::catalog::{Catalog, Moment};
 use crate::database::{
@@ -74,7 +75,7 @@ pub(crate) async fn merge(
         output.bucket(&bucket)?;
         let replacement = match &bucket[..] {
             KEY => {
-                history.copy(&snapshot, &mut output, revision).await?;
+                history.copy_snapshot(&snapshot, &mut output, revision).await?;
                 for changes in &chain[1..] {
                     history.copy(&store.open(changes).await?, &mut output, revision).await?;
                 }
@@ -133,6 +134,35 @@ impl History {
         Ok(())
     }
 
+    /// Copies the first file of a chain, which has the keys and the leases of one moment. If the
+    /// newest version of a key names a lease that this file lacks, the cluster lacked it too. Such
+    /// a key never expires, and must not get a lease.
+    async fn copy_snapshot(
+        &mut self,
+        snapshot: &Input,
+        to: &mut Output<'_>,
+        last: i64,
+    ) -> Result<(), Error> {
+        self.copy(snapshot, to, last).await?;
+        let mut orphans: HashMap<_, _> = (self.leased.iter())
+            .filter(|(_, id)| !self.leases.contains_key(&id.cast_unsigned()))
+            .map(|(key, id)| (&key[..], *id))
+            .collect();
+        for record in snapshot.reader.records(KEY)? {
+            consume_budget().await;
+            if orphans.is_empty() {
+                break;
+            }
+            let record = record?;
+            if snapshot.revision(&record.0)? > last {
+                orphans.remove(&snapshot.decode::<KeyValue>(record)?.key[..]);
+            }
+        }
+        let absent: HashSet<i64> = orphans.into_values().collect();
+        self.leased.retain(|_, id| !absent.contains(id));
+        Ok(())
+    }
+
     /// Adds the leases that ended between the restored revision and its backup, because their keys
     /// would otherwise never expire. Returns how many of them got `ttl` in place of their own.
     fn add_missing_leases(&mut self, ttl: i64) -> usize {
@@ -145,5 +175,33 @@ impl History {
             }
         }
         unknown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    //! Which leases a restored database gets.
+
+    use super::*;
+    use crate::database::samples::{database, deletion, leased};
+
+    #[tokio::test]
+    async fn a_key_whose_lease_does_not_exist_gets_none() {
+        let (absent, living, revoked) = (7, 8, 9);
+        let records = [
+            leased("orphan", 2, absent),
+            leased("living", 3, living),
+            leased("revoked", 4, revoked),
+            deletion("revoked", 5),
+        ];
+        let snapshot = database(&records, &[living]).await;
+        for (revision, expected) in [(5, vec![living]), (4, vec![living, revoked])] {
+            let file = PendingFile::temporary().expect("created");
+            let (mut output, mut history) = (Output::new(&file).expect("new"), History::default());
+            output.bucket(KEY).expect("written");
+            history.copy_snapshot(&snapshot, &mut output, revision).await.expect("copied");
+            assert_eq!(history.add_missing_leases(60), expected.len() - 1);
+            assert_eq!(Vec::from_iter(history.leases.values().map(|lease| lease.id)), expected);
+        }
     }
 }

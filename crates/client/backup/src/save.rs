@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use client::{Client, Download};
 
-use crate::catalog::{Catalog, age, manifest_name, new_data_name};
-use crate::database;
+use crate::catalog::{Catalog, age, hold_name, manifest_name, new_data_name};
+use crate::database::{self, Input};
 use crate::error::Error;
+use crate::history::{self, Continuity};
 use crate::manifest::{Chain, Kind, Manifest};
 use crate::pending::PendingFile;
 use crate::source::{Contents, Source};
@@ -25,6 +26,17 @@ pub struct SaveOptions {
     pub allow_new_cluster: bool,
 }
 
+/// The result of [`save`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Saved {
+    /// The new backup.
+    pub backup: Manifest,
+    /// Why it is unknown whether this backup continues the one before it. Retention then keeps all
+    /// earlier backups.
+    pub uncompared: Option<Error>,
+}
+
 /// Makes one backup. It contains all writes that were acknowledged before the call. Calls
 /// `progress` while it receives a snapshot.
 pub async fn save(
@@ -32,23 +44,16 @@ pub async fn save(
     store: &Store,
     options: SaveOptions,
     progress: impl FnMut(&Download),
-) -> Result<Manifest, Error> {
+) -> Result<Saved, Error> {
     let data = store.stage()?;
     let catalog = Catalog::read(store).await?;
     let source = Source::choose(cluster).await?;
-    let mut kind = Kind::First;
+    let (mut kind, mut unproven) = (Kind::First, None);
     if let Some(previous) = catalog.newest().await? {
-        kind = next_kind(&source, &catalog, &previous, options).await?;
-        // A cluster that has lost its data keeps its ID. Its backups must not displace the good
-        // ones.
-        if kind == Kind::NewHistory && !options.allow_new_cluster {
-            let (stored, current) = (&previous.origin.cluster_id, &source.origin.cluster_id);
-            return Err(Error(format!(
-                "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the \
-                 endpoint does not continue them; if it was restored or replaced on purpose, \
-                 pass --new-cluster",
-                store.describe("")
-            )));
+        match source.continuity(&previous).await? {
+            Continuity::Continues => kind = next_kind(&source, &catalog, &previous, options),
+            Continuity::Differs => kind = new_history(store, &source, &previous, options)?,
+            Continuity::Unknown => (kind, unproven) = (Kind::Compacted, Some(previous.clone())),
         }
         if kind == Kind::Changes {
             if let Some(contents) = source.changes(&data, &previous).await? {
@@ -58,26 +63,59 @@ pub async fn save(
                     previous_sha256: Some(previous.sha256),
                     ..previous.chain
                 };
-                return commit(store, backup, data).await;
+                return commit(store, Saved { backup, uncompared: None }, data).await;
             }
             data.clear()?;
             kind = Kind::Compacted;
         }
     }
     let contents = source.snapshot(&data, progress).await?;
-    commit(store, describe(catalog.next_number(), kind, source, contents, &data)?, data).await
+    let mut uncompared = None;
+    if let Some(previous) = unproven {
+        let snapshot = Input::open(data.path(), "the member's snapshot".to_owned())?;
+        match history::compare(&snapshot, store, &catalog, &previous).await {
+            Ok(Continuity::Continues) => {}
+            Ok(Continuity::Differs) => kind = new_history(store, &source, &previous, options)?,
+            Ok(Continuity::Unknown) => {
+                let number = previous.number;
+                uncompared = Some(Error(format!("no key of backup {number} is unchanged")));
+            }
+            // A damaged backup must not prevent a new one.
+            Err(error) => uncompared = Some(error),
+        }
+    }
+    let backup = describe(catalog.next_number(), kind, source, contents, &data)?;
+    let uncompared = uncompared.filter(|_| !options.allow_new_cluster);
+    commit(store, Saved { backup, uncompared }, data).await
 }
 
-async fn next_kind(
+/// The backups of a cluster that has lost its data must not displace the good ones.
+fn new_history(
+    store: &Store,
+    source: &Source,
+    previous: &Manifest,
+    options: SaveOptions,
+) -> Result<Kind, Error> {
+    if options.allow_new_cluster {
+        return Ok(Kind::NewHistory);
+    }
+    let (stored, current) = (&previous.origin.cluster_id, &source.origin.cluster_id);
+    Err(Error(format!(
+        "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the endpoint \
+         does not continue them; if it was restored or replaced on purpose, pass --new-cluster",
+        store.describe("")
+    )))
+}
+
+/// The kind of a backup that continues the history of `previous`.
+fn next_kind(
     source: &Source,
     catalog: &Catalog<'_>,
     previous: &Manifest,
     options: SaveOptions,
-) -> Result<Kind, Error> {
+) -> Kind {
     let chain = &previous.chain;
-    Ok(if let Some(kind) = source.discontinuity(previous).await? {
-        kind
-    } else if !catalog.is_complete(previous) {
+    if !catalog.is_complete(previous) {
         Kind::ChainIncomplete
     } else if source.origin.auth.is_none() {
         Kind::AuthUnknown
@@ -89,7 +127,7 @@ async fn next_kind(
         Kind::ChainTooLarge
     } else {
         Kind::Changes
-    })
+    }
 }
 
 /// The manifest of a data file, as the beginning of a chain.
@@ -126,8 +164,9 @@ fn describe(
     })
 }
 
-async fn commit(store: &Store, backup: Manifest, data: PendingFile) -> Result<Manifest, Error> {
-    store.put(&backup, data).await?;
+async fn commit(store: &Store, saved: Saved, data: PendingFile) -> Result<Saved, Error> {
+    let backup = &saved.backup;
+    store.put(backup, data).await?;
     // Creating the manifest does not detect every concurrent backup: retention may have freed its
     // name again, and some S3 servers ignore conditions.
     let catalog = Catalog::read(store).await?;
@@ -136,10 +175,13 @@ async fn commit(store: &Store, backup: Manifest, data: PendingFile) -> Result<Ma
         let place = store.describe("");
         return Err(Error(format!("another process has changed {place} meanwhile; try again")));
     }
+    if saved.uncompared.is_some() && !catalog.is_held_at(backup.number) {
+        store.create(&hold_name(backup.number), Vec::new()).await?;
+    }
     store.create(&manifest_name(backup.number), backup.encode()).await?;
     // Other attempts at this number cannot succeed any more.
     for abandoned in catalog.files(backup.number).iter().filter(|name| **name != backup.file) {
         store.delete(abandoned).await?;
     }
-    Ok(backup)
+    Ok(saved)
 }

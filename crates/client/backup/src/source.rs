@@ -1,7 +1,9 @@
 //! The member from which a backup is made, and all requests to it.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use client::{Client, Code, Download, Get, Keys, Reason, Watch};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
@@ -10,11 +12,13 @@ use proto::etcdserverpb::HashKvResponse;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
+use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
 use crate::database::{Input, KEY, LEASE, Leases, Output, TOMBSTONE, revision_key};
 use crate::error::Error;
-use crate::manifest::{Kind, Manifest, Origin, Sample, sha256};
+use crate::history::Continuity;
+use crate::manifest::{Manifest, Origin, Sample, sha256};
 use crate::pending::PendingFile;
 
 /// How long a watch may send nothing although the member has more changes. A watch has no timeout
@@ -22,6 +26,8 @@ use crate::pending::PendingFile;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Leases whose TTL is requested at once. More would compete with the cluster's clients.
 const LEASE_REQUESTS_MAX: usize = 32;
+/// The keys from which a sample is chosen. All of them are rarely deleted before a backup.
+const RECENT_KEYS_MAX: usize = 8;
 
 /// One member. All requests go to it, so that no answer is older than the one before.
 pub(crate) struct Source {
@@ -74,27 +80,38 @@ impl Source {
         Ok(Self { client, revision: header.revision, origin })
     }
 
-    /// The reason why the member's history cannot be appended to a backup, if there is one. The
-    /// cluster's ID does not decide this, because a restore with the same flags keeps the ID.
-    pub(crate) async fn discontinuity(&self, backup: &Manifest) -> Result<Option<Kind>, Error> {
+    /// Whether the member's history continues a backup. The cluster's ID does not decide this,
+    /// because a member that is restored or emptied keeps the ID if it has the same flags.
+    pub(crate) async fn continuity(&self, backup: &Manifest) -> Result<Continuity, Error> {
         if self.origin.cluster_id != backup.origin.cluster_id
             || self.origin.raft_index < backup.origin.raft_index
             || self.revision < backup.revision
         {
-            return Ok(Some(Kind::NewHistory));
+            return Ok(Continuity::Differs);
         }
         let Some(now) = unless_compacted(self.hash(backup.revision).await)? else {
-            return Ok(Some(Kind::Compacted));
+            return Ok(Continuity::Unknown);
         };
         // Hashes are comparable only if the same revisions are compacted.
         if let Some(hash) = backup.hash.filter(|_| now.compact_revision == backup.compact_revision)
         {
-            return Ok((hash != now.hash).then_some(Kind::NewHistory));
+            if hash == now.hash {
+                return Ok(Continuity::Continues);
+            }
+            if !self.may_be_of_compaction(&now).await? {
+                return Ok(Continuity::Differs);
+            }
         }
-        let Some(then) = &backup.sample else { return Ok(None) };
+        let Some(then) = &backup.sample else {
+            // Every history begins with revision 1, which has no keys.
+            let is_empty = backup.revision == 1;
+            return Ok(if is_empty { Continuity::Continues } else { Continuity::Unknown });
+        };
         Ok(match self.sample(Some(&then.key), backup.revision).await? {
-            Some(now) => (now != *then).then_some(Kind::NewHistory),
-            None => Some(Kind::Compacted),
+            Some(now) if now != *then => Continuity::Differs,
+            // A key that does not exist is missing in other histories too.
+            Some(now) if now.sha256 != sha256("") => Continuity::Continues,
+            _ => Continuity::Unknown,
         })
     }
 
@@ -110,23 +127,34 @@ impl Source {
         let input = Input::open(file.path(), "the member's snapshot".to_owned())?;
         let compacted = input.compact_revision()?;
         let oldest_revision = compacted.max(1);
-        let (mut revision, mut last_key) = (oldest_revision, None);
+        let (mut revision, mut recent) = (oldest_revision, RecentKeys::default());
         if let Some(last) = input.reader.last(KEY)? {
             revision = revision.max(input.revision(&last.0)?);
-            last_key = Some(input.decode::<KeyValue>(last)?.key);
+            recent.note(input.decode(last)?);
+        }
+        if recent.newest().is_none() {
+            for record in input.reader.records(KEY)? {
+                consume_budget().await;
+                recent.note(input.decode(record?)?);
+            }
         }
         // For its compacted revision, a member returns the hash from before the compaction. It
         // computes a new hash if it is asked for the newest revision.
         let asked = if revision == compacted { 0 } else { revision };
-        let hash = unless_compacted(self.hash(asked).await)?
+        let mut hash = unless_compacted(self.hash(asked).await)?
             .filter(|hash| hash.hash_revision == revision && hash.compact_revision >= compacted);
+        if let Some(answer) = &hash
+            && self.may_be_of_compaction(answer).await?
+        {
+            hash = None;
+        }
         Ok(Contents {
             time,
             oldest_revision,
             revision,
             compact_revision: hash.map_or(compacted, |hash| hash.compact_revision),
             hash: hash.map(|hash| hash.hash),
-            sample: self.sample(last_key.as_deref(), revision).await?,
+            sample: self.sample(recent.newest(), revision).await?,
         })
     }
 
@@ -143,15 +171,16 @@ impl Source {
         output.bucket(KEY)?;
         let mut sample = previous.sample.clone();
         if revision != previous.revision {
-            let Some(key) = self.copy_events(&mut output, previous.revision, revision).await?
+            let Some(recent) = self.copy_events(&mut output, previous.revision, revision).await?
             else {
                 return Ok(None);
             };
             // A watch can start at the compacted revision, but may miss some of its events.
-            if self.sample(Some(&key), previous.revision).await?.is_none() {
+            if self.is_compacted(previous.revision).await? {
                 return Ok(None);
             }
-            sample = self.sample(Some(&key), revision).await?;
+            let key = recent.newest().or(previous.sample.as_ref().map(|sample| &sample.key[..]));
+            sample = self.sample(key, revision).await?;
         }
         output.bucket(LEASE)?;
         output.put_leases(&leases).await?;
@@ -166,18 +195,18 @@ impl Source {
         }))
     }
 
-    /// Writes the revisions after `after` and up to `last` as etcd stores them. Returns the key of
-    /// the last event, or `None` if revisions are missing.
+    /// Writes the revisions after `after` and up to `last` as etcd stores them. Returns `None` if
+    /// revisions are missing.
     async fn copy_events(
         &self,
         output: &mut Output<'_>,
         after: i64,
         last: i64,
-    ) -> Result<Option<bytes::Bytes>, Error> {
+    ) -> Result<Option<RecentKeys>, Error> {
         let silent = |at| Error(format!("the member stopped sending changes after revision {at}"));
         let watch = self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after + 1));
         let mut fragments = timeout(SILENCE_MAX, watch).await.map_err(|_| silent(after))??;
-        let (mut revision, mut sub, mut last_key) = (after, 0, None);
+        let (mut revision, mut sub, mut recent) = (after, 0, RecentKeys::default());
         loop {
             let response = timeout(SILENCE_MAX, fragments.next()).await;
             let response = response.map_err(|_| silent(revision))?;
@@ -187,7 +216,7 @@ impl Source {
                 let mut record = event.kv.unwrap_or_default();
                 match record.mod_revision - revision {
                     0 => sub += 1,
-                    _ if revision == last => return Ok(last_key),
+                    _ if revision == last => return Ok(Some(recent)),
                     1 => (revision, sub) = (record.mod_revision, 0),
                     _ => return Ok(None),
                 }
@@ -197,11 +226,11 @@ impl Source {
                     record = KeyValue { key: record.key, ..KeyValue::default() };
                 }
                 output.put(&key, &record.encode_to_vec()).await?;
-                last_key = Some(record.key);
+                recent.note(record);
             }
             // The last revision may continue in the next fragment.
             if revision >= last && !response.fragment {
-                return Ok(last_key);
+                return Ok(Some(recent));
             }
         }
     }
@@ -223,13 +252,24 @@ impl Source {
 
     /// Returns `None` if there is no key, or if the revision is compacted.
     async fn sample(&self, key: Option<&[u8]>, revision: i64) -> Result<Option<Sample>, Error> {
-        // The record that `--bump-revision` adds to a snapshot has an empty key.
-        let Some(key) = key.filter(|key| !key.is_empty()) else { return Ok(None) };
+        let Some(key) = key else { return Ok(None) };
         let get = Get::new(Keys::one(key.to_vec())).revision(revision);
         Ok(unless_compacted(self.client.get(get).await)?.map(|answer| {
             let record = answer.kvs.first().map(Message::encode_to_vec).unwrap_or_default();
             Sample { key: key.to_vec(), sha256: sha256(record) }
         }))
+    }
+
+    async fn is_compacted(&self, revision: i64) -> Result<bool, Error> {
+        let get = Get::new("backup").revision(revision).count_only();
+        Ok(unless_compacted(self.client.get(get).await)?.is_none())
+    }
+
+    /// A compaction leaves a hash for its revision, and the member answers with it from then on.
+    /// That hash names the previous compaction, but can cover other versions than an ordinary one.
+    async fn may_be_of_compaction(&self, hash: &HashKvResponse) -> Result<bool, Error> {
+        let before = hash.hash_revision - 1;
+        Ok(before >= hash.compact_revision.max(1) && self.is_compacted(before).await?)
     }
 
     /// This request has no timeout, because the member reads its whole database.
@@ -241,6 +281,27 @@ impl Source {
             answer.hash_revision = if revision == 0 { newest } else { revision };
         }
         Ok(answer)
+    }
+}
+
+/// The keys that were written last and not deleted afterwards, the oldest first.
+#[derive(Default)]
+struct RecentKeys(VecDeque<Bytes>);
+
+impl RecentKeys {
+    fn note(&mut self, record: KeyValue) {
+        self.0.retain(|key| *key != record.key);
+        // A deletion has no version, and neither has the record that `--bump-revision` adds.
+        if record.version > 0 {
+            self.0.push_back(record.key);
+        }
+        if self.0.len() > RECENT_KEYS_MAX {
+            self.0.pop_front();
+        }
+    }
+
+    fn newest(&self) -> Option<&[u8]> {
+        self.0.back().map(|key| &key[..])
     }
 }
 

@@ -49,12 +49,15 @@ pub struct Verified {
 }
 
 /// Restores a backup with `etcdutl`, and starts `etcdd` on it. These programs are searched beside
-/// the running one, and then in `PATH`.
+/// the running one, and then in `PATH`. Without `etcdd`, the server is `etcd` beside `etcdutl`,
+/// as in the container image.
 ///
 /// The member runs without authentication. It listens only on Unix sockets in a temporary
 /// directory that other users cannot enter.
 pub async fn verify(store: &Store, moment: Moment) -> Result<Verified, Error> {
-    let (etcdutl, etcdd) = (find("etcdutl")?, find("etcdd")?);
+    let etcdutl = find("etcdutl")?;
+    let renamed = etcdutl.with_file_name("etcd");
+    let etcdd = find("etcdd").or_else(|why| renamed.is_file().then_some(renamed).ok_or(why))?;
     let directory = tempfile::Builder::new()
         .prefix("etcdctl-verify-")
         .permissions(Permissions::from_mode(0o700))

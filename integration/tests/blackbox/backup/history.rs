@@ -1,0 +1,141 @@
+//! Whether a cluster continues its backups: after a loss of data, a compaction and an upgrade.
+
+use super::*;
+
+impl Site {
+    /// Starts the only member again, with the same flags and an empty directory.
+    fn lose_data(&mut self) {
+        let member = &mut self.cluster.members[0];
+        member.kill();
+        member.wipe();
+        member.start();
+    }
+
+    /// Puts this many keys, each in its own revision.
+    fn fill(&self, prefix: &str, count: usize) {
+        let mut client = Client::with_timeout(self.cluster.endpoints(), PATIENCE);
+        for number in 0..count {
+            client.put(&format!("{prefix}{number}"), "v").expect("the key is written");
+        }
+    }
+}
+
+#[test]
+fn an_emptied_and_compacted_member_does_not_displace_its_backup() {
+    let Some(mut site) = Site::start() else { return };
+    site.fill("good", 10);
+    site.backup("save --keep=1");
+    site.lose_data();
+    site.fill("bad", 30);
+    site.compact();
+    site.refuses("save --keep=1", "pass --new-cluster");
+    assert_eq!(site.names("backups").len(), 2);
+    assert_eq!(site.backup("save --keep=1 --new-cluster")[0]["kind"], "new_history");
+    assert_eq!(site.numbers(), [2]);
+
+    site.run("put bad0 changed; del bad1");
+    site.compact();
+    assert_eq!(site.backup("save --keep=1")[0]["kind"], "compacted");
+    assert_eq!(site.numbers(), [3]);
+}
+
+#[test]
+fn backups_that_cannot_be_compared_are_not_pruned() {
+    let Some(mut site) = Site::start() else { return };
+    site.run("put good 1");
+    site.save("first");
+    site.lose_data();
+    site.run("put bad 1; del bad");
+    site.fill("bad", 10);
+    site.compact();
+    let output = site.command("save --keep=1").output().expect("etcdctl runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}");
+    assert!(said.contains("no key of backup 1 is unchanged") && said.contains("--new-cluster"));
+    assert_eq!(site.numbers(), [1, 2]);
+    site.backup("save --full --keep=1");
+    assert_eq!(site.numbers(), [1, 3]);
+    site.backup("prune --keep=1 --new-cluster");
+    assert_eq!((site.numbers(), site.names("backups").len()), (vec![3.into()], 2));
+
+    // A damaged backup cannot be compared either, and does not prevent a new one.
+    fs::write(site.path(&format!("backups/{}", site.names("backups")[0])), "").expect("written");
+    site.run("put a 1");
+    site.compact();
+    site.backup("save --keep=1");
+    assert_eq!(site.numbers(), [3, 4]);
+}
+
+#[test]
+fn a_deleted_key_does_not_prove_a_history() {
+    let Some(mut site) = Site::start() else { return };
+    site.run("put good 1; put brief 1; del brief");
+    site.save("first");
+    site.lose_data();
+    site.fill("bad", 10);
+    site.run("compaction --physical 2");
+    site.refuses("save", "pass --new-cluster");
+}
+
+#[test]
+fn a_compaction_at_the_revision_of_a_backup_is_no_new_history() {
+    for site in [Site::start(), Site::of_etcd(Tools::installed().etcd_3_7())].into_iter().flatten()
+    {
+        site.run("put a 1; put a 2; compaction --physical 3; del a");
+        site.save("first");
+        site.run("compaction --physical 4; put b 1");
+        assert_eq!(site.backup("save --keep=1")[1]["deleted"], 1);
+
+        site.run("put a 1; put a 2; compaction --physical 7; del a");
+        site.save("compacted");
+        site.run("compaction --physical 8; put c 1");
+        site.save("changes");
+        site.verify("");
+    }
+}
+
+/// The archive has a full and two incremental backups of a member with authentication. Release
+/// 93cde8e has written them.
+#[test]
+fn backups_of_an_earlier_release_are_restored_and_continued() {
+    let Some(mut site) = Site::start() else { return };
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/backup/93cde8e.tar.gz");
+    let mut tar = Command::new("tar");
+    assert!(tar.args(["-xzf", archive, "-C", &site.path("")]).status().expect("runs").success());
+    site.verify("--number=1");
+    assert_eq!(site.backup("restore restored")[0]["unknown_leases"], 0);
+    // The saved cluster had this peer URL. A single member does not connect to it.
+    site.restart_as("restored", "http://127.0.0.1:1");
+
+    assert_eq!(site.run("get a --user=reader:word --dial-timeout=30s"), "a\n2\n");
+    assert!(site.ctl.attempt(&["get", "c", "--user=reader:word"]).is_err());
+    site.ctl.flags = vec!["--user=root:secret".into(), "--dial-timeout=30s".into()];
+    assert_eq!(site.run("get a z"), "a\n2\nc\n1\nleased\n1\n");
+    assert_eq!(site.state(), [7, 5, 2_697_702_326_u32].map(Value::from));
+    let lease = site.run("lease timetolive --keys 462ca2b14efcdf11");
+    assert!(lease.contains("TTL(100000s)") && lease.contains("[leased]"), "{lease}");
+
+    // These requests advance the raft index to that of the saved cluster.
+    site.run(&format!("put d 1{}", "; del absent".repeat(32)));
+    site.ctl.flags.pop();
+    let saved = site.backup("save --full-every=1000000h").remove(0);
+    assert_eq!((&saved["number"], &saved["kind"]), (&4.into(), &"changes".into()));
+    site.verify("");
+}
+
+#[test]
+fn verify_finds_the_server_under_its_name_in_the_image() {
+    let Some(mut site) = Site::start() else { return };
+    site.save("first");
+    fs::create_dir(site.path("bin")).expect("created");
+    for (program, name) in [("etcdd", "etcd"), ("etcdutl", "etcdutl")] {
+        let link = site.path(&format!("bin/{name}"));
+        std::os::unix::fs::symlink(Server::under_test().beside(program), link).expect("linked");
+    }
+    // A program that is started through a link would search beside the link's target. `cp` writes
+    // the copy, because a file that this process has open for writing cannot be executed.
+    let mut copy = Command::new("cp");
+    assert!(copy.arg(&site.ctl.path).arg(site.path("bin")).status().expect("runs").success());
+    site.ctl.path = site.path("bin/etcdctl").into();
+    site.verify("");
+}
