@@ -25,6 +25,7 @@ mod gateway;
 mod inspect;
 mod lagging;
 mod limits;
+mod log_lines;
 mod membership;
 mod paths;
 mod patroni;

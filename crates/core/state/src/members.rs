@@ -121,7 +121,11 @@ impl Members {
     }
 
     /// Checks a change by etcd's rules. The result is the same on every member.
-    fn admit(&self, change: &MemberChange, learners_max: usize) -> Result<(), Refusal> {
+    ///
+    /// # Errors
+    ///
+    /// Why the state machine refuses the change.
+    pub fn admit(&self, change: &MemberChange, learners_max: usize) -> Result<(), Refusal> {
         let id = change.id();
         if self.removed.contains(&id) {
             return Err(Refusal::MemberNotFound);
@@ -240,10 +244,7 @@ pub fn foresee(
     entry: &Entry,
     learners_max: usize,
 ) -> Arc<Members> {
-    if entry.kind == EntryKind::ConfChange
-        && let Ok(change) = raftpb::ConfChange::decode(entry.data.clone())
-        && let Ok(change) = MemberChange::read(&change)
-    {
+    if let Some(change) = MemberChange::of_entry(entry) {
         let mut scratch = Group::new(&published.snapshot, Heads::new());
         let state = (&mut members, &mut Arc::default());
         _ = apply_change(change, state, scratch.tables_mut(), learners_max);
@@ -267,6 +268,13 @@ pub(crate) fn apply_attributes(
 }
 
 impl MemberChange {
+    /// The change in a log entry; `None` if the entry has no valid one.
+    #[must_use]
+    pub fn of_entry(entry: &Entry) -> Option<Self> {
+        let data = (entry.kind == EntryKind::ConfChange).then(|| entry.data.clone())?;
+        Self::read(&raftpb::ConfChange::decode(data).ok()?).ok()
+    }
+
     /// The id of the member that changes.
     #[must_use]
     pub fn id(&self) -> NodeId {

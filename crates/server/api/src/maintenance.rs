@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use go::{format_duration, format_size};
 use host::Defragmented;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
@@ -11,6 +12,7 @@ use proto::etcdserverpb::{
 };
 use state::{Command, Published, read};
 use tonic::Status;
+use tracing::{info, warn};
 use units::{NodeId, Revision};
 
 use crate::caller::Caller;
@@ -41,10 +43,7 @@ impl Service {
         // one.
         let published = self.handle.published();
         let status = self.handle.status().await.map_err(error::of_host)?.consensus;
-        let in_use = published.size();
-        // The engine's files may not contain the newest writes yet. Tools subtract the size in use
-        // from the size of the files, so the latter must not be smaller.
-        let size = self.handle.engine_stats().disk_bytes.max(in_use);
+        let (size, in_use) = self.sizes(&published);
         Ok(StatusResponse {
             header: Some(self.header()),
             version: VERSION.to_owned(),
@@ -72,12 +71,45 @@ impl Service {
         _: &Caller,
         _: DefragmentRequest,
     ) -> Result<DefragmentResponse, Status> {
-        match self.handle.defragment().await.map_err(error::of_host)? {
-            Defragmented::Done => Ok(DefragmentResponse::default()),
-            Defragmented::DiskFull => Err(Status::unknown(
+        info!("starting defragment");
+        let began = Instant::now();
+        let (former_size, former_in_use) = self.sizes(&self.handle.published());
+        info!(
+            "current-db-size-bytes" = former_size,
+            "current-db-size" = format_size(former_size),
+            "current-db-size-in-use-bytes" = former_in_use,
+            "current-db-size-in-use" = format_size(former_in_use),
+            "defragmenting"
+        );
+        match self.handle.defragment().await {
+            Ok(Defragmented::Done) => Ok(()),
+            Ok(Defragmented::DiskFull) => Err(Status::unknown(
                 "failed to defragment: the disk has no room for new copies of the engine's files",
             )),
+            Err(error) => Err(error::of_host(error)),
         }
+        .inspect_err(|status| warn!("error" = status.message(), "failed to defragment"))?;
+        let (size, in_use) = self.sizes(&self.handle.published());
+        info!(
+            "current-db-size-bytes-diff" = bytes(size) - bytes(former_size),
+            "current-db-size-bytes" = size,
+            "current-db-size" = format_size(size),
+            "current-db-size-in-use-bytes-diff" = bytes(in_use) - bytes(former_in_use),
+            "current-db-size-in-use-bytes" = in_use,
+            "current-db-size-in-use" = format_size(in_use),
+            "took" = format_duration(began.elapsed()),
+            "finished defragmenting directory"
+        );
+        info!("finished defragment");
+        Ok(DefragmentResponse::default())
+    }
+
+    /// The size of the engine's files, and the size in use.
+    fn sizes(&self, published: &Published) -> (u64, u64) {
+        let in_use = published.size();
+        // The engine's files may not contain the newest writes yet. Tools subtract the size in use
+        // from the size of the files, so the latter must not be smaller.
+        (self.handle.engine_stats().disk_bytes.max(in_use), in_use)
     }
 
     pub(crate) async fn hash(&self, _: &Caller, _: HashRequest) -> Result<HashResponse, Status> {

@@ -1,12 +1,48 @@
-//! The log lines of automatic compactions, in etcd's words.
+//! The log lines of compactions, in etcd's words.
 
 use std::time::{Duration, Instant};
 
-use go::format_duration;
-use state::{Command, Outcome, Refusal, Retention};
+use go::{format_duration, format_size};
+use state::{Command, Compacted, Outcome, Refusal, Retention};
 use tracing::{info, warn};
 
 use crate::Error;
+use crate::shared::Shared;
+
+impl Shared {
+    /// Counts a step of a compaction, and logs the compaction's end. That line contains the hash of
+    /// the compacted history, so it is written when the hash is computed, too.
+    pub(crate) fn note_compaction_step(&self, step: &Compacted, took: Duration) {
+        let totals = self.figures.compacted(step, took);
+        let Some((revision, (took, dropped))) = step.finished.zip(totals) else { return };
+        let (hashed, in_use) = (self.reads.hashes.computed(revision), step.published.size());
+        let shared = self.weak();
+        self.runtime.spawn(async move {
+            let hashed = hashed.await;
+            let Some(shared) = shared.upgrade() else { return };
+            let size = shared.stores.stats().disk_bytes.max(in_use);
+            info!(
+                "compact-revision" = revision.0,
+                "took" = format_duration(took),
+                "number-of-keys-compacted" = dropped,
+                "hash" = hashed.map(|hashed| hashed.hash),
+                "current-db-size-bytes" = size,
+                "current-db-size" = format_size(size),
+                "current-db-size-in-use-bytes" = in_use,
+                "current-db-size-in-use" = format_size(in_use),
+                "finished scheduled compaction"
+            );
+            if let Some(hashed) = hashed {
+                info!(
+                    "hash" = hashed.hash,
+                    "revision" = revision.0,
+                    "compact-revision" = hashed.compacted,
+                    "storing new hash"
+                );
+            }
+        });
+    }
+}
 
 /// An automatic compaction that is in progress.
 pub(crate) struct Compacting {

@@ -9,7 +9,7 @@ use pipeline::{
     Answer, Applier, Effect, Environment, LogWriter, OrderWork, Orderer, Owner, Rejected,
 };
 use raftlog::{LogReader, ReadError};
-use state::{Command, Level, Machine, Published, TABLES, describe};
+use state::{Applied, Command, Level, Machine, Published, TABLES, describe};
 use tracing::{info, warn};
 use transport::Lane;
 use units::{Entry, EntryKind, Index, Term, Time};
@@ -19,6 +19,7 @@ use crate::compacting::Compacting;
 use crate::content::Export;
 use crate::desk::Desk;
 use crate::durable;
+use crate::log_lines;
 use crate::repair::is_mark;
 use crate::requests::On;
 use crate::running::caught;
@@ -70,11 +71,11 @@ impl Environment for Shared {
             Effect::Applied { entries, applied, took } => {
                 self.note_mark(entries, &applied.published);
                 durable::count(self, entries);
-                applied.managed.iter().for_each(accounts::log);
+                self.log_applied(entries, applied, took);
                 self.figures.applied(&applied.tally, took);
                 self.note_if_slow(entries, took);
             }
-            Effect::Compacted { step, took } => self.figures.compacted(step, took),
+            Effect::Compacted { step, took } => self.note_compaction_step(step, took),
             Effect::Completed(completions) => {
                 for completion in completions {
                     let outcome = completion.result.map(Some).map_err(Into::into);
@@ -109,6 +110,7 @@ impl Environment for Shared {
             }
             Effect::SendSnapshot { to, header, records } => match self.peers.transport() {
                 Some(transport) => {
+                    info!("remote-peer-id" = %to, "sending database snapshot");
                     self.figures.snapshots_sent.begin(to);
                     let content = Box::new(Export::new(Box::new(records)));
                     transport.send_snapshot(to, header, content);
@@ -116,8 +118,7 @@ impl Environment for Shared {
                 None => self.post(Event::SnapshotSent { to, arrived: false }),
             },
             Effect::SnapshotInstalled { marker } => {
-                let index = marker.position.index.0;
-                info!("incoming-leader-snapshot-index" = index, "applied snapshot");
+                log_lines::applied_snapshot(self, marker);
                 let removed = self.spool.installed();
                 removed.map_err(|error| io("removing an installed snapshot", &error))?;
             }
@@ -128,6 +129,7 @@ impl Environment for Shared {
     }
 
     fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, Ending> {
+        log_lines::applying_snapshot(self, marker);
         self.figures.snapshot_installs.set(1);
         // The spool records the installation durably before the engine changes. After a crash, this
         // record explains why the engine is ahead of the log.
@@ -149,6 +151,18 @@ impl Environment for Shared {
 }
 
 impl Shared {
+    /// Logs what a group of entries has done. Its state is not published yet.
+    fn log_applied(&self, entries: &[Entry], applied: &Applied, took: Duration) {
+        let config = &self.config.state;
+        if !applied.changes.is_empty() {
+            let former = self.published();
+            log_lines::members::changed(self.identity, &former, entries, config.learners_max);
+        }
+        applied.managed.iter().for_each(accounts::log);
+        log_lines::refusals::log(entries, applied, took);
+        log_lines::space(applied, config.quota_bytes);
+    }
+
     /// Counts and logs a group of entries if applying it has taken too long.
     fn note_if_slow(&self, entries: &[Entry], took: Duration) {
         if took > self.config.slow_apply {
@@ -255,7 +269,7 @@ fn io(doing: &str, error: &std::io::Error) -> Fault {
     Fault::Io { doing: doing.into(), error: error.to_string() }
 }
 
-/// Logs, in etcd's words, that the cluster uses a new version or level.
+/// Logs, in etcd's words, that the cluster uses a new version or level, or has other alarms.
 fn log_common(shared: &Shared, former: &Published, published: &Published) {
     let (cluster, node) = (shared.identity.cluster, shared.identity.node);
     match (former.cluster_version, published.cluster_version) {
@@ -274,6 +288,12 @@ fn log_common(shared: &Shared, former: &Published, published: &Published) {
         ),
         _ => {}
     }
+    if let Some(version) = published.cluster_version
+        && former.cluster_version != Some(version)
+    {
+        log_lines::capabilities(version);
+    }
+    log_lines::alarms(&former.alarms, &published.alarms);
     if let Some(target) = published.downgrade
         && published.cluster_version == Some(target)
         && former.cluster_version != Some(target)

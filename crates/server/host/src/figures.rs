@@ -107,8 +107,8 @@ pub(crate) struct Compactions {
     /// The steps, for which other work of the state machine waits.
     pub(crate) pauses: Histogram,
     pub(crate) totals: Histogram,
-    /// When the running one has begun.
-    began: Mutex<Option<Instant>>,
+    /// When the running one has begun, and how many versions it has dropped.
+    running: Mutex<Option<(Instant, u64)>>,
 }
 
 /// The figures of leases.
@@ -175,7 +175,7 @@ impl Default for Figures {
                 last: Gauge::default(),
                 pauses: milliseconds(1, 13),
                 totals: milliseconds(100, 14),
-                began: Mutex::default(),
+                running: Mutex::default(),
             },
             hash: durations(100, 15),
             hash_kv: durations(100, 15),
@@ -233,19 +233,22 @@ impl Figures {
     }
 
     /// Counts a step of a compaction.
-    pub(crate) fn compacted(&self, step: &Compacted, took: Duration) {
+    /// After the last step, returns how long the compaction has taken and how many versions it has
+    /// dropped.
+    pub(crate) fn compacted(&self, step: &Compacted, took: Duration) -> Option<(Duration, u64)> {
         let compactions = &self.compactions;
         compactions.dropped.add(step.dropped);
         compactions.pauses.took(took);
-        let mut began = compactions.began.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = compactions.running.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let first = *began.get_or_insert(now.checked_sub(took).unwrap_or(now));
-        if step.finished.is_some() {
-            *began = None;
-            compactions.totals.took(first.elapsed());
-            let seconds = unix_ms() / 1_000;
-            compactions.last.set(i64::try_from(seconds).unwrap_or(i64::MAX));
-        }
+        let (_, dropped) = running.get_or_insert((now.checked_sub(took).unwrap_or(now), 0));
+        *dropped += step.dropped;
+        let (began, dropped) = running.take_if(|_| step.finished.is_some())?;
+        let total = began.elapsed();
+        compactions.totals.took(total);
+        let seconds = unix_ms() / 1_000;
+        compactions.last.set(i64::try_from(seconds).unwrap_or(i64::MAX));
+        Some((total, dropped))
     }
 
     /// Counts a write of the log.

@@ -70,14 +70,26 @@ impl Hashes {
 
     /// The hash that the compaction to this revision has left. Waits if it is being computed.
     pub(crate) async fn find(&self, at: Revision) -> Option<Hashed> {
-        let pending = self.kept.lock().unwrap_or_else(PoisonError::into_inner).get(&at).cloned();
-        let mut pending = pending?;
-        if pending.borrow().is_none() {
+        if self.pending(at)?.borrow().is_none() {
             self.hurry();
         }
-        // An error means that the computation was given up.
-        let hash = pending.wait_for(Option::is_some).await.ok()?;
-        *hash
+        self.computed(at).await
+    }
+
+    /// The same hash, for a caller that is not in a hurry. The future does not keep the member
+    /// alive.
+    pub(crate) fn computed(&self, at: Revision) -> impl Future<Output = Option<Hashed>> + use<> {
+        let pending = self.pending(at);
+        async move {
+            let mut pending = pending?;
+            // An error means that the computation was given up.
+            let hash = pending.wait_for(Option::is_some).await.ok()?;
+            *hash
+        }
+    }
+
+    fn pending(&self, at: Revision) -> Option<Pending> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).get(&at).cloned()
     }
 
     /// Waits for the running computation, if there is one. It keeps files open that a

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use node::{Event, Leadership};
+use node::{Event, Leadership, Role};
 use tokio::time::{sleep, timeout};
 use tracing::info;
 use units::NodeId;
@@ -39,8 +39,9 @@ impl Leading {
         Self { leadership, ready: false, elected: None, changes: 0 }
     }
 
-    /// Changes the leadership, and logs a new leader. `node` is this member.
+    /// Changes the leadership, and logs a new role or leader. `node` is this member.
     pub(crate) fn change(&mut self, node: NodeId, leadership: Leadership) {
+        log_role(node, self.leadership, leadership);
         let former = (self.leadership.term, self.leadership.leader);
         if former != (leadership.term, leadership.leader) {
             log_change(node, former.1, leadership);
@@ -54,20 +55,33 @@ impl Leading {
     }
 }
 
+/// Logs a change of this member's role or term in the words of etcd's raft.
+fn log_role(node: NodeId, former: Leadership, Leadership { term, role, .. }: Leadership) {
+    if (former.term, former.role) == (term, role) {
+        return;
+    }
+    if former.role == Role::Follower && role != Role::Follower {
+        info!("logger" = "raft", "{node} is starting a new election at term {}", former.term);
+    }
+    let role = match role {
+        Role::Follower => "follower",
+        Role::PreCandidate => "pre-candidate",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
+    };
+    info!("logger" = "raft", "{node} became {role} at term {term}");
+}
+
 /// Logs a change of leaders in the words of etcd's raft, because operators search for them.
 fn log_change(node: NodeId, former: Option<NodeId>, leadership: Leadership) {
     let term = leadership.term;
-    match (former, leadership.leader) {
-        (_, Some(leader)) if leader == node => info!("{node} became leader at term {term}"),
-        (None, Some(leader)) => {
-            info!("raft.node: {node} elected leader {leader} at term {term}");
-        }
-        (Some(former), Some(leader)) => {
-            info!("raft.node: {node} changed leader from {former} to {leader} at term {term}");
-        }
-        (Some(former), None) => info!("raft.node: {node} lost leader {former} at term {term}"),
-        (None, None) => {}
-    }
+    let change = match (former, leadership.leader) {
+        (None, Some(leader)) => format!("elected leader {leader}"),
+        (Some(former), Some(leader)) => format!("changed leader from {former} to {leader}"),
+        (Some(former), None) => format!("lost leader {former}"),
+        (None, None) => return,
+    };
+    info!("logger" = "raft", "raft.node: {node} {change} at term {term}");
 }
 
 /// Shortens the first election timeout. A member that starts has not lost a leader, so it need not
@@ -84,9 +98,12 @@ pub(crate) async fn hasten_election(shared: Arc<Shared>) {
     if shared.leading().leadership.leader.is_none() {
         let config = &shared.config.consensus;
         let by = config.election_timeout.saturating_sub(config.heartbeat * HEARTBEATS_LEFT);
+        let ticks = |span: Duration| span.div_duration_f64(config.heartbeat).round() as u64;
         info!(
             "local-member-id" = %shared.identity.node,
+            "forward-ticks" = ticks(by),
             "forward-duration" = ?by,
+            "election-ticks" = ticks(config.election_timeout),
             "election-timeout" = ?config.election_timeout,
             "active-remote-members" = others,
             "initialized peer connections; fast-forwarding election ticks"

@@ -50,6 +50,7 @@ mod ids;
 mod inbox;
 mod leading;
 mod leases;
+mod log_lines;
 mod members;
 mod metered;
 mod pace;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use state::{Member, MemberChange, Members, Refusal};
 use tokio::time::timeout;
-use tracing::warn;
+use tracing::{error, warn};
 use units::NodeId;
 
 use crate::ask::{Answer, Question};
 use crate::shared::Shared;
-use crate::{Cause, Error};
+use crate::{Cause, Error, log_lines};
 
 /// For how long a member must have been connected to count as healthy, as in etcd.
 pub(crate) const HEALTHY_AFTER: Duration = Duration::from_secs(5);
@@ -22,12 +22,23 @@ impl Shared {
     /// Proposes a change of members if it is safe, and waits until it is applied.
     pub(crate) async fn change_members(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
         match &change {
-            MemberChange::Add(member) => self.may_add(member)?,
+            MemberChange::Add(member) => self.may_add(member),
             MemberChange::Promote { id } => return self.promote(*id).await,
-            MemberChange::Remove { id } => self.may_remove(*id)?,
-            MemberChange::Update { .. } => {}
+            MemberChange::Remove { id } => self.may_remove(*id),
+            MemberChange::Update { .. } => Ok(()),
         }
-        self.change(&change).await
+        .inspect_err(|error| {
+            log_lines::members::unsafe_change(self.identity.node, &change, *error)
+        })?;
+        self.change_and_log(&change).await
+    }
+
+    async fn change_and_log(&self, change: &MemberChange) -> Result<Arc<Members>, Error> {
+        let outcome = self.change(change).await;
+        if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
+            log_lines::members::decided(self.identity.node, change);
+        }
+        outcome
     }
 
     /// Makes a learner a voter. Only the leader knows whether the learner is ready, so other
@@ -79,14 +90,21 @@ impl Shared {
         let matched = peers.iter().find(|peer| peer.id == id).map_or(0, |peer| peer.matched.0);
         let last = status.consensus.persisted.0;
         if matched.saturating_mul(100) < last.saturating_mul(READY_PERCENT) {
+            error!(
+                "learner-ready-percent" = matched as f64 / last as f64,
+                "ready-percent-threshold" = READY_PERCENT as f64 / 100.0,
+                "rejecting promote learner: learner is not ready"
+            );
             return Err(Error::LearnerNotReady);
         }
+        let change = MemberChange::Promote { id };
         // The learner counts as started, because it has nearly all of the leader's log.
         if self.config.strict_changes && started(&members, None) + 1 < quorum(members.voters() + 1)
         {
+            log_lines::members::unsafe_change(self.identity.node, &change, Error::NotEnoughStarted);
             return Err(Error::NotEnoughStarted);
         }
-        self.change(&MemberChange::Promote { id }).await
+        self.change_and_log(&change).await
     }
 
     /// Checks that the cluster can add this member. A new voter raises the quorum at once, but

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use state::Members;
+use tracing::info;
 use transport::{Peer, Transport};
 use units::NodeId;
 
@@ -41,6 +42,7 @@ impl Peers {
     /// Starts to use the transport, with these peers.
     pub(crate) fn connect(&self, transport: Arc<dyn Transport>, peers: Vec<Peer>) {
         let mut wire = self.wire();
+        peers.iter().for_each(|peer| self.log(None, peer));
         wire.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
         wire.transport = Some(transport);
         wire.announce();
@@ -62,11 +64,18 @@ impl Peers {
         wire.members = Some(Arc::clone(members));
         for (id, member) in &members.current {
             if *id != self.node {
-                let urls = member.peer_urls.clone();
-                wire.peers.insert(*id, Peer { id: *id, urls });
+                let peer = Peer { id: *id, urls: member.peer_urls.clone() };
+                self.log(wire.peers.get(id), &peer);
+                wire.peers.insert(*id, peer);
             }
         }
-        wire.peers.retain(|id, _| !members.removed.contains(id));
+        for id in members.removed.iter().filter(|id| wire.peers.remove(id).is_some()) {
+            info!(
+                "local-member-id" = %self.node,
+                "removed-remote-peer-id" = %id,
+                "removed remote peer"
+            );
+        }
         wire.announce();
     }
 
@@ -89,6 +98,25 @@ impl Peers {
     /// How many frames were rejected.
     pub(crate) fn frames_rejected(&self) -> u64 {
         self.frames_rejected.load(Ordering::Relaxed)
+    }
+
+    /// Logs, in etcd's words, that a peer is new or has other URLs.
+    fn log(&self, former: Option<&Peer>, peer: &Peer) {
+        match former {
+            None => info!(
+                "local-member-id" = %self.node,
+                "remote-peer-id" = %peer.id,
+                "remote-peer-urls" = ?peer.urls,
+                "added remote peer"
+            ),
+            Some(former) if former != peer => info!(
+                "local-member-id" = %self.node,
+                "updated-remote-peer-id" = %peer.id,
+                "updated-remote-peer-urls" = ?peer.urls,
+                "updated remote peer"
+            ),
+            Some(_) => {}
+        }
     }
 
     fn wire(&self) -> MutexGuard<'_, Wire> {

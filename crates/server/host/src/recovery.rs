@@ -15,7 +15,7 @@ use state::{Machine, MemberChange, Members, Published, foresee};
 use tracing::info;
 use units::{Entry, EntryKind, HardState, Index, Position, Term, Time};
 
-use crate::{Config, Ending};
+use crate::{Config, Ending, log_lines};
 
 /// How many bytes of entries are read and applied at once. This limits the memory of a recovery.
 pub(crate) const READ_BYTES_MAX: usize = 4 << 20;
@@ -50,7 +50,9 @@ pub(crate) fn force_new_cluster(
     // This happens before the node starts, so that it never follows a leader of the old cluster.
     while machine.published().applied.index < opened.last.index {
         let entries = read_after(opened, machine.published().applied.index)?;
+        let former = Arc::clone(machine.published());
         machine.apply(Time::default(), &entries)?;
+        log_lines::members::changed(opened.identity, &former, &entries, config.state.learners_max);
     }
     Ok(())
 }

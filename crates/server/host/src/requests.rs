@@ -14,6 +14,7 @@ use units::{NodeId, Term};
 
 use crate::environment::rejected_as;
 use crate::figures::Figures;
+use crate::log_lines::transfers;
 use crate::shared::{Reply, Shared};
 use crate::{Cause, Error};
 
@@ -202,13 +203,18 @@ impl Shared {
     /// Transfers leadership, and waits until this member knows the new leader.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         let mut leading = self.leading.subscribe();
+        let began = transfers::starting(self.identity.node, to);
         let ticket = Ticket(self.ids.draw());
         let refused = self.request(ticket, Event::Transfer { ticket, to }, self.request_timeout());
         // The node answers this request only if it refuses it. A new leader shows that it has
         // succeeded.
         let done = leading.wait_for(|leading| leading.leadership.leader == Some(to));
         tokio::select! {
-            done = done => done.map(|_| ()).map_err(|_| Error::Stopped),
+            done = done => {
+                drop(done.map_err(|_| Error::Stopped)?);
+                transfers::finished(self.identity.node, to, began);
+                Ok(())
+            }
             refused = refused => match refused {
                 Some(Err(error)) => Err(error),
                 Some(Ok(_)) | None => Err(Error::TimedOut(Cause::Transfer)),

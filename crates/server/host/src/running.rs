@@ -12,8 +12,9 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::desk::Desk;
+use crate::log_lines::{self, transfers};
 use crate::shared::Shared;
-use crate::{Ending, Space, checks, durable, leading, probing, space, versions};
+use crate::{Cause, Ending, Error, Space, checks, durable, leading, probing, space, versions};
 
 /// How often a leader that transfers leadership checks whether its successor is still connected.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -36,6 +37,7 @@ struct Threads {
 impl Running {
     /// Starts the member's threads and tasks.
     pub(crate) fn start(shared: &Arc<Shared>, space: Space) -> Self {
+        log_lines::starting(shared);
         let threads = Threads {
             keep: serve(
                 shared,
@@ -120,16 +122,25 @@ impl Running {
     /// members then elect a leader by themselves.
     async fn hand_over(&self) {
         let shared = &self.shared;
-        let Some(to) = shared.successors().first().copied() else { return };
+        let Some(to) = shared.successors().first().copied() else {
+            return transfers::skipped(shared);
+        };
         let parted = async {
             while shared.peers.connected(&[to], Duration::ZERO) > 0 {
                 sleep(LOOK_AGAIN).await;
             }
         };
-        tokio::select! {
-            _ = timeout(shared.config.consensus.election_timeout, shared.transfer(to)) => {}
-            () = parted => {}
-        }
+        let error = tokio::select! {
+            done = timeout(shared.config.consensus.election_timeout, shared.transfer(to)) => {
+                match done {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => error,
+                    Err(_) => Error::TimedOut(Cause::Transfer),
+                }
+            }
+            () = parted => Error::Unhealthy,
+        };
+        transfers::failed(shared.identity.node, &error.to_string());
     }
 }
 

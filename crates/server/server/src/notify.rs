@@ -15,8 +15,8 @@ const READY: &[u8] = b"READY=1";
 /// already serves clients.
 pub(crate) fn ready(socket: Option<&str>) {
     info!("notifying init daemon");
-    let Some(socket) = socket.filter(|socket| !socket.is_empty()) else { return };
-    match tell(socket) {
+    // Like etcd, this reports success if no daemon waits for the message.
+    match socket.filter(|socket| !socket.is_empty()).map_or(Ok(()), tell) {
         Ok(()) => info!("successfully notified init daemon"),
         Err(why) => {
             error!("error" = go::system_words(&why), "failed to notify systemd for readiness");

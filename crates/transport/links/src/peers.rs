@@ -198,8 +198,30 @@ impl<D: Dialer> Peers<D> {
                 "reason" = %refusal,
                 "rejected a peer"
             );
+            self.log_as_etcd(caller, refusal);
         }
         verdict
+    }
+
+    /// Logs the refusals for which etcd has a line of its own.
+    fn log_as_etcd(&self, caller: &Introduction, refusal: Refusal) {
+        let options = &self.local.options;
+        match refusal {
+            Refusal::AnotherCluster => warn!(
+                "local-member-id" = %options.id,
+                "local-member-cluster-id" = %options.cluster,
+                "remote-peer-server-name" = %caller.from,
+                "remote-peer-cluster-id" = %caller.cluster,
+                "request cluster ID mismatch"
+            ),
+            Refusal::Removed => warn!(
+                "local-member-id" = %options.id,
+                "remote-peer-id-stream-handler" = %options.id,
+                "remote-peer-id-from" = %caller.from,
+                "rejected stream from remote peer because it was removed"
+            ),
+            Refusal::AnotherMember | Refusal::Unknown => {}
+        }
     }
 
     fn refusal(&self, caller: &Introduction) -> Result<(), Refusal> {
@@ -231,7 +253,12 @@ impl<D: Dialer> Peers<D> {
         if peer.urls.is_empty() || (is_full && !table.strangers.contains_key(&caller.from)) {
             return Err(Refusal::Unknown);
         }
-        info!("remote-peer-id" = %peer.id, "remote-peer-urls" = ?peer.urls, "added remote peer");
+        info!(
+            "local-member-id" = %self.local.options.id,
+            "remote-peer-id" = %peer.id,
+            "remote-peer-urls" = ?peer.urls,
+            "added remote peer"
+        );
         table.strangers.insert(caller.from, self.start(peer));
         Ok(())
     }

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time;
+use tracing::{info, warn};
 use transport::{CallError, Lane, Peer};
 
 use crate::attempts::Attempts;
 use crate::question::Asked;
-use crate::{Dialer, Local, Meter, Queue};
+use crate::{Dialer, Local, Meter, Queue, lane_word};
 
 /// The most requests to one peer that wait for an answer.
 const CALLS_MAX: usize = 1024;
@@ -104,10 +105,7 @@ impl<D: Dialer> Remote<D> {
 impl<D: Dialer> Line<D> {
     /// For how long the peer has been connected, on the lanes that raft cannot do without.
     pub fn connected(&self) -> Option<Duration> {
-        let open = self.lanes();
-        let heartbeat = open[Lane::Heartbeat as usize]?;
-        let append = open[Lane::Append as usize]?;
-        Some(heartbeat.max(append).elapsed())
+        connected_since(&self.lanes()).map(|since| since.elapsed())
     }
 
     /// Whether this lane is connected.
@@ -120,10 +118,21 @@ impl<D: Dialer> Line<D> {
         if since.is_some() {
             self.attempts.succeeded();
         }
-        let was_connected = self.connected().is_some();
-        self.lanes()[lane as usize] = since;
-        if was_connected && self.connected().is_none() {
+        // The lock is held for both checks, so that only one lane's task reports a change.
+        let mut open = self.lanes();
+        let was_connected = connected_since(&open).is_some();
+        open[lane as usize] = since;
+        let is_connected = connected_since(&open).is_some();
+        drop(open);
+        if is_connected && !was_connected {
+            info!("peer-id" = %self.peer.id, "peer became active");
+        } else if was_connected && !is_connected {
             self.meter.disconnected();
+            warn!(
+                "peer-id" = %self.peer.id,
+                "error" = format!("the connection of the lane {} was lost", lane_word(lane)),
+                "peer became inactive (message send to peer failed)"
+            );
         }
     }
 
@@ -193,4 +202,8 @@ impl<D: Dialer> Line<D> {
     fn lanes(&self) -> MutexGuard<'_, [Option<Instant>; Lane::ALL.len()]> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn connected_since(open: &[Option<Instant>; Lane::ALL.len()]) -> Option<Instant> {
+    Some(open[Lane::Heartbeat as usize]?.max(open[Lane::Append as usize]?))
 }

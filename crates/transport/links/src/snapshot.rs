@@ -282,6 +282,12 @@ where
         return Err(UnreadableSnapshot("the snapshot does not begin with a header".to_owned()));
     };
     let mut arriving = Arriving { next, sum: Sum::of_header(&header), is_whole: false };
+    let (node, began) = (local.options.id, Instant::now());
+    info!(
+        "local-member-id" = %node,
+        "remote-snapshot-sender-id" = %from,
+        "receiving database snapshot"
+    );
     let taken = local.sink.snapshot(from, header, &mut arriving);
     local.meters.of(from).received(usize::try_from(arriving.sum.bytes).unwrap_or(usize::MAX));
     match taken {
@@ -290,7 +296,25 @@ where
         Ok(()) if !arriving.is_whole => {
             Err(UnreadableSnapshot("the receiver did not read the snapshot to its end".to_owned()))
         }
-        taken => taken,
+        Ok(()) => {
+            info!(
+                "local-member-id" = %node,
+                "remote-snapshot-sender-id" = %from,
+                "incoming-snapshot-size-bytes" = arriving.sum.bytes,
+                "download-took" = ?began.elapsed(),
+                "received and saved database snapshot"
+            );
+            Ok(())
+        }
+        Err(error) => {
+            warn!(
+                "local-member-id" = %node,
+                "remote-snapshot-sender-id" = %from,
+                "error" = error.0,
+                "failed to save incoming database snapshot"
+            );
+            Err(error)
+        }
     }
 }
 

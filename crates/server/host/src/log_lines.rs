@@ -1,0 +1,126 @@
+//! Logs, in etcd's words, what happens to the replicated state. Every member logs these lines, and
+//! scripts wait for them.
+
+pub(crate) mod members;
+pub(crate) mod refusals;
+pub(crate) mod transfers;
+
+use go::format_size;
+use node::Marker;
+use proto::ETCD_VERSION;
+use proto::etcdserverpb::{AlarmMember, AlarmType};
+use state::{Alarms, Applied, Published, Refusal, Version};
+use tracing::{info, warn};
+use units::NodeId;
+
+use crate::shared::Shared;
+use crate::versions::short;
+
+/// etcd's default for `--quota-backend-bytes`.
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
+/// Logs the state with which a member starts.
+pub(crate) fn starting(shared: &Shared) {
+    let published = shared.published();
+    restored(shared, &published);
+    match shared.config.state.quota_bytes {
+        Some(bytes) => info!(
+            "quota-name" = "v3-applier",
+            "quota-size-bytes" = bytes,
+            "quota-size" = format_size(bytes),
+            "enabled backend quota{}",
+            if bytes == DEFAULT_QUOTA_BYTES { " with default value" } else { "" }
+        ),
+        None => info!("quota-name" = "v3-applier", "disabled backend quota"),
+    }
+    let (node, version) = (shared.identity.node, published.cluster_version);
+    info!(
+        "local-member-id" = %node,
+        "local-server-version" = ETCD_VERSION,
+        "cluster-id" = %shared.identity.cluster,
+        "cluster-version" = version.map_or_else(|| "to_be_decided".to_owned(), short),
+        "starting etcd server"
+    );
+    let term = shared.leading().leadership.term;
+    info!("logger" = "raft", "{node} became follower at term {term}");
+}
+
+/// Logs a state that this member has read from its engine, at a start or from a snapshot.
+fn restored(shared: &Shared, published: &Published) {
+    members::recovered(shared.identity, &published.members);
+    if let Some(version) = published.cluster_version {
+        capabilities(version);
+        info!("cluster-version" = short(version), "set cluster version from store");
+    }
+    let store = published.snapshot.store();
+    if store.finished.0 > 0 {
+        info!(
+            "meta-bucket-name-key" = "finishedCompactRev",
+            "restored-compact-revision" = store.finished.0,
+            "restored last compact revision"
+        );
+    }
+    info!("current-rev" = published.snapshot.revision().0, "kvstore restored");
+    if published.is_compacting() {
+        info!("scheduled-compact-revision" = store.compacted.0, "resume scheduled compaction");
+    }
+}
+
+/// Logs that the cluster's version is known or has changed.
+pub(crate) fn capabilities(version: Version) {
+    info!("cluster-version" = short(version), "enabled capabilities for version");
+}
+
+/// Logs that the leader's snapshot begins to replace this member's state.
+pub(crate) fn applying_snapshot(shared: &Shared, marker: &Marker) {
+    snapshot(shared, marker, "applying snapshot");
+}
+
+/// Logs that the leader's snapshot has replaced this member's state.
+pub(crate) fn applied_snapshot(shared: &Shared, marker: &Marker) {
+    restored(shared, &shared.published());
+    snapshot(shared, marker, "applied snapshot");
+}
+
+fn snapshot(shared: &Shared, marker: &Marker, message: &str) {
+    info!(
+        "current-applied-index" = shared.published().applied.index.0,
+        "incoming-leader-snapshot-index" = marker.position.index.0,
+        "incoming-leader-snapshot-term" = marker.position.term.0,
+        "{message}"
+    );
+}
+
+/// Logs that a group of entries has scheduled a compaction, or has exceeded the quota.
+pub(crate) fn space(applied: &Applied, quota_bytes: Option<u64>) {
+    if let Some(revision) = applied.compacted {
+        info!("revision" = revision.0, "compact tree index");
+    }
+    if applied.proposals.iter().any(|command| command.alarm.is_some()) {
+        warn!(
+            "quota-size-bytes" = quota_bytes,
+            "quota-size" = quota_bytes.map(format_size),
+            "error" = refusals::words(Refusal::NoSpace),
+            "message exceeded backend quota; raising alarm"
+        );
+    }
+}
+
+/// Logs the alarms that were raised or cleared. The lines are those of etcd 3.5, because 3.7 has
+/// none.
+pub(crate) fn alarms(former: &Alarms, current: &Alarms) {
+    if former == current {
+        return;
+    }
+    let (former, current) = (former.of(AlarmType::None), current.of(AlarmType::None));
+    let log = |alarm: &AlarmMember, message: &str| {
+        let (kind, member) = (alarm.alarm().as_str_name(), NodeId(alarm.member_id));
+        warn!("alarm" = kind, "from" = %member, "{message}");
+    };
+    for alarm in current.iter().filter(|alarm| !former.contains(alarm)) {
+        log(alarm, "alarm raised");
+    }
+    for alarm in former.iter().filter(|alarm| !current.contains(alarm)) {
+        log(alarm, "alarm disarmed");
+    }
+}

@@ -1,0 +1,153 @@
+//! The log lines of changes of members.
+
+use std::sync::Arc;
+
+use raftlog::Identity;
+use state::{Member, MemberChange, Members, Published, foresee};
+use tracing::{error, info, warn};
+use units::{Entry, EntryKind, NodeId};
+
+use super::refusals;
+use crate::Error;
+
+/// Logs each change of members in a group of entries. `former` is the state before the group.
+///
+/// The changes are repeated on a copy of the members, because a group can add a member and remove
+/// it again. The states before and after the group would not show that.
+pub(crate) fn changed(
+    identity: Identity,
+    former: &Published,
+    entries: &[Entry],
+    learners_max: usize,
+) {
+    let mut members = Arc::clone(&former.members);
+    let is_change =
+        |entry: &&Entry| entry.kind == EntryKind::ConfChange && entry.index > former.applied.index;
+    for entry in entries.iter().filter(is_change) {
+        let Some(change) = MemberChange::of_entry(entry) else { continue };
+        if let Err(refusal) = members.admit(&change, learners_max) {
+            error!("error" = refusals::words(refusal), "Validation on configuration change failed");
+            continue;
+        }
+        let before = members.current.get(&change.id()).cloned();
+        members = foresee(former, members, entry, learners_max);
+        configuration(identity.node, &members);
+        if let Some(member) = members.current.get(&change.id()).or(before.as_ref()) {
+            accepted(identity, &change, member);
+        }
+    }
+}
+
+/// Logs the members of a state that was read from the engine.
+pub(super) fn recovered(identity: Identity, members: &Members) {
+    for (id, member) in &members.current {
+        info!(
+            "cluster-id" = %identity.cluster,
+            "local-member-id" = %identity.node,
+            "recovered-remote-peer-id" = %id,
+            "recovered-remote-peer-urls" = ?member.peer_urls,
+            "recovered-remote-peer-is-learner" = member.is_learner,
+            "recovered/added member from store"
+        );
+    }
+    configuration(identity.node, members);
+}
+
+/// Logs, on the member that has proposed a change, that the change is decided.
+pub(crate) fn decided(node: NodeId, change: &MemberChange) {
+    let kind = match change {
+        MemberChange::Add(member) if member.is_learner => "ConfChangeAddLearnerNode",
+        MemberChange::Add(_) | MemberChange::Promote { .. } => "ConfChangeAddNode",
+        MemberChange::Remove { .. } => "ConfChangeRemoveNode",
+        MemberChange::Update { .. } => "ConfChangeUpdateNode",
+    };
+    info!(
+        "local-member-id" = %node,
+        "raft-conf-change" = kind,
+        "raft-conf-change-node-id" = %change.id(),
+        "applied a configuration change through raft"
+    );
+}
+
+/// Logs that a change is not proposed, because the cluster could lose its quorum.
+pub(crate) fn unsafe_change(node: NodeId, change: &MemberChange, error: Error) {
+    let (request, added, needed) = match change {
+        MemberChange::Add(member) => ("add", Some(member), "majority"),
+        MemberChange::Promote { .. } => ("promote", None, "majority"),
+        MemberChange::Remove { .. } => ("remove", None, "all"),
+        MemberChange::Update { .. } => return,
+    };
+    // etcd has two names for the field with the id.
+    let id = |of: Error| (added.is_none() && error == of).then(|| change.id().to_string());
+    let (reason, words) = match error {
+        Error::NotEnoughStarted => (
+            "not enough healthy members".to_owned(),
+            "etcdserver: re-configuration failed due to not enough started members",
+        ),
+        Error::Unhealthy => (
+            format!(
+                "local member has not been connected to {needed} peers, reconfigure breaks active \
+                 quorum"
+            ),
+            "etcdserver: unhealthy cluster",
+        ),
+        _ => return,
+    };
+    warn!(
+        "local-member-id" = %node,
+        "requested-member-add" = added.map(|member| member.peer_urls.join(",")),
+        "requested-member-remove-id" = id(Error::NotEnoughStarted),
+        "requested-member-remove" = id(Error::Unhealthy),
+        "error" = words,
+        "rejecting member {request} request; {reason}"
+    );
+}
+
+fn accepted(identity: Identity, change: &MemberChange, member: &Member) {
+    let (cluster, node, id) = (identity.cluster, identity.node, change.id());
+    match change {
+        MemberChange::Add(_) => info!(
+            "cluster-id" = %cluster,
+            "local-member-id" = %node,
+            "added-peer-id" = %id,
+            "added-peer-peer-urls" = ?member.peer_urls,
+            "added-peer-is-learner" = member.is_learner,
+            "added member"
+        ),
+        MemberChange::Promote { .. } => info!(
+            "cluster-id" = %cluster,
+            "local-member-id" = %node,
+            "promoted-member-id" = %id,
+            "promote member"
+        ),
+        MemberChange::Remove { .. } => info!(
+            "cluster-id" = %cluster,
+            "local-member-id" = %node,
+            "removed-remote-peer-id" = %id,
+            "removed-remote-peer-urls" = ?member.peer_urls,
+            "removed-remote-peer-is-learner" = member.is_learner,
+            "removed member"
+        ),
+        MemberChange::Update { .. } => info!(
+            "cluster-id" = %cluster,
+            "local-member-id" = %node,
+            "updated-remote-peer-id" = %id,
+            "updated-remote-peer-urls" = ?member.peer_urls,
+            "updated-remote-peer-is-learner" = member.is_learner,
+            "updated member"
+        ),
+    }
+}
+
+/// Logs the voters and learners in the words of etcd's raft.
+fn configuration(node: NodeId, members: &Members) {
+    let (mut voters, mut learners) = (Vec::new(), Vec::new());
+    for (id, member) in &members.current {
+        (if member.is_learner { &mut learners } else { &mut voters }).push(id.to_string());
+    }
+    let mut text = format!("voters=({})", voters.join(" "));
+    if !learners.is_empty() {
+        text = format!("{text} learners=({})", learners.join(" "));
+    }
+    info!("logger" = "raft", "{node} switched to configuration {text}");
+}

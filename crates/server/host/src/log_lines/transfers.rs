@@ -1,0 +1,52 @@
+//! The log lines of transfers of leadership.
+
+use std::time::Instant;
+
+use tracing::{info, warn};
+use units::NodeId;
+
+use crate::shared::Shared;
+
+/// Logs that this member begins to transfer its leadership. Returns the time.
+pub(crate) fn starting(node: NodeId, to: NodeId) -> Instant {
+    info!(
+        "local-member-id" = %node,
+        "current-leader-member-id" = %node,
+        "transferee-member-id" = %to,
+        "leadership transfer starting"
+    );
+    Instant::now()
+}
+
+/// Logs that the other member leads.
+pub(crate) fn finished(node: NodeId, to: NodeId, began: Instant) {
+    info!(
+        "local-member-id" = %node,
+        "old-leader-member-id" = %node,
+        "new-leader-member-id" = %to,
+        "took" = go::format_duration(began.elapsed()),
+        "leadership transfer finished"
+    );
+}
+
+/// Logs that a leader stops without a successor.
+pub(crate) fn failed(node: NodeId, error: &str) {
+    warn!("local-member-id" = %node, "error" = error, "leadership transfer failed");
+}
+
+/// Logs why a member that stops has no voter to which it could transfer leadership.
+pub(crate) fn skipped(shared: &Shared) {
+    let (node, leader) = (shared.identity.node, shared.leading().leadership.leader);
+    let reason = if leader != Some(node) {
+        "; local server is not leader"
+    } else if shared.published().members.voters() <= 1 {
+        " for single voting member cluster"
+    } else {
+        return failed(node, "etcdserver: unhealthy cluster");
+    };
+    info!(
+        "local-member-id" = %node,
+        "current-leader-member-id" = %leader.unwrap_or(NodeId(0)),
+        "skipped leadership transfer{reason}"
+    );
+}

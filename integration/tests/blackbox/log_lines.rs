@@ -1,0 +1,101 @@
+//! etcd 3.7 and the server under test go through the same life of a cluster, and log the same
+//! lines, with the same levels and fields.
+//!
+//! The test compares the lines for which `life` waits. With `ETCDD_ALL_LINES=1` it also demands
+//! that every other line of etcd is either logged or explained in `log_lines/absent.txt`. That form
+//! runs on demand, because etcd logs further lines on a busy machine.
+
+mod life;
+
+use std::collections::BTreeSet;
+use std::{env, thread};
+
+use integration::{Server, Tools};
+use serde_json::{Map, Value};
+
+use self::life::Life;
+
+/// A log line, with the names of members instead of their ids and URLs.
+type Line = Map<String, Value>;
+
+/// The parts of etcd's messages for which etcdd has no line, and the fields that it lacks.
+const ABSENT: &str = include_str!("log_lines/absent.txt");
+
+/// Fields whose name contains one of these words differ between runs or programs. Only the types
+/// of their values are compared.
+const MEASURED: [&str; 11] = [
+    "bytes", "caller", "dir", "index", "path", "percent", "request", "response", "size", "term",
+    "took",
+];
+
+/// The same for fields with exactly these names.
+const VARYING: [&str; 3] = ["local-server-version", "msg", "ts"];
+
+#[test]
+fn a_cluster_logs_the_lines_of_etcd_through_its_whole_life() {
+    let (ours, etcd) = (Server::under_test(), Server::at(Tools::installed().etcd_3_7()));
+    let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
+    let own_etcdutl = if ours.is_etcdd() { ours.beside("etcdutl") } else { etcdutl.clone() };
+    let (ours, theirs) = thread::scope(|scope| {
+        let theirs = scope.spawn(|| Life::run(&etcd, &etcdutl));
+        (Life::run(ours, &own_etcdutl), theirs.join().expect("etcd logs all awaited lines"))
+    });
+    assert_eq!(ours.awaited.len(), theirs.awaited.len());
+    let pairs = ours.awaited.iter().zip(&theirs.awaited);
+    let mut differences: BTreeSet<String> =
+        pairs.flat_map(|(ours, theirs)| differences(ours, theirs)).collect();
+    if env::var_os("ETCDD_ALL_LINES").is_some() {
+        let logged: BTreeSet<String> = ours.all().iter().map(pattern).collect();
+        let missing = theirs.all().iter().map(pattern).collect::<Vec<_>>();
+        let missing = missing.into_iter().filter(|message| !logged.contains(message));
+        differences.extend(missing.filter(|message| !is_absent(message)));
+    }
+    assert!(differences.is_empty(), "{differences:#?}");
+}
+
+/// The fields of etcd's line that ours lacks, or has with another value.
+fn differences(ours: &Line, theirs: &Line) -> Vec<String> {
+    let message = pattern(theirs);
+    let is_equal = |name: &str, value: &Value| {
+        let varies = VARYING.contains(&name)
+            || MEASURED.iter().any(|word| name.split('-').any(|part| part == *word))
+            || has_own_value(&message, name);
+        ours.get(name).is_some_and(|own| {
+            if varies { own.is_string() == value.is_string() } else { own == value }
+        })
+    };
+    // Go's logger adds its stack to each error.
+    let fields = theirs.iter().filter(|(name, _)| *name != "stacktrace");
+    let differing = fields.filter(|(name, value)| !is_equal(name, value));
+    differing
+        .filter(|(name, _)| ours.contains_key(*name) || !lacks_field(&message, name))
+        .map(|(name, value)| format!("{message}: {name} is {:?}, not {value}", ours.get(name)))
+        .collect()
+}
+
+/// The message without its numbers and the names of members.
+fn pattern(line: &Line) -> String {
+    line["msg"].as_str().expect("a message is text").replace(|c: char| c.is_ascii_digit(), "")
+}
+
+/// The rows of `absent.txt` that begin with this word, without it.
+fn rows(kind: &str) -> impl Iterator<Item = &'static str> {
+    ABSENT.lines().filter_map(move |row| row.strip_prefix(kind)).map(str::trim_start)
+}
+
+fn is_absent(message: &str) -> bool {
+    rows("line").any(|part| message.contains(part))
+}
+
+fn lacks_field(message: &str, name: &str) -> bool {
+    rows("field").any(|row| names_field(row, message, name))
+}
+
+fn has_own_value(message: &str, name: &str) -> bool {
+    rows("value").any(|row| names_field(row, message, name))
+}
+
+fn names_field(row: &str, message: &str, name: &str) -> bool {
+    let (whole, names) = row.split_once(": ").expect("fields follow the message");
+    whole == message && names.split(' ').any(|listed| listed == name)
+}

@@ -1,0 +1,297 @@
+//! The life of a cluster, and the lines that each step causes.
+
+use std::path::Path;
+use std::process::Command;
+
+use integration::{Cluster, Etcdctl, Joining, PATIENCE, Server, eventually, free_address};
+use serde_json::Value;
+
+use super::Line;
+
+const QUOTA_BYTES: usize = 500_000;
+
+/// The positions of the founder and of the member that joins it.
+const BOTH: [usize; 2] = [0, 1];
+
+pub(super) struct Life {
+    /// The lines that the steps have waited for, in the order of the steps.
+    pub(super) awaited: Vec<Line>,
+    cluster: Cluster,
+    is_etcdd: bool,
+    /// Ids and addresses, and the names that replace them.
+    names: Vec<(String, String)>,
+    /// For each member, how many lines it had logged before the current step.
+    seen: [usize; 2],
+}
+
+impl Life {
+    pub(super) fn run(server: &Server, etcdutl: &Path) -> Self {
+        let quota = format!("--quota-backend-bytes={QUOTA_BYTES}");
+        let flags = [&quota, "--strict-reconfig-check=false", "--bcrypt-cost=4"];
+        let cluster = Cluster::prepare(server, 1, &flags);
+        let is_etcdd = server.is_etcdd();
+        let mut life =
+            Self { awaited: Vec::new(), cluster, is_etcdd, names: Vec::new(), seen: [0; 2] };
+        life.found();
+        life.keep_up();
+        life.restore(etcdutl);
+        life.grow();
+        life.change_members();
+        life.raise_alarm();
+        life.manage_users();
+        life.restart_leader();
+        life.shrink();
+        life
+    }
+
+    /// All lines of all members.
+    pub(super) fn all(&self) -> Vec<Line> {
+        BOTH.iter().flat_map(|member| self.lines(*member)).collect()
+    }
+
+    fn found(&mut self) {
+        self.cluster.start_all();
+        let id = self.cluster.member_id(0);
+        self.name(0, id);
+        let cluster = self.etcdctl().json(&["member", "list"])["header"]["cluster_id"].as_u64();
+        self.names.push((format!("{:x}", cluster.expect("a cluster has an id")), "all".to_owned()));
+        self.expect(
+            &[0],
+            &[
+                "starting local member",
+                "enabled backend quota",
+                "kvstore restored",
+                "starting etcd server",
+                "m0 became follower at term *",
+                "m0 switched to configuration voters=(m0)",
+                "added member",
+                "m0 became leader at term *",
+                "raft.node: m0 elected leader m0 at term *",
+                "set initial cluster version",
+                "enabled capabilities for version",
+                "published local member to cluster through raft",
+                "ready to serve client requests",
+                "successfully notified init daemon",
+            ],
+        );
+    }
+
+    fn keep_up(&mut self) {
+        let etcdctl = self.step();
+        for value in ["1", "2", "3"] {
+            etcdctl.run(&["put", "key", value]);
+        }
+        etcdctl.attempt(&["lease", "revoke", "123"]).expect_err("there is no such lease");
+        etcdctl.run(&["compact", "4"]);
+        let compaction = ["compact tree index", "finished scheduled compaction"];
+        self.expect(&[0], &compaction);
+        self.expect(&[0], &["storing new hash", "failed to apply request"]);
+        etcdctl.run(&["defrag"]);
+        self.expect(&[0], &["starting defragment", "defragmenting"]);
+        self.expect(&[0], &["finished defragmenting directory", "finished defragment"]);
+    }
+
+    /// The restored log begins after a snapshot, so the next member needs one.
+    fn restore(&mut self, etcdutl: &Path) {
+        let file = self.cluster.path().join("snapshot");
+        self.step().run(&["snapshot", "save", &file.to_string_lossy()]);
+        self.cluster.terminate(0);
+        self.expect(
+            &[0],
+            &[
+                "sending database snapshot to client",
+                "successfully sent database snapshot to client",
+                "received signal; shutting down",
+                "closing etcd server",
+                "skipped leadership transfer for single voting member cluster",
+                "closed etcd server",
+            ],
+        );
+        self.step();
+        let member = &mut self.cluster.members[0];
+        member.wipe();
+        let mut restore = Command::new(etcdutl);
+        restore.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(&member.data_dir);
+        restore.args(["--name=m0", "--initial-cluster-token=integration"]);
+        restore.args(["--initial-cluster", &member.listing()]);
+        restore.args(["--initial-advertise-peer-urls", &member.peer_url]);
+        let output = restore.output().expect("etcdutl starts");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{printed}");
+        member.start();
+        self.expect(&[0], &["recovered/added member from store"]);
+        self.expect(&[0], &["restored last compact revision", "restarting local member"]);
+    }
+
+    fn grow(&mut self) {
+        let etcdctl = self.step();
+        let learner = self.cluster.add(Joining::AsLearner);
+        let members = etcdctl.json(&["member", "list"]);
+        let mut members = members["members"].as_array().expect("a list of members").iter();
+        let id = members.find(|member| member["isLearner"] == true).map(|member| &member["ID"]);
+        let id = id.and_then(Value::as_u64).expect("the learner is listed");
+        self.name(learner, id);
+        etcdctl.attempt(&["member", "promote", &format!("{id:x}")]).expect_err("it has no data");
+        self.cluster.members[learner].start();
+        self.expect(
+            &[0],
+            &[
+                "added member",
+                "added remote peer",
+                "applied a configuration change through raft",
+                "m0 switched to configuration voters=(m0) learners=(m1)",
+                "rejecting promote learner: learner is not ready",
+                "sending database snapshot",
+                "sent database snapshot",
+            ],
+        );
+        self.expect(&[1], &["receiving database snapshot", "received and saved database snapshot"]);
+        self.expect(&[1], &["applying snapshot", "applied snapshot"]);
+        self.expect(&BOTH, &["peer became active"]);
+        self.cluster.promote(learner);
+        self.expect(&BOTH, &["promote member"]);
+    }
+
+    fn change_members(&mut self) {
+        let etcdctl = self.step();
+        let [first, second] = [free_address(), free_address()];
+        let urls = [&first, &second].map(|address| format!("--peer-urls=http://{address}"));
+        let add = ["-w=json", "member", "add", "m2", "--learner", &urls[0]];
+        let added = eventually(PATIENCE, "member add", || etcdctl.attempt(&add));
+        let added: Value = serde_json::from_str(&added).expect("etcdctl prints JSON");
+        let id = format!("{:x}", added["member"]["ID"].as_u64().expect("a member has an id"));
+        for (text, name) in [(id.clone(), "m2"), (first, "first"), (second, "second")] {
+            self.names.push((text, name.to_owned()));
+        }
+        self.expect(&BOTH, &["added member", "added remote peer"]);
+        let update = ["member", "update", &id, &urls[1]];
+        eventually(PATIENCE, "member update", || etcdctl.attempt(&update));
+        self.expect(&BOTH, &["updated member", "updated remote peer"]);
+        eventually(PATIENCE, "member remove", || etcdctl.attempt(&["member", "remove", &id]));
+        self.expect(&BOTH, &["removed member", "removed remote peer"]);
+        eventually(PATIENCE, "a refusal", || match etcdctl.attempt(&["member", "remove", "123"]) {
+            Err(error) if error.contains("member not found") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        self.expect(&BOTH, &["Validation on configuration change failed"]);
+    }
+
+    fn raise_alarm(&mut self) {
+        let etcdctl = self.step();
+        let value = "x".repeat(QUOTA_BYTES);
+        etcdctl.attempt_with_input(&["put", "large"], &value).expect_err("it exceeds the quota");
+        etcdctl.run(&["alarm", "disarm"]);
+        // etcd 3.7 logs nothing here.
+        for member in BOTH.into_iter().filter(|_| self.is_etcdd) {
+            for message in ["alarm raised", "alarm disarmed"] {
+                let line = self.wait(member, message);
+                assert_eq!(
+                    [&line["level"], &line["alarm"], &line["from"]],
+                    ["warn", "NOSPACE", "m0"]
+                );
+            }
+        }
+    }
+
+    fn manage_users(&mut self) {
+        let etcdctl = self.step();
+        for (command, message) in [
+            ("user add root:secret", "added a user"),
+            ("role add root", "created a role"),
+            ("user grant-role root root", "granted a role to a user"),
+            ("role grant-permission root read a", "granted/updated a permission to a user"),
+            ("role revoke-permission root a", "revoked a permission on range"),
+            ("auth enable", "enabled authentication"),
+            ("--user=root:secret auth disable", "disabled authentication"),
+            ("user revoke-role root root", "revoked a role from a user"),
+            ("role delete root", "deleted a role"),
+            ("user delete root", "deleted a user"),
+        ] {
+            etcdctl.run(&command.split(' ').collect::<Vec<_>>());
+            self.expect(&BOTH, &[message]);
+        }
+    }
+
+    fn restart_leader(&mut self) {
+        self.lead(0);
+        self.step();
+        self.lead(1);
+        self.expect(&[0], &["leadership transfer starting", "leadership transfer finished"]);
+        self.expect(&[0], &["m0 became follower at term *", "raft.node: m0 lost leader m0 *"]);
+        self.expect(&[0], &["raft.node: m0 elected leader m1 at term *"]);
+        self.expect(&[1], &["m1 is starting a new election *", "m1 became candidate at term *"]);
+        self.expect(&[1], &["m1 became leader *", "raft.node: m1 elected leader m1 at term *"]);
+        self.step();
+        self.cluster.terminate(0);
+        self.expect(&[0], &["skipped leadership transfer; local server is not leader"]);
+        self.expect(&[1], &["peer became inactive (message send to peer failed)"]);
+        self.cluster.members[0].start();
+        self.expect(&[0], &["set cluster version from store"]);
+    }
+
+    fn shrink(&mut self) {
+        self.lead(0);
+        self.step();
+        self.cluster.remove(1);
+        self.expect(&[0], &["removed member", "m0 switched to configuration voters=(m0)"]);
+    }
+
+    fn lead(&mut self, member: usize) {
+        let id = format!("{:x}", self.cluster.member_id(member));
+        let etcdctl = self.cluster.etcdctl("3.7");
+        eventually(PATIENCE, "move-leader", || etcdctl.attempt(&["move-leader", &id]));
+    }
+
+    /// Begins a step: earlier lines do not count any more. Returns an `etcdctl` for the founder.
+    fn step(&mut self) -> Etcdctl {
+        for member in 0..self.cluster.members.len() {
+            self.seen[member] = self.lines(member).len();
+        }
+        self.etcdctl()
+    }
+
+    fn etcdctl(&self) -> Etcdctl {
+        self.cluster.etcdctl("3.7").to(&self.cluster.endpoints()[..1])
+    }
+
+    fn name(&mut self, position: usize, id: u64) {
+        let member = &self.cluster.members[position];
+        self.names.extend([
+            (format!("{id:x}"), member.name.clone()),
+            (member.client_url.replace("http://", ""), format!("{}-clients", member.name)),
+            (member.peer_url.replace("http://", ""), format!("{}-peers", member.name)),
+        ]);
+    }
+
+    /// Waits until each of the members has logged each message in this step.
+    fn expect(&mut self, members: &[usize], messages: &[&str]) {
+        for member in members {
+            for message in messages {
+                let line = self.wait(*member, message);
+                self.awaited.push(line);
+            }
+        }
+    }
+
+    /// Waits for a line of this step. A `*` at the end of the message stands for any text.
+    fn wait(&self, member: usize, message: &str) -> Line {
+        let fits = |line: &Line| {
+            let text = line["msg"].as_str().expect("a message is text");
+            message.strip_suffix('*').map_or(text == message, |start| text.starts_with(start))
+        };
+        let program = if self.is_etcdd { "etcdd" } else { "etcd" };
+        eventually(PATIENCE, &format!("{message:?} of {program} m{member}"), || {
+            self.lines(member).into_iter().skip(self.seen[member]).find(fits).ok_or("not logged")
+        })
+    }
+
+    /// The lines of a member. A line that is only partly written is left out.
+    fn lines(&self, member: usize) -> Vec<Line> {
+        let log = self.named(self.cluster.members[member].log_tail(usize::MAX));
+        log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+    }
+
+    fn named(&self, text: String) -> String {
+        self.names.iter().fold(text, |text, (known, name)| text.replace(known, name))
+    }
+}
