@@ -66,7 +66,7 @@ pub(crate) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 
 /// Computes the checksum of a file in the way the tree does. Returns `None` if the file cannot be
 /// read.
-fn checksum(path: &Path) -> Option<u128> {
+pub(crate) fn checksum(path: &Path) -> Option<u128> {
     let mut file = fs::File::open(path).ok()?;
     let mut sum = Xxh3Default::new();
     let mut chunk = vec![0; CHUNK_BYTES];

@@ -4,16 +4,17 @@ use std::collections::HashSet;
 use std::fs;
 use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use backend::Fault;
-use home::{Place, is_of_content};
+use home::{Place, hold, is_of_content};
 use lsm_tree::{Cache, Checksum, DescriptorTable, Table, TableId, TreeId};
 
 use crate::fault::{self, guarded};
 use crate::manifest::Listed;
 use crate::runs::{Extent, Size};
+use crate::vacated::{Vacated, free};
 
 /// The files that stay open for gets. Others are opened for each block that is not cached.
 const OPEN_MAX: usize = 256;
@@ -27,6 +28,7 @@ pub(crate) struct Folder {
     cache: Arc<Cache>,
     descriptors: Arc<DescriptorTable>,
     next: AtomicU64,
+    vacated: Mutex<Vacated>,
     /// Declared last, so that the directory is removed after all files are closed.
     pub(crate) place: Place,
 }
@@ -35,10 +37,12 @@ pub(crate) struct Folder {
 #[derive(Clone)]
 pub(crate) struct File(Arc<(Table, Name)>);
 
-/// The name of a file. Dropping it removes the file, unless the manifest lists it.
+/// The name of a file. Dropping it frees the file, unless the manifest lists it.
 pub(crate) struct Name {
     pub(crate) id: TableId,
     is_listed: AtomicBool,
+    /// Whether an earlier manifest has listed it.
+    is_retired: AtomicBool,
     folder: Arc<Folder>,
 }
 
@@ -46,7 +50,8 @@ impl Folder {
     pub(crate) fn new(place: Place, cache: Arc<Cache>) -> Arc<Self> {
         let tree = TREES.fetch_add(1, Ordering::Relaxed);
         let descriptors = Arc::new(DescriptorTable::new(OPEN_MAX));
-        Arc::new(Self { tree, cache, descriptors, next: AtomicU64::new(0), place })
+        let vacated = Mutex::new(Vacated::new(place.path().join("empty-table")));
+        Arc::new(Self { tree, cache, descriptors, next: AtomicU64::new(0), vacated, place })
     }
 
     /// The directory of the sorted files.
@@ -57,14 +62,15 @@ impl Folder {
     /// A name for a new file.
     pub(crate) fn name(self: &Arc<Self>) -> Name {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
-        Name { id, is_listed: AtomicBool::new(false), folder: Arc::clone(self) }
+        Name { id, is_listed: false.into(), is_retired: false.into(), folder: Arc::clone(self) }
     }
 
     /// Opens the files of the manifest. Then removes all others, which a crash has left.
     pub(crate) fn open(self: &Arc<Self>, listed: &[Listed]) -> Result<Vec<File>, Fault> {
         let open = |listed: &Listed| {
-            let (id, is_listed) = (listed.id, AtomicBool::new(true));
-            Name { id, is_listed, folder: Arc::clone(self) }.open(listed.checksum, listed.base)
+            let (id, folder) = (listed.id, Arc::clone(self));
+            let name = Name { id, is_listed: true.into(), is_retired: false.into(), folder };
+            name.open(listed.checksum, listed.base)
         };
         let files = listed.iter().map(open).collect::<Result<_, _>>()?;
         let listed: HashSet<TableId> = listed.iter().map(|listed| listed.id).collect();
@@ -110,12 +116,12 @@ impl Name {
 impl Drop for Name {
     fn drop(&mut self) {
         self.folder.descriptors.remove_for_table(&(self.folder.tree, self.id).into());
-        if !*self.is_listed.get_mut() {
-            let open = fs::File::options().write(true).open(self.path());
+        let path = self.path();
+        if *self.is_retired.get_mut() {
+            hold(&self.folder.vacated).vacate(&path);
+        } else if !*self.is_listed.get_mut() {
             // If this fails, the next opening of the tree removes the file.
-            if let (Ok(()), Ok(file)) = (fs::remove_file(self.path()), open) {
-                home::free_gradually(&file);
-            }
+            free(&path, || drop(fs::remove_file(&path)));
         }
     }
 }
@@ -133,6 +139,7 @@ impl File {
 
     /// Lets the file be removed with its last reader.
     pub(crate) fn retire(&self) {
+        self.0.1.is_retired.store(true, Ordering::Release);
         self.0.1.is_listed.store(false, Ordering::Release);
     }
 }

@@ -81,6 +81,7 @@ mod plan;
 mod runs;
 mod scan;
 mod tree;
+mod vacated;
 mod view;
 
 pub use engine::{LsmBackend, Options};

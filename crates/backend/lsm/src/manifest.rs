@@ -20,7 +20,10 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::fault::{self, corrupt};
 use crate::file::File;
+use crate::vacated::Vacated;
 
+/// The name of `current` while it is written.
+const NEXT: &str = "next";
 /// The number of levels that the format demands.
 const LEVELS: u8 = 7;
 /// The mark of a checksum by XXH3.
@@ -48,12 +51,17 @@ pub(crate) struct Manifest {
     tree: PathBuf,
     /// The number that `current` names; `None` before the first list.
     number: Option<u64>,
+    vacated: Vacated,
 }
 
 impl Manifest {
     /// A manifest that is not written yet.
     pub(crate) fn new(tree: &Path) -> Self {
-        Self { tree: tree.to_path_buf(), number: None }
+        Self {
+            tree: tree.to_path_buf(),
+            number: None,
+            vacated: Vacated::new(tree.join("empty-list")),
+        }
     }
 
     /// Reads the list. Returns the files from old to new.
@@ -65,7 +73,8 @@ impl Manifest {
         let (Ok(number), Ok(sum)) = (pointer.try_get_u64_le(), pointer.try_get_u128_le()) else {
             return Err(corrupt(&current, "it is too short"));
         };
-        let this = Self { number: Some(number), ..Self::new(tree) };
+        let mut this = Self::new(tree);
+        this.number = Some(number);
         let list = read(&this.list(number))?;
         if xxh3_128(&list) != sum {
             return Err(corrupt(&this.list(number), "its checksum is wrong"));
@@ -85,7 +94,7 @@ impl Manifest {
         let number = self.number.map_or(0, |number| number + 1);
         let list = encode(runs).expect("writing to memory succeeds");
         let pointer = [&number.to_le_bytes()[..], &xxh3_128(&list).to_le_bytes(), &[XXH3]].concat();
-        let (next, current) = (self.tree.join("next"), self.tree.join("current"));
+        let (next, current) = (self.tree.join(NEXT), self.tree.join("current"));
         for (path, bytes) in [(&self.list(number), &list), (&next, &pointer)] {
             let write = |mut file: fs::File| file.write_all(bytes).and_then(|()| file.sync_all());
             let written = fs::File::create(path).and_then(write);
@@ -97,12 +106,14 @@ impl Manifest {
         if let Err(full @ home::Fault::Full { .. }) = renamed {
             return Err(full.into());
         }
+        // A program that copies the directory may have listed this name, and fails if it is gone.
+        // The engine does not need the empty file, so an error does not matter.
+        let _ = fs::File::create(&next);
         runs.iter().flatten().for_each(File::keep);
         let former = self.number.replace(number);
         renamed.and_then(|()| sync_directory(&self.tree)).map_err(home::Fault::for_good)?;
         if let Some(former) = former {
-            // If this fails, the next opening removes the list.
-            let _ = fs::remove_file(self.list(former));
+            self.vacated.vacate(&self.list(former));
         }
         Ok(())
     }
@@ -115,11 +126,19 @@ impl Manifest {
         for entry in fs::read_dir(&self.tree)? {
             let name = entry?.file_name();
             let number = name.to_str().and_then(|name| name.strip_prefix('v')?.parse::<u64>().ok());
-            if number.is_some_and(|number| number != kept) {
+            // In a copy of hard links, `next` may be the file that the original uses as `current`.
+            if name == NEXT || number.is_some_and(|number| number != kept) {
                 fs::remove_file(self.tree.join(name))?;
             }
         }
         Ok(())
+    }
+}
+
+impl Drop for Manifest {
+    fn drop(&mut self) {
+        // If this fails, the next opening removes the file.
+        let _ = fs::remove_file(self.tree.join(NEXT));
     }
 }
 

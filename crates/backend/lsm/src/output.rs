@@ -1,11 +1,11 @@
 //! Writes records in ascending order to new files.
 
-use std::fs;
 use std::sync::Arc;
+use std::{fs, io};
 
 use backend::Fault;
 use lsm_tree::table::Writer;
-use lsm_tree::{CompressionType, InternalValue};
+use lsm_tree::{Checksum, CompressionType, InternalValue};
 
 use crate::fault;
 use crate::file::{File, Folder, Name};
@@ -101,9 +101,8 @@ impl<'a> Output<'a> {
             self.write().map_err(|error| self.fault(&error))?;
         }
         self.unchecked_bytes = 0;
-        if let Some(Open { writer, name, .. }) = self.open.take() {
-            let finished = writer.finish().map_err(|error| self.fault(&error))?;
-            let (_, checksum) = finished.expect("a file begins with its first record");
+        if let Some(Open { writer, file, name, .. }) = self.open.take() {
+            let checksum = finish(writer, &file, &name).map_err(|error| self.fault(&error))?;
             self.done.push(name.open(checksum, 0)?);
         }
         Ok(())
@@ -141,6 +140,19 @@ impl Open {
             .use_meta_partition_size(section_bytes(sample));
         let file = fs::File::options().write(true).open(name.path())?;
         Ok(Self { writer, file, synced_bytes: 0, name })
+    }
+}
+
+/// Completes a file durably, and returns its checksum.
+fn finish(writer: Writer, file: &fs::File, name: &Name) -> lsm_tree::Result<Checksum> {
+    match writer.finish() {
+        // The writer's last step syncs the directory, which some file systems cannot do. If the
+        // error came from an earlier step, this sync fails or the file does not open.
+        Err(lsm_tree::Error::Io(error)) if error.kind() == io::ErrorKind::InvalidInput => {
+            file.sync_all()?;
+            Ok(fault::checksum(&name.path()).map(Checksum::from_raw).ok_or(error)?)
+        }
+        finished => Ok(finished?.expect("a file begins with its first record").1),
     }
 }
 

@@ -147,8 +147,13 @@ fn write_steadily(mut file: &File, bytes: &[u8]) -> io::Result<usize> {
     Ok(written)
 }
 
-/// Makes the creation or the removal of `path` durable.
+/// Makes the creation or the removal of `path` durable, as far as that is possible: a directory
+/// that may only be written cannot be opened, and some file systems cannot sync directories.
 pub(crate) fn sync_parent(path: &Path) -> Result<(), Error> {
     let parent = Path::new(".").join(path.parent().unwrap_or(path));
-    File::open(&parent).and_then(|parent| parent.sync_all()).map_err(Error::file("fsync", &parent))
+    match File::open(&parent).map(|parent| parent.sync_all()) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced.flatten().map_err(Error::file("fsync", &parent)),
+    }
 }

@@ -51,6 +51,10 @@ pub trait Files: Send + Sync {
     /// The file system's error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
+    /// Puts an empty file under a temporary name that was just renamed, because `cp -r` fails if a
+    /// name that it has listed is gone. The log does not need the file, so errors are ignored.
+    fn keep_name(&self, _path: &Path) {}
+
     /// Removes a file. Open handles can still read it.
     ///
     /// # Errors
@@ -79,6 +83,10 @@ pub trait File: Send + Sync {
     ///
     /// The file system's error.
     fn lock(&self) -> io::Result<bool>;
+
+    /// Announces that the log is about to remove the file. Only such a file may be truncated when
+    /// the handle is dropped.
+    fn prepare_removal(&self) {}
 
     /// Returns the file's length in bytes.
     ///

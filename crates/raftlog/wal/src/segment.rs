@@ -69,6 +69,11 @@ impl Segment {
         }
     }
 
+    /// Lets the file be freed gradually after its removal, when its last reader ends.
+    pub(crate) fn prepare_removal(&self) {
+        self.file.prepare_removal();
+    }
+
     pub(crate) fn length(&self) -> Result<u64, Fault> {
         self.file.length().map_err(|error| io("reading the length of", &self.path, &error))
     }

@@ -270,6 +270,7 @@ impl Wal {
         self.last_write = Some(WriteCost { bytes: length as u64, writing, syncing });
         if let Some(name) = next {
             self.directory.rename(PREPARED, name)?;
+            self.directory.files().keep_name(&self.directory.path().join(PREPARED));
             if !planted!(MissingDirectorySync) {
                 self.directory.sync()?;
             }
@@ -317,6 +318,7 @@ impl Wal {
             }
             let gone = contents.pop_segment();
             drop(contents);
+            gone.prepare_removal();
             self.directory.remove(&gone.name.to_string())?;
             // Closing a removed file may truncate it. If the sync fails, a crash can bring its name
             // back, so the file stays open until the process ends.
@@ -415,6 +417,7 @@ impl RaftLog for Wal {
             contents.push_segment(Arc::clone(&wal.segment), wal.end);
             let before = mem::replace(&mut *wal.contents.lock(), contents);
             for segment in before.into_segments() {
+                segment.prepare_removal();
                 wal.directory.remove(&segment.name.to_string())?;
             }
             Ok(())

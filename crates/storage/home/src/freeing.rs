@@ -27,12 +27,27 @@ const FREE_BYTES_MIN: u64 = 2 << 30;
 /// The files that wait, with their lengths. `None` if no thread works on them.
 static WAITING: Mutex<Option<VecDeque<(File, u64)>>> = Mutex::new(None);
 
-/// If the file has no name any more, empties it in the background. The handle must allow writing,
-/// and the caller must not use the file afterwards.
+/// Shows that a file had exactly one name when its owner was about to remove it.
+///
+/// A link count of 0 alone proves nothing: some FUSE file systems report it for all files.
+#[derive(Clone, Copy, Debug)]
+pub struct LastName(());
+
+impl LastName {
+    /// Returns `None` if the file has another hard link, which may belong to a backup, or if the
+    /// file system does not count links.
+    #[must_use]
+    pub fn of(file: &File) -> Option<Self> {
+        file.metadata().is_ok_and(|file| file.nlink() == 1).then_some(Self(()))
+    }
+}
+
+/// Empties a file in the background, if its last name has been removed. The handle must allow
+/// writing, and the caller must not use the file afterwards.
 ///
 /// This cannot fail: after any error, the file is freed as usual when it is closed.
-pub fn free_gradually(file: &File) {
-    // A file with another hard link may belong to a backup.
+pub fn free_gradually(file: &File, _: LastName) {
+    // The removal may have failed, or another program may have linked the file meanwhile.
     let Some(removed) = file.metadata().ok().filter(|file| file.nlink() == 0) else { return };
     if removed.len() <= STEP_BYTES || !has_room(file) {
         return;
@@ -85,11 +100,15 @@ mod tests {
             ["named", "linked", "backup", "removed"].map(|name| folder.path().join(name));
         let files = [File::create(named)?, File::create(&linked)?, File::create(&removed)?];
         fs::hard_link(&linked, backup)?;
+        let names = files.each_ref().map(LastName::of);
         fs::remove_file(linked)?;
         fs::remove_file(removed)?;
-        for file in &files {
+        assert!(LastName::of(&files[2]).is_none(), "a link count of 0 is no proof");
+        for (file, name) in files.iter().zip(names) {
             file.set_len(BYTES)?;
-            free_gradually(file);
+            if let Some(name) = name {
+                free_gradually(file, name);
+            }
         }
         while hold(&WAITING).is_some() {
             thread::yield_now();

@@ -89,17 +89,27 @@ pub fn sync_below(directory: &Path) -> Result<(), Fault> {
     sync_directory(directory)
 }
 
-/// Makes the names in a directory durable. Some file systems cannot sync directories and return
-/// `EINVAL`, which this function ignores.
+/// As [`sync_names`], with a fault that names the directory.
 ///
 /// # Errors
 ///
 /// [`Fault::Full`], [`Fault::Io`]. It is then unknown which names are durable.
 pub fn sync_directory(path: &Path) -> Result<(), Fault> {
+    sync_names(path).map_err(|error| Fault::io("syncing", path, &error))
+}
+
+/// Makes the names in a directory durable, as far as that is possible: some file systems cannot
+/// sync directories and return `EINVAL`, and a directory that may only be written cannot be opened.
+///
+/// # Errors
+///
+/// Any other error of the file system. It is then unknown which names are durable.
+pub fn sync_names(path: &Path) -> io::Result<()> {
     // The parent of a relative path with one component is the empty path.
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    match File::open(path).and_then(|directory| directory.sync_all()) {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        synced => synced.map_err(|error| Fault::io("syncing", path, &error)),
+    match File::open(path).map(|directory| directory.sync_all()) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced?,
     }
 }

@@ -68,8 +68,10 @@ impl Disk {
         let tables = self.holder.path().join("tree").join("tables");
         let entries = fs::read_dir(tables).expect("it is the test's");
         let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
-        let mut names: Vec<_> =
-            entries.map(|entry| name(entry.expect("it is the test's"))).collect();
+        let entries = entries.map(|entry| entry.expect("it is the test's"));
+        // The names of obsolete files stay for a while.
+        let has_data = |entry: &fs::DirEntry| entry.metadata().is_ok_and(|file| file.len() > 0);
+        let mut names: Vec<_> = entries.filter(has_data).map(name).collect();
         names.sort();
         names
     }

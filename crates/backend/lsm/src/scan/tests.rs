@@ -257,7 +257,9 @@ fn merged_files_are_removed_without_further_writes() {
     while world.tree.merge(Pressing::Usual).expect("it is merged") == Merged::Some {}
     world.tree.free_former();
     let files = world.holder.path().join("tree").join("tables");
-    let files = std::fs::read_dir(files).expect("the directory exists").count();
+    let files = std::fs::read_dir(files).expect("the directory exists").flatten();
+    // The names of obsolete files stay for a while.
+    let files = files.filter(|file| file.metadata().is_ok_and(|file| file.len() > 0)).count();
     assert_eq!(files, world.tree.state().runs.concat().len());
     world.check(&view, &world.models.clone());
 }

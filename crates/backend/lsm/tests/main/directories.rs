@@ -252,3 +252,23 @@ fn memory_is_bounded_without_a_sync() {
     let bound = SMALL.cache_bytes + 9 * SMALL.memtable_bytes;
     assert!(most < bound && written > 10 * bound, "{most} of {bound}, {written} written");
 }
+
+/// `cp -r` fails if a name that it has listed is gone when it gets there.
+#[test]
+fn names_stay_while_files_are_replaced() {
+    let (_holder, directory) = filled();
+    let engine = open(&directory).expect("it opens");
+    let rewrite = || {
+        let mut batch = Batch::new();
+        batch.put(TABLE, &b"key"[..], &b"value"[..]);
+        engine.write(batch).and_then(|()| engine.defragment()).expect("there is room");
+    };
+    let names = || ["tree-1", "tree-1/tables"].map(|name| files(&directory.join(name))).concat();
+    rewrite();
+    let mut listed = names();
+    // These names exist only between two system calls.
+    listed.retain(|path| !path.ends_with("empty-table") && !path.ends_with("empty-list"));
+    (0..5).for_each(|_| rewrite());
+    let is_there = |path: &PathBuf| path.exists() || path.ends_with("next");
+    assert!(listed.iter().all(is_there) && names().len() > listed.len(), "{listed:?}");
+}

@@ -17,7 +17,9 @@ fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
 }
 
 fn tables(directory: &Path) -> usize {
-    fs::read_dir(directory.join("tree-1/tables")).expect("the directory exists").count()
+    let entries = fs::read_dir(directory.join("tree-1/tables")).expect("the directory exists");
+    // The names of obsolete files stay for a while.
+    entries.flatten().filter(|entry| entry.metadata().is_ok_and(|file| file.len() > 0)).count()
 }
 
 /// Repeated attempts must not add runs, because the list of files stores their number in one byte.

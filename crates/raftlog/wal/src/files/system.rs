@@ -4,9 +4,10 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::thread;
 
-use home::{Access, Lockable};
+use home::{Access, LastName, Lockable};
 
 use super::{File, Files};
 
@@ -30,12 +31,14 @@ pub enum Syncs {
 struct Open {
     file: Lockable,
     syncs: Syncs,
+    /// Set when the log removes the file.
+    removed: OnceLock<Option<LastName>>,
 }
 
 impl System {
     fn open_file(self, path: &Path, options: &mut fs::OpenOptions) -> io::Result<Box<dyn File>> {
         let file = options.read(true).write(true).mode(0o600).open(path)?.into();
-        Ok(Box::new(Open { file, syncs: self.syncs }))
+        Ok(Box::new(Open { file, syncs: self.syncs, removed: OnceLock::new() }))
     }
 }
 
@@ -65,17 +68,17 @@ impl Files for System {
         fs::rename(from, to)
     }
 
+    fn keep_name(&self, path: &Path) {
+        let _unneeded = self.create(path);
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         match self.syncs {
-            Syncs::Real => match fs::File::open(path)?.sync_all() {
-                // Some file systems cannot sync directories.
-                Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-                synced => synced,
-            },
+            Syncs::Real => home::sync_names(path),
             Syncs::Skipped => Ok(()),
         }
     }
@@ -88,7 +91,9 @@ impl Files for System {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        home::free_gradually(&self.file);
+        if let Some(name) = self.removed.take().flatten() {
+            home::free_gradually(&self.file, name);
+        }
     }
 }
 
@@ -123,6 +128,10 @@ impl File for Open {
             Err(fs::TryLockError::WouldBlock) => Ok(false),
             Err(fs::TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn prepare_removal(&self) {
+        self.removed.get_or_init(|| LastName::of(&self.file));
     }
 
     fn length(&self) -> io::Result<u64> {
