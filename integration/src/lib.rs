@@ -47,4 +47,4 @@ pub use load::{Ledger, Load};
 pub use member::{Member, Place, free_address};
 pub use process::Process;
 pub use script::run_script;
-pub use tools::{Server, Tools};
+pub use tools::{Release, Server, Tools};

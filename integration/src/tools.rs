@@ -3,11 +3,34 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::{env, fs};
 
-/// The commit of the first release. Later releases must read the data that it has written.
-const FIRST_RELEASE: &str = "826e2c9";
+/// A released version. Later ones must read its data, and work in a cluster with it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Release {
+    /// The release with data format 1.
+    First,
+    /// The release with data format 2.
+    Second,
+}
+
+impl Release {
+    fn commit(self) -> &'static str {
+        match self {
+            Self::First => "826e2c9",
+            Self::Second => "93cde8e",
+        }
+    }
+
+    /// The variable that names its server.
+    fn variable(self) -> &'static str {
+        match self {
+            Self::First => "ETCDD_FIRST_RELEASE",
+            Self::Second => "ETCDD_SECOND_RELEASE",
+        }
+    }
+}
 
 /// The server under test.
 #[derive(Clone, Debug)]
@@ -53,15 +76,20 @@ impl Server {
         !String::from_utf8_lossy(&refused.stderr).contains("is not compiled in")
     }
 
-    /// The server of the first release. The variable `ETCDD_FIRST_RELEASE` names it. If the
-    /// variable is not set, the server is built from the history of this repository and kept beside
-    /// the installed tools. If the variable is empty, the result is `None`.
-    pub fn of_first_release() -> Option<Self> {
-        match env::var_os("ETCDD_FIRST_RELEASE") {
+    /// The server of a release. The variable `ETCDD_FIRST_RELEASE` or `ETCDD_SECOND_RELEASE` names
+    /// it. If the variable is not set, the server is built from the history of this repository and
+    /// kept beside the installed tools. If the variable is empty, the result is `None`.
+    pub fn of_release(release: Release) -> Option<Self> {
+        match env::var_os(release.variable()) {
             Some(path) if path.is_empty() => None,
             Some(path) => Some(Self::at(path.into())),
-            None => Some(Self::at(Tools::installed().first_release())),
+            None => Some(Self::at(Tools::installed().release(release.commit()))),
         }
+    }
+
+    /// The server of the [first release](Self::of_release).
+    pub fn of_first_release() -> Option<Self> {
+        Self::of_release(Release::First)
     }
 
     /// The server with this path. Runs it with `--version`.
@@ -102,10 +130,10 @@ impl Server {
     }
 }
 
-/// Runs a step of building the first release.
+/// Runs a step of building a release.
 fn finish(command: &mut Command) {
     let status = command.status().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    assert!(status.success(), "{command:?}: {status}; building the first release needs its commit");
+    assert!(status.success(), "{command:?}: {status}; building a release needs its commit");
 }
 
 fn parse_version(word: &str) -> Option<(u32, u32, u32)> {
@@ -209,21 +237,25 @@ impl Tools {
         Some(command)
     }
 
-    fn first_release(&self) -> PathBuf {
-        let root = self.root.join(format!("etcdd-{FIRST_RELEASE}"));
+    fn release(&self, commit: &str) -> PathBuf {
+        // Releases share their intermediate files. Cargo tells their sources apart only by the time
+        // of the last change, so each is unpacked with the present time, after the previous build.
+        static BUILDING: Mutex<()> = Mutex::new(());
+        let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+        let root = self.root.join(format!("etcdd-{commit}"));
         let server = root.join("target/debug/etcdd");
         if !server.exists() {
             let source = root.join("source");
             // An earlier attempt may have been interrupted.
             drop(fs::remove_dir_all(&source));
-            fs::create_dir_all(&source).expect("the folder for the first release can be created");
+            fs::create_dir_all(&source).expect("the folder for the release can be created");
             let archive = root.join("source.tar");
             // git must run in the top folder, because it only archives the current folder.
             let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
             let mut git = Command::new("git");
             git.current_dir(repository).args(["archive", "--output"]).arg(&archive);
-            finish(git.arg(FIRST_RELEASE));
-            finish(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source));
+            finish(git.arg(commit));
+            finish(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(&source));
             let mut cargo = Command::new("cargo");
             cargo.current_dir(&source).env("CARGO_TARGET_DIR", root.join("target"));
             // With the same intermediate folder and profile, most libraries are compiled already.

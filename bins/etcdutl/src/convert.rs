@@ -92,7 +92,10 @@ fn show(format: Format, converted: &Converted) -> Result<(), Failure> {
                 + "\n"
         }
         Format::Simple | Format::Table => {
-            format!("{hash}, {revision}, {compacted}, {records}, {entries}\n")
+            format!(
+                "hash: {hash}\nrevision: {revision}\ncompact revision: {compacted}\n\
+                 records: {records}\nraft log entries: {entries}\n"
+            )
         }
     };
     if let Some(repaired) = repaired {

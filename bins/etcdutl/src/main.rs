@@ -10,7 +10,7 @@
 //!
 //! # Invariants
 //!
-//! - Only `defrag` and `migrate` change existing data.
+//! - Only `cleanup`, `defrag` and `migrate` change existing data.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,4 @@
-//! The commands for snapshot files: `snapshot status`, `snapshot restore` and `hashkv`.
+//! The commands for snapshot files: `snapshot save`, `status` and `restore`, and `hashkv`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -8,9 +8,9 @@ use cmdline::failure::{Exit, Failure, write_out};
 use cmdline::flags::{Flag, Kind, Parsed};
 use cmdline::table;
 use datadir::Parts;
-use datadir::etcd::{self, HashKv, Restore, Status};
+use datadir::etcd::{self, HashKv, Restore, Save, Saved, Status};
 
-use crate::call::{Format, given, log, progress};
+use crate::call::{Format, given, log, progress, require, when_unused};
 
 /// The flags of `snapshot restore`, sorted by name.
 pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
@@ -40,7 +40,7 @@ pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
     Flag::new("mark-compacted", Kind::Bool, "compact all revisions below the raised one"),
     Flag::new("name", Kind::String, "name of this member").default("default"),
     Flag::new("raft-log", Kind::String, "raft log: wal (default), rocksdb or sled"),
-    Flag::new("skip-hash-check", Kind::Bool, "do not check the SHA-256; for a member/snap/db"),
+    Flag::new("skip-hash-check", Kind::Bool, "do not check the SHA-256; for etcd's snap/db"),
     Flag::new(
         "wal-dir",
         Kind::String,
@@ -48,8 +48,34 @@ pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
     ),
 ];
 
+pub(crate) static SAVE_FLAGS: [Flag; 2] = [
+    Flag::new("data-dir", Kind::String, "data directory of etcdd or of etcd; it is not changed"),
+    Flag::new("wal-dir", Kind::String, "directory of its raft log, if not in --data-dir"),
+];
+
 pub(crate) static HASH_FLAGS: [Flag; 1] =
     [Flag::new("rev", Kind::Int, "newest revision to hash; 0 means all")];
+
+pub(crate) fn save(call: &Parsed) -> Result<(), Failure> {
+    let path = file(call)
+        .ok_or_else(|| Failure::arguments("snapshot save requires exactly one argument"))?;
+    require(call, &["data-dir"])?;
+    let save = Save {
+        data_dir: call.string("data-dir").into(),
+        wal_dir: given(call, "wal-dir").map(PathBuf::from),
+        file: path.to_owned(),
+    };
+    let (parts, tell) = (Parts::compiled_in(), &mut progress());
+    let Saved { revision, index } = match when_unused(call, || save.run(&parts, tell)) {
+        Err(error @ datadir::Error::InUse(_)) => {
+            let text = format!("{error}: stop the member, or use etcdctl snapshot save");
+            return Err(Failure::new(Exit::Error, text));
+        }
+        saved => saved?,
+    };
+    log("saved", &[("revision", &revision.to_string()), ("index", &index.to_string())]);
+    write_out(format!("Snapshot saved at {}\n", path.display()).as_bytes())
+}
 
 pub(crate) fn status(call: &Parsed) -> Result<(), Failure> {
     let path = file(call)

@@ -28,7 +28,15 @@ static FLAGS: [Flag; 2] = [
 
 static GROUPS: [(&str, &[Command]); 2] = [("Data directories:", &DATA), ("Other commands:", &OWN)];
 
-static DATA: [Command; 5] = [
+static DATA: [Command; 6] = [
+    Command::new(
+        "cleanup",
+        "",
+        "Removes the files that etcd left in a converted data directory.\n\n\
+         The member may run meanwhile.",
+        upkeep::cleanup,
+    )
+    .flags(&upkeep::CLEANUP_FLAGS),
     Command::new(
         "convert",
         "",
@@ -44,10 +52,14 @@ static DATA: [Command; 5] = [
         .flags(&snapshot::HASH_FLAGS),
     Command::new("migrate", "", "Changes the storage version of etcd's data.", upkeep::migrate)
         .flags(&upkeep::MIGRATE_FLAGS),
-    Command::group("snapshot", "Checks and restores snapshot files.", &[("Commands:", &SNAPSHOT)]),
+    Command::group(
+        "snapshot",
+        "Saves, checks and restores snapshots.",
+        &[("Commands:", &SNAPSHOT)],
+    ),
 ];
 
-static SNAPSHOT: [Command; 2] = [
+static SNAPSHOT: [Command; 3] = [
     Command::new(
         "restore",
         "<filename>",
@@ -56,6 +68,14 @@ static SNAPSHOT: [Command; 2] = [
         snapshot::restore,
     )
     .flags(&snapshot::RESTORE_FLAGS),
+    Command::new(
+        "save",
+        "<filename>",
+        "Writes a snapshot file from the data directory of a stopped member, or from a copy.\n\n\
+         The directory is not changed. The file's disk needs free space for two copies.",
+        snapshot::save,
+    )
+    .flags(&snapshot::SAVE_FLAGS),
     Command::new("status", "<filename>", "Checks a file and describes it.", snapshot::status),
 ];
 

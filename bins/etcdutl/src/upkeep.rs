@@ -1,15 +1,18 @@
-//! The commands that change a data directory in place: `defrag` and `migrate`.
+//! The commands that change a data directory in place: `cleanup`, `defrag` and `migrate`.
 
 use std::path::Path;
 
 use cmdline::failure::{Exit, Failure};
 use cmdline::flags::{Flag, Kind, Parsed};
 use datadir::Parts;
-use datadir::etcd::{Migrated, Migration, defragment};
+use datadir::etcd::{Migrated, Migration, defragment, remove_former_files};
 
 use crate::call::{log, require, when_unused};
 
 const DATA_DIR: Flag = Flag::new("data-dir", Kind::String, "data directory of etcdd or of etcd");
+
+pub(crate) static CLEANUP_FLAGS: [Flag; 1] =
+    [Flag::new("data-dir", Kind::String, "data directory that etcdd has converted")];
 
 pub(crate) static DEFRAG_FLAGS: [Flag; 1] = [DATA_DIR];
 
@@ -18,6 +21,22 @@ pub(crate) static MIGRATE_FLAGS: [Flag; 3] = [
     Flag::new("force", Kind::Bool, "set the version even if the data may not suit it"),
     Flag::new("target-version", Kind::String, "version of etcd as X.Y, at least 3.5"),
 ];
+
+pub(crate) fn cleanup(call: &Parsed) -> Result<(), Failure> {
+    if !call.arguments.is_empty() {
+        return Err(Failure::arguments("cleanup command takes no arguments, only flags"));
+    }
+    require(call, &["data-dir"])?;
+    let root = call.string("data-dir");
+    let folders = remove_former_files(Path::new(root))?;
+    for folder in &folders {
+        log("removed etcd's former files", &[("path", &folder.to_string_lossy())]);
+    }
+    if folders.is_empty() {
+        log("found no former files of etcd", &[("data-dir", root)]);
+    }
+    Ok(())
+}
 
 pub(crate) fn defrag(call: &Parsed) -> Result<(), Failure> {
     require(call, &["data-dir"])?;

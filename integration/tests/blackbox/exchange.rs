@@ -1,9 +1,14 @@
 //! Data moves from each release of etcd to etcdd and back, as a snapshot file and as a data
 //! directory. The histories are random; `ETCDD_HISTORIES` sets their number.
 
+mod file_systems;
 mod files;
 mod history;
+mod host;
+mod in_place;
+mod operator;
 mod refusals;
+mod released;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,6 +21,7 @@ use integration::{Cluster, Etcdctl, Member, Server, Tools};
 use serde_json::{Value, json};
 
 use self::history::{AS_ROOT, Session};
+pub(crate) use self::host::has_placeholder;
 
 /// With a low snapshot count, etcd writes `.snap` files during a history.
 const FLAGS: [&str; 3] =
@@ -193,14 +199,14 @@ fn directories(release: &str, seed: u64) {
     add_learner(&cluster);
     let members = membership(&cluster);
     let content = stop(&mut cluster, &mut random);
-    let old = cluster.members[0].data_dir.clone();
+    let old = cluster.members[0].data_dir.join("member");
     let before = digests(&old);
     cluster.members.iter_mut().for_each(|member| member.replace_program(&ours.server));
     check(&mut cluster, &content);
     assert_eq!(membership(&cluster), members);
 
     let content = stop(&mut cluster, &mut random);
-    assert_eq!(digests(&old), before, "etcd's directory has changed");
+    assert_eq!(digests(&old.join("etcd-former")), before, "etcd's files have changed");
     for member in &mut cluster.members {
         let back = member.data_dir.with_extension("back");
         let (from, to) = (flag("data-dir", &member.data_dir), flag("output-dir", &back));
@@ -224,13 +230,14 @@ fn stop(cluster: &mut Cluster, random: &mut Rng) -> Value {
     content
 }
 
-/// A digest of each file below a directory.
+/// A digest of each file below a directory, by its relative path.
 fn digests(directory: &Path) -> BTreeMap<PathBuf, u64> {
     let mut all = BTreeMap::new();
     for entry in fs::read_dir(directory).expect("it can be read") {
-        let path = entry.expect("it can be read").path();
+        let name = PathBuf::from(entry.expect("it can be read").file_name());
+        let path = directory.join(&name);
         if path.is_dir() {
-            all.extend(digests(&path));
+            all.extend(digests(&path).into_iter().map(|(below, sum)| (name.join(below), sum)));
         } else {
             // Most of a segment of the log is zeros, and hashing is slow in tests.
             let (content, mut hasher) = (fs::read(&path).expect("it opens"), DefaultHasher::new());
@@ -239,7 +246,7 @@ fn digests(directory: &Path) -> BTreeMap<PathBuf, u64> {
                 .filter(|page| *page != [0; 4096])
                 .for_each(|page| hasher.write(page));
             hasher.write_usize(content.len());
-            all.insert(path, hasher.finish());
+            all.insert(name, hasher.finish());
         }
     }
     all

@@ -1,14 +1,25 @@
 //! Upgrades the members of a cluster one after the other, while clients write.
 
-use integration::{Cluster, Consistency, Load, PATIENCE, Server};
+use integration::{Cluster, Consistency, Load, PATIENCE, Release, Server, eventually};
+
+use crate::exchange::has_placeholder;
 
 /// The number of writes before, between and after the steps.
 const WRITES: u64 = 100;
 
 #[test]
 fn a_cluster_of_the_first_release_is_upgraded_under_load() {
-    let Some(former) = Server::of_first_release() else {
-        println!("not tested: there is no program of the first release");
+    upgrade(Release::First);
+}
+
+#[test]
+fn a_cluster_of_the_second_release_is_upgraded_under_load() {
+    upgrade(Release::Second);
+}
+
+fn upgrade(release: Release) {
+    let Some(former) = Server::of_release(release) else {
+        println!("not tested: there is no program of the release {release:?}");
         return;
     };
     let present = Server::under_test();
@@ -41,6 +52,8 @@ fn a_cluster_of_the_first_release_is_upgraded_under_load() {
         }
     }
     for member in &mut cluster.members {
+        let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
+        eventually(PATIENCE, "the placeholder", is_protected);
         let raised = member.process().wait_for_line("updated command level", PATIENCE);
         raised.unwrap_or_else(|reason| panic!("{}: {reason}", member.name));
     }

@@ -80,7 +80,7 @@ fn a_shell_completes_it() {
     assert_eq!(complete("conv"), "convert\n");
     assert_eq!(
         complete("''"),
-        "completion\nconvert\ndefrag\nhashkv\nhelp\nmigrate\noptions\nsnapshot\nversion\n"
+        "cleanup\ncompletion\nconvert\ndefrag\nhashkv\nhelp\nmigrate\noptions\nsnapshot\nversion\n"
     );
     assert_eq!(complete("convert --data"), "--data-dir\n");
     assert_eq!(complete("convert --data-dir x --raft"), "--raft-log\n");

@@ -12,6 +12,7 @@
 //!   2   users and roles
 //!   3   downgrades
 //!   4   keys of any length
+//!   5   the file `member/snap/db` in every data directory
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -62,7 +63,11 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
+
+    /// The level from which data directories have a file that makes etcd refuse them. Programs
+    /// that do not know this level would take such a directory for etcd's.
+    pub const PLACEHOLDER: Self = Self(5);
 }
 
 impl fmt::Display for Level {

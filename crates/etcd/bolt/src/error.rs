@@ -20,6 +20,7 @@ pub(crate) enum Problem {
     NotAFile,
     Empty,
     Foreign,
+    Placeholder,
     Version(u32),
     Truncated { page: u64, length: u64, expected: u64 },
     Unreadable { page: u64, cause: io::Error },
@@ -41,6 +42,11 @@ impl fmt::Display for Error {
             Problem::NotAFile => write!(f, "not a regular file"),
             Problem::Empty => write!(f, "the file is empty"),
             Problem::Foreign => write!(f, "not a bbolt database: page 0 lacks the magic number"),
+            Problem::Placeholder => write!(
+                f,
+                "this is the placeholder in a data directory of etcdd, and has no data; to get a \
+                 snapshot, run: etcdutl snapshot save --data-dir DIRECTORY FILE"
+            ),
             Problem::Version(version) => write!(
                 f,
                 "page 0 has version {version} of bbolt's format; \

@@ -135,7 +135,8 @@ impl Meta {
     pub(crate) fn decode(page: u64, bytes: &[u8]) -> Result<Self, Problem> {
         let mut fields = bytes.get(Header::BYTES..).unwrap_or_default();
         if fields.try_get_u32_le() != Ok(MAGIC) {
-            return Err(Problem::Foreign);
+            let is_placeholder = bytes.starts_with(crate::placeholder::TITLE.as_bytes());
+            return Err(if is_placeholder { Problem::Placeholder } else { Problem::Foreign });
         }
         if bytes.len() < Self::BYTES {
             let (length, expected) = (bytes.len() as u64, Self::BYTES as u64);

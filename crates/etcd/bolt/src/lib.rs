@@ -14,6 +14,7 @@ pub mod digest;
 mod error;
 mod format;
 mod pages;
+pub mod placeholder;
 mod reader;
 #[cfg(test)]
 mod tests;

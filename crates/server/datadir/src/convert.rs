@@ -22,7 +22,7 @@ use state::Published;
 
 use self::keyspace::Keyspace;
 use crate::directory::{Names, log_folder};
-use crate::etcd::adopted;
+use crate::etcd::separate;
 use crate::log::Log;
 use crate::progress::Tell;
 use crate::source::Source;
@@ -139,8 +139,8 @@ pub(crate) struct Stopped {
 impl Stopped {
     /// Finds the data that a member with this `--data-dir` and `--wal-dir` uses.
     pub(crate) fn find(parts: &Parts, root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
-        let (root, wal_dir) = match adopted(root)? {
-            Some(adopted) => (adopted, None),
+        let (root, wal_dir) = match separate::find(root)? {
+            Some(separate) => (separate, None),
             None => (root.to_owned(), wal_dir),
         };
         let (member, names) = (root.join("member"), Names::of(&root)?);

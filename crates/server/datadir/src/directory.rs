@@ -7,21 +7,29 @@
 //!   DIR/member/spool    snapshots that are being received
 //!   DIR/member/repair   the files of a repair
 //!   DIR/member/reserve  space that is freed when the disk is nearly full
-//!   DIR/member/origin   identifies the directory of etcd from which this one was converted
+//!   DIR/member/snap/db  a text that makes etcd refuse the directory
+//!
+//!   DIR/member/converting    a conversion from etcd that is in progress
+//!   DIR/member/etcd-former   etcd's files after the conversion, which nothing reads
 //! ```
 
 mod note;
+mod owner;
 
-use std::fs::{DirBuilder, File};
+use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use self::owner::check_ours;
 use crate::{Chosen, Error, LogSite};
 
+pub(crate) use self::note::FILE as NOTE;
 pub use self::note::Names;
+pub(crate) use self::owner::{CONVERTING, Owner, write_placeholder};
+pub(crate) use home::sync_names as sync_directory;
 
 /// Only the owner has access, as with etcd.
 pub(crate) const MODE: u32 = 0o700;
@@ -82,7 +90,7 @@ impl DataDir {
         let in_member = || member.join(log_folder(&chosen.names.log));
         let log = site.wal_dir.map_or_else(in_member, Path::to_path_buf);
         let engine = member.join(&chosen.names.engine);
-        check_ours(site.root, &member)?;
+        check_ours(site.root)?;
         chosen.names.check(&member)?;
         let log_site = LogSite { directory: &log, skips_syncs: site.skips_syncs };
         let has_log = chosen.log.is_there(&log_site).map_err(Error::Raftlog)?;
@@ -101,6 +109,10 @@ impl DataDir {
     pub fn make(&self, chosen: &Chosen) -> Result<(), Error> {
         make(&self.root, "cannot access data directory")?;
         make(&self.member, "cannot access member directory")?;
+        // An older version that has written the directory must be able to open it again.
+        if Names::read(&self.member)?.is_none() {
+            self.write_placeholder()?;
+        }
         // The note comes before any data, because data without a note counts as that of `wal` and
         // `lsm`.
         chosen.names.write(&self.member)?;
@@ -108,26 +120,17 @@ impl DataDir {
         let parent = self.log.parent();
         parent.map_or(Ok(()), |parent| make(parent, "cannot access the directory of the log"))
     }
-}
 
-/// Checks that the directory does not belong to a genuine etcd.
-fn check_ours(root: &Path, member: &Path) -> Result<(), Error> {
-    // An unfinished directory can have both folders below, and its own error says more.
-    Names::read(member)?;
-    if member.exists() && root.join("proxy").exists() {
-        return Err(Error::DataDir(
-            "invalid datadir; both member and proxy directories exist".to_owned(),
-        ));
+    /// Writes the file `member/snap/db`, unless it exists. Afterwards etcd refuses the directory,
+    /// and so do the versions of etcdd that do not know [`state::Level::PLACEHOLDER`].
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error, or when etcd has created its database meanwhile.
+    pub fn write_placeholder(&self) -> Result<(), Error> {
+        check_ours(&self.root)?;
+        write_placeholder(&self.member)
     }
-    if member.join("snap").exists() {
-        return Err(Error::DataDir(format!(
-            "{} contains the data of a genuine etcd ({} exists): a member of etcdd with \
-             this --data-dir converts it, if its parts store data on disk",
-            root.display(),
-            member.join("snap").display()
-        )));
-    }
-    Ok(())
 }
 
 /// The name of the log's directory. It contains the part's name, so that no part opens the log of
@@ -148,13 +151,9 @@ fn make(dir: &Path, failure: &str) -> Result<(), Error> {
         .map_err(|error| refused(&format!("{failure}: mkdir"), dir, &error))
 }
 
-/// Makes the names in a directory durable. Some file systems cannot sync directories and answer
-/// `EINVAL`. This is not an error here.
-pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    match File::open(path)?.sync_all() {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        synced => synced,
-    }
+/// Makes the names in a directory durable.
+pub(crate) fn sync(directory: &Path) -> Result<(), Error> {
+    sync_directory(directory).map_err(|error| refused("syncing", directory, &error))
 }
 
 pub(crate) fn refused(doing: &str, dir: &Path, error: &io::Error) -> Error {

@@ -3,6 +3,7 @@
 //! ```text
 //!   snapshot file ──► Restore ──► directory of etcdd, for a new cluster
 //!   etcd's directory ──► adopt ──► directory of etcdd ──► Conversion::to_etcd ──► etcd's
+//!   directory of either ──► Save ──► snapshot file
 //! ```
 //!
 //! A directory of etcd has its raft log in `member/wal`, its database in `member/snap/db`, and its
@@ -12,20 +13,27 @@
 mod adopt;
 mod database;
 mod entries;
+mod exchange;
+mod import;
 mod inspect;
 mod leave;
 mod restore;
+mod save;
+pub(crate) mod separate;
 mod snap;
 mod upkeep;
+mod v2;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use self::adopt::adopted;
 pub use self::adopt::{Adoption, adopt};
+pub use self::exchange::{former_files, remove_former_files};
 pub use self::inspect::{HashKv, Status, hash_kv, status};
 pub use self::restore::{Restore, founders};
+pub use self::save::{Save, Saved};
 pub use self::upkeep::{Migrated, Migration, defragment};
-use crate::Names;
+use crate::Error;
+use crate::directory::Owner;
 
 /// The name of the raft log part that has etcd's format.
 const WAL: &str = "wal";
@@ -43,7 +51,7 @@ fn wal_folder(root: &Path) -> PathBuf {
     root.join("member/wal")
 }
 
-/// Whether this is a data directory of etcd.
-fn is_of_etcd(root: &Path) -> bool {
-    snap_folder(root).exists() && !Names::is_unfinished(&root.join("member"))
+/// Whether the directory is etcd's, and was not converted for etcdd.
+fn is_used_by_etcd(root: &Path) -> Result<bool, Error> {
+    Ok(Owner::of(root)? == Owner::Etcd && separate::find(root)?.is_none())
 }

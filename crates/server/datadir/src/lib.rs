@@ -13,7 +13,8 @@
 //!
 //! - Only the parts that wrote a directory open it. A note in the directory contains their names.
 //! - [`DataDir::look`] changes nothing in a directory.
-//! - A conversion does not change its source. Servers open the new directory only after the
+//! - All data of a member is in its data directory and the directory of its log. etcd refuses them.
+//! - A conversion changes no file of its source. Servers open the new files only after the
 //!   conversion has checked that both contain the same data.
 //!
 //! # What it does not know

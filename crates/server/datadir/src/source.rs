@@ -108,7 +108,9 @@ fn names(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>, Error> {
                 let entry = entry.map_err(|error| failed(&error))?;
                 let path = directory.join(entry.file_name());
                 let kind = entry.file_type().map_err(|error| failed(&error))?;
-                if kind.is_dir() {
+                if path == Path::new("lost+found") {
+                    // The root is a mount point, and only the administrator can read this folder.
+                } else if kind.is_dir() {
                     below.push(path);
                 } else if kind.is_file() {
                     names.push((nth, path));

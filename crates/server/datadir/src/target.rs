@@ -3,13 +3,13 @@
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use home::Lockable;
 
 use crate::Error;
-use crate::directory::{MODE, Names, refused, sync_directory};
+use crate::directory::{MODE, Names, refused, sync, write_placeholder};
 
 /// The folder for temporary files. etcd does not know the note in an unfinished directory, but it
 /// refuses a directory that has a folder of this name beside `member`.
@@ -52,12 +52,7 @@ impl Target {
         }
         let existed = root.exists();
         make(root)?;
-        let lock = File::open(root).map_err(|error| refused("opening", root, &error))?;
-        let lock = Lockable::from(lock);
-        // Other errors mean that the file system cannot lock directories, as on NFS.
-        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
-            return Err(Error::InUse(root.to_owned()));
-        }
+        let lock = lock(root)?;
         // Another process may have finished the directory before this one got the lock.
         check_free()?;
         let (member, scratch) = (root.join("member"), root.join(SCRATCH));
@@ -76,17 +71,18 @@ impl Target {
         &self,
         step: impl FnOnce() -> Result<T, Error>,
     ) -> Result<T, Error> {
-        step().map_err(|error| {
-            let top = if self.existed { &self.member } else { &self.root };
-            match self.clear().and_then(|()| remove(top)) {
-                Ok(()) => error,
-                Err(also) => Error::DataDir(format!("{error}; then {also}")),
-            }
-        })
+        step().map_err(|error| undone(error, self.discard()))
+    }
+
+    /// Removes the new directory.
+    pub(crate) fn discard(&self) -> Result<(), Error> {
+        self.clear()?;
+        remove(if self.existed { &self.member } else { &self.root })
     }
 
     /// Marks the directory as finished and written by these parts.
     pub(crate) fn finish(&self, names: &Names) -> Result<(), Error> {
+        write_placeholder(&self.member)?;
         self.remove_scratch()?;
         names.finish(&self.member)
     }
@@ -103,10 +99,7 @@ impl Target {
     fn remove_scratch(&self) -> Result<(), Error> {
         remove(&self.scratch)?;
         // Servers trust a finished directory, so its own name must be durable too.
-        for directory in [Some(self.root.as_path()), parent(&self.root)].into_iter().flatten() {
-            sync_directory(directory).map_err(|error| refused("syncing", directory, &error))?;
-        }
-        Ok(())
+        [Some(self.root.as_path()), parent(&self.root)].into_iter().flatten().try_for_each(sync)
     }
 
     /// Removes all data. The note stays, so that a crash leaves a directory that is unfinished.
@@ -114,6 +107,30 @@ impl Target {
         remove_folders(&self.member)?;
         remove(&self.scratch)
     }
+}
+
+/// The error of a step, together with the error of undoing the step, if there is one.
+pub(crate) fn undone(error: Error, undoing: Result<(), Error>) -> Error {
+    match undoing {
+        Ok(()) => error,
+        Err(also) => Error::DataDir(format!("{error}; then {also}")),
+    }
+}
+
+/// Locks a directory against other conversions.
+pub(crate) fn lock(directory: &Path) -> Result<Lockable, Error> {
+    let lock = File::open(directory).map_err(|error| refused("opening", directory, &error))?;
+    let lock = Lockable::from(lock);
+    // Other errors mean that the file system cannot lock directories, as on NFS.
+    if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+        return Err(Error::InUse(directory.to_owned()));
+    }
+    Ok(lock)
+}
+
+/// Creates a file that only its owner can read, or empties an existing one.
+pub(crate) fn create(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
 /// Removes all folders in a directory, and leaves its files.

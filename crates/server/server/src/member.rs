@@ -11,12 +11,11 @@ use listen::{Bound, Client, Listening, Options, Ports, Workers, for_all_clients}
 use raftlog::Identity;
 use tls::Acceptor;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tracing::{info, warn};
 use units::NodeId;
 use urls::Urls;
 
-use crate::adoption::redirect;
 use crate::assemble::{AmongPeers, Carried, Plan};
 use crate::assembly::Settled;
 use crate::diagnostics::Diagnostics;
@@ -24,7 +23,7 @@ use crate::parts::Chosen;
 use crate::run::GO_VERSION;
 use crate::security::Security;
 use crate::start::{begin, blocking};
-use crate::{Assembly, Config, Error, HttpConfig, corruption, repair};
+use crate::{Assembly, Config, Error, HttpConfig, adoption, corruption, repair};
 
 /// etcd warns of higher limits than these, and operators search their logs for its lines.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
@@ -43,6 +42,8 @@ pub struct Member {
     checks: Option<Serving>,
     peers: Serving,
     diagnostics: Diagnostics,
+    /// Waits until the data directory may get its placeholder.
+    _placeholder: JoinSet<()>,
 }
 
 /// A running server, and the channel that stops it.
@@ -62,7 +63,7 @@ impl Member {
     }
 
     pub(crate) async fn assemble(settled: Settled) -> Result<Self, Error> {
-        let Settled { mut config, chosen, routes, restart } = settled;
+        let Settled { config, chosen, routes, restart } = settled;
         let logins = logins(&config)?;
         let diagnostics = Diagnostics::start(&config.diagnostics)?;
         info!(
@@ -80,7 +81,7 @@ impl Member {
         let pages = bind_if_any(config.http.listen_urls.as_ref(), ports).await?;
         let pages = pages.map(Bound::listen).transpose()?;
         let checks = bind_if_any(config.listen_metrics_urls.as_ref(), ports).await?;
-        redirect(&mut config, &chosen.stores).await?;
+        adoption::convert(&config, &chosen.stores).await?;
         let data = repair::look(&config, &chosen)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;
@@ -119,6 +120,7 @@ impl Member {
         announce_peers(config, identity.node);
 
         joined(&handle).await.inspect_err(note)?;
+        let _placeholder = adoption::keep_etcd_out(&plan, &handle).await;
         announce_membership(config, identity);
         let offer = if pages.is_some() { Offer::Calls } else { Offer::All };
         let clients = serve_clients(clients, client_routes.offering(offer), &plan, stop);
@@ -128,7 +130,7 @@ impl Member {
         });
         info!("ready to serve client requests");
         announce(config);
-        Ok(Self { plan, handle, clients, pages, checks, peers, diagnostics })
+        Ok(Self { plan, handle, clients, pages, checks, peers, diagnostics, _placeholder })
     }
 
     /// The interface for programs that embed the member: propose, read, watch, and query its state.
@@ -160,7 +162,7 @@ impl Member {
     ///
     /// When the member fails while it stops.
     pub async fn stop(self) -> Result<(), Error> {
-        let Self { plan, handle, clients, pages, checks, peers, diagnostics } = self;
+        let Self { plan, handle, clients, pages, checks, peers, diagnostics, .. } = self;
         let config = &plan.config;
         let closing = |message: &str| {
             info!(

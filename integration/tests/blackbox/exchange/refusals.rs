@@ -7,6 +7,7 @@ use std::process::Command;
 use fastrand::Rng;
 use integration::{Cluster, Member, PATIENCE, Process};
 
+use super::host::copy;
 use super::{Programs, check, digests, flag, write};
 use crate::disk_full::{Disk, can_try};
 
@@ -58,7 +59,7 @@ fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
     let mut cluster = theirs.start(1);
     let content = write(&cluster, &mut random);
     let old = cluster.members[0].data_dir.clone();
-    let new = old.with_extension("etcdd");
+    let new = old.join("member/converting");
     let mut second = Cluster::prepare(&ours.server, 1, &[]);
     second.members[0].data_dir.clone_from(&old);
     refused(&mut second.members[0], "is in use by another process");
@@ -75,6 +76,8 @@ fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
         assert!(!new.exists());
         fs::write(&path, sound).expect("there is room");
     }
+    let kept = cluster.path().join("kept");
+    copy(&old, &kept);
     for step in ["copying the source", "writing the new database", "verifying"] {
         let member = &mut cluster.members[0];
         member.spawn();
@@ -82,23 +85,11 @@ fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
         member.kill();
         check(&mut cluster, &content);
         cluster.members[0].kill();
-        fs::remove_dir_all(&new).expect("the member has made it");
+        copy(&kept, &old);
     }
     cluster.start_all();
     let later = write(&cluster, &mut random);
     cluster.members[0].kill();
-    check(&mut cluster, &later);
-
-    // After etcd has run again, the two directories have different histories.
-    cluster.members[0].kill();
-    cluster.members[0].replace_program(&theirs.server);
-    check(&mut cluster, &content);
-    cluster.terminate(0);
-    cluster.members[0].replace_program(&ours.server);
-    refused(&mut cluster.members[0], "was changed or removed after it was converted");
-    cluster.members[0].wipe();
-    refused(&mut cluster.members[0], "was changed or removed after it was converted");
-    fs::rename(&new, &old).expect("it can be renamed");
     check(&mut cluster, &later);
 }
 
@@ -153,8 +144,8 @@ fn a_disk_that_fills_keeps_nothing_half_made() {
     let file = ours.save(&cluster);
     cluster.terminate(0);
 
-    // The directory is a mount point, so the new one is made inside it.
-    let (old, new) = (volume.path().join("member"), volume.path().join("etcdd"));
+    // The directory is a mount point, so it cannot be renamed.
+    let (old, new) = (volume.path().join("member"), volume.path().join("member/lsm"));
     let (before, from) = (digests(&old), flag("data-dir", volume.path()));
     volume.fill();
     assert!(ours.attempt(&["defrag", &from]).expect_err("it is full").1.contains("no space left"));

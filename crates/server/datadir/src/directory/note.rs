@@ -8,7 +8,7 @@ use super::{check_ours, refused, sync_directory};
 use crate::Error;
 
 /// The name of the note's file, in the member's directory.
-const FILE: &str = "parts";
+pub(crate) const FILE: &str = "parts";
 
 /// The first line of a note. Notes of other formats begin with another line.
 const TITLE: &str = "etcdd data directory 1";
@@ -30,7 +30,7 @@ impl Names {
     /// Reads the names of the parts that wrote a data directory.
     pub(crate) fn of(data_dir: &Path) -> Result<Self, Error> {
         let member = data_dir.join("member");
-        check_ours(data_dir, &member)?;
+        check_ours(data_dir)?;
         let none = || Error::DataDir(format!("{} holds no data", data_dir.display()));
         Self::read(&member)?.ok_or_else(none)
     }
@@ -52,7 +52,12 @@ impl Names {
         )))
     }
 
-    pub(super) fn read(member: &Path) -> Result<Option<Self>, Error> {
+    /// Whether the directory has a note.
+    pub(crate) fn is_noted(member: &Path) -> bool {
+        member.join(FILE).exists()
+    }
+
+    pub(crate) fn read(member: &Path) -> Result<Option<Self>, Error> {
         let path = member.join(FILE);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,

@@ -3,18 +3,17 @@
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backend::{Backend, Fault};
 use bolt::{Reader, Writer};
-use state::database::{self, Bucket, KEY, META, STORAGE_VERSION};
+use state::database::{self, Bucket, Item, KEY, META, STORAGE_VERSION};
 use state::{Published, Version};
 
 use crate::directory::refused;
 use crate::progress::{TOLD_EVERY, Tell};
-use crate::target::{Target, remove};
+use crate::target::{Target, create, remove};
 use crate::{Chosen, Error, Progress, Step, machine};
 
 /// A release of etcd 3.
@@ -142,11 +141,6 @@ impl Database {
     }
 }
 
-/// Creates a file that only its owner can read, or empties an existing one.
-pub(super) fn create(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
-}
-
 /// Writes a database file durably. `fill` wraps errors of its source with [`io::Error::other`].
 pub(super) fn write(
     path: &Path,
@@ -156,4 +150,24 @@ pub(super) fn write(
         Ok(_) => Ok(()),
         Err(error) => Err(refused("writing", path, &error)),
     }
+}
+
+/// Writes a state as a database file, and compares the two. Returns the number of records.
+pub(super) fn dump(path: &Path, published: &Published, tell: Tell<'_>) -> Result<u64, Error> {
+    let mut done = 0_u64;
+    write(path, |writer| {
+        let dumped = database::dump(published, &mut |item| match item {
+            Item::Bucket(name) => writer.bucket(name.as_bytes()),
+            Item::Record(key, value) => {
+                if done.is_multiple_of(TOLD_EVERY) {
+                    tell(Progress { step: Step::Move, done, total: None });
+                }
+                done += 1;
+                writer.put(key, value)
+            }
+        });
+        dumped.map_err(io::Error::other)?
+    })?;
+    Database::open(path)?.compare(published, None, tell)?;
+    Ok(done)
 }

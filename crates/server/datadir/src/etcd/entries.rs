@@ -13,7 +13,8 @@ use state::auth::ROOT;
 use state::{Auth, Command};
 use units::{Entry, EntryKind, Index};
 
-use super::snap::{self, HAS_V2_KEYS};
+use super::snap;
+use super::v2::V2Request;
 use crate::Error;
 
 /// Why an entry whose [effect depends on the version](depends_on_version) is not converted.
@@ -21,28 +22,18 @@ const NOT_SETTLED: &str = "versions of etcd apply it differently, and it is not 
     yet; start the cluster with its present program and without clients, write any key, and stop \
     it with SIGTERM";
 
-/// A request of the v2 API. etcd 3.4 and 3.5 also publish names and versions with them.
-#[derive(Message)]
-struct V2Request {
-    #[prost(string, tag = "2")]
-    method: String,
-    #[prost(bytes = "bytes", tag = "3")]
-    path: Bytes,
-    #[prost(bytes = "bytes", tag = "4")]
-    value: Bytes,
-}
-
-/// The request of the v2 API in an entry, if it has one. Commands have no field 2.
-fn v2_request(entry: &Entry) -> Option<V2Request> {
-    V2Request::decode(entry.data.clone()).ok().filter(|request| !request.method.is_empty())
-}
-
 /// The command in an entry of either program. It is empty for all other entries.
 fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
-    if entry.kind != EntryKind::Normal || v2_request(entry).is_some() {
+    if entry.kind != EntryKind::Normal || V2Request::of(entry).is_some() {
         return Ok(Command::default());
     }
     state::decode(entry.data.clone()).map_err(|error| failed(entry, log, &error.to_string()))
+}
+
+/// Whether an entry of etcd enables or disables authentication.
+pub(super) fn switches_authentication(entry: &Entry) -> bool {
+    command(entry, Path::new(""))
+        .is_ok_and(|command| command.auth_enable.is_some() || command.auth_disable.is_some())
 }
 
 /// Translates an entry of etcd. Up to the index `stored`, the database has the effects of all
@@ -56,7 +47,7 @@ pub(super) fn of_etcd(
     if entry.kind != EntryKind::Normal {
         return Ok(entry);
     }
-    let command = match v2_request(&entry) {
+    let command = match V2Request::of(&entry) {
         Some(request) => of_v2(&request).map_err(|why| failed(&entry, log, why))?,
         None => command(&entry, log)?,
     };
@@ -103,9 +94,6 @@ fn of_v2(request: &V2Request) -> Result<Command, &'static str> {
         return Ok(command);
     }
     let path = String::from_utf8_lossy(&request.path);
-    if path.starts_with("/1") {
-        return Err(HAS_V2_KEYS);
-    }
     let id = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
     if let Some(id) = id {
         let member = snap::member(id, &[&String::from_utf8_lossy(&request.value)]);
@@ -191,12 +179,5 @@ mod tests {
         expiry.lease_revoke.get_or_insert_default().id = 7;
         let [_, translated] = translated(state::encode(&expiry));
         assert_eq!(translated.unwrap().header.unwrap().auth_revision, u64::MAX);
-    }
-
-    #[test]
-    fn keys_of_the_v2_api_are_not_dropped() {
-        let put = V2Request { method: "PUT".to_owned(), path: "/1/a".into(), value: "b".into() };
-        let [refused, _] = translated(put.encode_to_vec().into());
-        assert!(refused.unwrap_err().to_string().ends_with(HAS_V2_KEYS));
     }
 }

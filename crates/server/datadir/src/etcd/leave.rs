@@ -1,6 +1,5 @@
 //! Converts a data directory of etcdd to one on which etcd 3.4 to 3.7 starts, with the same ids.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,16 +8,14 @@ use prost::Message;
 use proto::raftpb::{ConfChange, ConfChangeType};
 use raftlog::Opened;
 use state::Published;
-use state::database::{Item, dump};
 use units::{Entry, EntryKind, Index, Time};
 
-use super::database::{self, Database};
-use super::{DB, HashKv, WAL, entries, hash_kv, snap, snap_folder, wal_folder};
+use super::{DB, HashKv, WAL, database, entries, hash_kv, snap, snap_folder, wal_folder};
 use crate::convert::{Stopped, check_fit, site};
-use crate::directory::{refused, sync_directory};
-use crate::progress::{TOLD_EVERY, Tell};
+use crate::directory::sync;
+use crate::progress::Tell;
 use crate::target::{Target, make};
-use crate::{Conversion, Converted, Error, Parts, Progress, Step, log, machine};
+use crate::{Conversion, Converted, Error, Parts, Progress, log, machine};
 
 impl Conversion {
     /// Writes a data directory for etcd instead of other parts, and compares its database with the
@@ -94,22 +91,8 @@ fn adds_learner(entry: &Entry) -> bool {
 /// Writes the database and the `.snap` file. Returns the number of records.
 fn write_state(folder: &Path, published: &Published, tell: Tell<'_>) -> Result<u64, Error> {
     make(folder)?;
-    let (path, mut done) = (folder.join(DB), 0_u64);
-    database::write(&path, |writer| {
-        let dumped = dump(published, &mut |item| match item {
-            Item::Bucket(name) => writer.bucket(name.as_bytes()),
-            Item::Record(key, value) => {
-                if done.is_multiple_of(TOLD_EVERY) {
-                    tell(Progress { step: Step::Move, done, total: None });
-                }
-                done += 1;
-                writer.put(key, value)
-            }
-        });
-        dumped.map_err(io::Error::other)?
-    })?;
-    Database::open(&path)?.compare(published, None, tell)?;
+    let records = database::dump(&folder.join(DB), published, tell)?;
     snap::write(folder, published)?;
-    sync_directory(folder).map_err(|error| refused("syncing", folder, &error))?;
-    Ok(done)
+    sync(folder)?;
+    Ok(records)
 }

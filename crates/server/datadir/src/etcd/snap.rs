@@ -19,33 +19,30 @@ use serde_json::{Map, Value, json};
 use state::{Member, Members, Published};
 use units::{NodeId, Position};
 
-use super::database::create;
+use super::v2::V2Keys;
 use crate::Error;
 use crate::directory::refused;
-
-/// Why data with keys of the v2 API is not converted.
-pub(super) const HAS_V2_KEYS: &str = "it contains keys of the v2 API, which etcdd does not have; \
-    to move without them, restore a snapshot with etcdutl snapshot restore";
+use crate::target::create;
 
 fn path_of(folder: &Path, position: Position) -> PathBuf {
     folder.join(format!("{:016x}-{:016x}.snap", position.term.0, position.index.0))
 }
 
-/// Reads the members at a marker of the log.
-pub(super) fn read(folder: &Path, position: Position) -> Result<Members, Error> {
+/// Reads the members and the keys of the v2 API at a marker of the log.
+pub(super) fn read(folder: &Path, position: Position) -> Result<(Members, V2Keys), Error> {
     if position == Position::default() {
-        return Ok(Members::default());
+        return Ok(Default::default());
     }
     let path = path_of(folder, position);
     let bytes = fs::read(&path).map_err(|error| refused("reading", &path, &error))?;
     let failed = |why| Error::DataDir(format!("{} cannot be converted: {why}", path.display()));
     let (store, learners) = decode(bytes.into()).ok_or_else(|| failed("it is damaged"))?;
     let top = &store["Root"]["Children"];
-    if has_values(&top["1"]) {
-        return Err(failed(HAS_V2_KEYS));
-    }
     let members = members(&top["0"]["Children"]);
-    Ok(members.ok_or_else(|| failed("its members are malformed"))?.with_learners(&learners))
+    let members = members.ok_or_else(|| failed("its members are malformed"))?;
+    let mut keys = V2Keys::default();
+    collect_keys(&top["1"], &mut keys);
+    Ok((members.with_learners(&learners), keys))
 }
 
 /// The store, and the learners of the raft configuration.
@@ -60,9 +57,16 @@ fn children(node: &Value) -> impl Iterator<Item = (&String, &Value)> {
     node["Children"].as_object().into_iter().flatten()
 }
 
-/// Whether a directory of the store contains more than empty directories.
-fn has_values(directory: &Value) -> bool {
-    children(directory).any(|(_, child)| child["Children"].is_null() || has_values(child))
+/// Adds the keys below a directory of the store.
+fn collect_keys(directory: &Value, keys: &mut V2Keys) {
+    for (_, child) in children(directory) {
+        let text = |name: &str| child[name].as_str().unwrap_or_default();
+        if child["Children"].is_null() {
+            keys.add(text("Path"), text("Value"), text("ExpireTime"));
+        } else {
+            collect_keys(child, keys);
+        }
+    }
 }
 
 fn members(cluster: &Value) -> Option<Members> {

@@ -13,7 +13,7 @@ use state::Version;
 use state::database::{META, STORAGE_VERSION, TERM};
 
 use super::database::{self, Database, NEWEST, release};
-use super::{DB, adopted, is_of_etcd, snap_folder};
+use super::{DB, is_used_by_etcd, snap_folder};
 use crate::convert::Stopped;
 use crate::directory::{refused, sync_directory};
 use crate::{Error, Parts};
@@ -97,11 +97,6 @@ impl Migration {
         })?;
         Ok(migrated)
     }
-}
-
-/// Whether the directory is etcd's, and was not converted for etcdd.
-fn is_used_by_etcd(root: &Path) -> Result<bool, Error> {
-    Ok(is_of_etcd(root) && adopted(root)?.is_none())
 }
 
 fn storage_version(root: &Path) -> Result<Version, Error> {

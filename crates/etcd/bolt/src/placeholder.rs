@@ -1,0 +1,25 @@
+//! The text that a data directory of etcdd has in the place of etcd's database.
+//!
+//! etcd opens its database before it touches its log, so it refuses such a directory without
+//! changing it. Scripts that test for the file see a member.
+
+/// The first line, by which the file is recognized. It is shorter than a meta page.
+pub const TITLE: &str = "This is a data directory of etcdd. This file is not a database.";
+
+/// The rest of the file.
+pub const ADVICE: &str = "
+
+The member's data is in the other folders of `member`. This file keeps etcd from starting on them.
+Do not remove it, and do not replace it.
+
+To save the data of a stopped member, or of a copy of its directory:
+    etcdutl snapshot save --data-dir DIRECTORY FILE
+
+To save the data of a running member:
+    etcdctl snapshot save FILE
+
+To return to etcd, stop all members, and start etcd on the directories that this command writes:
+    etcdutl convert --to etcd --data-dir DIRECTORY --output-dir NEW
+
+Use the etcdutl that comes with etcdd.
+";

@@ -1,0 +1,121 @@
+//! Which program a data directory belongs to, and the file that tells etcd.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use bolt::placeholder::{ADVICE, TITLE};
+
+use super::{Names, make, refused, sync};
+use crate::Error;
+use crate::target::create;
+
+/// The folder in `member` that has the files of a conversion from etcd.
+pub(crate) const CONVERTING: &str = "converting";
+
+/// The program whose data is in a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// The directory is etcdd's, or has no data.
+    Etcdd,
+    /// The directory is etcd's.
+    Etcd,
+    /// etcd's data is converted, but not all files are in their places.
+    Converting,
+    /// The directory is etcdd's, but a database of etcd was put into it.
+    Both,
+}
+
+/// What the file `member/snap/db` is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Db {
+    /// It is missing or empty.
+    Missing,
+    Placeholder,
+    Other,
+}
+
+impl Owner {
+    pub(crate) fn of(root: &Path) -> Result<Self, Error> {
+        let member = root.join("member");
+        if !member.is_dir() || Names::is_unfinished(&member) {
+            return Ok(Self::Etcdd);
+        }
+        let has_our_data = Names::is_noted(&member) || member.join("lsm").exists();
+        Ok(match Db::of(&member)? {
+            Db::Other if has_our_data => Self::Both,
+            Db::Other => Self::Etcd,
+            Db::Missing if !has_our_data && member.join("snap").exists() => Self::Etcd,
+            Db::Missing | Db::Placeholder if member.join(CONVERTING).exists() => Self::Converting,
+            Db::Missing | Db::Placeholder => Self::Etcdd,
+        })
+    }
+}
+
+impl Db {
+    fn of(member: &Path) -> Result<Self, Error> {
+        let (path, mut head) = (member.join("snap/db"), Vec::new());
+        match File::open(&path).and_then(|db| db.take(TITLE.len() as u64).read_to_end(&mut head)) {
+            Ok(0) => Ok(Self::Missing),
+            Ok(_) if head == TITLE.as_bytes() => Ok(Self::Placeholder),
+            Ok(_) => Ok(Self::Other),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::Missing),
+            Err(error) => Err(refused("reading", &path, &error)),
+        }
+    }
+}
+
+/// Checks that the directory is etcdd's alone, or has no data.
+pub(super) fn check_ours(root: &Path) -> Result<(), Error> {
+    let member = root.join("member");
+    // An unfinished directory can have both folders below, and its own error says more.
+    let names = Names::read(&member)?;
+    if member.exists() && root.join("proxy").exists() {
+        return Err(Error::DataDir(
+            "invalid datadir; both member and proxy directories exist".to_owned(),
+        ));
+    }
+    let (shown, member) = (root.display(), member.display());
+    Err(Error::DataDir(match Owner::of(root)? {
+        Owner::Etcdd => return Ok(()),
+        Owner::Etcd => format!(
+            "{shown} contains the data of a genuine etcd ({member}/snap exists): a member of \
+             etcdd with this --data-dir converts it, if its parts store data on disk"
+        ),
+        Owner::Converting => format!(
+            "the conversion of {shown} is not finished: start etcdd with this --data-dir to \
+             finish it"
+        ),
+        Owner::Both => format!(
+            "{shown} contains the data of etcdd, and a database of etcd in {member}/snap/db: to \
+             continue with etcdd's data in {member}/{}, remove {member}/snap; to use the \
+             database, restore it to an empty directory with etcdutl snapshot restore \
+             --skip-hash-check",
+            names.map(|names| names.engine).unwrap_or_default()
+        ),
+    }))
+}
+
+/// Makes `member/snap/db` the placeholder, atomically and durably. This replaces a database.
+pub(crate) fn write_placeholder(member: &Path) -> Result<(), Error> {
+    if Db::of(member)? == Db::Placeholder {
+        return Ok(());
+    }
+    let snap = member.join("snap");
+    // A folder `snap` without the file would look like etcd's, so a new one gets its name last.
+    let folder = if snap.exists() { snap.clone() } else { member.join("snap.tmp") };
+    make(&folder, "cannot access snapshot directory")?;
+    // If a crash leaves this file, etcd removes it because of its name.
+    let (making, path) = (folder.join("tmp.placeholder"), folder.join("db"));
+    let written = create(&making).and_then(|mut file| {
+        file.write_all([TITLE, ADVICE].concat().as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&making, &path)
+    });
+    written.map_err(|error| refused("writing", &path, &error))?;
+    sync(&folder)?;
+    if folder != snap {
+        fs::rename(&folder, &snap).map_err(|error| refused("renaming", &folder, &error))?;
+    }
+    sync(member)
+}

@@ -1,0 +1,202 @@
+//! Reads the data directory of a stopped member of etcd into a new engine and a new log.
+//!
+//! ```text
+//!   member/snap/db ──► new engine, compared record by record
+//!   member/wal ──► copy ──► committed entries: applied to the new engine
+//!                      └──► term, vote and the other entries: new log
+//! ```
+//!
+//! etcd's files are only read.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use backend::Backend;
+use raftlog::Opened;
+use state::database::{self, CLUSTER, CLUSTER_VERSION, CONSISTENT_INDEX, KEY, META};
+use state::{Machine, Members, Published};
+use units::{Index, Position, Time};
+
+use super::database::{Database, release, write};
+use super::v2::V2Keys;
+use super::{DB, WAL, entries, snap, snap_folder};
+use crate::convert::site;
+use crate::directory::log_folder;
+use crate::progress::Tell;
+use crate::source::Source;
+use crate::target::Target;
+use crate::{Chosen, Error, Parts, log, machine};
+
+/// A new engine with the content of etcd's database, and a copy of etcd's log.
+pub(super) struct Import {
+    opened: Opened,
+    backend: Arc<dyn Backend>,
+    machine: Machine,
+    /// The last index whose effect the database has.
+    stored: Index,
+    /// The keys of the v2 API at the machine's first position.
+    v2_keys: V2Keys,
+    /// The directory of etcd's log, for errors.
+    log: PathBuf,
+}
+
+impl Import {
+    /// Creates the target's engine. The number is `--max-learners`.
+    pub(super) fn load(
+        root: &Path,
+        source: &Source,
+        (chosen, learners_max): (&Chosen, usize),
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<Self, Error> {
+        let opened = open_log(source, target.scratch.join("log"), tell)?;
+        let folder = snap_folder(root);
+        let (database, stored) = open_database(&folder, &opened, &target.scratch)?;
+        if opened.hard_state.commit.max(stored) == Index(0) {
+            let text = "has not joined its cluster yet: remove it, and start again";
+            return Err(Error::DataDir(format!("the member in {} {text}", root.display())));
+        }
+        let (members, v2_keys, position) = members(&database, &folder, &opened, stored)?;
+        let backend = database.load(chosen, target, tell)?;
+        database::set_members(&*backend, &members, position)?;
+        let machine = machine::open(&backend, learners_max)?;
+        Ok(Self { opened, backend, machine, stored, v2_keys, log: source.log().to_owned() })
+    }
+
+    /// Applies the committed entries, and writes the target's log with the others.
+    pub(super) fn into_member(mut self, chosen: &Chosen, target: &Target) -> Result<(), Error> {
+        // etcd does not sync a new commit index, but it applies only committed entries.
+        let commit = self.opened.hard_state.commit.max(self.stored);
+        log::each_chunk(&self.opened, self.machine.published().applied.index, &mut |chunk| {
+            chunk.iter().for_each(|entry| self.v2_keys.follow(entry, commit));
+            Ok(())
+        })?;
+        self.v2_keys.check_none(&self.log)?;
+        self.apply_up_to(commit)?;
+        self.backend.sync()?;
+        let published = self.machine.published();
+        let folder = target.member.join(log_folder(&chosen.names.log));
+        let new = chosen.log.create(&site(&folder), self.opened.identity)?;
+        let translate =
+            &mut |entry| entries::of_etcd(entry, self.stored, &published.auth, &self.log);
+        log::copy(&self.opened, new, &machine::marker(published), translate)
+    }
+
+    /// Applies all entries, and passes the state to a function.
+    pub(super) fn with_last_state<T>(
+        mut self,
+        read: impl FnOnce(&Published) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.apply_up_to(self.opened.last.index)?;
+        read(self.machine.published())
+    }
+
+    fn apply_up_to(&mut self, last: Index) -> Result<(), Error> {
+        let Self { opened, machine, stored, log, .. } = self;
+        log::each_chunk(opened, machine.published().applied.index, &mut |mut chunk| {
+            chunk.retain(|entry| entry.index <= last);
+            // The translation of an entry depends on whether authentication is enabled.
+            for part in chunk.split_inclusive(entries::switches_authentication) {
+                let auth = &machine.published().auth;
+                let translate = |entry| entries::of_etcd(entry, *stored, auth, log);
+                let part: Result<Vec<_>, _> = part.iter().cloned().map(translate).collect();
+                machine.apply(Time::default(), &part?)?;
+            }
+            Ok(())
+        })?;
+        machine::compact(machine)
+    }
+}
+
+/// Locks the files of a member of etcd.
+pub(super) fn hold(root: &Path, wal: PathBuf) -> Result<Source, Error> {
+    if !wal.is_dir() {
+        return Err(Error::DataDir(format!(
+            "{} has data of etcd, but its raft log in {} is missing: name it with --wal-dir; if \
+             there is none, restore member/snap/db with etcdutl snapshot restore \
+             --skip-hash-check, or empty the directory for a new member",
+            root.display(),
+            wal.display()
+        )));
+    }
+    Source::hold([wal, snap_folder(root)])
+}
+
+/// Copies the log of etcd and opens the copy, because opening a log changes its files.
+fn open_log(source: &Source, copy: PathBuf, tell: Tell<'_>) -> Result<Opened, Error> {
+    let (_, part) = Parts::compiled_in().logs.choose(Some(WAL))?;
+    source.copy(std::slice::from_ref(&copy), tell)?;
+    part.open(&site(&copy)).map_err(|fault| {
+        // The copy is removed, so the error must name the original.
+        let (copy, original) = (copy.to_string_lossy(), source.log().to_string_lossy());
+        Error::DataDir(fault.to_string().replace(&*copy, &original))
+    })
+}
+
+/// Opens the database that belongs to the log. Also returns the last index whose effect it has.
+fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Database, Index), Error> {
+    let open = |path: &Path| -> Result<_, Error> {
+        let database = Database::open(path)?;
+        let parse = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
+        let index = database.file().value(META, CONSISTENT_INDEX, parse)?;
+        Ok((database, Index(index.unwrap_or(0))))
+    };
+    let (first, last) = (log.marker.position.index, log.last.index);
+    let mut path = folder.join(DB);
+    // Like etcd, begin with an empty database if there is none. The log must then be complete.
+    let size = fs::metadata(&path).map(|about| about.len()).map_err(|error| error.kind());
+    if matches!(size, Ok(0) | Err(io::ErrorKind::NotFound)) {
+        path = scratch.join(DB);
+        write(&path, |writer| {
+            [KEY, META].iter().try_for_each(|name| writer.bucket(name.as_bytes()))
+        })?;
+    }
+    let (mut database, mut stored) = open(&path)?;
+    // The member may have stopped before it installed a database that it had received.
+    let received = folder.join(format!("{:016x}.snap.db", first.0));
+    if stored < first && received.exists() {
+        (database, stored) = open(&received)?;
+        if stored > last {
+            return Err(Error::DataDir(format!(
+                "{} is not installed yet: start the member with etcd, and stop it with SIGTERM",
+                received.display()
+            )));
+        }
+    }
+    if (first..=last).contains(&stored) {
+        return Ok((database, stored));
+    }
+    if path.starts_with(scratch) && !received.exists() {
+        return Err(Error::DataDir(format!(
+            "database file ({}) of the backend is missing, and the raft log begins after entry \
+             {first}: replace this member, or restore a snapshot",
+            folder.join(DB).display()
+        )));
+    }
+    Err(Error::DataDir(format!(
+        "{} has the entries up to {stored}, but the raft log reaches from {first} to {last}: \
+         replace this member, or restore it with etcdutl snapshot restore --skip-hash-check",
+        folder.join(DB).display()
+    )))
+}
+
+/// The members and the keys of the v2 API at some position of the log. The entries after it must
+/// be applied.
+fn members(
+    database: &Database,
+    folder: &Path,
+    log: &Opened,
+    stored: Index,
+) -> Result<(Members, V2Keys, Position), Error> {
+    let marker = log.marker.position;
+    // Before etcd 3.6, the list in the database can lack changes, or have members of the cluster
+    // from which a snapshot was restored.
+    if database.version(CLUSTER, CLUSTER_VERSION)? < Some(release(6)) {
+        let (members, v2_keys) = snap::read(folder, marker)?;
+        return Ok((members, v2_keys, marker));
+    }
+    let run = log.runs.iter().rfind(|run| run.first <= stored);
+    let term = run.map_or(marker.term, |run| run.term);
+    Ok((database.file().members()?, V2Keys::default(), Position { term, index: stored }))
+}

@@ -1,0 +1,138 @@
+//! Writes a snapshot file from the data directory of a stopped member, of etcdd or of etcd.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use bolt::digest::Hasher;
+use consensus::{Misfit, Start};
+use state::Published;
+use units::{Index, Time};
+
+use super::import::{Import, hold};
+use super::{DB, database, is_used_by_etcd, wal_folder};
+use crate::convert::{Stopped, check_keeps};
+use crate::directory::{refused, sync};
+use crate::progress::Tell;
+use crate::source::Source;
+use crate::target::{Target, parent, remove};
+use crate::{Error, Parts, Progress, log, machine};
+
+/// A restore replaces all members, so the limit of learners has no effect on the saved data.
+const LEARNERS_MAX: usize = usize::MAX;
+
+/// A data directory, and the snapshot file that is to get its data. The fields are the arguments
+/// of `etcdutl snapshot save`.
+#[derive(Clone, Debug)]
+pub struct Save {
+    /// The data directory. It is only read, and no server may use it meanwhile.
+    pub data_dir: PathBuf,
+    /// The directory of its raft log, if this is not in the data directory.
+    pub wal_dir: Option<PathBuf>,
+    /// The snapshot file. Its disk needs room for a copy of the data directory, too.
+    pub file: PathBuf,
+}
+
+/// The state that a snapshot file has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Saved {
+    /// The newest revision.
+    pub revision: i64,
+    /// The index of the last entry of the log that was applied.
+    pub index: u64,
+}
+
+impl Save {
+    /// Applies the log to a copy of the engine, writes the file, and compares the two. The file
+    /// gets its name when it is complete.
+    ///
+    /// All entries count, as with `--force-new-cluster`: the commit index on the disk lags, so the
+    /// cluster may have acknowledged the entries after it.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InUse`] if a server uses the directory. Otherwise it has no data or is damaged, or
+    /// the disk fails.
+    pub fn run(&self, parts: &Parts, tell: &mut dyn FnMut(Progress)) -> Result<Saved, Error> {
+        let (root, file) = (&self.data_dir, &self.file);
+        if file.file_name().is_none() || file.metadata().is_ok_and(|about| !about.is_file()) {
+            return Err(Error::DataDir(format!("{} is not a regular file", file.display())));
+        }
+        if is_used_by_etcd(root)? {
+            let chosen = parts.choose(None, None)?;
+            check_keeps(&chosen)?;
+            let source = hold(root, self.wal_dir.clone().unwrap_or_else(|| wal_folder(root)))?;
+            return self.with_scratch(root, &source, |target| {
+                Import::load(root, &source, (&chosen, LEARNERS_MAX), target, tell)?
+                    .with_last_state(|published| self.write(published, target, tell))
+            });
+        }
+        let stopped = Stopped::find(parts, root, self.wal_dir.as_deref())?;
+        let source = stopped.hold()?;
+        self.with_scratch(&stopped.root, &source, |target| {
+            let (opened, backend) = stopped.open_copy(&source, target, tell)?;
+            let mut machine = machine::open(&backend, LEARNERS_MAX)?;
+            let applied = machine::marker(machine.published());
+            match Start::of(&opened, &applied) {
+                Ok(_) => log::each_chunk(&opened, applied.position.index, &mut |chunk| {
+                    machine.apply(Time::default(), &chunk)?;
+                    Ok(())
+                })?,
+                // In a copy of a running member, the engine can be newer than the log.
+                Err(Misfit::EngineAhead) => {}
+                Err(Misfit::LogAhead) => {
+                    return Err(Error::DataDir(format!(
+                        "the raft log in {} begins after the engine's last entry: use a copy that \
+                         was made while the member was stopped",
+                        source.log().display()
+                    )));
+                }
+            }
+            machine::compact(&mut machine)?;
+            self.write(machine.published(), target, tell)
+        })
+    }
+
+    /// Runs a step with a temporary directory beside the file.
+    fn with_scratch(
+        &self,
+        root: &Path,
+        source: &Source,
+        step: impl FnOnce(&Target) -> Result<Saved, Error>,
+    ) -> Result<Saved, Error> {
+        let folder = parent(&self.file).unwrap_or(&self.file);
+        fs::metadata(folder).map_err(|error| refused("stat", folder, &error))?;
+        let scratch = self.file.with_added_extension("work");
+        let target = Target::begin(&scratch, &[&root.join("member"), source.log()])?;
+        let saved = target.undo_on_error(|| step(&target))?;
+        target.discard()?;
+        // An interrupted attempt may have created the directory, which `discard` keeps then.
+        remove(&scratch)?;
+        sync(folder)?;
+        Ok(saved)
+    }
+
+    fn write(
+        &self,
+        published: &Published,
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<Saved, Error> {
+        if published.applied.index == Index(0) {
+            return Err(Error::DataDir(format!("{} holds no data", self.data_dir.display())));
+        }
+        let path = target.scratch.join(DB);
+        database::dump(&path, published, tell)?;
+        let named = append_digest(&path).and_then(|()| fs::rename(&path, &self.file));
+        named.map_err(|error| refused("writing", &self.file, &error))?;
+        Ok(Saved { revision: published.snapshot.revision().0, index: published.applied.index.0 })
+    }
+}
+
+fn append_digest(path: &Path) -> io::Result<()> {
+    let (mut file, mut hasher) =
+        (File::options().read(true).append(true).open(path)?, Hasher::new());
+    io::copy(&mut file, &mut hasher)?;
+    file.write_all(&hasher.finish())?;
+    file.sync_all()
+}

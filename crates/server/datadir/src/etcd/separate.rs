@@ -1,0 +1,93 @@
+//! Finds the separate directory to which release 93cde8e has converted a directory of etcd.
+//!
+//! That release left etcd's files in `DIR`, and wrote to `DIR.etcdd` or `DIR/etcdd`. The file
+//! `member/origin` there has a fingerprint of etcd's database.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{DB, snap_folder};
+use crate::Error;
+use crate::directory::{Owner, refused};
+use crate::target::Target;
+
+/// The name of the separate directory, or the extension of its name.
+const NAME: &str = "etcdd";
+
+/// The file in the separate directory's `member` that has the fingerprint.
+pub(super) const ORIGIN: &str = "origin";
+
+/// The beginning of a database that contains both meta pages, with any size of pages. etcd changes
+/// them at each start.
+const FINGERPRINT_BYTES: u64 = 128 << 10;
+
+/// The separate directory that has the data of the member with this `--data-dir`, if there is one.
+/// It is an error if the directory of etcd has changed since the conversion.
+pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
+    let owner = Owner::of(root)?;
+    let Some(separate) = locate(root)?.filter(|_| owner != Owner::Converting) else {
+        return Ok(None);
+    };
+    if owner == Owner::Etcd && is_origin(root, &separate)? {
+        return Ok(Some(separate));
+    }
+    // Only the operator knows which data is wanted. A wrong choice would lose writes.
+    let (root, new) = (root.display(), separate.display());
+    Err(Error::DataDir(format!(
+        "etcd's data in {root} was changed or removed after it was converted to {new}: to continue \
+         with the converted data, use --data-dir={new}; otherwise remove {new}"
+    )))
+}
+
+/// The finished separate directory. The content of `root` is not checked.
+pub(super) fn locate(root: &Path) -> Result<Option<PathBuf>, Error> {
+    let (inside, beside) = (root.join(NAME), sibling(root));
+    match (is_converted(&inside)?, is_converted(&beside)?) {
+        (false, false) => Ok(None),
+        (true, false) => Ok(Some(inside)),
+        (false, true) => Ok(Some(beside)),
+        (true, true) => Err(Error::DataDir(format!(
+            "both {} and {} were converted from etcd's data: remove the one that is not wanted",
+            inside.display(),
+            beside.display()
+        ))),
+    }
+}
+
+/// Whether a conversion has finished this directory. It is an error if the directory cannot be
+/// read, because another conversion would lack its writes.
+fn is_converted(new: &Path) -> Result<bool, Error> {
+    let has_origin = || origin(new).try_exists().map_err(|error| refused("stat", new, &error));
+    Ok(new.is_dir() && has_origin()? && !Target::is_free(new)?)
+}
+
+/// Whether etcd's database is the one from which the separate directory was converted.
+fn is_origin(root: &Path, separate: &Path) -> Result<bool, Error> {
+    let (db, origin) = (snap_folder(root).join(DB), origin(separate));
+    let modified = |path: &Path| {
+        let time = fs::metadata(path).and_then(|about| about.modified());
+        time.map_err(|error| refused("stat", path, &error))
+    };
+    // Restoring the same snapshot again gives the same fingerprint. A directory inside `root` would
+    // have been removed for that.
+    if !db.exists() || !separate.starts_with(root) && modified(&db)? > modified(&origin)? {
+        return Ok(false);
+    }
+    let noted = fs::read_to_string(&origin).map_err(|error| refused("reading", &origin, &error))?;
+    let mut head = Vec::new();
+    let read = File::open(&db).and_then(|db| db.take(FINGERPRINT_BYTES).read_to_end(&mut head));
+    read.map_err(|error| refused("reading", &db, &error))?;
+    Ok(noted == format!("{:032x}\n", xxh3_128(&head)))
+}
+
+fn origin(separate: &Path) -> PathBuf {
+    separate.join("member").join(ORIGIN)
+}
+
+/// The path beside the directory, also if `root` is a link or ends with a dot.
+fn sibling(root: &Path) -> PathBuf {
+    root.canonicalize().unwrap_or_else(|_| root.to_owned()).with_added_extension(NAME)
+}

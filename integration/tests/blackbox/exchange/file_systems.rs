@@ -1,0 +1,111 @@
+//! File systems that answer unusually, and copies of a running member.
+
+use std::fs;
+use std::process::Command;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread;
+use std::time::Duration;
+
+use integration::{PATIENCE, eventually};
+
+use super::host::{Host, Keys, remove, run};
+use super::{Programs, flag};
+
+/// Writes more than the size from which removed files are emptied in steps, and restarts.
+fn write_and_restart(host: &mut Host) {
+    let (ours, mut keys) = (Programs::ours(), Keys::new());
+    for _ in 0..2 {
+        host.serve(&ours, &keys);
+        host.put(&mut keys, &"v".repeat(300_000));
+        // A stop writes the engine's files.
+        assert!(host.member().terminate().success(), "{}", host.member().log_tail(3));
+    }
+    host.serve(&ours, &keys);
+}
+
+#[test]
+fn a_link_count_of_zero_empties_no_file() {
+    let mut host = Host::new(&[]);
+    host.set_fault("FAULT_NO_LINK_COUNT=1");
+    write_and_restart(&mut host);
+}
+
+#[test]
+fn directories_that_cannot_be_synced_are_no_fault() {
+    let ours = Programs::ours();
+    let mut host = Host::new(&[]);
+    host.set_fault("FAULT_NO_DIRECTORY_SYNC=1");
+    write_and_restart(&mut host);
+    let (folder, stopped) = (host.path("drop"), flag("data-dir", &host.path("drop/stopped")));
+    let [first, second] = ["1.db", "2.db"].map(|name| folder.join(name).display().to_string());
+    let endpoints = format!("--endpoints={}", host.member().client_url);
+    for fault in
+        [format!("FAULT_UNREADABLE={}", folder.display()), "FAULT_NO_DIRECTORY_SYNC=1".into()]
+    {
+        remove(&folder);
+        fs::create_dir(&folder).expect("there is room");
+        let [env, settings @ ..] = host.with_fault(&fault);
+        for (program, arguments) in [
+            (&ours.etcdctl, ["snapshot", "save", &endpoints, &first]),
+            (&ours.etcdutl, ["snapshot", "restore", &stopped, &first]),
+            (&ours.etcdutl, ["snapshot", "save", &stopped, &second]),
+        ] {
+            run(Command::new(&env).env_clear().args(&settings).arg(program).args(arguments));
+        }
+    }
+}
+
+/// `kubeadm upgrade` makes such a copy. With `ETCDD_COPIES`, the member has 150 MB, and fewer than
+/// one copy in 200 may fail.
+#[test]
+fn a_copy_of_a_running_member_has_a_state_that_existed_or_is_refused() {
+    let asked = std::env::var("ETCDD_COPIES").ok().map(|count| count.parse().expect("a number"));
+    let (copies, values) = asked.map_or((3, 10), |copies| (copies, 1_500));
+    let (mut host, mut other) = (Host::new(&[]), Host::new(&[]));
+    host.serve(&Programs::ours(), &Keys::new());
+    let (mut client, mut random) = (host.member().client(), fastrand::Rng::with_seed(1));
+    let mut put = move || {
+        let value: String = (0..100_000).map(|_| random.alphanumeric()).collect();
+        let key = format!("load/{}", random.u32(..values));
+        eventually(PATIENCE, "a put", || client.put(&key, &value));
+    };
+    (0..values).for_each(|_| put());
+    let (stop, stopped) = channel::<()>();
+    let writer = thread::spawn(move || {
+        // Ten values in a second are 1 MB.
+        while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
+            put();
+        }
+    });
+    let (mut failed, mut refused) = (0, 0);
+    for nth in 0..copies {
+        remove(&other.root);
+        let copied = Command::new("cp").arg("-r").args([&host.root, &other.root]).status();
+        if !copied.expect("it starts").success() {
+            failed += 1;
+        } else if nth < 3 || nth % 20 == 0 {
+            refused += usize::from(!serves_a_former_state(&mut other, &host));
+        }
+    }
+    drop(stop);
+    writer.join().expect("the writes succeed");
+    println!("{failed} of {copies} copies failed, and {refused} of the started ones were refused");
+    assert!(asked.is_none() || failed * 200 < copies);
+}
+
+/// Starts the copy, and compares it with the original. Returns `false` if it is refused.
+fn serves_a_former_state(copy: &mut Host, original: &Host) -> bool {
+    if let Err(log) = copy.attempt(&Programs::ours()) {
+        assert!(log.contains(copy.root.to_str().unwrap()), "{log}");
+        return false;
+    }
+    let revision = copy.member().client().status().expect("it answers").revision;
+    let hash = |host: &Host| {
+        let arguments =
+            ["endpoint", "hashkv", "--command-timeout=40s", &format!("--rev={revision}")];
+        host.cluster.etcdctl("3.7").json(&arguments)[0]["HashKV"]["hash"].as_u64().expect("a hash")
+    };
+    assert_eq!(hash(copy), hash(original));
+    copy.member().kill();
+    true
+}

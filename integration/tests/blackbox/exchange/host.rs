@@ -1,0 +1,154 @@
+//! The machine of a single member: the commands that an operator runs there, and faults of its
+//! file system.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use integration::{Cluster, Consistency, Member, PATIENCE, eventually};
+
+use super::{Programs, flag};
+
+/// The keys below `k/`, with their values.
+pub(super) type Keys = BTreeMap<String, String>;
+
+pub(super) struct Host {
+    pub(super) cluster: Cluster,
+    /// The member's `--data-dir`.
+    pub(super) root: PathBuf,
+}
+
+impl Host {
+    pub(super) fn new(flags: &[&str]) -> Self {
+        let cluster = Cluster::prepare(&Programs::ours().server, 1, flags);
+        Self { root: cluster.members[0].data_dir.clone(), cluster }
+    }
+
+    pub(super) fn member(&mut self) -> &mut Member {
+        &mut self.cluster.members[0]
+    }
+
+    /// A path beside the data directory.
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.cluster.path().join(name)
+    }
+
+    /// Starts a server. Returns its keys, or the end of its log if it ends instead.
+    pub(super) fn attempt(&mut self, programs: &Programs) -> Result<Keys, String> {
+        let member = self.member();
+        member.replace_program(&programs.server);
+        member.spawn();
+        if member.process().wait_for_line(programs.server.ready_line(), PATIENCE).is_err() {
+            assert!(!member.wait_for_end().success(), "a refusal is a failure");
+            return Err(member.process().lines().join("\n"));
+        }
+        let mut client = member.client();
+        let read = eventually(PATIENCE, "keys", || client.prefix("k/", Consistency::Linearizable));
+        Ok(read.1.into_iter().map(|record| (record.key, record.value)).collect())
+    }
+
+    /// Starts a server that must have exactly these keys.
+    #[track_caller]
+    pub(super) fn serve(&mut self, programs: &Programs, expected: &Keys) {
+        assert_eq!(&self.attempt(programs).unwrap_or_else(|log| panic!("{log}")), expected);
+    }
+
+    /// Starts a server that must end with this text in its log.
+    #[track_caller]
+    pub(super) fn refuse(&mut self, programs: &Programs, text: &str) {
+        let log = self.attempt(programs).expect_err("the start is refused");
+        assert!(log.contains(text), "{log}");
+    }
+
+    /// Writes a new key to the running server, and adds it to `keys`.
+    pub(super) fn put(&mut self, keys: &mut Keys, value: &str) {
+        let (key, mut client) = (format!("k/{}", keys.len()), self.member().client());
+        eventually(PATIENCE, "a put", || client.put(&key, value));
+        keys.insert(key, value.to_owned());
+    }
+
+    /// The command that runs a program with a fault of `faults.c`.
+    pub(super) fn with_fault(&self, setting: &str) -> [String; 3] {
+        let library = self.path("faults.so");
+        if !library.exists() {
+            let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/exchange/faults.c");
+            run(Command::new("cc").args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library));
+        }
+        ["env".to_owned(), format!("LD_PRELOAD={}", library.display()), setting.to_owned()]
+    }
+
+    /// Gives the following starts a fault of `faults.c`.
+    pub(super) fn set_fault(&mut self, setting: &str) {
+        let prefix = self.with_fault(setting);
+        self.member().run_by(&prefix.each_ref().map(String::as_str));
+    }
+
+    /// Starts etcdd, and kills it at a rename. Returns whether that was before it served.
+    pub(super) fn crash_at(&mut self, rename: usize) -> bool {
+        let ours = Programs::ours();
+        self.set_fault(&format!("FAULT_CRASH_AT={rename}"));
+        let member = self.member();
+        member.replace_program(&ours.server);
+        member.spawn();
+        let is_early = member.process().wait_for_line(ours.server.ready_line(), PATIENCE).is_err();
+        if is_early {
+            assert_eq!(member.wait_for_end().code(), None, "{}", member.log_tail(5));
+        }
+        member.kill();
+        member.run_by(&[]);
+        is_early
+    }
+
+    /// Runs `etcdutl snapshot save` on the data directory.
+    pub(super) fn save(&self, file: &Path) -> Result<String, (Option<i32>, String)> {
+        let file = file.to_str().expect("it is UTF-8");
+        Programs::ours().attempt(&["snapshot", "save", &flag("data-dir", &self.root), file])
+    }
+
+    /// Runs `etcdutl snapshot restore` into the data directory.
+    pub(super) fn restore(
+        &self,
+        programs: &Programs,
+        file: &Path,
+    ) -> Result<String, (Option<i32>, String)> {
+        let member = &self.cluster.members[0];
+        programs.attempt(&[
+            "snapshot",
+            "restore",
+            file.to_str().expect("it is UTF-8"),
+            &flag("data-dir", &self.root),
+            &format!("--name={}", member.name),
+            &format!("--initial-cluster={}", member.listing()),
+            &format!("--initial-advertise-peer-urls={}", member.peer_url),
+        ])
+    }
+
+    /// Whether `member/snap/db` is the text that keeps etcd out.
+    pub(super) fn has_placeholder(&self) -> bool {
+        has_placeholder(&self.root)
+    }
+}
+
+pub(crate) fn has_placeholder(root: &Path) -> bool {
+    let db = root.join("member/snap/db");
+    db.metadata().is_ok_and(|about| about.len() < 4096)
+        && fs::read_to_string(db).is_ok_and(|text| text.contains("etcdutl snapshot save"))
+}
+
+#[track_caller]
+pub(super) fn run(command: &mut Command) {
+    let output = command.output().expect("it starts");
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}
+
+/// `rm -rf`
+pub(super) fn remove(path: &Path) {
+    run(Command::new("rm").arg("-rf").arg(path));
+}
+
+/// Replaces `to` with a copy of `from`.
+pub(super) fn copy(from: &Path, to: &Path) {
+    remove(to);
+    run(Command::new("cp").args(["-r", "--sparse=always"]).args([from, to]));
+}

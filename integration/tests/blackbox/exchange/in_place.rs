@@ -1,0 +1,181 @@
+//! After a move from etcd, the data directory is the only copy of the member's state.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use integration::{PATIENCE, eventually};
+use tempfile::TempDir;
+
+use super::host::{Host, Keys, copy, remove, run};
+use super::{Programs, digests, flag};
+
+/// A host on which etcd has written a key and has stopped.
+fn after_etcd(release: &str, flags: &[&str]) -> (Host, Keys) {
+    let (mut host, mut keys) = (Host::new(flags), Keys::new());
+    host.serve(&Programs::of(release), &keys);
+    host.put(&mut keys, "by etcd");
+    host.member().terminate();
+    (host, keys)
+}
+
+/// Lets etcdd serve the keys, write another one, and die.
+fn continue_with_etcdd(host: &mut Host, keys: &mut Keys) {
+    host.serve(&Programs::ours(), keys);
+    host.put(keys, "by etcdd");
+    host.member().kill();
+}
+
+#[test]
+fn a_second_restore_gives_the_data_of_the_snapshot() {
+    let (mut host, saved) = after_etcd("3.7", &[]);
+    let file = host.path("saved.db");
+    host.save(&file).expect("a directory of etcd is saved, too");
+    for _ in 0..2 {
+        remove(&host.root);
+        host.restore(&Programs::of("3.7"), &file).expect("it is restored");
+        continue_with_etcdd(&mut host, &mut saved.clone());
+    }
+}
+
+#[test]
+fn no_etcd_starts_on_a_directory_that_was_moved_or_founded() {
+    for (mut host, mut keys) in [after_etcd("3.4.23", &[]), (Host::new(&[]), Keys::new())] {
+        continue_with_etcdd(&mut host, &mut keys);
+        // Init containers take a member without this file for a lost one.
+        assert!(host.has_placeholder());
+        let before = digests(&host.root);
+        for release in ["3.4.23", "3.5.1", "3.6", "3.7"] {
+            host.refuse(&Programs::of(release), "member/snap/db");
+        }
+        assert_eq!(digests(&host.root), before);
+        host.serve(&Programs::ours(), &keys);
+    }
+}
+
+#[test]
+fn the_placeholder_names_the_command_that_saves_the_current_data() {
+    let ours = Programs::ours();
+    let (mut host, mut keys) = after_etcd("3.6", &[]);
+    continue_with_etcdd(&mut host, &mut keys);
+    let (db, file) = (host.root.join("member/snap/db"), host.path("saved.db"));
+    fs::copy(&db, &file).expect("there is room");
+    let (name, target) = (file.to_str().unwrap(), flag("data-dir", &host.path("restored")));
+    for arguments in [
+        &["snapshot", "restore", "--skip-hash-check", &target, name][..],
+        &["snapshot", "status", name],
+        &["hashkv", name],
+    ] {
+        let (_, error) = ours.attempt(arguments).expect_err("it is no database");
+        assert!(error.contains("etcdutl snapshot save --data-dir"), "{error}");
+    }
+    assert!(host.save(&db).expect_err("it is the member's").1.contains("inside the source"));
+    // The member was killed, so only its log has the last key.
+    let before = digests(&host.root);
+    host.save(&file).expect("it is saved");
+    assert!(digests(&host.root) == before && !host.path("saved.db.work").exists());
+
+    fs::copy(&file, &db).expect("there is room");
+    host.refuse(&ours, "restore it to an empty directory");
+    remove(&host.root.join("member/snap"));
+    host.serve(&ours, &keys);
+    assert!(host.has_placeholder());
+    let running = ["snapshot", "save", "--timeout=1ms", &flag("data-dir", &host.root), name];
+    assert!(ours.attempt(&running).expect_err("it runs").1.contains("etcdctl snapshot save"));
+    host.member().kill();
+    remove(&host.root);
+    host.restore(&Programs::of("3.7"), &file).expect("etcd accepts the file");
+    host.serve(&Programs::of("3.7"), &keys);
+}
+
+#[test]
+fn the_former_files_are_named_and_one_command_removes_them() {
+    let ours = Programs::ours();
+    let (mut host, keys) = after_etcd("3.7", &[]);
+    let (cleanup, former) = (flag("data-dir", &host.root), host.root.join("member/etcd-former"));
+    ours.attempt(&["cleanup", &cleanup]).expect_err("etcd's files are the only data");
+    host.serve(&ours, &keys);
+    let texts = [former.to_str().unwrap(), "etcdutl cleanup --data-dir"];
+    host.member().process().wait_for_line_with(&texts, PATIENCE).expect("the log names both");
+    assert!(former.join("snap/db").exists());
+    ours.run(&["cleanup", &cleanup]);
+    assert!(!former.exists());
+    host.member().kill();
+    host.serve(&ours, &keys);
+}
+
+#[test]
+fn a_conversion_continues_after_a_crash_at_any_rename() {
+    let (mut host, keys) = after_etcd("3.7", &[]);
+    let root = host.root.clone();
+    crash_everywhere(&mut host, &keys, &[&root]);
+}
+
+#[test]
+fn a_conversion_with_the_log_on_another_disk_continues_after_a_crash() {
+    // `TMPDIR` can be in memory, too.
+    let is_in_memory = std::env::temp_dir().starts_with("/dev/shm");
+    let disk = TempDir::new_in(if is_in_memory { "/var/tmp" } else { "/dev/shm" });
+    let disk = disk.expect("the machine has this folder");
+    let wal = disk.path().join("wal");
+    let (mut host, keys) = after_etcd("3.7", &[&flag("wal-dir", &wal)]);
+    let root = host.root.clone();
+    crash_everywhere(&mut host, &keys, &[&root, &wal]);
+    assert!(!root.join("member/wal").exists());
+    assert_eq!(fs::read_dir(root.join("member/etcd-former/wal")).expect("it exists").count(), 1);
+}
+
+/// Kills the first start of etcdd at each of its renames in turn. The next start must serve the
+/// keys. Before each turn, the directories get their present content back.
+pub(super) fn crash_everywhere(host: &mut Host, keys: &Keys, directories: &[&Path]) {
+    let kept = |nth: usize| format!("kept-{nth}");
+    for (nth, directory) in directories.iter().enumerate() {
+        copy(directory, &host.path(&kept(nth)));
+    }
+    for rename in 1.. {
+        for (nth, directory) in directories.iter().enumerate() {
+            copy(&host.path(&kept(nth)), directory);
+        }
+        let is_early = host.crash_at(rename);
+        host.serve(&Programs::ours(), keys);
+        host.member().kill();
+        assert!(host.root.join("member/etcd-former/snap/db").exists(), "rename {rename}");
+        assert!(!host.root.join("member/converting").exists(), "rename {rename}");
+        if !is_early {
+            assert!(rename > 5, "the library for faults has no effect");
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_deleted_key_of_the_v2_api_does_not_prevent_the_move() {
+    let (ours, theirs) = (Programs::ours(), Programs::of("3.4.23"));
+    let (mut host, keys) = after_etcd("3.4.23", &[]);
+    for command in [&["set", "old", "value"][..], &["rm", "old"]] {
+        host.member().add_flag("--enable-v2".to_owned());
+        host.serve(&theirs, &keys);
+        let endpoints = format!("--endpoints={}", host.member().client_url);
+        let mut etcdctl = Command::new(&theirs.etcdctl);
+        run(etcdctl.env_clear().env("ETCDCTL_API", "2").arg(endpoints).args(command));
+        // The commit index becomes durable with the next entry.
+        eventually(PATIENCE, "a put", || host.member().client().put("other", ""));
+        host.member().terminate();
+        host.member().remove_flags("--enable-v2");
+        if command[0] == "set" {
+            host.refuse(&ours, "keys of the v2 API");
+        }
+    }
+    host.serve(&ours, &keys);
+}
+
+#[test]
+fn a_lost_database_is_rebuilt_from_a_complete_log() {
+    let (mut host, keys) = after_etcd("3.4.23", &[]);
+    remove(&host.root.join("member/snap/db"));
+    host.serve(&Programs::ours(), &keys);
+
+    let (mut host, _) = after_etcd("3.4.23", &["--snapshot-count=1"]);
+    remove(&host.root.join("member/snap/db"));
+    host.refuse(&Programs::ours(), "of the backend is missing");
+}

@@ -1,0 +1,171 @@
+//! An operator does random steps to a data directory. After each, the member serves exactly the
+//! expected keys, or refuses with a remedy. `ETCDD_HISTORIES` sets the number of seeds.
+
+use fastrand::Rng;
+
+use super::host::{Host, Keys, copy, remove};
+use super::{Programs, digests, flag, seeds};
+
+/// The steps of one seed. Each kind has its turn in every [`KINDS`] steps.
+const STEPS: usize = 40;
+
+const KINDS: [fn(&mut Operator); 10] = [
+    Operator::start_etcd,
+    Operator::start_etcd,
+    Operator::start_etcdd,
+    Operator::kill_in_the_middle,
+    Operator::copy,
+    Operator::put_copy_back,
+    Operator::remove,
+    Operator::save,
+    Operator::restore,
+    Operator::clean_up,
+];
+
+/// What the operator believes about a directory.
+#[derive(Clone, Debug, Default)]
+struct Belief {
+    keys: Keys,
+    /// Whether a server has served on it, or a restore has written it.
+    has_member: bool,
+    /// Whether etcdd has served on it or restored it.
+    is_ours: bool,
+    /// Whether etcdd was killed while it started, and no server has served since.
+    is_interrupted: bool,
+}
+
+struct Operator {
+    host: Host,
+    random: Rng,
+    ours: Programs,
+    theirs: Programs,
+    directory: Belief,
+    copied: Option<Belief>,
+    saved: Option<Keys>,
+}
+
+#[test]
+fn random_steps_of_an_operator_never_give_unexpected_data() {
+    for seed in seeds() {
+        let mut operator = Operator {
+            host: Host::new(&["--heartbeat-interval=20", "--election-timeout=200"]),
+            random: Rng::with_seed(seed),
+            ours: Programs::ours(),
+            theirs: Programs::of("3.7"),
+            directory: Belief::default(),
+            copied: None,
+            saved: None,
+        };
+        let mut kinds: Vec<usize> = (0..KINDS.len()).collect();
+        for step in 0..STEPS {
+            if step % KINDS.len() == 0 {
+                operator.random.shuffle(&mut kinds);
+            }
+            let kind = kinds[step % KINDS.len()];
+            println!("seed {seed}, step {step} of kind {kind}: {:?}", operator.directory);
+            KINDS[kind](&mut operator);
+            operator.check_a_copy();
+        }
+    }
+}
+
+impl Operator {
+    /// Checks what etcdd would serve, without changing the directory.
+    fn check_a_copy(&mut self) {
+        let probe = self.host.path("probe");
+        remove(&probe);
+        if self.host.root.exists() {
+            copy(&self.host.root, &probe);
+        }
+        self.host.member().data_dir = probe;
+        self.host.serve(&self.ours, &self.directory.keys);
+        self.host.member().kill();
+        self.host.member().data_dir = self.host.root.clone();
+    }
+
+    fn write_and_stop(&mut self) {
+        self.host.put(&mut self.directory.keys, &self.random.u32(..).to_string());
+        (self.directory.has_member, self.directory.is_interrupted) = (true, false);
+        if self.random.bool() {
+            self.host.member().kill();
+        } else {
+            self.host.member().terminate();
+        }
+    }
+
+    fn start_etcd(&mut self) {
+        let Belief { is_ours, is_interrupted, .. } = self.directory;
+        if is_ours || is_interrupted && self.host.has_placeholder() {
+            let before = digests(&self.host.root);
+            self.host.refuse(&self.theirs, "member/snap/db");
+            assert_eq!(digests(&self.host.root), before, "etcd has changed the directory");
+        } else {
+            self.host.serve(&self.theirs, &self.directory.keys);
+            self.write_and_stop();
+        }
+    }
+
+    fn start_etcdd(&mut self) {
+        self.host.serve(&self.ours, &self.directory.keys);
+        assert!(self.host.has_placeholder());
+        self.directory.is_ours = true;
+        self.write_and_stop();
+    }
+
+    fn kill_in_the_middle(&mut self) {
+        self.host.crash_at(self.random.usize(1..30));
+        self.directory.is_interrupted = true;
+    }
+
+    fn copy(&mut self) {
+        if self.host.root.exists() {
+            copy(&self.host.root, &self.host.path("copy"));
+            self.copied = Some(self.directory.clone());
+        }
+    }
+
+    fn put_copy_back(&mut self) {
+        if let Some(copied) = &self.copied {
+            copy(&self.host.path("copy"), &self.host.root);
+            self.directory = copied.clone();
+        }
+    }
+
+    fn remove(&mut self) {
+        let root = &self.host.root;
+        remove(&if self.random.bool() { root.clone() } else { root.join("member") });
+        self.directory = Belief::default();
+    }
+
+    fn save(&mut self) {
+        let Belief { keys, has_member, is_interrupted, .. } = &self.directory;
+        match self.host.save(&self.host.path("saved.db")) {
+            Ok(_) => self.saved = Some(keys.clone()),
+            Err((_, error)) => {
+                let names_remedy = *is_interrupted && error.contains("start etcdd");
+                assert!(!has_member || names_remedy, "{error}");
+            }
+        }
+    }
+
+    fn restore(&mut self) {
+        let Some(keys) = self.saved.clone() else { return };
+        let (is_ours, file) = (self.random.bool(), self.host.path("saved.db"));
+        if self.directory.has_member {
+            let programs = if is_ours { &self.ours } else { &self.theirs };
+            let (_, error) = self.host.restore(programs, &file).expect_err("it has data");
+            assert!(error.contains("not empty"), "{error}");
+        }
+        self.remove();
+        let programs = if is_ours { &self.ours } else { &self.theirs };
+        self.host.restore(programs, &file).expect("it is restored");
+        self.directory = Belief { keys, has_member: true, is_ours, is_interrupted: false };
+    }
+
+    fn clean_up(&mut self) {
+        let cleaned = self.ours.attempt(&["cleanup", &flag("data-dir", &self.host.root)]);
+        let Belief { is_ours, is_interrupted, .. } = self.directory;
+        assert!(cleaned.is_ok() == is_ours || is_interrupted, "{cleaned:?}");
+        assert!(cleaned.is_err() || !self.host.root.join("member/etcd-former").exists());
+    }
+}

@@ -1,0 +1,107 @@
+//! The data directories of release 93cde8e open whole. That release wrote these archives:
+//!
+//! - `format-2-cluster`: three members with users, a lease, a long key and a compaction. Their peer
+//!   URLs are sockets in the current directory. `m2` lacks the last put; the others were killed.
+//! - `format-2-moved`: the directory `m0` of etcd 3.6, and its conversion `m0.etcdd` with later
+//!   writes.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+use std::time::SystemTime;
+
+use integration::{Cluster, Etcdctl, PATIENCE, eventually};
+use serde_json::json;
+
+use super::history::AS_ROOT;
+use super::host::{Host, Keys, has_placeholder, remove, run};
+use super::in_place::crash_everywhere;
+use super::{Programs, flag};
+
+fn unpack(name: &str, into: &Path) {
+    let archive = format!("{}/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    run(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(into));
+}
+
+/// Checks the hash that the release returned for its last revision.
+#[track_caller]
+fn check_hash(etcdctl: &Etcdctl, revision: i64, hash: u32) {
+    etcdctl.run(&["get", "any"]);
+    let found = &etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
+    assert_eq!((&found["header"]["revision"], &found["hash"]), (&json!(revision), &json!(hash)));
+}
+
+#[test]
+fn a_cluster_with_users_opens_whole() {
+    let mut cluster = Cluster::prepare(&Programs::ours().server, 3, &[]);
+    let folder = cluster.path().to_owned();
+    unpack("format-2-cluster", &folder);
+    for member in &mut cluster.members {
+        member.peer_url = format!("unix://{}:2380", member.name);
+        member.remove_flags("--initial-cluster=");
+        member.run_by(&["env", "-C", folder.to_str().unwrap()]);
+    }
+    cluster.start_all();
+    let by = |user: &str| Etcdctl { flags: vec![user.to_owned()], ..cluster.etcdctl("3.7") };
+    for member in &cluster.members {
+        check_hash(&by(AS_ROOT).to(std::slice::from_ref(&member.client_url)), 9, 774_865_401);
+        let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
+        eventually(PATIENCE, "the placeholder", is_protected);
+    }
+    let reader = by("--user=reader:secret");
+    assert_eq!(reader.run(&["get", "a/key1"]), "a/key1\nsecond\n");
+    assert!(reader.attempt(&["put", "a/key1", "x"]).expect_err("it reads").contains("denied"));
+    assert!(by(AS_ROOT).run(&["lease", "list"]).starts_with("found 1 leases"));
+}
+
+fn moved() -> Host {
+    let host = Host::new(&[]);
+    unpack("format-2-moved", host.cluster.path());
+    host
+}
+
+#[test]
+fn a_separate_directory_is_moved_into_the_data_directory() {
+    for (place, wal_dir) in [("m0.etcdd", None), ("m0/etcdd", Some("wal"))] {
+        let mut host = moved();
+        fs::rename(host.path("m0.etcdd"), host.path(place)).expect("it can be renamed");
+        let log = wal_dir.map_or(host.root.join("member/wal"), |name| host.path(name));
+        if wal_dir.is_some() {
+            fs::rename(host.root.join("member/wal"), &log).expect("it can be renamed");
+            host.member().add_flag(flag("wal-dir", &log));
+        }
+        let file = host.path("saved.db");
+        host.save(&file).expect("it is saved");
+        let hashed = Programs::ours().run(&["hashkv", file.to_str().unwrap()]);
+        assert_eq!(hashed, "1507352231, 13, 4\n");
+        for _ in 0..2 {
+            host.serve(&Programs::ours(), &Keys::new());
+            check_hash(&host.cluster.etcdctl("3.7"), 13, 1_507_352_231);
+            host.member().kill();
+        }
+        assert!(!host.path(place).exists() && host.root.join("member/etcd-former/wal").exists());
+        assert!(log.join("0000000000000002-000000000000000b.wal").exists());
+    }
+}
+
+#[test]
+fn moving_a_separate_directory_continues_after_a_crash_at_any_rename() {
+    let (mut host, mut keys) = (moved(), Keys::new());
+    let (root, separate) = (host.root.clone(), host.path("m0.etcdd"));
+    host.member().data_dir.clone_from(&separate);
+    host.serve(&Programs::ours(), &keys);
+    host.put(&mut keys, "only in the separate directory");
+    host.member().kill();
+    host.member().data_dir.clone_from(&root);
+    crash_everywhere(&mut host, &keys, &[&root, &separate]);
+}
+
+#[test]
+fn a_separate_directory_does_not_replace_a_later_restore() {
+    let mut host = moved();
+    let db = File::options().write(true).open(host.root.join("member/snap/db"));
+    db.and_then(|db| db.set_modified(SystemTime::now())).expect("the database exists");
+    host.refuse(&Programs::ours(), "was changed or removed after it was converted");
+    remove(&host.root);
+    host.refuse(&Programs::ours(), "was changed or removed after it was converted");
+}
