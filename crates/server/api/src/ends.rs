@@ -21,7 +21,7 @@ const LOOKS: u32 = 3;
 #[derive(Clone)]
 pub(crate) struct Ends {
     stopping: watch::Receiver<bool>,
-    leader_lost: watch::Receiver<bool>,
+    leader_lost: watch::Receiver<()>,
     _looking: Arc<Looking>,
 }
 
@@ -29,11 +29,21 @@ pub(crate) struct Ends {
 pub(crate) struct StreamEnd {
     stopping: watch::Receiver<bool>,
     /// `None` if the client did not ask to be told.
-    leader_lost: Option<watch::Receiver<bool>>,
+    leader_lost: Option<watch::Receiver<()>>,
 }
 
 /// The task that checks for a leader. Dropping this ends the task.
 struct Looking(JoinHandle<()>);
+
+/// The checks for a leader.
+#[derive(Default)]
+struct Looks {
+    /// The successive checks that have found none.
+    in_vain: u32,
+    /// Signals each check at which the leader counts as lost. That ends the streams that are open
+    /// then. A later stream is not affected, because a leader may have been elected before it.
+    leader_lost: watch::Sender<()>,
+}
 
 impl Ends {
     /// Starts to check for a leader, on the runtime that this is called from.
@@ -42,17 +52,12 @@ impl Ends {
         election_timeout: Duration,
         stopping: watch::Receiver<bool>,
     ) -> Self {
-        let (tell, leader_lost) = watch::channel(false);
+        let mut looks = Looks::default();
+        let leader_lost = looks.leader_lost.subscribe();
         let looking = tokio::spawn(async move {
-            let mut looks = time::interval(election_timeout);
-            let mut in_vain = 0;
             loop {
-                looks.tick().await;
-                let has_leader = handle.leading().leadership.leader.is_some();
-                in_vain = if has_leader { 0 } else { in_vain + 1 };
-                tell.send_if_modified(|lost| {
-                    std::mem::replace(lost, in_vain >= LOOKS) != (in_vain >= LOOKS)
-                });
+                time::sleep(election_timeout).await;
+                looks.check(|| handle.leading().leadership.leader.is_some());
             }
         });
         Self { stopping, leader_lost, _looking: Arc::new(Looking(looking)) }
@@ -60,39 +65,82 @@ impl Ends {
 
     /// The conditions that end a stream of this caller.
     pub(crate) fn of(&self, caller: &Caller) -> StreamEnd {
-        StreamEnd {
-            stopping: self.stopping.clone(),
-            leader_lost: caller.requires_leader.then(|| self.leader_lost.clone()),
-        }
+        StreamEnd::new(&self.stopping, caller.requires_leader.then_some(&self.leader_lost))
+    }
+}
+
+impl Looks {
+    fn check(&mut self, has_leader: impl FnOnce() -> bool) {
+        // The check holds the channel's lock, so no stream begins between the check and its signal.
+        self.leader_lost.send_if_modified(|()| {
+            self.in_vain = if has_leader() { 0 } else { LOOKS.min(self.in_vain + 1) };
+            self.in_vain == LOOKS
+        });
     }
 }
 
 impl StreamEnd {
+    fn new(stopping: &watch::Receiver<bool>, leader_lost: Option<&watch::Receiver<()>>) -> Self {
+        let mut leader_lost = leader_lost.cloned();
+        if let Some(lost) = &mut leader_lost {
+            drop(lost.borrow_and_update());
+        }
+        Self { stopping: stopping.clone(), leader_lost }
+    }
+
     /// Waits until the stream must end, and returns the reason.
     pub(crate) async fn wait(&mut self) -> Status {
         let Self { stopping, leader_lost } = self;
         let lost = async {
-            match leader_lost {
-                Some(lost) => is_so(lost).await,
-                None => std::future::pending().await,
-            }
+            let lost = leader_lost.as_mut()?;
+            lost.changed().await.ok()?;
+            // A further call gives the same reason.
+            lost.mark_changed();
+            Some(())
         };
         tokio::select! {
-            () = is_so(stopping) => error::stopped(),
-            () = lost => error::no_leader(),
+            true = async { stopping.wait_for(|stopping| *stopping).await.is_ok() } => {
+                error::stopped()
+            }
+            Some(()) = lost => error::no_leader(),
+            // The senders are gone.
+            else => std::future::pending().await,
         }
-    }
-}
-
-/// Waits until the value is true; for ever if its sender is gone.
-async fn is_so(told: &mut watch::Receiver<bool>) {
-    if told.wait_for(|told| *told).await.is_err() {
-        std::future::pending().await
     }
 }
 
 impl Drop for Looking {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_streams_that_are_open_at_a_check_without_a_leader_end() {
+        let (_stop, stopping) = watch::channel(false);
+        let mut looks = Looks::default();
+        let leader_lost = looks.leader_lost.subscribe();
+        let open = || StreamEnd::new(&stopping, Some(&leader_lost));
+        let reason = |end: &mut StreamEnd| Some(end.wait().now_or_never()?.message().to_owned());
+        let no_leader = Some(error::no_leader().message().to_owned());
+        let (mut early, mut indifferent) = (open(), StreamEnd::new(&stopping, None));
+        for _ in 0..LOOKS {
+            assert_eq!(reason(&mut early), None);
+            looks.check(|| false);
+        }
+        // A leader is elected between two checks.
+        let mut late = open();
+        assert_eq!(reason(&mut late), None);
+        looks.check(|| true);
+        assert_eq!((reason(&mut late), reason(&mut indifferent)), (None, None));
+        assert_eq!(reason(&mut early), no_leader);
+        (0..LOOKS).for_each(|_| looks.check(|| false));
+        assert_eq!((reason(&mut late), reason(&mut early)), (no_leader.clone(), no_leader));
     }
 }
