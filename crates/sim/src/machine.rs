@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub(crate) type Records = Arc<Vec<(Table, Bytes, Bytes)>>;
 /// belongs to the pipeline.
 pub(crate) struct Machine {
     config: state::Config,
+    /// The memory of changes after which a batch is written.
+    batch_bytes_max: NonZeroUsize,
     engine: Arc<Engine>,
     published: RefCell<Arc<Published>>,
     /// The permits of users to renew leases.
@@ -45,9 +48,18 @@ impl Machine {
     ) -> Result<(Self, state::Machine), Ending> {
         let engine = Arc::new(disk.open_engine()?);
         let config = state::Config { level, ..config(id, parameters) };
+        // Members differ in this limit, which must have no effect on their state. With the small
+        // one, a command with more than two changes is written in pieces.
+        let is_small = parameters.ring_bytes == 500 && id.0 % 2 == 1;
+        let small = NonZeroUsize::new(mvcc::change_memory(100, 0)).filter(|_| is_small);
+        let batch_bytes_max = small.unwrap_or(NonZeroUsize::MAX);
         let machine = state::Machine::open(engine.clone(), config)?;
+        let machine = machine.with_batch_bytes_max(batch_bytes_max);
         let published = RefCell::new(Arc::clone(machine.published()));
-        Ok((Self { config, engine, published, permits: RefCell::default() }, machine))
+        Ok((
+            Self { config, batch_bytes_max, engine, published, permits: RefCell::default() },
+            machine,
+        ))
     }
 
     /// Makes this state visible to reads.
@@ -147,25 +159,15 @@ impl Machine {
     /// Replaces the engine's content with a received snapshot, and opens the state machine again.
     pub(crate) fn replace(&self, records: &Records) -> Result<state::Machine, Ending> {
         self.engine.replace(&mut Sent(records.iter()))?;
-        Ok(state::Machine::open(self.engine.clone(), self.config)?)
+        let machine = state::Machine::open(self.engine.clone(), self.config)?;
+        Ok(machine.with_batch_bytes_max(self.batch_bytes_max))
     }
 
     /// Reads old changes for a watcher. `host` does this on another thread.
     pub(crate) fn changes(&self, request: &ReadRequest) -> Result<ReadOutcome, Ending> {
-        let published = self.published();
-        let snapshot = &published.snapshot;
-        if request.from < snapshot.compacted() {
-            return Ok(ReadOutcome::Compacted { revision: snapshot.compacted() });
-        }
-        let to = request.to.min(snapshot.revision());
         // With this small limit, watchers that are behind need several reads.
-        let bytes_max = request.bytes_max.min(1 << 10);
-        let all = fault(snapshot.changes(request.from, to, bytes_max))?;
-        // This counts changes of other keys too, so that the watcher does not read them again.
-        let through = all.last().map_or(to, |last| last.revision);
-        let matches = |key: &[u8]| request.interval.contains(key);
-        let matching = all.into_iter().filter(|one| one.events.iter().any(|it| matches(&it.key)));
-        Ok(ReadOutcome::Changes { changes: matching.collect(), through })
+        let request = ReadRequest { bytes_max: 1 << 10, ..request.clone() };
+        fault(request.read(&self.published().snapshot))
     }
 
     /// The value of an event's key before the event, for watchers that request it.
@@ -176,6 +178,18 @@ impl Machine {
     ) -> Result<Option<Bytes>, Ending> {
         fault(self.published().snapshot.previous(revision, event))
     }
+}
+
+/// The changes of a group. Those that are not in memory are read from the engine.
+pub(crate) fn all_events(applied: &state::Applied) -> Result<Vec<Arc<mvcc::Changes>>, Ending> {
+    let mut events = applied.events.clone();
+    if let Some(mvcc::Unlisted { revision, lowest, highest }) = &applied.unlisted {
+        let wants = &mut |_, key: &[u8]| (&lowest[..]..=&highest[..]).contains(&key);
+        let selection = mvcc::Selection { wants, kept_bytes_max: 0, read_bytes_max: 0 };
+        let read = applied.published.snapshot.select(*revision, *revision, selection);
+        events.extend(fault(read)?.0);
+    }
+    Ok(events)
 }
 
 /// The revisions of a state that can be read.

@@ -1,12 +1,14 @@
 //! Clients that send too much, too slowly, or never read. The member's memory stays below a bound
 //! that follows from its limits, and the member serves its other clients.
 
+mod entries;
+
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use integration::{Cluster, PATIENCE, Server};
+use integration::{Cluster, Member, PATIENCE, Server};
 use prost::Message;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -70,7 +72,11 @@ impl Flooded {
 
 /// A row of the process's status: its memory now (`VmRSS`) or its largest so far (`VmHWM`).
 fn memory(cluster: &mut Cluster, row: &str) -> usize {
-    let status = format!("/proc/{}/status", cluster.members[0].process().pid());
+    memory_of(&mut cluster.members[0], row)
+}
+
+fn memory_of(member: &mut Member, row: &str) -> usize {
+    let status = format!("/proc/{}/status", member.process().pid());
     let status = fs::read_to_string(status).expect("the member runs");
     let kib = status.lines().find_map(|line| line.strip_prefix(row)?.split_whitespace().next());
     kib.and_then(|kib| kib.parse::<usize>().ok()).expect("the row has a number") << 10

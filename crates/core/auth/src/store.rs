@@ -39,6 +39,8 @@ pub(crate) struct User {
     /// Computed at the first check, because most users may never make a request. Later changes of
     /// roles are applied to it, because to compute it again takes long for a user with many roles.
     permitted: OnceBox<Permitted>,
+    /// The same if an empty key is the lowest one: see [`Auth::check_from_empty_key`].
+    from_empty_key: OnceBox<Permitted>,
 }
 
 /// The permissions that a change takes from a user, and those that it adds.
@@ -86,7 +88,24 @@ pub enum Change {
     User(String, Option<authpb::User>),
 }
 
+/// Whether a permission begins at a key. etcd 3.4 stores permissions with an empty key. They permit
+/// nothing, because etcd sorts the empty key of a permission after all others.
+fn has_key(permission: &&Permission) -> bool {
+    !permission.key.is_empty()
+}
+
 impl Permitted {
+    fn of<'a>(permissions: impl Iterator<Item = &'a Permission> + Clone) -> Box<Self> {
+        Box::new(Self::default().changed(iter::empty(), permissions))
+    }
+
+    fn cover(&self, access: Access, key: &[u8], range_end: &[u8]) -> bool {
+        match access {
+            Access::Read => self.read.cover(key, range_end),
+            Access::Write => self.write.cover(key, range_end),
+        }
+    }
+
     fn changed<'a>(
         &self,
         lost: impl Iterator<Item = &'a Permission> + Clone,
@@ -109,14 +128,15 @@ impl User {
     /// The user after a change of its record or its permissions.
     pub(crate) fn changed(&self, stored: Arc<authpb::User>, by: Difference<'_>) -> Self {
         let former = self.permitted.get();
-        let permitted = former.map(|former| former.changed(by.lost.iter(), by.gained.iter()));
+        let (lost, gained) = (by.lost.iter().filter(has_key), by.gained.iter().filter(has_key));
+        let permitted = former.map(|former| former.changed(lost, gained));
         let permitted = permitted.map(Box::new).map_or_else(OnceBox::new, OnceBox::with_value);
         Self::with(stored, permitted)
     }
 
     fn with(stored: Arc<authpb::User>, permitted: OnceBox<Permitted>) -> Self {
         let is_root = stored.roles.iter().any(|role| role == ROOT);
-        Self { stored, is_root, permitted }
+        Self { stored, is_root, permitted, from_empty_key: OnceBox::new() }
     }
 
     pub(crate) fn has_role(&self, role: &str) -> bool {
@@ -193,11 +213,44 @@ impl Auth {
             return Err(Refusal::OldRevision);
         }
         let user = self.users.get(caller.user).ok_or(Refusal::Denied)?;
-        if user.is_root || self.permitted(user, access).cover(key, range_end) {
+        let compute = || Permitted::of(self.permissions(user).filter(has_key));
+        if user.is_root || user.permitted.get_or_init(compute).cover(access, key, range_end) {
             Ok(())
         } else {
             Err(Refusal::Denied)
         }
+    }
+
+    /// Like [`check`](Self::check), but a permission with an empty key begins at the lowest key.
+    /// Older versions of this program decide so, and a cluster that has such members must do the
+    /// same when it applies commands.
+    ///
+    /// # Errors
+    ///
+    /// As [`check`](Self::check).
+    pub fn check_from_empty_key(
+        &self,
+        caller: Caller<'_>,
+        access: Access,
+        key: &[u8],
+        range_end: &[u8],
+    ) -> Result<(), Refusal> {
+        let checked = self.check(caller, access, key, range_end);
+        if checked != Err(Refusal::Denied) || !self.has_empty_key(caller.user) {
+            return checked;
+        }
+        let user = self.users.get(caller.user).ok_or(Refusal::Denied)?;
+        let permitted = user.from_empty_key.get_or_init(|| Permitted::of(self.permissions(user)));
+        if permitted.cover(access, key, range_end) { Ok(()) } else { checked }
+    }
+
+    /// Whether a role of the user has a permission with an empty key.
+    #[must_use]
+    pub fn has_empty_key(&self, user: &str) -> bool {
+        let roles = self.users.get(user).into_iter().flat_map(|user| &user.stored.roles);
+        // The permissions of a role are sorted by key.
+        let mut firsts = roles.filter_map(|role| self.roles.get(&**role)?.key_permission.first());
+        firsts.any(|first| !has_key(&first))
     }
 
     /// Checks that a user has the role `root`. It does not matter at which revision the caller
@@ -271,19 +324,13 @@ impl Auth {
         Ok(stored.key_permission.clone())
     }
 
-    fn permitted<'a>(&self, user: &'a User, access: Access) -> &'a Ranges {
-        let permitted = user.permitted.get_or_init(|| {
-            // A change takes a role away once, so it must not count twice if the record repeats it.
-            let roles: BTreeSet<&str> = user.stored.roles.iter().map(String::as_str).collect();
-            // A user may have a role that was deleted and not taken from it. It permits nothing.
-            let roles = roles.iter().filter_map(|role| self.roles.get(*role));
-            let all = roles.flat_map(|role| &role.key_permission);
-            Box::new(Permitted::default().changed(iter::empty(), all))
-        });
-        match access {
-            Access::Read => &permitted.read,
-            Access::Write => &permitted.write,
-        }
+    /// The permissions of all roles of a user.
+    fn permissions(&self, user: &User) -> impl Iterator<Item = &Permission> + Clone {
+        // A change takes a role away once, so it must not count twice if the record repeats it.
+        let roles: BTreeSet<&str> = user.stored.roles.iter().map(String::as_str).collect();
+        // A user may have a role that was deleted and not taken from it. It permits nothing.
+        let roles: Vec<_> = roles.iter().filter_map(|role| self.roles.get(*role)).collect();
+        roles.into_iter().flat_map(|role| &role.key_permission)
     }
 }
 

@@ -6,7 +6,7 @@ use alloc::{format, vec};
 
 use bytes::Bytes;
 use proto::authpb::permission::Type;
-use proto::authpb::{Permission, UserAddOptions};
+use proto::authpb::{Permission, Role, User, UserAddOptions};
 
 use crate::{Access, Auth, Caller, Change, Refusal};
 
@@ -289,4 +289,27 @@ fn permissions_follow_every_change() {
         }
     }
     assert!(granted > 10_000 && denied > 10_000, "{granted} {denied}");
+}
+
+#[test]
+fn a_stored_permission_with_an_empty_key_permits_nothing() {
+    for range_end in [&b"\0"[..], b"z"] {
+        let key_permission = [(&b""[..], range_end), (b"m", b"")]
+            .map(|(key, range_end)| permission(Type::Readwrite, key, range_end).unwrap());
+        let role = Role { name: "reader".into(), key_permission: key_permission.into() };
+        let user = User { name: "ann".into(), roles: vec!["reader".into()], ..User::default() };
+        let mut auth = Auth::open(true, 5, vec![user], vec![role]).unwrap();
+        assert!(
+            can_read(&auth, "m", "") && !can_read(&auth, "a", "") && !can_read(&auth, "a", "n")
+        );
+        assert_eq!(check(&auth, "ann", Access::Write, (b"a", b"")), Err(Refusal::Denied));
+        let as_older_members = |auth: &Auth| {
+            let caller = Caller { user: "ann", revision: auth.revision() };
+            auth.check_from_empty_key(caller, Access::Write, b"a", b"n")
+        };
+        assert_eq!(as_older_members(&auth), Ok(()));
+        auth.revoke_permission("reader", b"", range_end).unwrap();
+        assert!(can_read(&auth, "m", "") && !can_read(&auth, "a", ""));
+        assert_eq!(as_older_members(&auth), Err(Refusal::Denied));
+    }
 }

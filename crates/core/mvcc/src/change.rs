@@ -9,7 +9,7 @@ use bytes::Bytes;
 use units::Revision;
 
 use crate::reader::Reader;
-use crate::record::{KeyValue, write_varint};
+use crate::record::{KeyValue, Meta, write_varint};
 use crate::revision::RevisionKey;
 use crate::tables::scan;
 use crate::tables::{REVISIONS, Version, damaged};
@@ -29,6 +29,29 @@ pub struct Changes {
     pub revision: Revision,
     /// The events; never empty.
     pub events: Vec<Event>,
+}
+
+/// A revision with too many changes to keep their events in memory. They can be read from the
+/// engine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unlisted {
+    /// The revision that the command made.
+    pub revision: Revision,
+    /// The lowest key that changed.
+    pub lowest: Bytes,
+    /// The highest key that changed.
+    pub highest: Bytes,
+}
+
+/// Which changes to read from the engine. The limits are checked between revisions, because the
+/// result contains whole ones.
+pub struct Selection<'a> {
+    /// Whether the change of a key at a revision is needed. Revisions are passed in order.
+    pub wants: &'a mut dyn FnMut(Revision, &[u8]) -> bool,
+    /// The memory of events after which to stop.
+    pub kept_bytes_max: usize,
+    /// The bytes of versions after which to stop, whether they are needed or not.
+    pub read_bytes_max: usize,
 }
 
 /// One change of one key.
@@ -67,6 +90,24 @@ pub enum Previous {
     At(RevisionKey),
 }
 
+impl Event {
+    /// The approximate memory that the event uses.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        size_of::<Self>() + self.encoded.len() + self.previous.memory()
+    }
+}
+
+impl Previous {
+    /// The bytes of the copy that this contains.
+    pub(crate) fn memory(&self) -> usize {
+        match self {
+            Self::Record(record) => record.len(),
+            Self::None | Self::At(_) => 0,
+        }
+    }
+}
+
 /// Encodes the event of a put.
 pub(crate) fn encode_put(record: &[u8]) -> Bytes {
     let mut bytes = Vec::with_capacity(6 + record.len());
@@ -91,30 +132,35 @@ pub(crate) fn key_of(encoded: &Bytes, record: &KeyValue<'_>) -> Bytes {
 }
 
 impl Reader<'_> {
-    /// See [`Snapshot::changes`](crate::Snapshot::changes).
-    pub(crate) fn changes(
+    /// See [`Snapshot::select`](crate::Snapshot::select).
+    pub(crate) fn select(
         &self,
         from: Revision,
         to: Revision,
-        bytes_max: usize,
-    ) -> Result<Vec<Arc<Changes>>, Fault> {
+        Selection { wants, kept_bytes_max, read_bytes_max }: Selection<'_>,
+    ) -> Result<(Vec<Arc<Changes>>, Revision), Fault> {
         let mut all: Vec<Changes> = Vec::new();
-        let mut bytes = 0;
+        let (mut kept, mut read, mut current, mut through) = (0, 0, from, to);
         let (from, to) = (RevisionKey::first(from).encode(), RevisionKey::last(to).encode());
         let bounds = (Bound::Included(&from[..]), Bound::Included(&to[..]));
         let how = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
             let at = RevisionKey::decode(key)
                 .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
+            if at.main != current && (kept > kept_bytes_max || read > read_bytes_max) {
+                through = current;
+                return Ok(Step::Stop);
+            }
+            (current, read) = (at.main, read + key.len() + value.len());
+            let version = Version::read(value)?;
+            let meta = version.meta()?;
+            if !wants(at.main, meta.key(version.record())) {
+                return Ok(Step::Next);
+            }
             if all.last().is_none_or(|last| last.revision != at.main) {
-                // The limit is checked only between revisions, because the result contains whole
-                // ones.
-                if bytes > bytes_max {
-                    return Ok(Step::Stop);
-                }
                 all.push(Changes { revision: at.main, events: Vec::new() });
             }
-            let mut event = read_event(at, value)?;
+            let mut event = read_event(at, &version, &meta);
             let events = &mut all.last_mut().expect("the revision has an element").events;
             let here = matches!(event.previous, Previous::At(before) if before.main == at.main);
             if (event.create || here)
@@ -124,17 +170,15 @@ impl Reader<'_> {
                 // the whole command, so it is that of the first change.
                 event.previous = first.previous.clone();
             }
-            bytes += event.encoded.len();
+            kept += event.memory();
             events.push(event);
             Ok(Step::Next)
         })?;
-        Ok(all.into_iter().map(Arc::new).collect())
+        Ok((all.into_iter().map(Arc::new).collect(), through))
     }
 }
 
-fn read_event(at: RevisionKey, value: &[u8]) -> Result<Event, Fault> {
-    let version = Version::read(value)?;
-    let meta = version.meta()?;
+fn read_event(at: RevisionKey, version: &Version<'_>, meta: &Meta) -> Event {
     let key = meta.key(version.record());
     let previous = version.previous.map_or(Previous::None, Previous::At);
     if version.tombstone {
@@ -142,11 +186,11 @@ fn read_event(at: RevisionKey, value: &[u8]) -> Result<Event, Fault> {
         let encoded = encode_delete(&record);
         let key = key_of(&encoded, &record);
         let kind = EventKind::Delete;
-        return Ok(Event { key, kind, create: false, encoded, previous });
+        return Event { key, kind, create: false, encoded, previous };
     }
     let encoded = encode_put(version.record());
     let tail = encoded.slice(encoded.len() - version.record().len()..);
     let key = tail.slice_ref(meta.key(&tail));
     let (kind, create) = (EventKind::Put, meta.version == 1);
-    Ok(Event { key, kind, create, encoded, previous })
+    Event { key, kind, create, encoded, previous }
 }

@@ -2,13 +2,16 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::mem;
 
-use backend::{Batch, Direction, Fault, Projection, Step};
+use backend::{Backend, Batch, Direction, Fault, Projection, Step};
 use bytes::Bytes;
 use units::{LeaseId, Revision, planted};
 
 use crate::arena::Arena;
-use crate::change::{Changes, Event, EventKind, Previous, encode_delete, encode_put, key_of};
+use crate::change::{
+    Changes, Event, EventKind, Previous, Unlisted, encode_delete, encode_put, key_of,
+};
 use crate::fences::Turn;
 use crate::heads::Heads;
 use crate::interval::Interval;
@@ -23,6 +26,14 @@ use crate::tables::{
     COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, Head, KEYSPACE, Life, PLAIN_KEY_BYTES_MAX,
     REVISIONS, SIZE, history_key, history_value, write_dead_head, write_head, write_version,
 };
+
+/// The memory that a change takes until its batch is written, at most: its records in up to four
+/// tables, its event, and its note in the list of recent creations and deletions.
+#[must_use]
+pub fn change_memory(key_bytes: usize, value_bytes: usize) -> usize {
+    const OVERHEAD: usize = 1 << 10;
+    OVERHEAD + 6 * key_bytes + 2 * value_bytes
+}
 
 /// Commands that are written and published together. Each command sees the changes of those before
 /// it.
@@ -40,10 +51,20 @@ pub struct Group {
     pub(crate) store: Store,
     /// The heads of recently written keys, after the commands so far.
     heads: Heads,
-    /// The state before the group.
+    /// The state that the engine holds: that before the group, or after its last piece.
     former: Arc<Store>,
-    /// The events of the current command.
+    /// The events of the current command, since its last piece.
     events: Vec<Event>,
+    /// The number of changes that the current command has made.
+    changes: u32,
+    /// The memory that the ended commands take.
+    ended_bytes: usize,
+    /// The memory that the current command takes, since its last piece.
+    command_bytes: usize,
+    /// Whether a command is written in pieces. It is the last one of the group.
+    has_pieces: bool,
+    /// The changes of that command whose events are dropped.
+    unlisted: Option<Unlisted>,
     pub(crate) operations: Operations,
 }
 
@@ -82,8 +103,48 @@ impl Group {
             heads,
             former: snapshot.store().clone(),
             events: Vec::new(),
+            changes: 0,
+            ended_bytes: 0,
+            command_bytes: 0,
+            has_pieces: false,
+            unlisted: None,
             operations: Operations::default(),
         }
+    }
+
+    /// Continues the command whose last [piece](Self::write_piece) the snapshot ends with.
+    /// `changes` is what [`changes`](Self::changes) returned for that piece.
+    #[must_use]
+    pub fn resume(snapshot: &Snapshot, changes: u32) -> Self {
+        let mut group = Self { changes, has_pieces: true, ..Self::new(snapshot, Heads::new()) };
+        // The engine holds the revision that the command makes.
+        group.store.revision.0 -= i64::from(changes > 0);
+        group
+    }
+
+    /// The number of changes that the current command has made.
+    #[must_use]
+    pub fn changes(&self) -> u32 {
+        self.changes
+    }
+
+    /// The memory that the current command takes, apart from the pieces that are written.
+    #[must_use]
+    pub fn command_bytes(&self) -> usize {
+        self.command_bytes
+    }
+
+    /// Whether the group must end after the last command: its commands take this much memory, or
+    /// the last one was written in pieces.
+    #[must_use]
+    pub fn is_full(&self, bytes_max: usize) -> bool {
+        self.has_pieces || self.ended_bytes >= bytes_max
+    }
+
+    /// The revision of the last command, if that was written in pieces.
+    #[must_use]
+    pub fn unlisted(&self) -> Option<&Unlisted> {
+        self.unlisted.as_ref()
     }
 
     /// Reads the state after the commands so far, with the changes of the current one.
@@ -167,56 +228,89 @@ impl Group {
             self.store.fences.turn(&self.overlay, key, turn)?;
             self.store.lately.push(at.main, true, key);
         }
-        self.events.push(Event {
-            key: key_of(&encoded, &record),
-            kind: EventKind::Put,
-            create: former.is_none(),
-            encoded,
-            previous: self.previous(key, head.as_ref())?,
-        });
+        let (key, previous) = (key_of(&encoded, &record), self.previous(key, head.as_ref())?);
+        let (kind, create) = (EventKind::Put, former.is_none());
+        self.note(Event { key, kind, create, encoded, previous }, value.len());
         Ok(former)
     }
 
-    /// Deletes the keys of the interval in ascending order. Returns their last versions.
+    /// Deletes the keys of the interval in ascending order, until the current command takes
+    /// `bytes_max` bytes of memory. Deletes at least one key if there is any. Returns the last
+    /// versions of the deleted keys, and the rest of the interval if it has further keys.
     ///
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn delete_range(&mut self, keys: &Interval) -> Result<Vec<Former>, Fault> {
-        self.operations.deletes += 1;
-        let mut found: Vec<(Head, Former)> = Vec::new();
-        let mut meet = |key: &Bytes, head: Head| {
-            found.extend(former(key, &head).map(|former| (head, former)));
-        };
+    pub fn delete_range(
+        &mut self,
+        keys: &Interval,
+        bytes_max: usize,
+    ) -> Result<(Vec<Former>, Option<Interval>), Fault> {
+        let (mut found, mut rest) = (Vec::<(Head, Former)>::new(), None);
         if let Some(key) = keys.as_single() {
-            if let Some(head) = self.reader().head(key)? {
-                meet(key, head);
-            }
+            let head = self.reader().head(key)?;
+            found.extend(head.and_then(|head| Some((head, former(key, &head)?))));
         } else {
-            let mut arena = Arena::new();
+            let (mut arena, mut bytes) = (Arena::new(), self.command_bytes);
             let how = (Direction::Ascending, Projection::Records);
             scan(&self.overlay, HEADS, keys.bounds(), how, &mut |key, value| {
                 let head = Head::read(value)?;
-                if head.lives() {
-                    meet(&arena.keep(key), head);
+                if !head.lives() {
+                    return Ok(Step::Next);
                 }
+                if bytes >= bytes_max && !found.is_empty() {
+                    rest = Some(keys.from(Bytes::copy_from_slice(key)));
+                    return Ok(Step::Stop);
+                }
+                bytes += change_memory(key.len(), 0);
+                found.extend(former(&arena.keep(key), &head).map(|former| (head, former)));
                 Ok(Step::Next)
             })?;
         }
+        self.operations.deletes += u64::from(rest.is_none());
         for (head, former) in &found {
             self.delete(&former.key, head)?;
         }
-        Ok(found.into_iter().map(|(_, former)| former).collect())
+        Ok((found.into_iter().map(|(_, former)| former).collect(), rest))
     }
 
-    /// Ends the current command. Returns its changes, or `None` if it changed nothing.
+    /// Writes the changes so far to the engine in the middle of a command, and frees their memory.
+    /// The command's events are dropped: see [`unlisted`](Self::unlisted).
+    ///
+    /// The engine then holds a part of a revision. No reader may see that state. The caller must
+    /// add a record to the piece from which it can [resume](Self::resume) the command after a
+    /// crash.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn write_piece(&mut self, engine: &dyn Backend) -> Result<(), Fault> {
+        self.unlist();
+        let before = self.store.revision;
+        self.store.revision = self.newest();
+        self.seal();
+        self.former = Arc::new(self.store.clone());
+        self.store.revision = before;
+        (self.command_bytes, self.has_pieces) = (0, true);
+        engine.write(mem::replace(&mut self.overlay, Overlay::new(engine.view())).into_batch())?;
+        // The rest of the command needs a view that contains this piece.
+        self.overlay = Overlay::new(engine.view());
+        Ok(())
+    }
+
+    /// Ends the current command. Returns its changes, or `None` if it changed nothing or was
+    /// written in pieces.
     pub fn end(&mut self) -> Option<Arc<Changes>> {
+        if self.has_pieces {
+            self.unlist();
+        }
+        let revision = self.newest();
+        self.store.revision = revision;
+        self.changes = 0;
+        self.ended_bytes += mem::take(&mut self.command_bytes);
         if self.events.is_empty() {
             return None;
         }
-        let revision = self.newest();
-        assert!(revision > self.store.revision, "a change must raise the revision");
-        self.store.revision = revision;
         // Changes stay in memory for watchers, so their vector has no spare room.
         let mut events = Vec::with_capacity(self.events.len());
         events.append(&mut self.events);
@@ -230,7 +324,7 @@ impl Group {
     ///
     /// The revision is already compacted, or is higher than the newest.
     pub fn compact(&mut self, to: Revision) -> Result<(), Refused> {
-        assert!(self.events.is_empty(), "a compaction must be a separate command");
+        assert!(self.changes == 0, "a compaction must be a separate command");
         if to <= self.store.compacted {
             return Err(Refused::Compacted);
         }
@@ -246,16 +340,8 @@ impl Group {
     /// it is written.
     #[must_use]
     pub fn finish(mut self) -> (Batch, Store, Heads) {
-        assert!(self.events.is_empty(), "the last command was not ended");
-        self.store.fences.write(&self.former.fences, &mut self.overlay);
-        self.store.lately.seal(self.store.revision);
-        if self.store.revision != self.former.revision {
-            self.overlay.put(KEYSPACE, CURRENT, self.store.current());
-        }
-        let size = size::encode(&self.store);
-        if size != size::encode(&self.former) {
-            self.overlay.put(KEYSPACE, SIZE, size.to_vec());
-        }
+        assert!(self.changes == 0, "the last command was not ended");
+        self.seal();
         (self.overlay.into_batch(), self.store, self.heads)
     }
 
@@ -263,13 +349,12 @@ impl Group {
     /// something, the one that it makes.
     fn newest(&self) -> Revision {
         let current = self.store.revision;
-        if self.events.is_empty() { current } else { current.next() }
+        if self.changes == 0 { current } else { current.next() }
     }
 
     /// The position of the current command's next change.
     fn next_place(&self) -> RevisionKey {
-        let sub = u32::try_from(self.events.len()).expect("a command has fewer changes than 2^32");
-        RevisionKey { main: self.store.revision.next(), sub }
+        RevisionKey { main: self.store.revision.next(), sub: self.changes }
     }
 
     /// Deletes a living key, whose head is `head`.
@@ -288,14 +373,44 @@ impl Group {
         self.store.lately.push(at.main, false, key);
         let gone = KeyValue { modified: at.main, ..record };
         let encoded = encode_delete(&gone);
-        self.events.push(Event {
-            key: key_of(&encoded, &gone),
-            kind: EventKind::Delete,
-            create: false,
-            encoded,
-            previous: self.previous(key, Some(head))?,
-        });
+        let (key, previous) = (key_of(&encoded, &gone), self.previous(key, Some(head))?);
+        self.note(Event { key, kind: EventKind::Delete, create: false, encoded, previous }, 0);
         Ok(())
+    }
+
+    /// Counts a change of the current command, and keeps its event.
+    fn note(&mut self, event: Event, value_bytes: usize) {
+        self.changes = self.changes.checked_add(1).expect("a command has fewer changes than 2^32");
+        self.command_bytes += change_memory(event.key.len(), value_bytes) + event.previous.memory();
+        self.events.push(event);
+    }
+
+    /// Drops the events of the current command, and keeps only their lowest and highest key.
+    fn unlist(&mut self) {
+        let revision = self.newest();
+        for Event { key, .. } in self.events.drain(..) {
+            let alone = || Unlisted { revision, lowest: key.clone(), highest: key.clone() };
+            let unlisted = self.unlisted.get_or_insert_with(alone);
+            if key < unlisted.lowest {
+                unlisted.lowest = key;
+            } else if key > unlisted.highest {
+                unlisted.highest = key;
+            }
+        }
+    }
+
+    /// Adds the changes of the store to the batch.
+    fn seal(&mut self) {
+        let (store, former) = (&mut self.store, &self.former);
+        store.fences.write(&former.fences, &mut self.overlay);
+        store.lately.seal(store.revision);
+        if (store.revision, store.has_long_keys) != (former.revision, former.has_long_keys) {
+            self.overlay.put(KEYSPACE, CURRENT, store.current());
+        }
+        let size = size::encode(store);
+        if size != size::encode(former) {
+            self.overlay.put(KEYSPACE, SIZE, size.to_vec());
+        }
     }
 
     /// Replaces the key's head. `written` is its encoding for the engine.
@@ -323,7 +438,8 @@ impl Group {
     /// The state of the key before the current command. `head` is the key's head at this point,
     /// which the current command may have written.
     fn previous(&self, key: &[u8], head: Option<&Head>) -> Result<Previous, Fault> {
-        let Some(head) = head else { return Ok(Previous::None) };
+        // The events of a command in pieces are dropped.
+        let Some(head) = head.filter(|_| !self.has_pieces) else { return Ok(Previous::None) };
         if head.at.main > self.store.revision && !planted!(PreviousOfTxn) {
             // The current command has changed the key before. Its first event has the state before
             // the command.

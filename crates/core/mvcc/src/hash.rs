@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
 
-use backend::{Direction, Fault, Projection, Step};
+use backend::{Bounds, Direction, Fault, Projection, Step};
 use units::Revision;
 
 use crate::crc::Crc32c;
@@ -15,6 +15,11 @@ use crate::tables::{REVISIONS, Version, damaged};
 
 /// The first bytes of every hash.
 const SEED: &[u8] = b"key";
+
+/// Superseded versions that a hash knows at once. While they are collected, they take up to 32 MiB.
+/// If there are more, the hash searches for them several times. Small in tests, so that this is
+/// common there.
+const SUPERSEDED_MAX: usize = if cfg!(test) { 2 } else { 1 << 20 };
 
 /// A hash, and the revisions that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,11 +83,30 @@ impl Reader<'_> {
         // leaves. Here the result is the same even before the compaction has finished, so that the
         // hash does not depend on its progress.
         let by = if keeps { revision } else { compacted.max(Revision(0)) };
-        let mut superseded = self.superseded_up_to(by, compacted)?.into_iter().peekable();
         let mut crc = Crc32c::new();
         crc.update(SEED);
-        let end = RevisionKey::last(revision).encode();
-        let bounds = (Bound::Unbounded, Bound::Included(&end[..]));
+        let mut next = Some(RevisionKey::default());
+        while let Some(first) = next {
+            let superseded;
+            (superseded, next) = self.superseded_from(first, by, compacted)?;
+            let last = RevisionKey::last(revision);
+            let end = next.map_or(Bound::Included(last), Bound::Excluded).map(|end| end.encode());
+            let start = first.encode();
+            let bounds = (Bound::Included(&start[..]), end.as_ref().map(|end| &end[..]));
+            self.hash_versions(bounds, superseded, compacted, &mut crc)?;
+        }
+        Ok(Ok(Hash { hash: crc.finish(), compacted, revision }))
+    }
+
+    /// Hashes the versions within the bounds. `superseded` is sorted.
+    fn hash_versions(
+        &self,
+        bounds: Bounds<'_>,
+        superseded: Vec<RevisionKey>,
+        compacted: Revision,
+        crc: &mut Crc32c,
+    ) -> Result<(), Fault> {
+        let mut superseded = superseded.into_iter().peekable();
         let how = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
             let at = revision_key(key)?;
@@ -98,18 +122,19 @@ impl Reader<'_> {
                 crc.update(version.record());
             }
             Ok(Step::Next)
-        })?;
-        Ok(Ok(Hash { hash: crc.finish(), compacted, revision }))
+        })
     }
 
-    /// The versions up to `compacted` that were superseded up to `revision`, sorted. Versions that
-    /// an older compaction removed are not searched for.
-    fn superseded_up_to(
+    /// The versions from `first` up to `compacted` that were superseded up to `revision`, sorted.
+    /// If there are too many, also returns the first one that is left out. Versions that an older
+    /// compaction removed are not searched for.
+    fn superseded_from(
         &self,
+        first: RevisionKey,
         revision: Revision,
         compacted: Revision,
-    ) -> Result<Vec<RevisionKey>, Fault> {
-        let mut superseded = Vec::new();
+    ) -> Result<(Vec<RevisionKey>, Option<RevisionKey>), Fault> {
+        let (mut superseded, mut left_out) = (Vec::new(), None);
         let (start, end) = (
             RevisionKey::first(self.store.finished.min(compacted).next()).encode(),
             RevisionKey::last(revision).encode(),
@@ -122,11 +147,16 @@ impl Reader<'_> {
         let how = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, how, &mut |_, value| {
             let previous = Version::read(value)?.previous;
-            superseded.extend(previous.filter(|previous| previous.main <= compacted));
+            let is_within = |at: &RevisionKey| *at >= first && left_out.is_none_or(|end| *at < end);
+            superseded.extend(previous.filter(|at| at.main <= compacted).filter(is_within));
+            if superseded.len() == 2 * SUPERSEDED_MAX {
+                left_out = Some(*superseded.select_nth_unstable(SUPERSEDED_MAX).1);
+                superseded.truncate(SUPERSEDED_MAX);
+            }
             Ok(Step::Next)
         })?;
         superseded.sort_unstable();
-        Ok(superseded)
+        Ok((superseded, left_out))
     }
 
     fn lives_any(&self, at: Revision) -> Result<bool, Fault> {

@@ -20,6 +20,8 @@
 //! - A read at a revision that is not compacted is complete, also while a compaction runs.
 //! - Memory holds one fence for about 512 neighbouring keys, and a bounded number of the keys that
 //!   were written last. Opening a store reads the fences, but no keys.
+//! - A command of any size fits into bounded memory, if its caller writes it
+//!   [in pieces](Group::write_piece).
 //!
 //! # What it does not know
 //!
@@ -62,13 +64,14 @@ mod usage;
 mod tests;
 
 pub use arena::Arena;
-pub use change::{Changes, Event, EventKind, Previous};
+pub use backend::Fault;
+pub use change::{Changes, Event, EventKind, Previous, Selection, Unlisted};
 pub use compaction::{Budget, Compaction};
 pub use counter::Counter;
 pub use crc::Crc32c;
 pub use database::{Inserted, Stored};
 pub use folded::Unfolded;
-pub use group::{Group, Operations};
+pub use group::{Group, Operations, change_memory};
 pub use hash::{Hash, HashScope};
 pub use heads::Heads;
 pub use interval::Interval;

@@ -10,7 +10,7 @@ use backend::{Direction, Fault, Projection, Step, View};
 use bytes::Bytes;
 use units::Revision;
 
-use crate::change::{Changes, Event, Previous};
+use crate::change::{Changes, Event, Previous, Selection};
 use crate::fences::Fences;
 use crate::lately::Lately;
 use crate::reader::Reader;
@@ -181,20 +181,33 @@ impl Snapshot {
         Reader::new(&*self.view, &self.store, self.store.revision)
     }
 
-    /// The changes of the revisions `from..=to`, in order. The result contains whole revisions, at
-    /// least one if there is any, and ends after the one that exceeds `bytes_max`. It contains only
-    /// what is not compacted, so compare `from` with [`compacted`](Self::compacted) first.
+    /// The selected changes of the revisions `from..=to` in order, and the revision up to which
+    /// they are complete. The result contains only what is not compacted, so compare `from` with
+    /// [`compacted`](Self::compacted) first.
     ///
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn changes(
+    pub fn select(
+        &self,
+        from: Revision,
+        to: Revision,
+        selection: Selection<'_>,
+    ) -> Result<(Vec<Arc<Changes>>, Revision), Fault> {
+        self.reader().select(from, to, selection)
+    }
+
+    /// All changes of the revisions `from..=to`, up to the revision that exceeds `bytes_max`.
+    #[cfg(test)]
+    pub(crate) fn changes(
         &self,
         from: Revision,
         to: Revision,
         bytes_max: usize,
     ) -> Result<Vec<Arc<Changes>>, Fault> {
-        self.reader().changes(from, to, bytes_max)
+        let wants = &mut |_, _: &[u8]| true;
+        let all = Selection { wants, kept_bytes_max: bytes_max, read_bytes_max: usize::MAX };
+        Ok(self.select(from, to, all)?.0)
     }
 
     /// The `KeyValue` that the event's key had before the event's revision, encoded. `None` if the

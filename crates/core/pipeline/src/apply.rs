@@ -268,8 +268,9 @@ impl Applier {
         Ok(None)
     }
 
-    /// Applies entries in as few groups as the environment allows. There is one report for all,
-    /// because consensus accepts none for a part of the entries that it has handed out together.
+    /// Applies entries in as few groups as the environment and their memory allow. There is one
+    /// report for all, because consensus accepts none for a part of the entries that it has handed
+    /// out together.
     fn apply<E: Environment>(
         &mut self,
         environment: &E,
@@ -277,22 +278,28 @@ impl Applier {
     ) -> Result<Option<order::Work>, E::Ending> {
         let Some(last) = entries.last() else { return Ok(None) };
         let mut changes = Vec::new();
-        for group in entries.split_inclusive(|entry| environment.ends_group(entry)) {
-            changes.extend(self.apply_group(environment, group)?);
+        for mut rest in entries.split_inclusive(|entry| environment.ends_group(entry)) {
+            while !rest.is_empty() {
+                changes.extend(self.apply_group(environment, &mut rest)?);
+            }
         }
         let index = self.machine.published().applied.index;
         assert_eq!(index, last.index, "the state machine applies everything");
         Ok(Some(order::Work::Event(Event::Applied { index, changes })))
     }
 
-    /// Applies a group of entries. Returns which of its membership changes take effect.
+    /// Takes a group from the first entries, and applies it. Returns which of its membership
+    /// changes take effect.
     fn apply_group<E: Environment>(
         &mut self,
         environment: &E,
-        entries: &[Entry],
+        rest: &mut &[Entry],
     ) -> Result<Vec<(Index, Verdict)>, E::Ending> {
         let began = environment.now();
-        let applied = self.machine.apply(began, entries)?;
+        let applied = self.machine.apply_group(began, rest, &|id| environment.awaits_answer(id))?;
+        let last = applied.published.applied.index;
+        let entries;
+        (entries, *rest) = rest.split_at(rest.partition_point(|entry| entry.index <= last));
         let ended = environment.now();
         let took = ended.since(began);
         environment.perform(Effect::Applied { entries, applied: &applied, took })?;
@@ -303,6 +310,7 @@ impl Applier {
             completions,
             changes,
             events,
+            unlisted,
             published,
             compacted,
             compacted_before,
@@ -318,6 +326,9 @@ impl Applier {
         }
         if !events.is_empty() {
             self.hub.handle(began, watch::Event::Changed { changes: events });
+        }
+        if let Some(unlisted) = unlisted {
+            self.hub.handle(began, watch::Event::Unlisted(unlisted));
         }
         if let Some(revision) = compacted {
             self.hub.handle(began, watch::Event::Compacted { revision });
@@ -340,13 +351,6 @@ impl Applier {
             environment.perform(Effect::Propose { command, by_leader_of: None })?;
         }
         self.renew_again(environment)?;
-        let verdict = |accepted| {
-            if accepted || planted!(RejectedChangeTaken) {
-                Verdict::Accepted
-            } else {
-                Verdict::Rejected
-            }
-        };
         Ok(changes.into_iter().map(|(at, accepted)| (at, verdict(accepted))).collect())
     }
 
@@ -451,6 +455,10 @@ impl Owner for Applier {
         let deadlines = [self.machine.deadline(), self.hub.deadline(), compaction];
         deadlines.into_iter().flatten().min()
     }
+}
+
+fn verdict(is_accepted: bool) -> Verdict {
+    if is_accepted || planted!(RejectedChangeTaken) { Verdict::Accepted } else { Verdict::Rejected }
 }
 
 /// The marker from which a log can continue if the engine holds this state.

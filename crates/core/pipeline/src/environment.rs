@@ -41,6 +41,12 @@ pub trait Environment {
         self.requests_in_flight() > 0
     }
 
+    /// Whether a client of this member waits for the answer to the command with this request id.
+    /// Records are read only for such answers.
+    fn awaits_answer(&self, _request: u64) -> bool {
+        true
+    }
+
     /// Carries out the effect. Must not block, because that would delay all other work of this
     /// member.
     ///

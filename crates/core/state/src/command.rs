@@ -5,33 +5,41 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use auth::Auth;
-use backend::Fault;
+use backend::{Backend, Fault};
 use lease::Lessor;
 use mvcc::{Changes, Group, Store};
 use proto::etcdserverpb::{AlarmType, CompactionResponse};
 use proto::membershippb::Attributes;
-use units::{ConfState, Index, Revision, Time};
+use units::{ConfState, Position, Revision, Time};
 
 use crate::Command;
 use crate::alarm::{self, Alarms};
+use crate::answer::Answering;
+use crate::attached::Attached;
 use crate::downgrade;
-use crate::keys::{check_put, delete_range, put, revision};
+use crate::keys::{check_put, revision};
 use crate::level::Version;
-use crate::level::{Common, Level, known_from};
+use crate::level::{Common, Level, known_from, raised_by};
 use crate::machine::Config;
 use crate::management::{Managed, TokenChange, is_about_users};
 use crate::members::{Members, apply_attributes};
 use crate::outcome::{Outcome, Refusal, header};
 use crate::permit::{self, Writers};
 use crate::quota::{self, Quota, cost, txn_cost};
-use crate::range::range;
 use crate::tables::{CLUSTER, CLUSTER_VERSION};
 use crate::tally::{Kind, Tally};
-use crate::txn;
 
 /// The state while a group of entries is applied.
 pub(crate) struct Work<'a> {
     pub(crate) group: Group,
+    pub(crate) backend: &'a dyn Backend,
+    /// See [`BATCH_BYTES_MAX`](crate::pieces::BATCH_BYTES_MAX).
+    pub(crate) batch_bytes_max: usize,
+    /// Reads the records for the answer to the current command.
+    pub(crate) answering: Answering,
+    /// The bytes of the records in the answers to earlier commands.
+    pub(crate) answered_bytes: usize,
+    pub(crate) attached: &'a Attached,
     pub(crate) lessor: &'a mut Lessor,
     pub(crate) config: &'a Config,
     pub(crate) now: Time,
@@ -44,8 +52,8 @@ pub(crate) struct Work<'a> {
     pub(crate) tokens: Vec<TokenChange>,
     /// See [`Applied`](crate::Applied::managed).
     pub(crate) managed: Vec<Managed>,
-    /// The index of the current entry.
-    pub(crate) index: Index,
+    /// The position of the current entry.
+    pub(crate) position: Position,
     pub(crate) cluster_version: Option<Version>,
     pub(crate) downgrade: Option<Version>,
     pub(crate) level: Level,
@@ -66,6 +74,11 @@ impl Work<'_> {
         let before = self.group.operations();
         let result = self.chain(command)?;
         self.tally.count(Kind::of(command), result.is_ok(), before, self.group.operations());
+        match self.answering {
+            Answering::Collected(bytes) => self.answered_bytes += bytes,
+            Answering::TooLarge => return Ok(result.and(Err(Refusal::AnswerDropped))),
+            Answering::Unwanted => {}
+        }
         Ok(result)
     }
 
@@ -82,7 +95,7 @@ impl Work<'_> {
         }
         if self.auth.is_enabled()
             && let Err(refusal) =
-                permit::command(&self.auth, command, self.group.tables(), self.writers)?
+                permit::command(&self.auth, self.level, command, self.group.tables(), self.writers)?
         {
             return Ok(Err(refusal));
         }
@@ -123,25 +136,29 @@ impl Work<'_> {
         Ok(())
     }
 
-    fn run(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
+    pub(crate) fn run(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
         if let Some(request) = &command.put {
             return match check_put(&self.group.reader(), self.lessor, request)? {
-                Ok(()) => Ok(Ok(Outcome::Put(put(&mut self.group, request)?))),
+                Ok(()) => Ok(Ok(Outcome::Put(self.put(request)?))),
                 Err(refusal) => Ok(Err(refusal)),
             };
         }
         if let Some(request) = &command.txn {
-            return Ok(txn::write(&mut self.group, self.lessor, request)?.map(Outcome::Txn));
+            return Ok(self.txn(request)?.map(Outcome::Txn));
         }
         if let Some(request) = &command.delete_range {
-            return Ok(Ok(Outcome::DeleteRange(delete_range(&mut self.group, request)?)));
+            let response = self.delete_range(request, &|| command.clone())?;
+            return Ok(Ok(Outcome::DeleteRange(response)));
         }
         if let Some(request) = &command.range {
             self.group.note_range();
-            return Ok(range(&self.group.reader(), request)?.map(Outcome::Range));
+            return Ok(self.answering.range(&self.group.reader(), request)?.map(Outcome::Range));
         }
         if let Some(request) = &command.lease_revoke {
             return Ok(self.revoke(request)?.map(Outcome::LeaseRevoke));
+        }
+        if self.level < Level::IMPORTED && raised_by(command) >= Level::IMPORTED {
+            self.reach_imported(command)?;
         }
         Ok(self.run_rare(command))
     }

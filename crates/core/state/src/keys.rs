@@ -5,12 +5,15 @@ use alloc::vec::Vec;
 use backend::Fault;
 use bytes::Bytes;
 use lease::Lessor;
-use mvcc::{Former, Group, Interval, Overlay, Reader, Record};
+use mvcc::{Group, Interval, Overlay, Reader, Record};
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use proto::spliced::{DeleteRangeResponse, PutResponse};
 use units::{LeaseId, Revision, planted};
 
+use crate::Command;
+use crate::command::Work;
 use crate::outcome::{Refusal, header};
+use crate::range::wire;
 use crate::tables::{LEASE_KEYS, lease_key_key};
 
 /// Checks whether a put is allowed. A put that passes cannot fail, except by a fault.
@@ -45,54 +48,58 @@ fn check_kept(reader: &Reader<'_>, request: &PutRequest) -> Result<Result<(), Re
     Ok(Ok(()))
 }
 
-/// Executes a put that has passed [`check_put`]. An earlier operation of the same transaction may
-/// have deleted the key whose value or lease is to be kept. The put then uses an empty value and no
-/// lease. etcd panics in this case.
-pub(crate) fn put(group: &mut Group, request: &PutRequest) -> Result<PutResponse, Fault> {
-    let (mut value, mut lease) = (request.value.clone(), LeaseId(request.lease));
-    let reader = group.reader();
-    if request.ignore_lease {
-        lease = reader.meta(&request.key)?.map_or(LeaseId::NONE, |kept| kept.lease);
+impl Work<'_> {
+    /// Executes a put that has passed [`check_put`]. An earlier operation of the same transaction
+    /// may have deleted the key whose value or lease is to be kept. The put then uses an empty
+    /// value and no lease. etcd panics in this case.
+    pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, Fault> {
+        let (mut value, mut lease) = (request.value.clone(), LeaseId(request.lease));
+        let reader = self.group.reader();
+        if request.ignore_lease {
+            lease = reader.meta(&request.key)?.map_or(LeaseId::NONE, |kept| kept.lease);
+        }
+        if request.ignore_value {
+            let kept = reader.get(&request.key, reader.newest())?;
+            value = kept.as_ref().map(Record::value).unwrap_or_default();
+        }
+        let former = self.group.put(&request.key, &value, lease)?;
+        let before = former.as_ref().map_or(LeaseId::NONE, |former| former.lease);
+        attach(self.group.tables_mut(), &request.key, before, lease);
+        if before == lease && lease != LeaseId::NONE {
+            self.attach_again(&request.key, lease)?;
+        }
+        let prev_kv = match former.filter(|_| request.prev_kv) {
+            Some(former) => self.answering.previous(&self.group.reader(), &former)?,
+            None => None,
+        };
+        Ok(PutResponse { header: header(revision(&self.group)), prev_kv })
     }
-    if request.ignore_value {
-        let kept = reader.get(&request.key, reader.newest())?;
-        value = kept.as_ref().map(Record::value).unwrap_or_default();
-    }
-    let former = group.put(&request.key, &value, lease)?;
-    let before = former.as_ref().map_or(LeaseId::NONE, |former| former.lease);
-    attach(group.tables_mut(), &request.key, before, lease);
-    // The former version can still be read, because only a compaction removes versions.
-    let prev_kv = match former {
-        Some(former) if request.prev_kv => Some(group.reader().record(&former)?.bytes),
-        Some(_) | None => None,
-    };
-    Ok(PutResponse { header: header(revision(group)), prev_kv })
-}
 
-/// Executes a deletion.
-pub(crate) fn delete_range(
-    group: &mut Group,
-    request: &DeleteRangeRequest,
-) -> Result<DeleteRangeResponse, Fault> {
-    let keys = Interval::new(request.key.clone(), request.range_end.clone());
-    let gone = delete(group, &keys)?;
-    let reader = group.reader();
-    let kvs = gone.iter().filter(|_| request.prev_kv);
-    let prev_kvs = kvs.map(|former| reader.record(former).map(|record| record.bytes));
-    Ok(DeleteRangeResponse {
-        header: header(reader.newest()),
-        deleted: i64::try_from(gone.len()).expect("the number of keys in memory fits into 63 bits"),
-        prev_kvs: prev_kvs.collect::<Result<_, _>>()?,
-    })
-}
-
-/// Deletes the keys of an interval, and detaches them from their leases.
-pub(crate) fn delete(group: &mut Group, keys: &Interval) -> Result<Vec<Former>, Fault> {
-    let gone = group.delete_range(keys)?;
-    for former in &gone {
-        attach(group.tables_mut(), &former.key, former.lease, LeaseId::NONE);
+    /// Executes a deletion, and detaches the keys from their leases. `rest` returns a command that
+    /// begins with this deletion, and makes all later changes. After a crash, the deletion finds
+    /// only the keys that it has not deleted yet.
+    pub(crate) fn delete_range(
+        &mut self,
+        request: &DeleteRangeRequest,
+        rest: &dyn Fn() -> Command,
+    ) -> Result<DeleteRangeResponse, Fault> {
+        let (mut deleted, mut prev_kvs) = (0, Vec::new());
+        let mut left = Some(Interval::new(request.key.clone(), request.range_end.clone()));
+        while let Some(keys) = left {
+            self.make_room(rest)?;
+            let gone;
+            (gone, left) = self.group.delete_range(&keys, self.batch_bytes_max)?;
+            deleted += gone.len() as u64;
+            for former in &gone {
+                attach(self.group.tables_mut(), &former.key, former.lease, LeaseId::NONE);
+                if request.prev_kv {
+                    prev_kvs.extend(self.answering.previous(&self.group.reader(), former)?);
+                }
+            }
+        }
+        let header = header(revision(&self.group));
+        Ok(DeleteRangeResponse { header, deleted: wire(deleted), prev_kvs })
     }
-    Ok(gone)
 }
 
 /// Moves a key from one lease to another. All changes of attached keys go through this function.

@@ -2,25 +2,25 @@
 
 use alloc::vec::Vec;
 
-use backend::{Fault, View};
+use backend::{Fault, Step, View};
 use bytes::Bytes;
 use lease::{Effect, Lessor, Record, Renewal};
-use mvcc::{Interval, Overlay};
+use mvcc::{Overlay, change_memory};
 use prost::Message;
 use proto::etcdserverpb::{
-    LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse,
-    LeaseRevokeRequest, LeaseRevokeResponse, RequestHeader,
+    DeleteRangeRequest, LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest,
+    LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse, RequestHeader,
 };
 use proto::leasepb;
 use units::{LeaseId, Time};
 
 use crate::Command;
 use crate::command::Work;
-use crate::keys::{delete, revision};
+use crate::keys::revision;
 use crate::level::Version;
 use crate::machine::Machine;
 use crate::outcome::{Refusal, header};
-use crate::tables::{LEASES, damaged, each, lease_key, lease_keys};
+use crate::tables::{LEASES, damaged, each, each_lease_key, lease_key};
 
 /// The first cluster version in which all members store checkpoints of leases.
 const CHECKPOINTS_STORED: Version = Version { major: 3, minor: 6, patch: 0 };
@@ -83,8 +83,25 @@ impl Work<'_> {
         if let Err(refusal) = self.lessor.revoke(id) {
             return Ok(Err(refusal.into()));
         }
-        for key in lease_keys(self.group.tables(), id)? {
-            delete(&mut self.group, &Interval::single(key))?;
+        // The lease's record is deleted last, so that the command can continue after a crash.
+        let rest = || Command { lease_revoke: Some(*request), ..Command::default() };
+        let mut next = Some(Bytes::new());
+        while let Some(first) = next.take() {
+            let (mut keys, mut bytes) = (Vec::new(), 0);
+            each_lease_key(self.group.tables(), id, &first, &mut |key| {
+                let key = Bytes::copy_from_slice(key);
+                if bytes >= self.batch_bytes_max {
+                    next = Some(key);
+                    return Step::Stop;
+                }
+                bytes += change_memory(key.len(), 0);
+                keys.push(key);
+                Step::Next
+            })?;
+            for key in keys {
+                let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+                self.delete_range(&request, &rest)?;
+            }
         }
         self.group.tables_mut().delete(LEASES, lease_key(id));
         self.tally.revoked += 1;

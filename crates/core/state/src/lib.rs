@@ -18,14 +18,18 @@
 //!
 //! - The applied position is written in the batch that contains the effects of the entries, and for
 //!   every entry: also for an empty one, a refused one and a membership change. So a crash neither
-//!   skips an entry nor applies it twice.
+//!   skips an entry nor applies it twice. The effects of a large entry take several batches, each
+//!   of which stores what remains to be done (`pieces.rs`).
+//! - Applying an entry takes bounded memory. Records for an answer are read only if a caller waits
+//!   for it, and only up to [`ANSWER_BYTES_MAX`].
 //! - The effect of an entry depends only on the entries before it: not on clocks, sizes or the
 //!   member that applies it.
-//! - A command that is refused changes nothing, with one exception: see [`Refusal::NoSpace`].
+//! - A command that is refused changes nothing, with two exceptions: see [`Refusal::NoSpace`] and
+//!   [`Refusal::AnswerDropped`].
 //!
 //! # What it does not know
 //!
-//! Peers, how entries were ordered, and which caller waits for which command.
+//! Peers, and how entries were ordered.
 //!
 //! # Where to start
 //!
@@ -42,11 +46,13 @@ pub mod permit;
 pub mod read;
 
 mod alarm;
+mod answer;
 mod attached;
 mod command;
 mod compare;
 mod downgrade;
 mod export;
+mod imported;
 mod keys;
 mod leases;
 mod level;
@@ -54,6 +60,7 @@ mod machine;
 mod management;
 mod members;
 mod outcome;
+mod pieces;
 mod published;
 mod quota;
 mod range;
@@ -68,6 +75,7 @@ mod txn;
 mod tests;
 
 pub use alarm::Alarms;
+pub use answer::ANSWER_BYTES_MAX;
 pub use backend::Fault;
 pub use downgrade::downgrade_to;
 pub use export::{Export, TABLES};

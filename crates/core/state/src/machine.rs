@@ -3,11 +3,12 @@
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::num::NonZeroUsize;
 use core::{fmt, mem};
 
 use backend::{Backend, Fault, View};
 use lease::Lessor;
-use mvcc::{Budget, Changes, Compaction, Group, Heads, Snapshot};
+use mvcc::{Budget, Changes, Compaction, Group, Heads, Snapshot, Unlisted};
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
@@ -16,6 +17,7 @@ use units::{Entry, EntryKind, Index, NodeId, Position, Revision, Time, planted};
 
 use crate::Command;
 use crate::alarm::Alarms;
+use crate::answer::Answering;
 use crate::attached::Attached;
 use crate::command::Work;
 use crate::downgrade;
@@ -25,11 +27,12 @@ use crate::management::{self, Managed, TokenChange};
 use crate::members::{MemberChange, Members, apply_change};
 use crate::outcome::{Completion, Outcome, Refusal};
 use crate::permit::Writers;
+use crate::pieces::{BATCH_BYTES_MAX, Unfinished};
 use crate::published::Published;
 use crate::retention::{Compactor, Retention};
 use crate::tables::{
-    APPLIED, CLUSTER, CLUSTER_VERSION, LEASE_KEYS, META, damaged, encode_position, read_conf_state,
-    read_lease, read_position,
+    APPLIED, CLUSTER, CLUSTER_VERSION, META, damaged, encode_position, read_conf_state,
+    read_position,
 };
 use crate::tally::Tally;
 
@@ -59,6 +62,7 @@ pub struct Config {
 pub struct Machine {
     backend: Arc<dyn Backend>,
     config: Config,
+    batch_bytes_max: usize,
     pub(crate) lessor: Lessor,
     published: Arc<Published>,
     writers: Writers,
@@ -74,12 +78,15 @@ pub struct Machine {
 /// The result of applying a group of entries.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// The result of each command that has a request id, in the order of the log.
+    /// The result of each entry that has a request id, in the order of the log. Successful commands
+    /// for which no caller waits are left out.
     pub completions: Vec<Completion>,
     /// For each membership change, in order, whether it takes effect.
     pub changes: Vec<(Index, bool)>,
     /// The events for watchers, one element for each new revision, without gaps.
     pub events: Vec<Arc<Changes>>,
+    /// The revision after these, if it has too many events to keep them in memory.
+    pub unlisted: Option<Unlisted>,
     /// The state after the group. It is written to the engine, but not yet durable.
     pub published: Arc<Published>,
     /// The revision of a compaction in the group, below which reads are refused. If it is present,
@@ -147,7 +154,8 @@ impl fmt::Display for Halt {
 impl core::error::Error for Halt {}
 
 impl Machine {
-    /// Opens the state in an engine. An empty engine has the state before the first entry.
+    /// Opens the state in an engine. An empty engine has the state before the first entry. If a
+    /// crash has interrupted a large entry, this writes its remaining changes.
     ///
     /// # Errors
     ///
@@ -160,7 +168,7 @@ impl Machine {
         check(level, config.level)?;
         let mut lessor = Lessor::new(config.lease);
         leases::restore(&mut lessor, &*view)?;
-        let applied = read_position(&*view)?;
+        let (applied, unfinished) = read_position(&*view)?;
         let published = Arc::new(Published {
             applied,
             attached: Arc::new(Attached::new(applied.index)),
@@ -180,7 +188,33 @@ impl Machine {
         let retry = config.lease.retry;
         let compactor = config.retention.map(|retention| Compactor::new(retention, retry));
         let (writers, heads) = (Writers::default(), Heads::new());
-        Ok(Self { backend, config, lessor, published, writers, heads, compaction, compactor })
+        let mut machine = Self {
+            backend,
+            config,
+            batch_bytes_max: BATCH_BYTES_MAX,
+            lessor,
+            published,
+            writers,
+            heads,
+            compaction,
+            compactor,
+        };
+        if !unfinished.is_empty() {
+            let Unfinished { changes, rest } = Unfinished::read(unfinished)?;
+            let group = Group::resume(&machine.published.snapshot, changes);
+            machine.run_group(Time::ZERO, group, |work| {
+                check(raised_by(&rest), config.level)?;
+                work.finish_command(&rest)?;
+                Ok(Some(Results::default()))
+            })?;
+        }
+        Ok(machine)
+    }
+
+    /// Sets the memory of changes after which a batch is written. It has no effect on the state.
+    #[must_use]
+    pub fn with_batch_bytes_max(self, bytes: NonZeroUsize) -> Self {
+        Self { batch_bytes_max: bytes.get(), ..self }
     }
 
     /// The newest published state.
@@ -189,39 +223,68 @@ impl Machine {
         &self.published
     }
 
-    /// Applies committed entries and publishes the new state. Entries that are already applied are
-    /// skipped; the others must follow the applied index without a gap. All effects are written as
-    /// one batch, together with the applied position.
+    /// Applies committed entries for which no caller waits, in as many [groups](Self::apply_group)
+    /// as they need. Returns the result of the last group.
     ///
     /// # Errors
     ///
     /// A [`Halt`]: the member must stop.
     pub fn apply(&mut self, now: Time, entries: &[Entry]) -> Result<Applied, Halt> {
-        let former = self.published.clone();
-        let mut applied = former.applied;
-        let group = Group::new(&former.snapshot, mem::take(&mut self.heads));
-        let own = (&mut self.lessor, &mut self.writers);
-        let mut work = Work::new(&former, group, own, &self.config, now);
-        let (completions, changes) = work.entries(entries, &mut applied)?;
+        loop {
+            let applied = self.apply_group(now, entries, &|_| false)?;
+            if entries.last().is_none_or(|last| last.index <= applied.published.applied.index) {
+                return Ok(applied);
+            }
+        }
+    }
+
+    /// Applies committed entries until they take too much memory, at least one, and publishes the
+    /// new state. Entries that are already applied are skipped; the others must follow the applied
+    /// index without a gap. `is_awaited` says whether a caller waits for a request id.
+    ///
+    /// # Errors
+    ///
+    /// A [`Halt`]: the member must stop.
+    pub fn apply_group(
+        &mut self,
+        now: Time,
+        entries: &[Entry],
+        is_awaited: &dyn Fn(u64) -> bool,
+    ) -> Result<Applied, Halt> {
+        let applied = self.published.applied.index;
+        let fresh = &entries[entries.partition_point(|entry| entry.index <= applied)..];
+        let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        self.run_group(now, group, |work| {
+            (!fresh.is_empty()).then(|| work.entries(fresh, is_awaited)).transpose()
+        })
+    }
+
+    /// Runs commands, writes their effects together with the applied position, and publishes the
+    /// new state. `run` returns `None` if there is nothing to write.
+    fn run_group(
+        &mut self,
+        now: Time,
+        group: Group,
+        run: impl FnOnce(&mut Work<'_>) -> Result<Option<Results>, Halt>,
+    ) -> Result<Applied, Halt> {
+        let mut work = Work::new(self, group, now);
+        let results = run(&mut work)?;
         let proposals = work.proposals();
-        let Work { mut group, members, conf_state, alarms, auth, tokens, managed, .. } = work;
+        work.mark_applied(&[]);
+        let Work { group, members, conf_state, alarms, auth, tokens, managed, .. } = work;
         let (cluster_version, downgrade, level) =
             (work.cluster_version, work.downgrade, work.level);
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
-        let compacted_before = work.compacted_before;
-        if applied != former.applied {
-            for key in group.tables().written(LEASE_KEYS) {
-                former.attached.add(read_lease(key), applied.index);
-            }
-            group.tables_mut().put(META, APPLIED, encode_position(applied));
-            let (batch, store, heads) = group.finish();
+        let (applied, compacted_before) = (work.position, work.compacted_before);
+        let unlisted = group.unlisted().cloned();
+        let (batch, store, heads) = group.finish();
+        if results.is_some() {
             if planted!(EarlyAppliedIndex) {
                 let mut early = backend::Batch::new();
                 early.put(META, APPLIED, encode_position(applied));
                 self.backend.write(early)?;
             }
             self.backend.write(batch)?;
-            self.heads = heads;
             self.published = Arc::new(Published {
                 // The view is taken after the write, so that it contains the whole group.
                 snapshot: Snapshot::new(self.backend.view(), Arc::new(store)),
@@ -234,15 +297,17 @@ impl Machine {
                 downgrade,
                 level,
                 leases: self.lessor.count(),
-                attached: Arc::clone(&former.attached),
+                attached: Arc::clone(&self.published.attached),
             });
         }
-        let published = self.published.clone();
+        self.heads = heads;
+        let (completions, changes) = results.unwrap_or_default();
         Ok(Applied {
             completions,
             changes,
             events,
-            published,
+            unlisted,
+            published: self.published.clone(),
             compacted,
             compacted_before,
             proposals,
@@ -311,15 +376,17 @@ type End = (u64, Result<Outcome, Refusal>);
 
 impl<'a> Work<'a> {
     /// The state before the first entry of a group.
-    fn new(
-        former: &Published,
-        group: Group,
-        (lessor, writers): (&'a mut Lessor, &'a mut Writers),
-        config: &'a Config,
-        now: Time,
-    ) -> Self {
+    fn new(machine: &'a mut Machine, group: Group, now: Time) -> Self {
+        let Machine {
+            backend, config, batch_bytes_max, lessor, published: former, writers, ..
+        } = machine;
         Self {
             group,
+            backend: &**backend,
+            batch_bytes_max: *batch_bytes_max,
+            answering: Answering::Unwanted,
+            answered_bytes: 0,
+            attached: &former.attached,
             lessor,
             config,
             now,
@@ -330,7 +397,7 @@ impl<'a> Work<'a> {
             writers,
             tokens: Vec::new(),
             managed: Vec::new(),
-            index: former.applied.index,
+            position: former.applied,
             cluster_version: former.cluster_version,
             downgrade: former.downgrade,
             level: former.level,
@@ -342,9 +409,12 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Applies the entries after a position, and advances it.
-    fn entries(&mut self, entries: &[Entry], applied: &mut Position) -> Result<Results, Halt> {
-        let fresh = &entries[entries.partition_point(|entry| entry.index <= applied.index)..];
+    /// Applies entries until the group is full.
+    fn entries(
+        &mut self,
+        fresh: &[Entry],
+        is_awaited: &dyn Fn(u64) -> bool,
+    ) -> Result<Results, Halt> {
         let (mut completions, mut changes) = (Vec::with_capacity(fresh.len()), Vec::new());
         let mut commands = Vec::with_capacity(fresh.len().min(DECODED_AHEAD));
         for entries in fresh.chunks(DECODED_AHEAD) {
@@ -355,27 +425,31 @@ impl<'a> Work<'a> {
             }));
             self.group.prefetch(commands.iter().flatten().filter_map(main_key));
             for (entry, command) in entries.iter().zip(&commands) {
-                assert_eq!(entry.index, applied.index.next(), "entries must be without gaps");
-                let end = self.entry(entry, command)?;
+                assert_eq!(entry.index, self.position.index.next(), "entries must be without gaps");
+                self.position = Position { term: entry.term, index: entry.index };
+                let end = self.entry(entry, command, is_awaited)?;
                 if entry.kind != EntryKind::Normal {
                     changes.push((entry.index, end.as_ref().is_some_and(|(_, end)| end.is_ok())));
                 }
                 if let Some((request, result)) = end.filter(|(request, _)| *request != 0) {
                     completions.push(Completion { index: entry.index, request, result });
                 }
-                *applied = Position { term: entry.term, index: entry.index };
+                if self.group.is_full(self.batch_bytes_max.saturating_sub(self.answered_bytes)) {
+                    return Ok((completions, changes));
+                }
             }
         }
         Ok((completions, changes))
     }
 
-    /// Applies one entry. Returns `None` for an empty one.
+    /// Applies one entry. Returns `None` for an empty one, and for a successful command without a
+    /// caller.
     fn entry(
         &mut self,
         entry: &Entry,
         command: &Result<Command, prost::DecodeError>,
+        is_awaited: &dyn Fn(u64) -> bool,
     ) -> Result<Option<End>, Halt> {
-        self.index = entry.index;
         match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => Ok(None),
             EntryKind::Normal => {
@@ -385,7 +459,11 @@ impl<'a> Work<'a> {
                 check(raised_by(command), self.config.level)?;
                 let header = command.header.as_ref().map_or(0, |header| header.id);
                 let request = if header == 0 { command.id } else { header };
-                Ok(Some((request, self.command(command)?)))
+                let is_wanted = request != 0 && is_awaited(request);
+                self.answering =
+                    if is_wanted { Answering::Collected(0) } else { Answering::Unwanted };
+                let result = self.command(command)?;
+                Ok((is_wanted || result.is_err()).then_some((request, result)))
             }
             EntryKind::ConfChange => {
                 let change = raftpb::ConfChange::decode(entry.data.clone())

@@ -169,7 +169,7 @@ impl Work<'_> {
             auth::Refusal::NoPassword => auth::Refusal::LoginFailed,
             refusal => refusal,
         })?;
-        let token = format!("{}.{}", request.simple_token, self.index);
+        let token = format!("{}.{}", request.simple_token, self.position.index);
         let user = request.name.clone();
         self.tokens.push(TokenChange::Granted { user, token: token.clone() });
         Ok(AuthenticateResponse { token, ..AuthenticateResponse::default() })

@@ -54,11 +54,16 @@ pub enum Outcome {
 }
 
 /// Why a valid command was refused. Every member refuses it for the same reason, except for
-/// [`NoSpace`](Self::NoSpace).
+/// [`NoSpace`](Self::NoSpace) and [`AnswerDropped`](Self::AnswerDropped).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
     /// The alarm request has an unknown action.
     AlarmAction,
+    /// The command has taken effect, but its answer exceeds
+    /// [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX).
+    AnswerDropped,
+    /// The answer would exceed [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX). Nothing has changed.
+    AnswerTooLarge,
     /// The caller has no permission, or a change of users or roles is refused.
     Auth(auth::Refusal),
     /// The revision has been compacted.
@@ -102,6 +107,8 @@ impl fmt::Display for Refusal {
         f.write_str(match self {
             Self::Auth(refusal) => return refusal.fmt(f),
             Self::AlarmAction => "the alarm request has an unknown action",
+            Self::AnswerDropped => "the request was executed, but its answer is too large",
+            Self::AnswerTooLarge => "the answer would be too large",
             Self::Compacted => "the revision has been compacted",
             Self::Corrupt => "an alarm says that the cluster's data is corrupt",
             Self::Future => "the revision is higher than the newest",

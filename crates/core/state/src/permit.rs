@@ -10,16 +10,17 @@ use alloc::string::String;
 use core::cell::RefCell;
 
 use auth::{Access, Auth, Caller};
-use backend::{Fault, View};
+use backend::{Fault, Step, View};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use units::{Index, LeaseId, planted};
 
 use crate::Command;
+use crate::level::Level;
 use crate::management::is_for_root;
 use crate::outcome::Refusal;
 use crate::published::Published;
-use crate::tables::lease_keys;
+use crate::tables::each_lease_key;
 
 /// The result of a check. The outer error is a fault of the engine.
 type Checked = Result<Result<(), Refusal>, Fault>;
@@ -95,6 +96,13 @@ impl LeasePermit {
 #[derive(Debug, Default)]
 pub(crate) struct Writers(BTreeMap<LeaseId, Writer>);
 
+impl Writers {
+    /// Forgets the user of a lease that gets a key without a check.
+    pub(crate) fn forget(&mut self, id: LeaseId) {
+        self.0.remove(&id);
+    }
+}
+
 #[derive(Debug)]
 struct Writer {
     user: String,
@@ -106,9 +114,10 @@ struct Writer {
 /// the keys of all leases are checked again.
 const WRITERS_MAX: usize = 1 << 16;
 
-/// Checks a command, for the caller that its header names.
+/// Checks a command, for the caller that its header names, by the rules of a level.
 pub(crate) fn command(
     auth: &Auth,
+    level: Level,
     command: &Command,
     view: &dyn View,
     writers: &mut Writers,
@@ -117,7 +126,8 @@ pub(crate) fn command(
         Some(header) => (header.username.as_str(), header.auth_revision),
         None => ("", 0),
     };
-    settled(Check::new(auth, Caller { user, revision }, view, writers).command(command))
+    let check = Check::new(auth, Caller { user, revision }, view, writers);
+    settled(Check { level, ..check }.command(command))
 }
 
 /// Why a check ends early.
@@ -152,6 +162,9 @@ struct Check<'a> {
     caller: Caller<'a>,
     view: &'a dyn View,
     writers: RefCell<&'a mut Writers>,
+    /// The level whose rules apply. Reads use the newest rules, because no other member repeats
+    /// their checks.
+    level: Level,
 }
 
 impl<'a> Check<'a> {
@@ -161,7 +174,7 @@ impl<'a> Check<'a> {
         view: &'a dyn View,
         writers: &'a mut Writers,
     ) -> Self {
-        Self { auth, caller, view, writers: RefCell::new(writers) }
+        Self { auth, caller, view, writers: RefCell::new(writers), level: Level::IMPORTED }
     }
 
     fn command(&self, command: &Command) -> Result<(), End> {
@@ -251,11 +264,18 @@ impl<'a> Check<'a> {
         if id == LeaseId::NONE || self.auth.check_root(self.caller.user).is_ok() {
             return Ok(());
         }
-        let keys = lease_keys(self.view, id)?;
-        keys.iter().try_for_each(|key| self.keys(access, key, &[]))
+        let mut checked = Ok(());
+        each_lease_key(self.view, id, &[], &mut |key| {
+            checked = self.keys(access, key, &[]);
+            if checked.is_ok() { Step::Next } else { Step::Stop }
+        })?;
+        checked
     }
 
     fn keys(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), End> {
+        if self.level < Level::IMPORTED {
+            return Ok(self.auth.check_from_empty_key(self.caller, access, key, range_end)?);
+        }
         Ok(self.auth.check(self.caller, access, key, range_end)?)
     }
 }

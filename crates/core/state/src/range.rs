@@ -24,6 +24,19 @@ pub(crate) fn range(
     Ok(beginning(reader, request, usize::MAX)?.map(|(response, _)| response))
 }
 
+/// Like [`range`], but refuses a range that needs more than about `bytes_max` bytes of memory.
+pub(crate) fn range_within(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    bytes_max: usize,
+) -> Result<Result<RangeResponse, Refusal>, Fault> {
+    let query = Query { sorted_bytes_max: bytes_max, ..Query::new(request) };
+    Ok(query.answer(reader, bytes_max)?.and_then(|(response, rest)| match rest {
+        Some(_) => Err(Refusal::AnswerTooLarge),
+        None => Ok(response),
+    }))
+}
+
 /// The request for the records that an answer lacks because of its size.
 pub(crate) type Rest = Option<Box<RangeRequest>>;
 
@@ -34,25 +47,7 @@ pub(crate) fn beginning(
     request: &RangeRequest,
     bytes_max: usize,
 ) -> Result<Result<(RangeResponse, Rest), Refusal>, Fault> {
-    let at = match reader.resolve(Revision(request.revision)) {
-        Ok(at) => at,
-        Err(refused) => return Ok(Err(refused.into())),
-    };
-    let query = Query::new(request);
-    let mut response =
-        RangeResponse { header: header(reader.newest()), ..RangeResponse::default() };
-    if request.count_only {
-        response.count = wire(reader.count(&query.keys, at)?);
-        return Ok(Ok((response, None)));
-    }
-    let page = query.read(reader, at, bytes_max)?;
-    response.count = wire(match (page.seen, &page.counter) {
-        (Some(seen), _) => seen,
-        (None, Some(counter)) => reader.count_on(&query.keys, counter)?,
-        (None, None) => reader.count(&query.keys, at)?,
-    });
-    (response.kvs, response.more) = (page.kvs, page.more);
-    Ok(Ok((response, page.rest)))
+    Query::new(request).answer(reader, bytes_max)
 }
 
 /// The result of a range that is sorted by another field than the key. It is read as a whole.
@@ -77,7 +72,9 @@ pub(crate) fn sorted(
     };
     let query = Query::new(request);
     let by = query.target.unwrap_or(SortTarget::Key);
-    let (records, more, seen) = query.sorted(reader, at, by)?;
+    let Some((records, more, seen)) = query.sorted(reader, at, by)? else {
+        return Ok(Err(Refusal::AnswerTooLarge));
+    };
     let count = seen.map_or_else(|| reader.count(&query.keys, at), Ok)?;
     let records = records.iter().map(|record| query.shown(record)).collect::<Vec<_>>().into_iter();
     Ok(Ok(Sorted { records, more, count }))
@@ -96,7 +93,13 @@ pub(crate) struct Query<'a> {
     /// the limit.
     first_are_wanted: bool,
     projection: Projection,
+    /// The most memory for records that are sorted by another field than the key.
+    sorted_bytes_max: usize,
 }
+
+/// Sorted records, whether the limit left out some, and the number of keys in the interval if all
+/// of them were read.
+type SortedRecords = (Vec<Record>, bool, Option<u64>);
 
 /// The result of a query.
 #[derive(Default)]
@@ -134,25 +137,57 @@ impl<'a> Query<'a> {
             // by key are sorted.
             first_are_wanted: by_key || order == SortOrder::None && !has_filters(request),
             projection: if whole { Projection::Records } else { Projection::Keys },
+            sorted_bytes_max: usize::MAX,
         }
     }
 
+    /// See [`beginning`].
+    fn answer(
+        &self,
+        reader: &Reader<'_>,
+        bytes_max: usize,
+    ) -> Result<Result<(RangeResponse, Rest), Refusal>, Fault> {
+        let at = match reader.resolve(Revision(self.request.revision)) {
+            Ok(at) => at,
+            Err(refused) => return Ok(Err(refused.into())),
+        };
+        let mut response =
+            RangeResponse { header: header(reader.newest()), ..RangeResponse::default() };
+        if self.request.count_only {
+            response.count = wire(reader.count(&self.keys, at)?);
+            return Ok(Ok((response, None)));
+        }
+        let Some(page) = self.read(reader, at, bytes_max)? else {
+            return Ok(Err(Refusal::AnswerTooLarge));
+        };
+        response.count = wire(match (page.seen, &page.counter) {
+            (Some(seen), _) => seen,
+            (None, Some(counter)) => reader.count_on(&self.keys, counter)?,
+            (None, None) => reader.count(&self.keys, at)?,
+        });
+        (response.kvs, response.more) = (page.kvs, page.more);
+        Ok(Ok((response, page.rest)))
+    }
+
+    /// Returns `None` if there are too many records to sort.
     fn read<'r>(
         &self,
         reader: &'r Reader<'_>,
         at: Revision,
         bytes_max: usize,
-    ) -> Result<Page<'r>, Fault> {
+    ) -> Result<Option<Page<'r>>, Fault> {
         if let Some(key) = self.keys.as_single() {
-            return Ok(self.single(reader.get(key, at)?));
+            return Ok(Some(self.single(reader.get(key, at)?)));
         }
-        match self.target {
-            None => self.in_order(reader, at, bytes_max),
-            Some(target) => {
-                let (records, more, seen) = self.sorted(reader, at, target)?;
-                Ok(Page { kvs: self.all_shown(&records), more, seen, ..Page::default() })
-            }
-        }
+        let Some(target) = self.target else {
+            return self.in_order(reader, at, bytes_max).map(Some);
+        };
+        Ok(self.sorted(reader, at, target)?.map(|(records, more, seen)| Page {
+            kvs: self.all_shown(&records),
+            more,
+            seen,
+            ..Page::default()
+        }))
     }
 
     fn single(&self, record: Option<Record>) -> Page<'static> {
@@ -244,35 +279,50 @@ impl<'a> Query<'a> {
         more.map(|more| (records, bytes, more))
     }
 
-    /// Reads the records, sorts them by another field, and applies the limit. Returns the records,
-    /// whether the limit left out some, and the number of keys in the interval if all of them were
-    /// read.
+    /// Reads the records, sorts them by another field, and applies the limit. Returns `None` if
+    /// that needs too much memory.
     fn sorted(
         &self,
         reader: &Reader<'_>,
         at: Revision,
         by: SortTarget,
-    ) -> Result<(Vec<Record>, bool, Option<u64>), Fault> {
+    ) -> Result<Option<SortedRecords>, Fault> {
+        let sort = |records: &mut Vec<Record>| {
+            records.sort_by(|one, other| {
+                let order = compare(by, one, other);
+                if self.order == Direction::Descending { order.reverse() } else { order }
+            });
+        };
+        let memory = |record: &Record| size_of::<Record>() + record.bytes.len();
         let mut arena = Arena::new();
         let mut records: Vec<Record> = Vec::new();
-        let (mut seen, mut cut) = (0, false);
+        let (mut seen, mut bytes, mut cut, mut fits) = (0, 0, false, true);
         let ahead = if self.first_are_wanted { self.ahead() } else { usize::MAX };
         let walk = Walk { order: Direction::Ascending, projection: self.projection, ahead };
         reader.scan(&self.keys, at, walk, &mut |found| {
             seen += 1;
             if self.wants(&found.meta) {
-                records.push(found.record(&mut arena));
+                let record = found.record(&mut arena);
+                bytes += memory(&record);
+                records.push(record);
+            }
+            if bytes > self.sorted_bytes_max {
+                // Records beyond the limit cannot be part of the answer. The scan continues only
+                // if dropping them frees half of the memory, so that it seldom sorts.
+                sort(&mut records);
+                records.truncate(self.ahead());
+                bytes = records.iter().map(memory).sum();
+                fits = bytes <= self.sorted_bytes_max / 2;
+                // A record would otherwise keep the dropped ones of its page in memory.
+                records.iter_mut().for_each(|record| record.bytes = arena.keep(&record.bytes));
             }
             cut = self.first_are_wanted && records.len() > self.limit;
-            if cut { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if cut || !fits { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        records.sort_by(|one, other| {
-            let order = compare(by, one, other);
-            if self.order == Direction::Descending { order.reverse() } else { order }
-        });
+        sort(&mut records);
         let more = records.len() > self.limit;
         records.truncate(self.limit);
-        Ok((records, more, (!cut).then_some(seen)))
+        Ok(fits.then_some((records, more, (!cut).then_some(seen))))
     }
 
     fn wants(&self, meta: &Meta) -> bool {

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use backend::Fault;
+use backend::{Fault, Step};
 use bytes::Bytes;
 use mvcc::{Crc32c, HashScope, Interval, Usage};
 use proto::etcdserverpb::{HashKvResponse, RangeRequest, TxnRequest};
@@ -11,6 +11,7 @@ use proto::inspectpb::{UsageRequest, UsageResponse};
 use proto::spliced::{RangeResponse, TxnResponse};
 use units::{LeaseId, Revision};
 
+use crate::answer::ANSWER_BYTES_MAX;
 use crate::outcome::{Refusal, header};
 use crate::published::Published;
 use crate::tables::{self, APPLIED, LATER_TABLES, META, STATE_TABLES};
@@ -50,12 +51,31 @@ pub fn usage(
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read.
+/// A fault of the engine. The inner error is a revision that cannot be read, or an answer that is
+/// too large.
 pub fn txn(
     published: &Published,
     request: &TxnRequest,
 ) -> Result<Result<TxnResponse, Refusal>, Fault> {
     crate::txn::read(&published.snapshot.reader(), request)
+}
+
+/// Whether [`is_answer_too_large`] can be true for these operations. This reads nothing.
+#[must_use]
+pub fn may_answer_much(published: &Published, request: &TxnRequest) -> bool {
+    let bytes_max = published.snapshot.size().saturating_mul(crate::txn::wide_reads(request));
+    bytes_max > ANSWER_BYTES_MAX as u64
+}
+
+/// Whether the answer to a transaction that writes would exceed [`ANSWER_BYTES_MAX`] in this state.
+/// The transaction can then be refused before it takes effect. This reads no values, and does not
+/// find every such transaction.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn is_answer_too_large(published: &Published, request: &TxnRequest) -> Result<bool, Fault> {
+    crate::txn::is_answer_too_large(&published.snapshot.reader(), request)
 }
 
 /// Hashes the keyspace up to a revision, for comparing members. Reads the whole keyspace.
@@ -142,5 +162,10 @@ pub fn hash_compaction(
 ///
 /// A fault of the engine.
 pub fn lease_keys(published: &Published, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
-    tables::lease_keys(published.snapshot.view().as_ref(), id)
+    let mut keys = Vec::new();
+    tables::each_lease_key(published.snapshot.view().as_ref(), id, &[], &mut |key| {
+        keys.push(Bytes::copy_from_slice(key));
+        Step::Next
+    })?;
+    Ok(keys)
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   meta             "applied"      → term u64 BE · index u64 BE
+//!                                     after a piece: · changes u32 BE · the rest of the command
 //!                    "conf-state"   → raftpb.ConfState
 //!   leases           id u64 BE      → leasepb.Lease, as in etcd's file
 //!   lease-keys       id u64 BE · key → empty; long keys are folded
@@ -90,16 +91,17 @@ pub(crate) fn encode_position(position: Position) -> Vec<u8> {
     [position.term.0.to_be_bytes(), position.index.0.to_be_bytes()].concat()
 }
 
-/// Reads the position of the last applied entry; the default if no entry was applied.
-pub(crate) fn read_position(view: &dyn View) -> Result<Position, Fault> {
+/// Reads the position of the last applied entry; the default if no entry was applied. Also returns
+/// the bytes that follow it if only pieces of that entry are written.
+pub(crate) fn read_position(view: &dyn View) -> Result<(Position, Bytes), Fault> {
     let Some(bytes) = view.get(META, APPLIED)? else {
-        return Ok(Position::default());
+        return Ok((Position::default(), Bytes::new()));
     };
-    let ([term, index], []) = bytes.as_chunks::<8>() else {
+    let [term, index, ..] = bytes.as_chunks::<8>().0 else {
         return Err(damaged(META, "the applied position is malformed"));
     };
     let (term, index) = (u64::from_be_bytes(*term), u64::from_be_bytes(*index));
-    Ok(Position { term: Term(term), index: Index(index) })
+    Ok((Position { term: Term(term), index: Index(index) }, bytes.slice(2 * size_of::<u64>()..)))
 }
 
 pub(crate) fn encode_conf_state(state: &ConfState) -> Vec<u8> {
@@ -147,22 +149,27 @@ pub(crate) fn read_lease(key: &[u8]) -> LeaseId {
     LeaseId(i64::from_be_bytes(*id))
 }
 
-/// The keys that are attached to a lease, in ascending order.
-pub(crate) fn lease_keys(view: &dyn View, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
-    let mut keys = Vec::new();
-    let start = id.0.to_be_bytes();
-    // As an unsigned number, the id −1 is the highest. Its keys extend to the end of the table.
-    let end = id.0.cast_unsigned().checked_add(1).map(u64::to_be_bytes);
-    let bounds = (
-        Bound::Included(&start[..]),
-        end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..])),
-    );
+/// Passes the keys that are attached to a lease to the visitor in ascending order, from the key
+/// `first` on.
+pub(crate) fn each_lease_key(
+    view: &dyn View,
+    id: LeaseId,
+    first: &[u8],
+    visit: &mut dyn FnMut(&[u8]) -> Step,
+) -> Result<(), Fault> {
+    let (start, end) = (lease_key_key(id, first), after_lease(id));
+    let bounds =
+        (Bound::Included(&start[..]), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
     let view = mvcc::Unfolded(view);
     view.scan(LEASE_KEYS, bounds, Direction::Ascending, Projection::Keys, &mut |key, _| {
-        keys.push(Bytes::copy_from_slice(&key[start.len()..]));
-        Step::Next
-    })?;
-    Ok(keys)
+        visit(&key[size_of::<LeaseId>()..])
+    })
+}
+
+/// The first key of `lease-keys` after those of a lease. As an unsigned number, the id −1 is the
+/// highest, so its keys extend to the end of the table.
+pub(crate) fn after_lease(id: LeaseId) -> Option<Vec<u8>> {
+    id.0.cast_unsigned().checked_add(1).map(|next| next.to_be_bytes().to_vec())
 }
 
 /// The key of a member.

@@ -6,6 +6,7 @@ mod answers;
 mod crash;
 mod database;
 mod keys;
+mod large;
 mod leases;
 mod levels;
 mod members;

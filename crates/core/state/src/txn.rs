@@ -2,18 +2,27 @@
 //! them.
 
 use alloc::vec::Vec;
+use core::mem;
 
 use backend::Fault;
 use lease::Lessor;
-use mvcc::{Group, Reader};
+use mvcc::Reader;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
 use proto::spliced::{RangeResponse, Response, ResponseOp, TxnResponse};
+use units::Revision;
 
+use crate::Command;
+use crate::answer::{ANSWER_BYTES_MAX, Answering};
+use crate::command::Work;
 use crate::compare::all_hold;
-use crate::keys::{check_put, delete_range, put, revision};
+use crate::keys::{check_put, revision};
 use crate::outcome::{Refusal, header};
-use crate::range::range;
+use crate::range::Query;
+
+/// A range with a limit up to this one counts as small when the size of an answer is estimated.
+/// Locks read such ranges with each request.
+const FEW_RECORDS: i64 = 16;
 
 /// Whether a transaction only reads, so that it does not have to go through the log. A transaction
 /// that contains another one always goes through the log, as in etcd.
@@ -30,20 +39,52 @@ pub fn is_serializable(txn: &TxnRequest) -> bool {
     ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
-/// Executes a transaction that may write.
-pub(crate) fn write(
-    group: &mut Group,
-    lessor: &Lessor,
-    request: &TxnRequest,
-) -> Result<Result<TxnResponse, Refusal>, Fault> {
-    let reader = group.reader();
-    let plan = Plan::choose(&reader, request)?;
-    if let Err(refusal) = plan.check(&reader, Some(lessor))? {
-        return Ok(Err(refusal));
+impl Work<'_> {
+    /// Executes a transaction that may write.
+    pub(crate) fn txn(
+        &mut self,
+        request: &TxnRequest,
+    ) -> Result<Result<TxnResponse, Refusal>, Fault> {
+        let reader = self.group.reader();
+        let plan = Plan::choose(&reader, request)?;
+        if let Err(refusal) = plan.check(&reader, Some(self.lessor))? {
+            return Ok(Err(refusal));
+        }
+        let mut response = plan.run(self, &plan, &mut 0)?;
+        response.header = header(revision(&self.group));
+        Ok(Ok(response))
     }
-    let mut response = plan.run(group)?;
-    response.header = header(revision(group));
-    Ok(Ok(response))
+
+    /// Executes the [rest](Plan::rest) of a transaction. It is not checked again, because the
+    /// earlier operations have changed the state.
+    pub(crate) fn finish_txn(&mut self, rest: &TxnRequest) -> Result<(), Fault> {
+        let plan = Plan::choose(&self.group.reader(), rest)?;
+        plan.run(self, &plan, &mut 0).map(drop)
+    }
+
+    /// Executes an operation that is not a transaction. `rest` returns a command that makes its
+    /// changes and all later ones.
+    fn operation(
+        &mut self,
+        op: &RequestOp,
+        rest: &dyn Fn() -> Command,
+    ) -> Result<Option<Response>, Fault> {
+        Ok(match &op.request {
+            Some(Request::RequestDeleteRange(request)) => {
+                Some(Response::ResponseDeleteRange(self.delete_range(request, rest)?))
+            }
+            Some(Request::RequestPut(request)) => {
+                self.make_room(rest)?;
+                Some(Response::ResponsePut(self.put(request)?))
+            }
+            Some(Request::RequestRange(request)) => {
+                self.group.note_range();
+                let (answering, reader) = (&mut self.answering, self.group.reader());
+                Some(Response::ResponseRange(checked_range(answering, &reader, request)?))
+            }
+            Some(Request::RequestTxn(_)) | None => None,
+        })
+    }
 }
 
 /// Executes a transaction that [only reads](is_read_only).
@@ -55,15 +96,62 @@ pub(crate) fn read(
     if let Err(refusal) = plan.check(reader, None)? {
         return Ok(Err(refusal));
     }
-    let mut responses = Vec::with_capacity(plan.ops.len());
+    let (mut responses, mut answering) =
+        (Vec::with_capacity(plan.ops.len()), Answering::Collected(0));
     for op in plan.ops {
         let Some(Request::RequestRange(request)) = &op.request else {
             return Ok(Err(Refusal::Unsupported));
         };
-        responses.push(answer(Some(Response::ResponseRange(checked_range(reader, request)?))));
+        let response = checked_range(&mut answering, reader, request)?;
+        if answering == Answering::TooLarge {
+            return Ok(Err(Refusal::AnswerTooLarge));
+        }
+        responses.push(answer(Some(Response::ResponseRange(response))));
     }
     let header = header(reader.newest());
     Ok(Ok(TxnResponse { header, succeeded: plan.succeeded, responses }))
+}
+
+/// The number of operations in all branches that can answer with many records.
+pub(crate) fn wide_reads(txn: &TxnRequest) -> u64 {
+    let count = |op: &RequestOp| match &op.request {
+        Some(Request::RequestDeleteRange(delete)) => {
+            u64::from(delete.prev_kv && !delete.range_end.is_empty())
+        }
+        Some(Request::RequestRange(range)) => {
+            let is_few = range.count_only || (1..=FEW_RECORDS).contains(&range.limit);
+            u64::from(!is_few && !range.range_end.is_empty())
+        }
+        Some(Request::RequestTxn(txn)) => wide_reads(txn),
+        Some(Request::RequestPut(_)) | None => 0,
+    };
+    txn.success.iter().chain(&txn.failure).map(count).sum()
+}
+
+/// See [`read::is_answer_too_large`](crate::read::is_answer_too_large).
+pub(crate) fn is_answer_too_large(reader: &Reader<'_>, txn: &TxnRequest) -> Result<bool, Fault> {
+    let measure = |range: &RangeRequest| match reader.resolve(Revision(range.revision)) {
+        Ok(at) if !range.count_only => Query::new(range).measure(reader, at).map(|found| found.1),
+        Ok(_) | Err(_) => Ok(0),
+    };
+    let mut bytes = 0;
+    for op in Plan::choose(reader, txn)?.flat() {
+        match &op.request {
+            Some(Request::RequestRange(range)) if bytes <= ANSWER_BYTES_MAX => {
+                bytes += measure(range)?;
+            }
+            Some(Request::RequestDeleteRange(delete)) => {
+                if delete.prev_kv {
+                    let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
+                    bytes += measure(&RangeRequest { key, range_end, ..RangeRequest::default() })?;
+                }
+                // Later operations may find fewer keys than this state has.
+                break;
+            }
+            _ => {}
+        }
+    }
+    Ok(bytes > ANSWER_BYTES_MAX)
 }
 
 /// The branches that a transaction takes: its own, and those of nested transactions. All
@@ -114,29 +202,45 @@ impl<'a> Plan<'a> {
         Ok(Ok(()))
     }
 
-    fn run(&self, group: &mut Group) -> Result<TxnResponse, Fault> {
+    /// The operations of this and the nested branches, in the order in which they run.
+    fn flat(&self) -> Vec<&'a RequestOp> {
+        let (mut nested, mut flat) = (self.nested.iter(), Vec::new());
+        for op in self.ops {
+            if let Some(Request::RequestTxn(_)) = op.request {
+                flat.extend(nested.next().expect("the plan contains each nested one").flat());
+            } else {
+                flat.push(op);
+            }
+        }
+        flat
+    }
+
+    /// A command that makes the changes after so many [operations](Self::flat).
+    fn rest(&self, done: usize) -> Command {
+        let writes = |op: &&RequestOp| !matches!(op.request, Some(Request::RequestRange(_)));
+        let success = self.flat().into_iter().skip(done).filter(writes).cloned().collect();
+        Command { txn: Some(TxnRequest { success, ..TxnRequest::default() }), ..Command::default() }
+    }
+
+    /// Executes the operations. `done` counts the [operations](Self::flat) of the outermost plan.
+    fn run(
+        &self,
+        work: &mut Work<'_>,
+        outermost: &Self,
+        done: &mut usize,
+    ) -> Result<TxnResponse, Fault> {
         let mut nested = self.nested.iter();
         let mut responses = Vec::with_capacity(self.ops.len());
         for op in self.ops {
-            responses.push(answer(match &op.request {
-                Some(Request::RequestDeleteRange(request)) => {
-                    Some(Response::ResponseDeleteRange(delete_range(group, request)?))
-                }
-                Some(Request::RequestPut(request)) => {
-                    Some(Response::ResponsePut(put(group, request)?))
-                }
-                Some(Request::RequestRange(request)) => {
-                    group.note_range();
-                    Some(Response::ResponseRange(checked_range(&group.reader(), request)?))
-                }
-                Some(Request::RequestTxn(_)) => {
-                    let plan = nested.next().expect("the plan contains each nested one");
-                    Some(Response::ResponseTxn(plan.run(group)?))
-                }
-                None => None,
+            responses.push(answer(if let Some(Request::RequestTxn(_)) = op.request {
+                let plan = nested.next().expect("the plan contains each nested one");
+                Some(Response::ResponseTxn(plan.run(work, outermost, done)?))
+            } else {
+                let before = mem::replace(done, *done + 1);
+                work.operation(op, &|| outermost.rest(before))?
             }));
         }
-        // Only the outermost transaction has a revision in its header, as in etcd. `write` sets it.
+        // Only the outermost transaction has a revision in its header, as in etcd. `txn` sets it.
         let header = Some(ResponseHeader::default());
         Ok(TxnResponse { header, succeeded: self.succeeded, responses })
     }
@@ -156,8 +260,13 @@ fn check_range(reader: &Reader<'_>, request: &RangeRequest) -> Result<(), Refusa
     }
 }
 
-fn checked_range(reader: &Reader<'_>, request: &RangeRequest) -> Result<RangeResponse, Fault> {
-    Ok(range(reader, request)?.expect("the revision was checked, and a txn cannot compact it"))
+fn checked_range(
+    answering: &mut Answering,
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+) -> Result<RangeResponse, Fault> {
+    let response = answering.range(reader, request)?;
+    Ok(response.expect("the revision was checked, and a txn cannot compact it"))
 }
 
 fn answer(response: Option<Response>) -> ResponseOp {

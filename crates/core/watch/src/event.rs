@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use mvcc::{Changes, Interval};
+use mvcc::{Changes, Interval, Unlisted};
 use units::Revision;
 
 use crate::Response;
@@ -84,6 +84,8 @@ pub enum Event {
         /// The [`Response::cost`] of the response.
         cost: usize,
     },
+    /// Like [`Changed`](Self::Changed), for a revision whose events are only in the engine.
+    Unlisted(Unlisted),
 }
 
 /// The options of a new watcher.
@@ -129,7 +131,7 @@ pub enum Effect {
         response: Response,
     },
     /// Read old changes from the engine, without delaying writes. Report the result by
-    /// [`Event::ReadDone`].
+    /// [`Event::ReadDone`]. [`ReadRequest::read`] does the reading.
     Read(ReadRequest),
 }
 
@@ -138,15 +140,13 @@ pub enum Effect {
 pub struct ReadRequest {
     /// Identifies the request in [`Event::ReadDone`].
     pub token: u64,
-    /// The keys whose changes are needed.
-    pub interval: Interval,
+    /// The keys whose changes are needed, each with the first revision. Sorted by revision.
+    pub intervals: Vec<(Revision, Interval)>,
     /// The first revision.
     pub from: Revision,
     /// The last revision. The engine may not have it yet when it is read: a view that ends earlier
     /// answers up to its own revision.
     pub to: Revision,
-    /// The maximum number of revisions with matching changes.
-    pub revisions_max: usize,
     /// The number of event bytes after which to stop, at the end of a revision.
     pub bytes_max: usize,
 }

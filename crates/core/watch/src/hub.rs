@@ -8,28 +8,21 @@ use core::ops::Bound;
 use core::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Changes, Interval};
+use mvcc::{Changes, Interval, Unlisted};
 use units::{Revision, Time, planted};
 
 use crate::matching::Matching;
 use crate::ring::Ring;
+use crate::scans::{Scans, Turn};
 use crate::stream::Stream;
 use crate::watcher::{Phase, Watcher, WatcherKey};
 use crate::{
-    Body, Create, Effect, Event, Picked, ReadOutcome, ReadRequest, Refusal, Response, StreamId,
-    WatchId,
+    Body, Create, Effect, Event, Picked, ReadOutcome, Refusal, Response, StreamId, WatchId,
 };
-
-/// Revisions in one catch-up response, as in etcd.
-const CATCH_UP_REVISIONS_MAX: usize = 1_000;
 
 /// Bytes of events after which a catch-up response ends, at the end of a revision. This is large
 /// enough to be efficient, and small enough that several responses fit into a stream's queue.
 pub(crate) const CATCH_UP_BYTES_MAX: usize = 1 << 20;
-
-/// Revisions that one step of catching up reads, whether they concern the watcher or not. This
-/// bounds the time for which a step can delay the next change.
-const STEP_REVISIONS_MAX: usize = 4_096;
 
 /// The watcher id of responses that belong to no watcher, or to all watchers of a stream.
 const NO_WATCHER: WatchId = WatchId(-1);
@@ -65,9 +58,7 @@ pub struct Hub {
     /// Watchers that are behind and whose stream has room. Some of them may have been canceled or
     /// have caught up since they were added.
     behind: VecDeque<WatcherKey>,
-    /// The read requests that are not answered yet.
-    reads: BTreeMap<u64, WatcherKey>,
-    next_token: u64,
+    scans: Scans,
     /// Streams by the time of their next progress responses.
     ticks: BTreeSet<(Time, StreamId)>,
     random: u64,
@@ -99,8 +90,7 @@ impl Hub {
             watchers: BTreeMap::new(),
             matching: Matching::default(),
             behind: VecDeque::new(),
-            reads: BTreeMap::new(),
-            next_token: 0,
+            scans: Scans::default(),
             ticks: BTreeSet::new(),
             // The state of xorshift must not be 0.
             random: config.seed | 1,
@@ -136,6 +126,7 @@ impl Hub {
             Event::ReadDone { token, outcome } => self.read_done(token, outcome),
             Event::Restored { revision, compacted } => self.restored(revision, compacted),
             Event::Taken { stream, cost } => self.taken(stream, cost),
+            Event::Unlisted(unlisted) => self.unlisted(&unlisted),
         }
     }
 
@@ -166,24 +157,16 @@ impl Hub {
         self.effects.pop_front()
     }
 
-    /// Lets one watcher that is behind catch up by one step. Returns `false` if no watcher can
+    /// Lets watchers that are behind catch up by one step. Returns `false` if no watcher can
     /// continue at the moment. A step is bounded, so it can run between two changes.
     pub fn catch_up(&mut self) -> bool {
-        while let Some(key) = self.behind.pop_front() {
-            let Some(Watcher { phase: Phase::Behind { next }, .. }) = self.watchers.get(&key)
-            else {
-                continue;
-            };
-            let next = *next;
-            let stream = self.streams.get_mut(&key.0).expect("a watcher's stream is open");
-            if !stream.has_room() {
-                stream.waiting.insert(key.1);
-                continue;
-            }
-            self.step(key, next);
-            return true;
-        }
-        false
+        let (served, stepped) = (self.step_in_scanned(), self.step_behind());
+        let watchers = &self.watchers;
+        let interval = |turn: &Turn| waiting_for(watchers, turn).map(|watcher| &watcher.interval);
+        let read = self.scans.begin(self.revision, interval);
+        let has_begun = read.is_some();
+        self.effects.extend(read.map(Effect::Read));
+        served || stepped || has_begun
     }
 
     /// The numbers of streams and watchers, for metrics. This looks at every watcher.
@@ -306,92 +289,111 @@ impl Hub {
         let Some(picked) = watcher.pick(changes) else {
             return;
         };
+        // The events are not kept for a watcher that waits, so a slow client takes no more memory.
+        // The watcher reads them again once its stream has room.
+        if self.has_room_or_waits(key, changes.revision) {
+            self.deliver_events(key, [picked].to_vec());
+        }
+    }
+
+    /// Handles a revision whose events are only in the engine. Live watchers that it may concern
+    /// read it from there.
+    fn unlisted(&mut self, Unlisted { revision, lowest, highest }: &Unlisted) {
+        assert_eq!(*revision, self.revision.next(), "changes must be without gaps");
+        self.revision = *revision;
+        self.ring.clear();
+        for (key, Watcher { interval, phase, .. }) in &mut self.watchers {
+            let overlaps =
+                interval.contains(lowest) || (lowest..=highest).contains(&interval.start());
+            if overlaps && matches!(*phase, Phase::Live { from } if from <= *revision) {
+                *phase = Phase::Behind { next: *revision };
+                self.behind.push_back(*key);
+            }
+        }
+    }
+
+    /// Lets the next watcher that is behind catch up by one step. Those that need the engine join
+    /// its queue on the way. Returns `false` if no other watcher can continue.
+    fn step_behind(&mut self) -> bool {
+        while let Some(key) = self.behind.pop_front() {
+            let Some(Watcher { phase: Phase::Behind { next }, .. }) = self.watchers.get(&key)
+            else {
+                continue;
+            };
+            let next = *next;
+            if !self.has_room_or_waits(key, next) {
+                continue;
+            }
+            if next > self.revision {
+                self.set(key, Phase::Live { from: next });
+            } else if next < self.compacted {
+                self.end(key);
+            } else if self.ring.reaches(next) {
+                let (picked, stopped) = self.watchers[&key].pick_step(self.ring.from(next));
+                self.caught_up(key, picked, stopped.unwrap_or(self.revision));
+            } else {
+                let token = self.scans.push(key, next);
+                self.set(key, Phase::Reading { token });
+                continue;
+            }
+            return true;
+        }
+        false
+    }
+
+    /// Lets the next watcher of the last read catch up by one step. Returns `false` if there is
+    /// none.
+    fn step_in_scanned(&mut self) -> bool {
+        let Some(turn) = self.scans.scanned().and_then(|scanned| scanned.turns.front().copied())
+        else {
+            return false;
+        };
+        let Turn { key, next, .. } = turn;
+        let is_served =
+            waiting_for(&self.watchers, &turn).is_some() && self.has_room_or_waits(key, next);
+        let scanned = self.scans.scanned().expect("the watcher still needs the result");
+        scanned.turns.pop_front();
+        if !is_served {
+            return true;
+        }
+        let first = scanned.changes.partition_point(|changes| changes.revision < next);
+        let through = scanned.through;
+        match self.watchers[&key].pick_step(scanned.changes[first..].iter()) {
+            (picked, None) => self.caught_up(key, picked, through),
+            (picked, Some(stopped)) => {
+                scanned.turns.push_back(Turn { next: stopped.next(), ..turn });
+                self.deliver_events(key, picked);
+            }
+        }
+        true
+    }
+
+    /// Whether the stream of a watcher has room. If not, the watcher waits for it, and then
+    /// continues with the revision `next`.
+    fn has_room_or_waits(&mut self, key: WatcherKey, next: Revision) -> bool {
         let stream = self.streams.get_mut(&key.0).expect("a watcher's stream is open");
-        if !stream.has_room() {
-            // The events are not kept for the watcher, so a slow client takes no more memory.
-            // The watcher reads them again once its stream has room.
-            watcher.phase = Phase::Behind { next: changes.revision };
-            stream.waiting.insert(key.1);
-            return;
+        if stream.has_room() {
+            return true;
         }
-        self.deliver_events(key, [picked].to_vec());
-    }
-
-    /// Lets a watcher catch up by one step. The watcher is behind, and its stream has room.
-    fn step(&mut self, key: WatcherKey, next: Revision) {
-        if next > self.revision {
-            self.set(key, Phase::Live { from: next });
-        } else if next < self.compacted {
-            self.end(key);
-        } else if self.ring.reaches(next) {
-            self.step_in_ring(key, next);
-        } else {
-            self.read(key, next);
-        }
-    }
-
-    fn step_in_ring(&mut self, key: WatcherKey, next: Revision) {
-        let watcher = &self.watchers[&key];
-        let (mut picked, mut bytes, mut through) = (Vec::new(), 0, next);
-        for changes in self.ring.from(next).take(STEP_REVISIONS_MAX) {
-            through = changes.revision;
-            if let Some(one) = watcher.pick(changes) {
-                bytes += one.events().map(|event| event.encoded.len()).sum::<usize>();
-                picked.push(one);
-            }
-            if picked.len() == CATCH_UP_REVISIONS_MAX || bytes >= CATCH_UP_BYTES_MAX {
-                break;
-            }
-        }
-        self.caught_up(key, picked, through);
-    }
-
-    fn read(&mut self, key: WatcherKey, next: Revision) {
-        let token = self.next_token;
-        self.next_token += 1;
-        self.reads.insert(token, key);
-        self.set(key, Phase::Reading { next, token });
-        self.effects.push_back(Effect::Read(ReadRequest {
-            token,
-            interval: self.watchers[&key].interval.clone(),
-            from: next,
-            to: self.revision,
-            revisions_max: CATCH_UP_REVISIONS_MAX,
-            bytes_max: CATCH_UP_BYTES_MAX,
-        }));
+        stream.waiting.insert(key.1);
+        self.set(key, Phase::Behind { next });
+        false
     }
 
     fn read_done(&mut self, token: u64, outcome: ReadOutcome) {
-        let key = self.reads.remove(&token).expect("a result belongs to an open request");
-        // The watcher may have been canceled since, and another one may have got its id.
-        let Some(watcher) = self.watchers.get(&key) else {
-            return;
-        };
-        let Phase::Reading { next, token: current } = watcher.phase else {
-            return;
-        };
-        if current != token {
-            return;
+        if let ReadOutcome::Compacted { revision } = outcome {
+            self.compacted = self.compacted.max(revision);
         }
-        match outcome {
-            ReadOutcome::Compacted { revision } => {
-                assert!(next < revision, "a readable revision was reported as compacted");
-                self.compacted = self.compacted.max(revision);
-                self.end(key);
-            }
-            ReadOutcome::Changes { changes, through } => {
-                assert!(through >= next, "a result must contain the first requested revision");
-                let picked = changes.iter().filter_map(|one| watcher.pick(one)).collect();
-                self.caught_up(key, picked, through);
+        for turn in self.scans.end(token, outcome) {
+            if waiting_for(&self.watchers, &turn).is_some() {
+                self.end(turn.key);
             }
         }
     }
 
     /// Delivers the picked events, after which the watcher has received everything up to `through`.
     fn caught_up(&mut self, key: WatcherKey, picked: Vec<Picked>, through: Revision) {
-        if !picked.is_empty() {
-            self.deliver_events(key, picked);
-        }
+        self.deliver_events(key, picked);
         if through >= self.revision {
             let from = through.next();
             let from = if planted!(LostWatchEvent) { from.next() } else { from };
@@ -474,9 +476,12 @@ impl Hub {
         self.watchers.get_mut(&key).expect("the watcher exists").phase = phase;
     }
 
-    /// Delivers events. The response carries the store's revision. If these are live events, that
-    /// is also their own revision.
+    /// Delivers events, if there are any. The response carries the store's revision. If these are
+    /// live events, that is also their own revision.
     fn deliver_events(&mut self, key: WatcherKey, picked: Vec<Picked>) {
+        if picked.is_empty() {
+            return;
+        }
         let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
         watcher.quiet = false;
         let delivery = watcher.delivery(picked);
@@ -494,6 +499,14 @@ impl Hub {
         stream.delivered(response.cost());
         self.effects.push_back(Effect::Deliver { stream: id, response });
     }
+}
+
+/// The watcher of a turn, unless it has ended or was canceled since.
+fn waiting_for<'a>(
+    watchers: &'a BTreeMap<WatcherKey, Watcher>,
+    turn: &Turn,
+) -> Option<&'a Watcher> {
+    watchers.get(&turn.key).filter(|watcher| watcher.phase == Phase::Reading { token: turn.token })
 }
 
 /// The interval that a request asks for. It follows the rules of range requests, except that an

@@ -10,7 +10,8 @@
 //! responses, each for one stream, and requests to read old changes from the engine. A watcher that
 //! is up to date is *live*: each change is matched once against all watchers and shared by the live
 //! ones that it concerns. Any other watcher catches up in steps, from a ring of recent changes or,
-//! if the ring does not reach back far enough, from the engine.
+//! if the ring does not reach back far enough, from the engine. One read of the engine runs at a
+//! time, and serves all watchers that need its revisions.
 //!
 //! # Invariants
 //!
@@ -40,6 +41,7 @@ mod hub;
 mod matching;
 mod response;
 mod ring;
+mod scans;
 mod stream;
 mod watcher;
 
@@ -49,3 +51,6 @@ mod tests;
 pub use event::{Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, WatchId};
 pub use hub::{Config, Hub, Numbers};
 pub use response::{Body, Delivery, Picked, Refusal, Response};
+
+/// The change of one key in a [`Delivery`].
+pub use mvcc::Event as KeyEvent;

@@ -56,7 +56,7 @@ pub struct Delivery {
 /// Events of one revision.
 #[derive(Clone, Debug)]
 pub struct Picked {
-    /// The revision with all its events.
+    /// The revision with its events. Those of other watchers may be missing.
     pub changes: Arc<Changes>,
     /// The indexes of the events that concern the watcher, ascending; `None` if all of them do.
     pub places: Option<Vec<u32>>,
@@ -103,10 +103,10 @@ impl Delivery {
         self.picked.iter().map(Picked::count).sum()
     }
 
-    /// The size of the encoded events in bytes.
+    /// The memory of the events in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.picked.iter().flat_map(Picked::events).map(|event| event.encoded.len()).sum()
+        self.picked.iter().flat_map(Picked::events).map(mvcc::Event::memory).sum()
     }
 }
 
@@ -119,8 +119,13 @@ impl Picked {
 
     /// The events that concern the watcher.
     pub fn events(&self) -> impl Iterator<Item = &mvcc::Event> {
+        self.events_from(0)
+    }
+
+    /// The same without so many of the first ones.
+    pub fn events_from(&self, first: usize) -> impl Iterator<Item = &mvcc::Event> {
         let all = &self.changes.events;
-        (0..self.count()).map(move |at| match &self.places {
+        (first..self.count()).map(move |at| match &self.places {
             Some(places) => &all[places[at] as usize],
             None => &all[at],
         })

@@ -47,15 +47,13 @@ impl Ring {
     pub(crate) fn from(&self, revision: Revision) -> impl Iterator<Item = &Arc<Changes>> {
         let oldest = self.changes.front().map_or(revision, |oldest| oldest.revision);
         let skip = usize::try_from(revision.0 - oldest.0).unwrap_or(usize::MAX);
-        self.changes.iter().skip(skip)
+        self.changes.range(skip.min(self.changes.len())..)
     }
 }
 
 /// The approximate memory that a revision's changes use.
 fn cost(changes: &Changes) -> usize {
-    /// Bytes of a revision or an event besides the data that it points to.
+    /// Bytes of a revision besides its events.
     const OVERHEAD: usize = 128;
-    let events =
-        changes.events.iter().map(|event| OVERHEAD + event.key.len() + event.encoded.len());
-    OVERHEAD + events.sum::<usize>()
+    OVERHEAD + changes.events.iter().map(mvcc::Event::memory).sum::<usize>()
 }

@@ -7,7 +7,7 @@ use alloc::{format, vec};
 use core::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Changes, EventKind, Interval, Previous};
+use mvcc::{Changes, EventKind, Interval, Previous, Unlisted};
 use units::{Revision, Time};
 
 use crate::{
@@ -17,6 +17,8 @@ use crate::{
 
 const STREAM: StreamId = StreamId(7);
 const EVERY: Duration = Duration::from_secs(600);
+/// Revisions that one read of the engine covers.
+const READ_MAX: i64 = 2_000;
 
 /// A hub with the history that it was given, and its responses as text.
 struct World {
@@ -26,6 +28,7 @@ struct World {
     said: Vec<(StreamId, String)>,
     costs: Vec<(StreamId, usize)>,
     reads: Vec<ReadRequest>,
+    revisions_read: i64,
 }
 
 fn event(key: &str, kind: EventKind) -> mvcc::Event {
@@ -84,6 +87,7 @@ impl World {
             said: Vec::new(),
             costs: Vec::new(),
             reads: Vec::new(),
+            revisions_read: 0,
         };
         world.handle(Event::Open { stream: STREAM });
         world
@@ -138,19 +142,16 @@ impl World {
             let outcome = if request.from < self.compacted {
                 ReadOutcome::Compacted { revision: self.compacted }
             } else {
-                let in_range = |one: &&Arc<Changes>| {
-                    (request.from..=request.to).contains(&one.revision)
-                        && one.events.iter().any(|event| request.interval.contains(&event.key))
+                let through = request.to.min(Revision(request.from.0 + READ_MAX - 1));
+                self.revisions_read += through.0 - request.from.0 + 1;
+                let is_needed = |one: &&Arc<Changes>| {
+                    let mut begun =
+                        request.intervals.iter().filter(|(first, _)| *first <= one.revision);
+                    let keys = || one.events.iter().map(|event| &event.key);
+                    (request.from..=through).contains(&one.revision)
+                        && begun.any(|(_, all)| keys().any(|key| all.contains(key)))
                 };
-                let changes: Vec<_> = self
-                    .history
-                    .iter()
-                    .filter(in_range)
-                    .take(request.revisions_max)
-                    .cloned()
-                    .collect();
-                let whole = changes.len() < request.revisions_max;
-                let through = if whole { request.to } else { changes.last().unwrap().revision };
+                let changes = self.history.iter().filter(is_needed).cloned().collect();
                 ReadOutcome::Changes { changes, through }
             };
             self.handle(Event::ReadDone { token: request.token, outcome });
@@ -570,4 +571,61 @@ impl Random {
     fn key(&mut self) -> String {
         String::from(["a", "b", "ba", "c", "d", "e"][self.below(6)])
     }
+}
+
+#[test]
+fn watchers_that_are_behind_share_their_reads() {
+    const WATCHERS: i64 = 100;
+    const REVISIONS: i64 = 3 * READ_MAX;
+    let mut world = World::with_ring(0);
+    for _ in 0..REVISIONS {
+        world.put("other");
+    }
+    world.put("a");
+    // The first read has begun before the other watchers are created.
+    for number in 0..WATCHERS {
+        world.create(create("a", "", 1 + number % 7));
+        world.hub.catch_up();
+        world.take();
+    }
+    world.said();
+    world.catch_up();
+    let newest = REVISIONS + 2;
+    let mut expected: Vec<_> =
+        (0..WATCHERS).map(|id| format!("{id} put a@{newest} ({newest})")).collect();
+    let mut said = world.said();
+    said.sort();
+    expected.sort();
+    assert_eq!(said, expected);
+    assert!(world.revisions_read <= 3 * REVISIONS, "{} revisions", world.revisions_read);
+}
+
+#[test]
+fn a_revision_that_is_not_in_memory_is_read_for_the_watchers_of_its_keys() {
+    let mut world = World::new();
+    for (key, range_end) in [("a", "c"), ("d", ""), ("a", "b"), ("e", "z")] {
+        world.create(create(key, range_end, 0));
+    }
+    world.said();
+    let (revision, lowest, highest) = (Revision(2), "b".into(), "d".into());
+    let events = ["b", "c", "d"].map(|key| event(key, EventKind::Delete)).into();
+    world.history.push(Arc::new(Changes { revision, events }));
+    world.handle(Event::Unlisted(Unlisted { revision, lowest, highest }));
+    assert_eq!(world.hub.numbers().behind, 2);
+    world.put("a");
+    assert_eq!(world.said(), ["2 put a@3 (3)"]);
+    world.catch_up();
+    assert_eq!(world.said(), ["0 delete b@2 put a@3 (3)", "1 delete d@2 (3)"]);
+}
+
+#[test]
+fn a_response_with_few_events_of_a_revision_does_not_keep_the_others() {
+    let mut world = World::with_ring(0);
+    world.create(create("a", "", 0));
+    let events = ["a", "b", "c"].map(|key| event(key, EventKind::Put)).into();
+    let changes = Arc::new(Changes { revision: Revision(2), events });
+    world.hub.handle(Time::ZERO, Event::Changed { changes: vec![Arc::clone(&changes)] });
+    assert_eq!(Arc::strong_count(&changes), 1);
+    world.drain();
+    assert_eq!(world.said(), ["0 created (1)", "0 put a@2 (2)"]);
 }

@@ -6,7 +6,15 @@ use alloc::vec::Vec;
 use mvcc::{Changes, EventKind, Interval};
 use units::{Revision, planted};
 
+use crate::hub::CATCH_UP_BYTES_MAX;
 use crate::{Delivery, Filters, Picked, StreamId, WatchId};
+
+/// Revisions in one catch-up response, as in etcd.
+const CATCH_UP_REVISIONS_MAX: usize = 1_000;
+
+/// Revisions that one step of catching up reads, whether they concern the watcher or not. This
+/// bounds the time for which a step can delay the next change.
+const STEP_REVISIONS_MAX: usize = 4_096;
 
 /// Identifies a watcher among those of all streams.
 pub(crate) type WatcherKey = (StreamId, WatchId);
@@ -41,11 +49,9 @@ pub(crate) enum Phase {
         /// The first revision to deliver.
         from: Revision,
     },
-    /// The watcher is behind, and a read of the engine for it is in progress.
+    /// The watcher is behind, and waits for changes from the engine.
     Reading {
-        /// The first revision that the watcher has not received.
-        next: Revision,
-        /// The token of the read request.
+        /// The token of its [`Turn`](crate::scans::Turn).
         token: u64,
     },
 }
@@ -55,16 +61,43 @@ impl Watcher {
     pub(crate) fn pick(&self, changes: &Arc<Changes>) -> Option<Picked> {
         let concerns =
             |event: &mvcc::Event| self.interval.contains(&event.key) && self.wants(event);
-        let all = changes.events.len();
-        let count = changes.events.iter().filter(|event| concerns(event)).count();
+        let concerning = || (0..).zip(&changes.events).filter(|(_, event)| concerns(event));
+        let (count, bytes) = concerning()
+            .fold((0, 0), |(count, bytes), (_, event)| (count + 1, bytes + event.memory()));
         if count == 0 {
             return None;
         }
-        let places = (count < all).then(|| {
-            let places = (0..).zip(&changes.events).filter(|(_, event)| concerns(event));
-            places.map(|(place, _)| place).collect::<Vec<u32>>()
-        });
-        Some(Picked { changes: changes.clone(), places })
+        if count == changes.events.len() {
+            return Some(Picked { changes: changes.clone(), places: None });
+        }
+        if 2 * bytes >= changes.events.iter().map(mvcc::Event::memory).sum() {
+            let places = concerning().map(|(place, _)| place).collect::<Vec<u32>>();
+            return Some(Picked { changes: changes.clone(), places: Some(places) });
+        }
+        // A response that waits must not keep many more events in memory than it counts.
+        let events = concerning().map(|(_, event)| event.clone()).collect();
+        let changes = Arc::new(Changes { revision: changes.revision, events });
+        Some(Picked { changes, places: None })
+    }
+
+    /// Selects the events for one step of catching up. If the step ends before the last of the
+    /// changes, also returns the last revision that it has read.
+    pub(crate) fn pick_step<'a>(
+        &self,
+        all: impl Iterator<Item = &'a Arc<Changes>>,
+    ) -> (Vec<Picked>, Option<Revision>) {
+        let (mut picked, mut bytes) = (Vec::new(), 0);
+        for (read, changes) in all.enumerate() {
+            let is_full = picked.len() == CATCH_UP_REVISIONS_MAX || bytes >= CATCH_UP_BYTES_MAX;
+            if is_full || read == STEP_REVISIONS_MAX {
+                return (picked, Some(Revision(changes.revision.0 - 1)));
+            }
+            if let Some(one) = self.pick(changes) {
+                bytes += one.events().map(|event| event.encoded.len()).sum::<usize>();
+                picked.push(one);
+            }
+        }
+        (picked, None)
     }
 
     /// Whether the watcher has received all events up to the revision, and its start is not above

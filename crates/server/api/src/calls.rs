@@ -92,6 +92,9 @@ macro_rules! streams {
     (talk) => {
         Streams::Both
     };
+    (framed) => {
+        Streams::Both
+    };
     ($how:ident) => {
         Streams::None
     };
@@ -158,6 +161,14 @@ macro_rules! talk {
     }};
 }
 
+/// A stream of messages in each direction, whose handler frames the answers itself.
+macro_rules! framed {
+    ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {
+        Box::pin($routes.service.$handler($method, $caller, $request.map(axum::body::Body::new)))
+            .await
+    };
+}
+
 calls! {
     // method, members that answer it, permission that it needs, how it is answered
     KvRange any Keys range(send_range);
@@ -167,7 +178,7 @@ calls! {
     KvTxn voter Keys often(txn);
     KvCompact voter Root seldom(compact);
 
-    WatchWatch voter Keys talk(watch);
+    WatchWatch voter Keys framed(watch);
 
     LeaseLeaseGrant voter Identity seldom(lease_grant);
     LeaseLeaseRevoke voter Identity seldom(lease_revoke);

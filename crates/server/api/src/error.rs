@@ -117,6 +117,8 @@ pub(crate) fn member_out_of_reach(url: &Url, schemes: &[Scheme]) -> Status {
 pub(crate) fn of_refusal(refusal: Refusal) -> Status {
     match refusal {
         Refusal::AlarmAction | Refusal::Unsupported => unknown_action(),
+        Refusal::AnswerDropped => answer_too_large("the request was executed, but its answer is"),
+        Refusal::AnswerTooLarge => answer_too_large("the answer would be"),
         Refusal::Auth(refusal) => of_auth(refusal),
         Refusal::Compacted => compacted(),
         Refusal::Corrupt => corrupt(),
@@ -134,6 +136,14 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Status {
         Refusal::PeerUrlExists => peer_url_exists(),
         Refusal::TooManyLearners => too_many_learners(),
     }
+}
+
+/// The status for an answer with too many records. Clients do not retry after its code.
+fn answer_too_large(what: &str) -> Status {
+    let limit = state::ANSWER_BYTES_MAX >> 20;
+    Status::resource_exhausted(format!(
+        "etcdserver: {what} larger than {limit} MiB; read the keys with a range request"
+    ))
 }
 
 /// The status for a refusal that concerns users, roles or permissions.

@@ -5,12 +5,15 @@ use std::time::Instant;
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
+use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest,
 };
 use proto::spliced::{DeleteRangeResponse, PutResponse, RangeStreamResponse, TxnResponse};
 use state::{
-    Command, Published, RangePiece, RangeRest, RangeStream, StreamRefusal, check, permit, read,
+    Command, Published, RangePiece, RangeRest, RangeStream, Refusal, StreamRefusal, check, permit,
+    read,
 };
 use tonic::Status;
 use units::Revision;
@@ -117,6 +120,13 @@ impl Service {
         check::delete_range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("delete_range", &request);
         let kept = self.activity.keep(&request);
+        if request.prev_kv && !request.range_end.is_empty() {
+            let request = Some(Operation::RequestDeleteRange(request.clone()));
+            let txn = TxnRequest { success: vec![RequestOp { request }], ..TxnRequest::default() };
+            if self.may_answer_much(&txn) {
+                Box::pin(self.refuse_large_answer(caller, &txn)).await?;
+            }
+        }
         let (header, delete_range) = (self.identify(caller).await?.header(), Some(request));
         let proposed = self.propose(Command { header, delete_range, ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, DeleteRange);
@@ -141,6 +151,9 @@ impl Service {
             reading.end_txn(&request, &answer);
             answer?
         } else {
+            if self.may_answer_much(&request) {
+                Box::pin(self.refuse_large_answer(caller, &request)).await?;
+            }
             let header = self.identify(caller).await?.header();
             let proposed =
                 self.propose(Command { header, txn: Some(request), ..Command::default() });
@@ -215,6 +228,33 @@ impl Service {
             Err(refusal) => Ok(Err(refusal)),
         };
         self.read(read).await
+    }
+
+    fn may_answer_much(&self, request: &TxnRequest) -> bool {
+        self.handle.peek(|state| read::may_answer_much(state, request))
+    }
+
+    /// Refuses a transaction before it is proposed, if its answer would be too large.
+    async fn refuse_large_answer(
+        &self,
+        caller: &Caller,
+        request: &TxnRequest,
+    ) -> Result<(), Status> {
+        let is_too_large = async || {
+            let (identity, request) = (self.identify(caller).await?, request.clone());
+            // A caller without permission must not learn sizes. The state machine refuses it.
+            let measure = move |state: &Published| {
+                let is_permitted = permit::txn(state, identity.caller(), &request)?.is_ok();
+                Ok(Ok(is_permitted && read::is_answer_too_large(state, &request)?))
+            };
+            self.read(measure).await
+        };
+        if !is_too_large().await? {
+            return Ok(());
+        }
+        // This member may have been behind.
+        self.linearize().await?;
+        if is_too_large().await? { Err(error::of_refusal(Refusal::AnswerTooLarge)) } else { Ok(()) }
     }
 
     /// Waits until this member has removed the versions that were compacted.

@@ -200,7 +200,7 @@ impl HttpBody for Body {
 }
 
 const WELL: HeaderValue = HeaderValue::from_static("0");
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Refuses a request whose message [`request`] cannot read, because it is compressed.
 ///
@@ -293,7 +293,7 @@ pub(crate) fn long_range(first: RangeResponse, rest: Rest) -> Result<Response<Bo
 }
 
 /// A buffer that begins with the prefix of a message of this length, and has `room` for more bytes.
-fn prefixed(length: usize, room: usize) -> Result<BytesMut, Status> {
+pub(crate) fn prefixed(length: usize, room: usize) -> Result<BytesMut, Status> {
     let Some(length) = u32::try_from(length).ok().filter(|length| *length <= ANSWER_BYTES_MAX)
     else {
         return Err(Status::resource_exhausted(format!(

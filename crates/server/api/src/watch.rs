@@ -1,33 +1,47 @@
 //! `etcdserverpb.Watch`: streams of changes.
 
 mod encode;
+mod frames;
 
-use std::collections::VecDeque;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use futures_util::{StreamExt, stream};
+use axum::http::{Request, Response, header};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use host::WatchStream;
 use prost::Message;
+use proto::Method;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::spliced::WatchResponse;
 use state::Published;
 use state::auth::Access;
+use tonic::codec::Codec;
 use tonic::{Status, Streaming};
+use tonic_prost::ProstCodec;
 use units::Revision;
-use watch::{Body, Create, Filters, Picked, WatchId};
+use watch::{Create, Filters, WatchId};
 
-use crate::activity::{Watchers, received};
+use self::encode::{Encoding, Limits, Piece};
+use self::frames::Frames;
+use crate::activity::{Watchers, received, sent};
 use crate::caller::Caller;
+use crate::codec::Counted;
 use crate::ends::StreamEnd;
+use crate::messages::Messages;
 use crate::monitor::{Sent, note_broken};
 use crate::room::{Kind, Unsent};
 use crate::service::{Answers, Service};
+use crate::unary::{self, Body};
 use crate::{error, words};
 
 /// Up to this many previous values are read on the connection's thread. Each is one access.
 const READS_INLINE_MAX: usize = 32;
+
+/// The size of the pieces in which a long message is encoded. A stream whose client does not read
+/// keeps one. Nearly all responses for watchers that catch up fit into a single one.
+const PIECE_BYTES: usize = 2 << 20;
 
 /// Watchers that a stream may have asked for before they are created. A client that reconnects asks
 /// for all of its watchers at once, and all streams share one queue of 16,384 requests to the
@@ -37,10 +51,28 @@ const CREATING_MAX: usize = 1_024;
 impl Service {
     pub(crate) async fn watch(
         &self,
+        method: Method,
         caller: &Caller,
-        requests: Streaming<WatchRequest>,
-    ) -> Result<Answers<WatchResponse>, Status> {
-        Ok(self.watching(caller, Some(requests))?.answers())
+        request: Request<axum::body::Body>,
+    ) -> Result<Response<Body>, Status> {
+        unary::check_encoding(request.headers())?;
+        self.admit(method, caller).await?;
+        let codec = ProstCodec::<WatchResponse, WatchRequest>::default();
+        let decoder = Counted::new(codec, self, method, caller).decoder();
+        let body = Messages::new(request.into_body(), &caller.connection);
+        let bytes_max = Some(self.options.message_bytes_max());
+        let requests = Streaming::new_request(decoder, body, None, bytes_max);
+        let (monitor, activity) = (Arc::clone(&self.monitor), Arc::clone(&self.activity));
+        let connection = Arc::clone(&caller.connection);
+        let pieces = self.watching(caller, Some(requests))?.pieces(PIECE_BYTES);
+        let counted = pieces.inspect_ok(move |piece| {
+            if let Some(bytes) = piece.begins {
+                monitor.streamed_out(method, bytes);
+                activity.count_client(&connection, || sent(bytes));
+            }
+        });
+        let body = axum::body::Body::new(Frames::new(counted.boxed()));
+        Ok(Body::other(([(header::CONTENT_TYPE, unary::GRPC)], body)))
     }
 
     /// Creates a single watcher.
@@ -52,7 +84,8 @@ impl Service {
         let mut watching = self.watching(caller, None)?;
         let request_union = Some(RequestUnion::CreateRequest(request));
         watching.take(WatchRequest { request_union }).await?;
-        Ok(watching.answers())
+        // A stream of single messages needs no pieces.
+        Ok(watching.pieces(usize::MAX).map_ok(|piece| piece.fields).boxed())
     }
 
     fn watching(
@@ -68,7 +101,7 @@ impl Service {
             changes: self.handle.watch().map_err(error::of_host)?,
             watchers: Watchers::new(&self.activity, &caller.connection),
             denied: None,
-            encoded: VecDeque::new(),
+            encoding: None,
             unsent: None,
         })
     }
@@ -86,35 +119,36 @@ struct Watching {
     /// The refusal of a watcher, until all earlier watchers are answered. Clients match the answers
     /// to their requests by their order.
     denied: Option<WatchResponse>,
-    /// The messages of a response that wait to be sent.
-    encoded: VecDeque<WatchResponse>,
-    /// Counts the message that is being sent.
+    /// The rest of the response that is being sent, with its kind and the time spent on encoding.
+    encoding: Option<(Encoding, Sent, Duration)>,
+    /// Counts the piece that is being sent.
     unsent: Option<Unsent>,
 }
 
 impl Watching {
-    fn answers(self) -> Answers<WatchResponse> {
-        let answers = stream::try_unfold(self, |mut watching| async move {
-            Ok(Some((watching.next().await?, watching)))
+    fn pieces(self, piece_bytes: usize) -> Answers<Piece> {
+        let fragment_bytes_max = self.service.options.message_bytes_max();
+        let limits = Limits { fragment_bytes_max, piece_bytes };
+        let pieces = stream::try_unfold(self, move |mut watching| async move {
+            Ok(Some((watching.next(limits).await?, watching)))
         });
-        answers.boxed()
+        pieces.boxed()
     }
 
-    /// The next response, or the error that ends the stream. A stream never ends without an error,
+    /// The next piece, or the error that ends the stream. A stream never ends without an error,
     /// because Go's client would end all its watches; it resumes them after
     /// [`Code::Unavailable`](tonic::Code).
-    async fn next(&mut self) -> Result<WatchResponse, Status> {
-        // The client has room for the next message, so it has received most of the former one.
+    async fn next(&mut self, limits: Limits) -> Result<Piece, Status> {
+        // The client has room for the next piece, so it has received most of the former one.
         self.unsent = None;
         loop {
-            self.encoded.extend(self.denied.take_if(|_| self.watchers.creating() == 0));
-            if let Some(response) = self.encoded.pop_front() {
-                let connection = &self.caller.connection;
-                connection.room.to_send(Kind::Changes).await;
-                let bytes = response.encoded_len();
-                self.watchers.count_sent(WatchId(response.watch_id), bytes);
-                self.unsent = Unsent::new(connection, Kind::Changes, bytes);
-                return Ok(response);
+            if self.encoding.is_none()
+                && let Some(denied) = self.denied.take_if(|_| self.watchers.creating() == 0)
+            {
+                self.encoding = Some((Encoding::of(denied), Sent::Control, Duration::ZERO));
+            }
+            if let Some(encoding) = self.encoding.take() {
+                return self.encode(encoding, limits).await;
             }
             let accepts = self.watchers.creating() < CREATING_MAX && self.denied.is_none();
             // `select!` drops the branches that lose. No message is lost, because each branch takes
@@ -129,7 +163,10 @@ impl Watching {
                 }
                 response = self.changes.next() => {
                     let response = response.ok_or_else(error::stopped)?;
-                    self.encode(response).await?;
+                    self.watchers.answered(response.id, &response.body);
+                    let sent = Sent::of(&response);
+                    let header = self.service.header_without_revision();
+                    self.encoding = Some((Encoding::new(response, header), sent, Duration::ZERO));
                 }
                 status = self.end.wait() => return Err(status),
             }
@@ -191,30 +228,36 @@ impl Watching {
         }
     }
 
-    async fn encode(&mut self, response: watch::Response) -> Result<(), Status> {
-        self.watchers.answered(response.id, &response.body);
-        let (began, sent) = (Instant::now(), Sent::of(&response));
-        let handle = &self.service.handle;
-        let header = self.service.header_without_revision();
-        let limit = self.service.options.message_bytes_max();
-        let messages = if reads_much(&response.body) {
-            let read = move |state: &Published| encode::encode(response, header, limit, state);
+    /// Waits until the connection has room, and then encodes the next piece of a response.
+    async fn encode(
+        &mut self,
+        (encoding, sent, took): (Encoding, Sent, Duration),
+        limits: Limits,
+    ) -> Result<Piece, Status> {
+        let (handle, connection) = (&self.service.handle, &self.caller.connection);
+        connection.room.to_send(Kind::Changes).await;
+        let (began, id) = (Instant::now(), WatchId(encoding.watch_id()));
+        let is_long = encoding.reads_more_than(READS_INLINE_MAX);
+        let read = move |state: &Published| encoding.piece(limits, state);
+        let encoded = if is_long {
+            // Other streams must not find the same room meanwhile.
+            let _reserved = Unsent::new(connection, Kind::Changes, PIECE_BYTES);
             handle.read(read).await
         } else {
-            encode::encode(response, header, limit, &handle.published())
-                .map_err(|fault| handle.fault(fault))
+            handle.glance(read)
         };
-        self.encoded.extend(messages.map_err(error::of_host)?);
-        self.service.monitor.watching.sent(sent, began.elapsed());
-        Ok(())
+        let (piece, rest) = encoded.map_err(error::of_host)?.ok_or_else(|| {
+            Status::unavailable("etcdserver: previous values were compacted while they were sent")
+        })?;
+        let (bytes, took) = (piece.fields.encoded_len(), took + began.elapsed());
+        self.watchers.count_sent(id, bytes);
+        self.unsent = Unsent::new(connection, Kind::Changes, bytes);
+        match rest {
+            Some(rest) => self.encoding = Some((rest, sent, took)),
+            None => self.service.monitor.watching.sent(sent, took),
+        }
+        Ok(piece)
     }
-}
-
-/// Whether a response may need so many previous values that another thread should read them.
-fn reads_much(body: &Body) -> bool {
-    let Body::Events(delivery) = body else { return false };
-    let events = || delivery.picked.iter().flat_map(Picked::events);
-    delivery.previous && events().nth(READS_INLINE_MAX).is_some()
 }
 
 /// The client's next request, or `None` if it sends no more. The caller then sets `requests` to

@@ -59,6 +59,10 @@ impl Environment for Shared {
         self.waiters.len() > 0 || !self.streams.is_empty()
     }
 
+    fn awaits_answer(&self, request: u64) -> bool {
+        self.waiters.len() > 0 && self.waiters.contains(Ticket(request))
+    }
+
     fn perform(&self, effect: Effect<'_>) -> Result<(), Ending> {
         match effect {
             Effect::Answer { ticket, answer: Answer::Rejected(why) } => {

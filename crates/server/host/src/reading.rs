@@ -21,6 +21,9 @@ const WAITING_MAX: usize = 4_096;
 pub(crate) struct Reads {
     /// Permits for reads that run.
     running: Arc<Semaphore>,
+    /// The permit for the read of old changes for watchers. It is separate, so that watchers and
+    /// ranges do not wait for each other.
+    changes: Arc<Semaphore>,
     /// Permits for reads of clients that run or wait.
     pub(crate) waiting: Semaphore,
     /// Shared by the tasks that keep a view between their reads.
@@ -38,6 +41,7 @@ impl Reads {
         Self {
             running_max: running_max.max(1),
             running: Arc::new(Semaphore::new(running_max.max(1))),
+            changes: Arc::new(Semaphore::new(1)),
             waiting: Semaphore::new(WAITING_MAX),
             views: RwLock::default(),
             hashes: Hashes::new(),
@@ -59,8 +63,23 @@ impl Shared {
         T: Send + 'static,
         F: FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     {
-        let permit =
-            Arc::clone(&self.reads.running).acquire_owned().await.map_err(|_| Error::Stopped)?;
+        self.read_with(&self.reads.running, read).await
+    }
+
+    /// Like [`read`](Self::read), for the changes that watchers need.
+    pub(crate) async fn read_changes<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.read_with(&self.reads.changes, read).await
+    }
+
+    async fn read_with<T: Send + 'static>(
+        &self,
+        permits: &Arc<Semaphore>,
+        read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, Error> {
+        let permit = Arc::clone(permits).acquire_owned().await.map_err(|_| Error::Stopped)?;
         // The member may have ended while this read waited. To run it would only delay the stop.
         if self.ending.borrow().is_some() {
             return Err(Error::Stopped);
@@ -93,6 +112,8 @@ impl Shared {
         // This fails if the member was stopped before, because the semaphore is closed then.
         drop(self.reads.running.acquire_many(all).await);
         self.reads.running.close();
+        drop(self.reads.changes.acquire().await);
+        self.reads.changes.close();
         drop(self.reads.views.write().await);
         self.reads.hashes.end().await;
     }

@@ -91,8 +91,8 @@ pub(crate) enum On {
 impl Shared {
     /// Proposes a command, and waits until it is applied. Nearly every command is encoded before
     /// this returns. The future then does not contain it, because commands are large, and every
-    /// future that awaits this one would have to contain it as well. Only a command that the
-    /// cluster does not support yet is kept, in a box.
+    /// future that awaits this one would have to contain it as well. Only while the cluster's level
+    /// is low is the command kept, in a box.
     pub(crate) fn propose(
         &self,
         command: Command,
@@ -100,8 +100,7 @@ impl Shared {
         on: On,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let (needed, kind) = (needed_by(&command), Kind::of(&command));
-        // Nearly all commands belong to the first level, and do not need the published state.
-        let is_early = needed > Level::FIRST && needed > self.published().level;
+        let is_early = needed.max(Level::IMPORTED) > self.published.borrow().level;
         let proposal =
             if is_early { Err(Box::new(command)) } else { Ok(self.proposal(command, urgency, on)) };
         async move {
@@ -109,7 +108,7 @@ impl Shared {
                 Ok(proposal) => proposal,
                 Err(command) => {
                     // Boxed, because it happens seldom and would enlarge this future.
-                    Box::pin(self.reach_level(needed)).await?;
+                    Box::pin(self.reach_level(&command)).await?;
                     self.proposal(*command, urgency, on)
                 }
             };
@@ -121,9 +120,13 @@ impl Shared {
         }
     }
 
-    /// Waits until the cluster has reached a command level. In a new cluster, that takes a moment
-    /// after the members have started.
-    async fn reach_level(&self, level: Level) -> Result<(), Error> {
+    /// Waits until the cluster has reached the level that a command needs. In a new cluster, that
+    /// takes a moment after the members have started.
+    async fn reach_level(&self, command: &Command) -> Result<(), Error> {
+        let level = self.published().level_for(command).map_err(|fault| {
+            self.end(fault.into());
+            Error::Stopped
+        })??;
         let mut published = self.published.subscribe();
         let reached = published.wait_for(|seen| seen.level >= level);
         match timeout(LEVEL_WAIT, reached).await {

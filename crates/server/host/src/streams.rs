@@ -4,10 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pipeline::StateWork as Work;
-use state::{Fault, Published};
 use tokio::sync::mpsc;
-use units::Revision;
-use watch::{Create, Event, ReadOutcome, ReadRequest, Response, StreamId, WatchId};
+use watch::{Create, Event, ReadRequest, Response, StreamId, WatchId};
 
 use crate::Error;
 use crate::environment::rejected_as;
@@ -17,10 +15,6 @@ use crate::shared::Shared;
 /// Work that may wait for the state machine when a client's request about watchers arrives. Beyond
 /// it, the request is refused.
 const WORK_MAX: usize = 16_384;
-
-/// Bytes of changes that one read examines, whether they match or not. This limits the cost of a
-/// read.
-const LOOKED_AT_MAX: usize = 16 << 20;
 
 /// The channel for the responses of each stream. The channels are unbounded, because the hub limits
 /// the responses in flight of each stream.
@@ -153,44 +147,11 @@ impl Shared {
         self.runtime.spawn(async move {
             let Some(shared) = shared.upgrade() else { return };
             let token = request.token;
-            let read = shared.read(move |published| changes(published, &request)).await;
+            let read =
+                shared.read_changes(move |published| request.read(&published.snapshot)).await;
             if let Ok(outcome) = read {
                 shared.applier.post(Work::Watch(Event::ReadDone { token, outcome }));
             }
         });
     }
-}
-
-/// The requested changes, up to the limits of one read.
-fn changes(published: &Published, request: &ReadRequest) -> Result<ReadOutcome, Fault> {
-    let snapshot = &published.snapshot;
-    if request.from < snapshot.compacted() {
-        return Ok(ReadOutcome::Compacted { revision: snapshot.compacted() });
-    }
-    let to = request.to.min(snapshot.revision());
-    let (mut picked, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
-    let mut through = Revision(request.from.0 - 1);
-    while through < to && looked_at < LOOKED_AT_MAX {
-        let some = snapshot.changes(through.next(), to, request.bytes_max)?;
-        // No change follows, so the watcher need not ask for the revisions up to `to` again.
-        let Some(last) = some.last() else {
-            through = to;
-            break;
-        };
-        let last = last.revision;
-        for one in some {
-            let size: usize = one.events.iter().map(|event| event.encoded.len()).sum();
-            looked_at += size;
-            through = one.revision;
-            if one.events.iter().any(|event| request.interval.contains(&event.key)) {
-                bytes += size;
-                picked.push(one);
-            }
-            if picked.len() >= request.revisions_max || bytes >= request.bytes_max {
-                return Ok(ReadOutcome::Changes { changes: picked, through });
-            }
-        }
-        assert_eq!(through, last, "changes come in order");
-    }
-    Ok(ReadOutcome::Changes { changes: picked, through })
 }

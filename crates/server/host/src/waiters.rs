@@ -74,6 +74,11 @@ impl<T> Waiters<T> {
         self.count.load(Ordering::Relaxed)
     }
 
+    /// Whether the request with this ticket waits.
+    pub(crate) fn contains(&self, ticket: Ticket) -> bool {
+        self.shard(ticket).as_ref().is_some_and(|shard| shard.contains_key(&ticket))
+    }
+
     /// Takes a ticket out, if its request still waits.
     pub(crate) fn take(&self, ticket: Ticket) -> Option<oneshot::Sender<T>> {
         let answer = self.shard(ticket).as_mut()?.remove(&ticket)?;

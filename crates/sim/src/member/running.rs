@@ -24,7 +24,7 @@ use super::noted::{NotedConsensus, NotedLog};
 use super::{Step, Wish};
 use crate::checks::Violation;
 use crate::ending::{Ending, fault};
-use crate::machine::{Machine, Records};
+use crate::machine::{Machine, Records, all_events};
 use crate::parameters::Parameters;
 use crate::random::Random;
 
@@ -493,7 +493,7 @@ impl Environment for Running {
                 answer => unreachable!("no request leads to {answer:?}"),
             },
             Effect::Applied { entries, applied, .. } => {
-                let (events, completions) = (applied.events.clone(), applied.completions.clone());
+                let (events, completions) = (all_events(applied)?, applied.completions.clone());
                 let (entries, before) = (entries.to_vec(), self.machine.revision());
                 let published = Arc::clone(&applied.published);
                 let applied = Applied { now, entries, events, before, completions, published };

@@ -124,11 +124,11 @@ fn d1_d3_a_crash_at_every_batch_boundary_neither_skips_nor_repeats() {
 fn every_group_of_entries_is_one_batch() {
     let mut world = World::new();
     let entries = log(&mut world);
-    let applied = world.machine.apply(world.now, &entries).expect("no faults");
+    let applied = world.machine.apply_group(world.now, &entries, &|_| true).expect("no faults");
     assert_eq!(world.disk.unsynced(), 1);
     assert_eq!(applied.compacted.map(|revision| revision.0), Some(5));
     assert_eq!(applied.completions.len(), entries.len() - 1);
-    let again = world.machine.apply(world.now, &entries).expect("no faults");
+    let again = world.machine.apply_group(world.now, &entries, &|_| true).expect("no faults");
     assert_eq!(world.disk.unsynced(), 1, "the second call must not write");
     assert!(again.completions.is_empty() && again.changes.is_empty() && again.events.is_empty());
 }

@@ -17,9 +17,9 @@ use super::world::{CONFIG, World, all, delete, op, put, range};
 use crate::database::{Bucket, File, Item, KEY, compare, dump, load, set_members};
 use crate::{Budget, Machine, Members, read};
 
-type Buckets = BTreeMap<String, Vec<(Bytes, Bytes)>>;
+pub(super) type Buckets = BTreeMap<String, Vec<(Bytes, Bytes)>>;
 
-fn dumped(world: &World) -> Buckets {
+pub(super) fn dumped(world: &World) -> Buckets {
     let (mut buckets, mut current) = (Buckets::new(), "");
     let result = dump::<()>(world.published(), &mut |item| {
         match item {
@@ -42,7 +42,7 @@ fn file<'a>(buckets: &'a Buckets) -> File<'a> {
     File { name: "file".into(), bucket: Box::new(bucket) }
 }
 
-fn loaded(buckets: &Buckets) -> Result<World, Fault> {
+pub(super) fn loaded(buckets: &Buckets) -> Result<World, Fault> {
     let engine = || MemBackend::open(&MemDisk::new()).expect("no faults");
     let into = engine();
     load(&file(buckets), &engine(), &into)?;

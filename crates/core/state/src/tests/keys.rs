@@ -146,7 +146,7 @@ fn a_group_is_one_batch_and_each_command_sees_those_before_it() {
         }));
         entries.push(world.entry(EntryKind::Normal, data));
     }
-    let applied = world.machine.apply(world.now, &entries).expect("no faults");
+    let applied = world.machine.apply_group(world.now, &entries, &|_| true).expect("no faults");
     assert_eq!(world.disk.unsynced(), 1);
     let seen = applied.completions.into_iter().map(|completion| match completion.result {
         Ok(Outcome::Put(response)) => response.prev_kv.map(|kv| {

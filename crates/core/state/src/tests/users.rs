@@ -22,7 +22,7 @@ use crate::{Command, Common, Level, Outcome, Refusal, TokenChange, Version, perm
 const VERSION: Version = Version { major: 3, minor: 7, patch: 0 };
 
 /// A command of a user.
-fn of(user: &str, revision: u64, command: Command) -> Command {
+pub(super) fn of(user: &str, revision: u64, command: Command) -> Command {
     let username = user.to_string();
     let header = RequestHeader { id: 7, username, auth_revision: revision };
     Command { header: Some(header), ..command }
@@ -48,7 +48,7 @@ fn grant(key: &'static str, range_end: &'static str) -> Command {
 }
 
 /// The user `ann` can write the keys from `a` to `c`. Authentication is enabled.
-fn secured() -> World {
+pub(super) fn secured() -> World {
     let mut world = World::new();
     assert_eq!(world.run(user_add("root")), Err(Refusal::Unsupported), "the level is too low");
     let common = Common { version: VERSION, level: Level::NEWEST };
@@ -72,15 +72,16 @@ fn secured() -> World {
 
 impl World {
     /// The result of a command whose header names its user.
-    fn run_for(&mut self, command: Command) -> Result<Outcome, Refusal> {
+    pub(super) fn run_for(&mut self, command: Command) -> Result<Outcome, Refusal> {
         let data = crate::encode(&command).to_vec();
         let entry = self.entry(units::EntryKind::Normal, data);
-        let mut applied = self.machine.apply(self.now, &[entry]).expect("no faults");
+        let mut applied =
+            self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults");
         applied.completions.remove(0).result
     }
 }
 
-fn written(command: PutRequest) -> Command {
+pub(super) fn written(command: PutRequest) -> Command {
     Command { put: Some(command), ..Command::default() }
 }
 
@@ -202,7 +203,7 @@ fn changes_of_users_are_reported_without_secrets() {
     let mut world = secured();
     let mut run = |command| {
         let entry = world.entry(units::EntryKind::Normal, crate::encode(&command).to_vec());
-        let applied = world.machine.apply(world.now, &[entry]).expect("no faults");
+        let applied = world.machine.apply_group(world.now, &[entry], &|_| true).expect("no faults");
         assert!(!alloc::format!("{applied:?}").contains(&STANDARD.encode("a hash")));
         let [managed] = &applied.managed[..] else { panic!("one command was applied") };
         let roles = (managed.former_roles.join(" "), managed.roles.join(" "));
@@ -248,7 +249,7 @@ fn tokens_come_and_go_through_the_log() {
     let auth_disable = Some(AuthDisableRequest {});
     let disable = of("root", 0, Command { auth_disable, ..Command::default() });
     let entry = world.entry(units::EntryKind::Normal, crate::encode(&disable).to_vec());
-    let applied = world.machine.apply(world.now, &[entry]).expect("no faults");
+    let applied = world.machine.apply_group(world.now, &[entry], &|_| true).expect("no faults");
     assert_eq!(applied.tokens, [TokenChange::AllEnded]);
 }
 

@@ -91,7 +91,7 @@ impl World {
         let header = Some(RequestHeader { id: 7, ..RequestHeader::default() });
         let command = Command { header, ..command };
         let entry = self.entry(EntryKind::Normal, crate::encode(&command).to_vec());
-        self.machine.apply(self.now, &[entry]).expect("no faults")
+        self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults")
     }
 
     pub(super) fn run(&mut self, command: Command) -> Result<Outcome, Refusal> {

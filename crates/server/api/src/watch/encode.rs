@@ -1,4 +1,9 @@
 //! Encodes the responses of watchers like etcd.
+//!
+//! The events of one revision form one message, unless the client accepts fragments. With their
+//! previous values they can be as large as the keyspace. So a long message is first measured, and
+//! then encoded piece by piece while the client receives it. Each piece reads the newest state,
+//! because a client that does not read must not keep old files of the engine on the disk.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -7,7 +12,7 @@ use proto::etcdserverpb::ResponseHeader;
 use proto::spliced::WatchResponse;
 use state::{Fault, Published};
 use tonic::Status;
-use watch::{Body, Delivery, Refusal, Response};
+use watch::{Body, Delivery, KeyEvent, Refusal, Response};
 
 /// The tag of `prev_kv` in `mvccpb.Event`: field 3, preceded by its length.
 const PREV_KV: u8 = 0x1a;
@@ -15,42 +20,136 @@ const PREV_KV: u8 = 0x1a;
 /// The watcher's id in a response that belongs to no watcher.
 const NO_WATCHER: i64 = -1;
 
-/// Encodes a response. The result has several messages only if the client accepts fragments and the
-/// response has at least `fragment_bytes_max` bytes. Previous values are read from the published
-/// state, unless they were compacted.
-pub(super) fn encode(
-    response: Response,
-    header: ResponseHeader,
-    fragment_bytes_max: usize,
-    published: &Published,
-) -> Result<Vec<WatchResponse>, Fault> {
-    let header = ResponseHeader { revision: response.revision.0, ..header };
-    let message =
-        WatchResponse { header: Some(header), watch_id: response.id.0, ..WatchResponse::default() };
-    Ok(vec![match response.body {
-        Body::Canceled => WatchResponse { canceled: true, ..message },
-        Body::Compacted { revision } => {
-            WatchResponse { canceled: true, compact_revision: revision.0, ..message }
-        }
-        Body::Created => WatchResponse { created: true, ..message },
-        Body::Events(delivery) => {
-            let fragment = delivery.fragment;
-            let message = WatchResponse { events: events(&delivery, published)?, ..message };
-            let is_large = message.events.len() > 1 && message.encoded_len() >= fragment_bytes_max;
-            if fragment && is_large {
-                return Ok(fragments(message, fragment_bytes_max));
+/// A message, or a part of one. The encodings of its pieces together are that of the message.
+#[derive(Debug)]
+pub(super) struct Piece {
+    pub(super) fields: WatchResponse,
+    /// The length of the whole message, if this piece begins it.
+    pub(super) begins: Option<usize>,
+}
+
+/// The sizes at which responses are split.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// A fragment is smaller than this, unless it consists of a single event.
+    pub(super) fragment_bytes_max: usize,
+    /// A piece ends after the event that reaches this size.
+    pub(super) piece_bytes: usize,
+}
+
+/// The part of a response that is not encoded yet.
+pub(super) struct Encoding {
+    /// The fields of each message besides its events.
+    envelope: WatchResponse,
+    delivery: Delivery,
+    /// The position of the next event: that of its revision in the delivery, and its own there.
+    next: (usize, usize),
+    /// The number of events that the current message lacks, and their bytes.
+    missing: (usize, usize),
+}
+
+/// A piece, and the rest of its response. `None` if the message cannot be completed, because a
+/// compaction has removed previous values since it was measured.
+pub(super) type Encoded = Option<(Piece, Option<Encoding>)>;
+
+impl Encoding {
+    pub(super) fn new(response: Response, header: ResponseHeader) -> Self {
+        let header = Some(ResponseHeader { revision: response.revision.0, ..header });
+        let message = WatchResponse { header, watch_id: response.id.0, ..WatchResponse::default() };
+        Self::of(match response.body {
+            Body::Canceled => WatchResponse { canceled: true, ..message },
+            Body::Compacted { revision } => {
+                WatchResponse { canceled: true, compact_revision: revision.0, ..message }
             }
-            message
+            Body::Created => WatchResponse { created: true, ..message },
+            Body::Events(delivery) => return Self { delivery, ..Self::of(message) },
+            Body::Progress => message,
+            Body::Refused(refusal) => WatchResponse {
+                watch_id: NO_WATCHER,
+                created: true,
+                canceled: true,
+                cancel_reason: reason(refusal).to_owned(),
+                ..message
+            },
+        })
+    }
+
+    /// A response without events.
+    pub(super) fn of(envelope: WatchResponse) -> Self {
+        let delivery = Delivery { picked: Vec::new(), previous: false, fragment: false };
+        Self { envelope, delivery, next: (0, 0), missing: (0, 0) }
+    }
+
+    /// The id of the watcher.
+    pub(super) fn watch_id(&self) -> i64 {
+        self.envelope.watch_id
+    }
+
+    /// Whether the remaining events need more than so many previous values.
+    pub(super) fn reads_more_than(&self, count: usize) -> bool {
+        self.delivery.previous && self.rest().nth(count).is_some()
+    }
+
+    /// Encodes the next piece. Previous values are read from the published state, unless they were
+    /// compacted.
+    pub(super) fn piece(mut self, limits: Limits, published: &Published) -> Result<Encoded, Fault> {
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        let is_begun = self.missing.0 > 0;
+        // The events of the message that are found here, and their bytes.
+        let (mut count, mut length, mut fragment) = (0, 0, false);
+        let overhead = WatchResponse { fragment: true, ..self.envelope.clone() }.encoded_len();
+        let mut next = self.next;
+        for (after, event) in self.rest() {
+            let is_full = !events.is_empty() && bytes >= limits.piece_bytes;
+            if is_begun && (is_full || count == self.missing.0) {
+                break;
+            }
+            let revision = self.delivery.picked[after.0].changes.revision;
+            let former = match self.delivery.previous {
+                true => published.snapshot.previous(revision, event)?,
+                false => None,
+            };
+            let field = field_len(
+                event.encoded.len() + former.as_ref().map_or(0, |it| field_len(it.len())),
+            );
+            let exceeds = overhead + length + field >= limits.fragment_bytes_max;
+            fragment = self.delivery.fragment && !is_begun && count > 0 && exceeds;
+            if fragment {
+                break;
+            }
+            (count, length) = (count + 1, length + field);
+            if !is_full {
+                events.push(with_previous(&event.encoded, former.as_deref()));
+                (bytes, next) = (bytes + field, after);
+            }
         }
-        Body::Progress => message,
-        Body::Refused(refusal) => WatchResponse {
-            watch_id: NO_WATCHER,
-            created: true,
-            canceled: true,
-            cancel_reason: reason(refusal).to_owned(),
-            ..message
-        },
-    }])
+        let (count, length) = if is_begun { self.missing } else { (count, length) };
+        let (lacking, Some(lacking_bytes)) = (count - events.len(), length.checked_sub(bytes))
+        else {
+            return Ok(None);
+        };
+        if lacking == 0 && lacking_bytes > 0 {
+            return Ok(None);
+        }
+        (self.next, self.missing) = (next, (lacking, lacking_bytes));
+        let piece = if is_begun {
+            Piece { fields: WatchResponse { events, ..WatchResponse::default() }, begins: None }
+        } else {
+            let fields = WatchResponse { events, fragment, ..self.envelope.clone() };
+            Piece { begins: Some(fields.encoded_len() + lacking_bytes), fields }
+        };
+        let has_rest = self.rest().next().is_some();
+        Ok(Some((piece, has_rest.then_some(self))))
+    }
+
+    /// The events that are not encoded yet, each with the position after it.
+    fn rest(&self) -> impl Iterator<Item = ((usize, usize), &KeyEvent)> {
+        let (current, done) = self.next;
+        self.delivery.picked.iter().enumerate().skip(current).flat_map(move |(at, picked)| {
+            let first = if at == current { done } else { 0 };
+            picked.events_from(first).zip(first + 1..).map(move |(event, next)| ((at, next), event))
+        })
+    }
 }
 
 /// The response to a watcher that the caller may not create.
@@ -73,55 +172,20 @@ fn reason(refusal: Refusal) -> &'static str {
     }
 }
 
-fn events(delivery: &Delivery, published: &Published) -> Result<Vec<Bytes>, Fault> {
-    let mut events = Vec::new();
-    for picked in &delivery.picked {
-        let revision = picked.changes.revision;
-        for event in picked.events() {
-            let former = match delivery.previous {
-                true => published.snapshot.previous(revision, event)?,
-                false => None,
-            };
-            events.push(match former {
-                Some(former) => with_previous(&event.encoded, &former),
-                None => event.encoded.clone(),
-            });
-        }
-    }
-    Ok(events)
+/// The length of a field with a short tag and so many bytes.
+fn field_len(bytes: usize) -> usize {
+    1 + encoded_len_varint(bytes as u64) + bytes
 }
 
-fn with_previous(event: &[u8], former: &[u8]) -> Bytes {
-    let length = former.len() as u64;
-    let mut bytes =
-        BytesMut::with_capacity(event.len() + 1 + encoded_len_varint(length) + former.len());
+fn with_previous(event: &Bytes, former: Option<&[u8]>) -> Bytes {
+    let Some(former) = former else { return event.clone() };
+    let mut bytes = BytesMut::with_capacity(event.len() + field_len(former.len()));
     // `prev_kv` is the last field of an event, so it can follow the encoded ones.
     bytes.put_slice(event);
     bytes.put_u8(PREV_KV);
-    encode_varint(length, &mut bytes);
+    encode_varint(former.len() as u64, &mut bytes);
     bytes.put_slice(former);
     bytes.freeze()
-}
-
-/// Splits a message between events. Each fragment is smaller than the limit, unless it consists of
-/// a single large event. All fragments but the last are marked as incomplete.
-fn fragments(whole: WatchResponse, fragment_bytes_max: usize) -> Vec<WatchResponse> {
-    let empty = WatchResponse { fragment: true, events: Vec::new(), ..whole.clone() };
-    let overhead = empty.encoded_len();
-    let (mut fragments, mut bytes) = (vec![empty.clone()], overhead);
-    for event in whole.events {
-        let field = 1 + encoded_len_varint(event.len() as u64) + event.len();
-        let last = fragments.last_mut().expect("there is one from the start");
-        if !last.events.is_empty() && bytes + field >= fragment_bytes_max {
-            fragments.push(WatchResponse { events: vec![event], ..empty.clone() });
-            bytes = overhead + field;
-        } else {
-            last.events.push(event);
-            bytes += field;
-        }
-    }
-    fragments.last_mut().expect("there is one from the start").fragment = false;
-    fragments
 }
 
 #[cfg(test)]

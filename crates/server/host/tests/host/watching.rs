@@ -130,3 +130,26 @@ async fn a_stream_ends_with_its_member() {
     assert!(within("the end", stream.next()).await.is_none());
     assert!(stream.create(everything(0)).is_err());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watchers_catch_up_while_ranges_take_all_threads() {
+    let world = World::new(1);
+    let member = world.member(world.leader().await).clone();
+    // The ring of recent changes has no room for this one.
+    write(&member, "a", &"x".repeat(2 * member.config().watch.ring_bytes_max)).await;
+    let (began, mut running) = tokio::sync::mpsc::unbounded_channel();
+    let mut releases = Vec::new();
+    for _ in 0..member.config().reads_max {
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let (member, began) = (member.clone(), began.clone());
+        let range = move |_: &_| Ok(began.send(()).is_ok() && released.recv().is_err());
+        releases.push((release, tokio::spawn(async move { member.read(range).await })));
+        within("a range", running.recv()).await.expect("it begins");
+    }
+    let mut stream = watch(&member, 2).await;
+    assert_eq!(revisions(&mut stream, 2).await, [2]);
+    for (release, range) in releases {
+        drop(release);
+        assert_eq!(range.await.expect("it does not panic"), Ok(true));
+    }
+}

@@ -5,16 +5,20 @@ use backend::{MemBackend, MemDisk};
 use bytes::Bytes;
 use mvcc::{Changes, Event, EventKind, Previous};
 use prost::Message;
-use proto::etcdserverpb::{ResponseHeader, WatchResponse};
+use proto::etcdserverpb::{CompactionRequest, PutRequest, ResponseHeader, WatchResponse};
 use proto::mvccpb;
-use state::{Machine, Published};
-use units::{NodeId, Revision};
+use state::{Command, Machine, Published};
+use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 use watch::{Body, Delivery, Picked, Refusal, Response, WatchId};
 
-use super::encode;
+use super::{Encoding, Limits, Piece};
 
 /// The state of an empty store.
 fn nothing() -> Arc<Published> {
+    machine().published().clone()
+}
+
+fn machine() -> Machine {
     let second = Duration::from_secs(1);
     let lease = state::LeaseConfig {
         ttl_min_s: 1,
@@ -32,19 +36,34 @@ fn nothing() -> Arc<Published> {
         level: state::Level::NEWEST,
     };
     let backend = MemBackend::open(&MemDisk::new()).expect("memory has no faults");
-    let machine = Machine::open(Arc::new(backend), config).expect("memory has no faults");
-    machine.published().clone()
+    Machine::open(Arc::new(backend), config).expect("memory has no faults")
 }
 
-/// The messages that a client decodes from a response.
-fn read(body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
+fn encoding(body: Body) -> Encoding {
     let response = Response { id: WatchId(7), revision: Revision(9), body };
     let header = ResponseHeader { cluster_id: 1, member_id: 2, revision: 0, raft_term: 3 };
-    let messages = encode(response, header, fragment_bytes_max, &nothing());
-    let read = |message: &proto::spliced::WatchResponse| {
-        WatchResponse::decode(&message.encode_to_vec()[..]).expect("the encodings are equal")
-    };
-    messages.expect("memory has no faults").iter().map(read).collect()
+    Encoding::new(response, header)
+}
+
+/// The messages that a client decodes from a response. They do not depend on the size of pieces.
+fn read(body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
+    let [whole, in_pieces] = [usize::MAX, 1].map(|piece_bytes| {
+        let (limits, published) = (Limits { fragment_bytes_max, piece_bytes }, nothing());
+        let (mut messages, mut rest) = (Vec::new(), Some(encoding(body.clone())));
+        while let Some(encoding) = rest {
+            let encoded = encoding.piece(limits, &published).expect("memory has no faults");
+            let (fields, begins);
+            (Piece { fields, begins }, rest) = encoded.expect("nothing is compacted");
+            assert!(fields.events.len() <= piece_bytes);
+            messages.extend(begins.map(|length| (length, Vec::new())));
+            messages.last_mut().expect("a message has begun").1.extend(fields.encode_to_vec());
+        }
+        assert!(messages.iter().all(|(length, bytes)| *length == bytes.len()));
+        messages
+    });
+    assert_eq!(whole, in_pieces);
+    let decode = |bytes: &[u8]| WatchResponse::decode(bytes).expect("the encodings are equal");
+    whole.iter().map(|(_, bytes)| decode(bytes)).collect()
 }
 
 fn event(kind: EventKind, value: &[u8]) -> Event {
@@ -124,4 +143,22 @@ fn large_responses_are_sent_in_parts_if_they_may_be() {
     assert!(fragments.len() == 10 && fragments.iter().all(|one| one.events.len() == 1));
     let one = read(events(vec![event(EventKind::Put, &[7; 100])], false, true), 50);
     assert!(one.len() == 1 && !one[0].fragment);
+}
+
+#[test]
+fn a_message_is_not_completed_after_its_previous_values_are_compacted() {
+    let limits = Limits { fragment_bytes_max: usize::MAX, piece_bytes: 1 };
+    let body = events(vec![event(EventKind::Delete, b""); 2], true, false);
+    let first = encoding(body).piece(limits, &nothing()).expect("memory has no faults");
+    let rest = first.and_then(|(_, rest)| rest).expect("the second event is left");
+    let put = Some(PutRequest { key: "k".into(), ..PutRequest::default() });
+    let mut commands = vec![Command { put, ..Command::default() }; 8];
+    let compaction = Some(CompactionRequest { revision: 9, physical: false });
+    commands.push(Command { compaction, ..Command::default() });
+    let entries = commands.iter().zip(1..).map(|(command, index)| {
+        let data = state::encode(command);
+        Entry { kind: EntryKind::Normal, term: Term(1), index: Index(index), data }
+    });
+    let applied = machine().apply(Time::ZERO, &Vec::from_iter(entries)).expect("no faults");
+    assert!(rest.piece(limits, &applied.published).expect("memory has no faults").is_none());
 }

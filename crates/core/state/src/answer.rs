@@ -1,0 +1,80 @@
+//! The limit for the records in the answer to a transaction or a deletion.
+//!
+//! A short request can ask for the whole keyspace many times. So only the member whose caller waits
+//! reads these records, and it stops at a limit. Reading changes nothing, so the state is the same
+//! on all members.
+
+use backend::Fault;
+use bytes::Bytes;
+use mvcc::{Former, Reader};
+use proto::etcdserverpb::RangeRequest;
+use proto::spliced::RangeResponse;
+use units::Revision;
+
+use crate::outcome::Refusal;
+use crate::range::range_within;
+
+/// The most bytes of records in the answer to a transaction or a deletion. The answer is copied
+/// once when it is encoded, so it fits into a member with 1 GiB of memory. Small in tests, so that
+/// it is reached there.
+pub const ANSWER_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 256 << 20 };
+
+/// The memory of a previous version besides its bytes: its place in a vector that may be half
+/// empty, and its allocation.
+const PREVIOUS_OVERHEAD: usize = 96;
+
+/// Reads the records for the answer to one request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Answering {
+    /// The records so far take this many bytes.
+    Collected(usize),
+    /// The limit is exceeded, so no further records are read.
+    TooLarge,
+    /// No caller waits, so no records are read.
+    Unwanted,
+}
+
+impl Answering {
+    /// Answers a range. The result is empty if records are not read.
+    pub(crate) fn range(
+        &mut self,
+        reader: &Reader<'_>,
+        request: &RangeRequest,
+    ) -> Result<Result<RangeResponse, Refusal>, Fault> {
+        if let Err(refused) = reader.resolve(Revision(request.revision)) {
+            return Ok(Err(refused.into()));
+        }
+        let Self::Collected(bytes) = *self else { return Ok(Ok(RangeResponse::default())) };
+        Ok(match range_within(reader, request, ANSWER_BYTES_MAX - bytes)? {
+            Err(Refusal::AnswerTooLarge) => {
+                *self = Self::TooLarge;
+                Ok(RangeResponse::default())
+            }
+            answer => answer.inspect(|response| self.count(response.kvs.encoded_len())),
+        })
+    }
+
+    /// The record of a superseded version; `None` if records are not read. The version still
+    /// exists, because only a compaction removes versions.
+    pub(crate) fn previous(
+        &mut self,
+        reader: &Reader<'_>,
+        former: &Former,
+    ) -> Result<Option<Bytes>, Fault> {
+        if !matches!(self, Self::Collected(_)) {
+            return Ok(None);
+        }
+        let record = reader.record(former)?.bytes;
+        self.count(PREVIOUS_OVERHEAD + record.len());
+        Ok(Some(record))
+    }
+
+    fn count(&mut self, more: usize) {
+        if let Self::Collected(bytes) = self {
+            *bytes += more;
+            if *bytes > ANSWER_BYTES_MAX {
+                *self = Self::TooLarge;
+            }
+        }
+    }
+}

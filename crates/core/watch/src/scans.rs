@@ -1,0 +1,159 @@
+//! Reads of the engine, shared by the watchers that are behind.
+//!
+//! Watchers wait in one queue. A read begins at the next revision of the first one, and keeps the
+//! changes that any of them needs. All watchers whose next revision it has passed are served from
+//! its result, and the others keep their places. Watchers with similar revisions therefore come to
+//! advance together.
+
+use alloc::collections::VecDeque;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use mvcc::{Changes, Fault, Interval, Selection, Snapshot};
+use units::Revision;
+
+use crate::hub::CATCH_UP_BYTES_MAX;
+use crate::matching::Matching;
+use crate::watcher::WatcherKey;
+use crate::{ReadOutcome, ReadRequest, StreamId, WatchId};
+
+/// Watchers that share a read. This bounds the time for which the hub prepares it.
+const SHARING_MAX: usize = 4_096;
+
+/// Bytes of changes that one read examines, whether they match or not. This bounds the time for
+/// which other watchers wait.
+const READ_BYTES_MAX: usize = 16 << 20;
+
+/// A watcher that waits for changes from the engine.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Turn {
+    pub(crate) key: WatcherKey,
+    /// Distinguishes the watcher from a later one with the same key.
+    pub(crate) token: u64,
+    /// The first revision that the watcher has not received.
+    pub(crate) next: Revision,
+}
+
+/// The watchers that need the engine, and the state of the current read.
+#[derive(Debug, Default)]
+pub(crate) struct Scans {
+    /// Some of these watchers may have been canceled since they were added.
+    queue: VecDeque<Turn>,
+    stage: Stage,
+    next_token: u64,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Idle,
+    /// A read from this revision on runs for so many of the first watchers in the queue.
+    Reading { token: u64, from: Revision, sharing: usize },
+    /// Watchers are served from the result.
+    Serving(Scanned),
+}
+
+/// The result of a read.
+#[derive(Debug)]
+pub(crate) struct Scanned {
+    pub(crate) changes: Vec<Arc<Changes>>,
+    /// The changes are complete up to this revision.
+    pub(crate) through: Revision,
+    /// The watchers that have not received all of them yet.
+    pub(crate) turns: VecDeque<Turn>,
+}
+
+impl Scans {
+    /// Adds a watcher to the queue. Returns the token of its turn.
+    pub(crate) fn push(&mut self, key: WatcherKey, next: Revision) -> u64 {
+        let token = self.draw_token();
+        self.queue.push_back(Turn { key, token, next });
+        token
+    }
+
+    /// Begins a read up to the revision `to`, if a watcher waits and the former read is used up.
+    /// `interval` returns the keys of a watcher that still waits for its turn.
+    pub(crate) fn begin<'a>(
+        &mut self,
+        to: Revision,
+        interval: impl Fn(&Turn) -> Option<&'a Interval>,
+    ) -> Option<ReadRequest> {
+        if self.scanned().is_some() || matches!(self.stage, Stage::Reading { .. }) {
+            return None;
+        }
+        while interval(self.queue.front()?).is_none() {
+            self.queue.pop_front();
+        }
+        let (from, sharing) = (self.queue.front()?.next, self.queue.len().min(SHARING_MAX));
+        let turns = self.queue.iter().take(sharing).filter(|turn| turn.next >= from);
+        let mut intervals: Vec<_> =
+            turns.filter_map(|turn| Some((turn.next, interval(turn)?.clone()))).collect();
+        intervals.sort_by_key(|(next, _)| *next);
+        let token = self.draw_token();
+        self.stage = Stage::Reading { token, from, sharing };
+        Some(ReadRequest { token, intervals, from, to, bytes_max: CATCH_UP_BYTES_MAX })
+    }
+
+    /// Takes the result of the running read. Returns the watchers that leave the queue because
+    /// their next revision is compacted.
+    pub(crate) fn end(&mut self, answered: u64, outcome: ReadOutcome) -> VecDeque<Turn> {
+        let Stage::Reading { token, from, sharing } = core::mem::take(&mut self.stage) else {
+            unreachable!("a result belongs to an open request");
+        };
+        assert_eq!(answered, token, "a result belongs to the open request");
+        let (turns, others): (VecDeque<_>, VecDeque<_>) =
+            self.queue.drain(..sharing).partition(|turn| match &outcome {
+                ReadOutcome::Changes { through, .. } => (from..=*through).contains(&turn.next),
+                ReadOutcome::Compacted { revision } => turn.next < *revision,
+            });
+        others.into_iter().rev().for_each(|turn| self.queue.push_front(turn));
+        let ReadOutcome::Changes { changes, through } = outcome else { return turns };
+        self.stage = Stage::Serving(Scanned { changes, through, turns });
+        VecDeque::new()
+    }
+
+    /// The result of the last read, as long as a watcher needs it.
+    pub(crate) fn scanned(&mut self) -> Option<&mut Scanned> {
+        if matches!(&self.stage, Stage::Serving(scanned) if scanned.turns.is_empty()) {
+            self.stage = Stage::Idle;
+        }
+        match &mut self.stage {
+            Stage::Serving(scanned) => Some(scanned),
+            Stage::Idle | Stage::Reading { .. } => None,
+        }
+    }
+
+    fn draw_token(&mut self) -> u64 {
+        self.next_token += 1;
+        self.next_token
+    }
+}
+
+impl ReadRequest {
+    /// Reads the requested changes, up to the limits of one read. Changes of other keys take no
+    /// memory, however many a revision has.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn read(&self, snapshot: &Snapshot) -> Result<ReadOutcome, Fault> {
+        if self.from < snapshot.compacted() {
+            return Ok(ReadOutcome::Compacted { revision: snapshot.compacted() });
+        }
+        let (mut begun, mut later) = (Matching::default(), self.intervals.iter().peekable());
+        let wants = &mut |revision: Revision, key: &[u8]| {
+            while let Some((_, interval)) = later.next_if(|(first, _)| *first <= revision) {
+                // It does not matter which watcher needs a key.
+                begun.insert(interval, (StreamId(0), WatchId(0)));
+            }
+            let mut is_needed = false;
+            begun.visit(key, &mut |_| is_needed = true);
+            is_needed
+        };
+        let selection =
+            Selection { wants, kept_bytes_max: self.bytes_max, read_bytes_max: READ_BYTES_MAX };
+        let to = self.to.min(snapshot.revision());
+        let (changes, through) = snapshot.select(self.from, to, selection)?;
+        Ok(ReadOutcome::Changes { changes, through })
+    }
+}

@@ -1,0 +1,218 @@
+//! Short requests that make a member read or change much. The memory of the members stays below a
+//! cap that does not depend on how much that is.
+
+use std::{env, fs};
+
+use futures_util::{StreamExt, stream};
+use integration::{Cluster, Member, PATIENCE, eventually};
+use prost::Message;
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::lease_client::LeaseClient;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::watch_client::WatchClient;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{
+    DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use tokio::runtime::Runtime;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status, Streaming};
+
+use super::{MIB, SLACK, is_limited, memory_of};
+use crate::frames::{Frames, prefixed};
+
+/// The number of keys if `ETCDD_KEYS` is not set. Their deletion takes two batches.
+const KEYS: usize = 13_000;
+
+/// The engine's cache, which reads of old data fill.
+const CACHE_BYTES: usize = 64 * MIB;
+
+const FLAGS: [&str; 2] = ["--unsafe-no-fsync", "--max-txn-ops=1000"];
+
+/// A connection to one member.
+struct Link {
+    runtime: Runtime,
+    channel: Channel,
+}
+
+impl Link {
+    fn to(member: &Member) -> Self {
+        let runtime = Runtime::new().expect("threads can be started");
+        let endpoint = Endpoint::from_shared(member.client_url.clone()).expect("it is a URL");
+        let channel = runtime.block_on(endpoint.connect()).expect("the member listens");
+        Self { runtime, channel }
+    }
+
+    fn txn(&self, ops: impl IntoIterator<Item = Request>) -> Result<TxnResponse, Status> {
+        let success = ops.into_iter().map(|op| RequestOp { request: Some(op) }).collect();
+        let mut kv = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
+        let answer = self.runtime.block_on(kv.txn(TxnRequest { success, ..TxnRequest::default() }));
+        answer.map(tonic::Response::into_inner)
+    }
+
+    /// Puts so many values of 1 MiB.
+    fn put_large_values(&self, count: usize) {
+        for number in 0..count {
+            let large = PutRequest { value: vec![7; MIB].into(), ..put(number) };
+            eventually(PATIENCE, "a put", || self.txn([Request::RequestPut(large.clone())]));
+        }
+    }
+
+    /// Creates a watcher, and waits until it exists.
+    fn watch(&self, create: WatchCreateRequest) -> Streaming<WatchResponse> {
+        let mut watch =
+            WatchClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
+        let requests = stream::iter([creation(create)]).chain(stream::pending());
+        let opened = self.runtime.block_on(watch.watch(requests));
+        let mut responses = opened.expect("the member serves").into_inner();
+        assert!(self.next(&mut responses).created);
+        responses
+    }
+
+    fn next(&self, responses: &mut Streaming<WatchResponse>) -> WatchResponse {
+        // The largest form of these tests takes minutes in a debug build.
+        let next = async { tokio::time::timeout(10 * PATIENCE, responses.message()).await };
+        let next = self.runtime.block_on(next).expect("a response arrives");
+        next.expect("the stream lasts").expect("the stream lasts")
+    }
+}
+
+fn put(number: usize) -> PutRequest {
+    PutRequest { key: format!("/k/{number:061}").into(), ..PutRequest::default() }
+}
+
+fn creation(create: WatchCreateRequest) -> WatchRequest {
+    WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+}
+
+fn deletion() -> Request {
+    let (key, range_end) = ("/k/".into(), "/k0".into());
+    Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false })
+}
+
+/// Forgets the largest memory of a member so far. Returns its memory now.
+fn reset_peak(member: &mut Member) -> usize {
+    let path = format!("/proc/{}/clear_refs", member.process().pid());
+    fs::write(path, "5").expect("the member is a child");
+    memory_of(member, "VmRSS:")
+}
+
+/// Checks that a member's memory has not exceeded `before` by more than `bytes_max` and [`SLACK`].
+fn check_peak(member: &mut Member, what: &str, before: usize, bytes_max: usize) {
+    let (grown, cap) = (memory_of(member, "VmHWM:").saturating_sub(before), bytes_max + SLACK);
+    println!("{what}: {} + {} MiB, at most + {} MiB", before / MIB, grown / MIB, cap / MIB);
+    assert!(grown <= cap, "{what}: the memory has grown by {} MiB", grown / MIB);
+}
+
+#[test]
+fn ranges_in_a_transaction_are_read_only_by_the_member_that_answers() {
+    if !is_limited() {
+        return;
+    }
+    const VALUES: usize = 8;
+    let mut cluster = Cluster::start_with(2, &FLAGS);
+    let link = Link::to(&cluster.members[0]);
+    link.put_large_values(VALUES);
+    cluster.check_same_data();
+    let before = reset_peak(&mut cluster.members[1]);
+    let with_ranges = |key: &'static str, count| {
+        let put = Request::RequestPut(PutRequest { key: key.into(), ..PutRequest::default() });
+        let all = RangeRequest { key: "/k/".into(), range_end: "/k0".into(), ..Default::default() };
+        link.txn([put].into_iter().chain(vec![Request::RequestRange(all); count]))
+    };
+    let answer = with_ranges("answered", 20).expect("the answer is below the limit");
+    assert!(answer.encoded_len() > 20 * VALUES * MIB);
+    let refused = with_ranges("refused", 400).map(drop).expect_err("the answer is too large");
+    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
+    assert_eq!(cluster.etcdctl("3.5.1").run(&["get", "refused"]), "");
+    cluster.check_same_data();
+    check_peak(&mut cluster.members[1], "ranges", before, 0);
+}
+
+#[test]
+fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
+    if !is_limited() {
+        return;
+    }
+    /// The changes of a piece with their batch, eight memtables, and the cached heads.
+    const DELETION_BYTES_MAX: usize = CACHE_BYTES + (32 + 8 * 16 + 32) * MIB;
+    const TXN_KEYS: usize = 1_000;
+    let keys = env::var("ETCDD_KEYS").map_or(KEYS, |text| {
+        text.parse().unwrap_or_else(|_| panic!("ETCDD_KEYS is {text:?}, which is not a number"))
+    });
+    let mut cluster = Cluster::start_with(2, &FLAGS);
+    let leader = cluster.leader();
+    let [link, follower] = [leader, 1 - leader].map(|at| Link::to(&cluster.members[at]));
+    let mut leases = LeaseClient::new(link.channel.clone());
+    let granted =
+        link.runtime.block_on(leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 86_400 }));
+    granted.expect("the member serves");
+    for (what, lease) in [("a deletion", 0), ("a revocation", 1)] {
+        for first in (0..keys).step_by(TXN_KEYS) {
+            let puts = (first..keys.min(first + TXN_KEYS))
+                .map(|number| Request::RequestPut(PutRequest { lease, ..put(number) }));
+            eventually(PATIENCE, "puts", || link.txn(puts.clone()));
+        }
+        cluster.check_same_data();
+        let last =
+            WatchCreateRequest { key: put(keys - 1).key, prev_kv: true, ..Default::default() };
+        let mut watchers = [&link, &follower].map(|link| (link, link.watch(last.clone())));
+        let before: Vec<_> = cluster.members.iter_mut().map(reset_peak).collect();
+        let done = match lease {
+            0 => link.txn([deletion()]).map(drop),
+            id => link.runtime.block_on(leases.lease_revoke(LeaseRevokeRequest { id })).map(drop),
+        };
+        // On a slow machine, the request times out while it is applied.
+        assert!(
+            done.as_ref().err().is_none_or(|it| it.message().contains("timed out")),
+            "{done:?}"
+        );
+        for (link, responses) in &mut watchers {
+            let events = link.next(responses).events;
+            assert!(events.len() == 1 && events[0].r#type == 1 && events[0].prev_kv.is_some());
+        }
+        for (member, before) in cluster.members.iter_mut().zip(before) {
+            check_peak(member, what, before, DELETION_BYTES_MAX);
+        }
+        cluster.check_same_data();
+        let left = ["get", "--prefix", "/k/", "--limit=1", "--command-timeout=5m"];
+        assert_eq!(eventually(PATIENCE, "a range", || cluster.etcdctl("3.5.1").attempt(&left)), "");
+    }
+}
+
+#[test]
+fn previous_values_that_are_never_read() {
+    if !is_limited() {
+        return;
+    }
+    const VALUES: usize = 40;
+    const STREAMS: u32 = 12;
+    /// The unsent changes of a connection, and the copies from which they are made.
+    const UNSENT_BYTES_MAX: usize = 2 * 32 * MIB;
+    let mut cluster = Cluster::start_with(1, &FLAGS);
+    let link = Link::to(&cluster.members[0]);
+    link.put_large_values(VALUES);
+    let deleted = link.txn([deletion()]).expect("the member serves");
+    let start_revision = deleted.header.expect("there is one").revision;
+    let before = reset_peak(&mut cluster.members[0]);
+    let (key, range_end) = ("/k/".into(), "/k0".into());
+    let create =
+        WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
+    let mut unread = Frames::connect(&cluster.members[0].client_url);
+    let first = unread.open("/etcdserverpb.Watch/Watch", STREAMS);
+    for number in 0..STREAMS {
+        unread.send(first + 2 * number, &prefixed(&creation(create.clone()).encode_to_vec()));
+    }
+    unread.settle();
+    // A client that reads gets one message. Meanwhile the member has the time to serve the others.
+    for _ in 0..2 {
+        let response = link.next(&mut link.watch(create.clone()));
+        let values = response.events.iter().filter_map(|event| event.prev_kv.as_ref());
+        assert!(
+            values.map(|previous| previous.value.len()).eq([MIB; VALUES]) && !response.fragment
+        );
+    }
+    let bytes_max = CACHE_BYTES + UNSENT_BYTES_MAX;
+    check_peak(&mut cluster.members[0], "unread previous values", before, bytes_max);
+}
