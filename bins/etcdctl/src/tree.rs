@@ -175,7 +175,8 @@ static CLUSTER: [Command; 8] = [
         "backup",
         "Saves, restores and verifies full and incremental backups.\n\n\
          A <target> is a directory or s3://bucket/prefix. The credentials for S3 are read from\n\
-         AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.",
+         AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or come from a role.\n\
+         The Cargo features gcs and azure add gs://bucket/prefix and az://container/prefix.",
         &[("Commands:", &BACKUP)],
     )
     .shared(&backup::S3_FLAGS),

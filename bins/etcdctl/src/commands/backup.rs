@@ -1,9 +1,8 @@
 //! The commands of `backup`. etcd's `etcdctl` does not have them.
 
-use std::env;
 use std::time::Duration;
 
-use backup::{Manifest, Moment, Retention, S3Options, SaveOptions, Store};
+use backup::{BucketOptions, Manifest, Moment, Retention, SaveOptions, Store};
 use go::{format_size, quote};
 use serde_json::json;
 
@@ -15,10 +14,11 @@ use crate::print::Format;
 use crate::progress::Progress;
 use crate::signals::until_signal;
 
-pub(crate) static S3_FLAGS: [Flag; 3] = [
+pub(crate) static S3_FLAGS: [Flag; 4] = [
     Flag::new("s3-cacert", Kind::String, "PEM file with CAs for S3; if empty, AWS_CA_BUNDLE"),
     Flag::new("s3-endpoint", Kind::String, "URL of the S3 server; if empty, AWS_ENDPOINT_URL"),
     Flag::new("s3-region", Kind::String, "region of the bucket; if empty, AWS_REGION or us-east-1"),
+    Flag::new("s3-virtual-host", Kind::Bool, "put the bucket into the host name, not the path"),
 ];
 
 pub(crate) static SAVE_FLAGS: [Flag; 5] = [
@@ -60,6 +60,9 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     show(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
     if let Some(why) = saved.uncompared {
         eprintln!("Warning: it is unknown whether this backup continues the earlier ones: {why}");
+    }
+    if let Some(why) = saved.leftover {
+        eprintln!("Warning: {why}");
     }
     retention.map_or(Ok(()), |retention| apply_retention(call, &store, retention))
 }
@@ -158,32 +161,24 @@ fn only_store(call: &Call, command: &str) -> Result<Store, Failure> {
 
 fn store(call: &Call, target: &[u8]) -> Result<Store, Failure> {
     match text(target).split_once("://") {
-        Some(("s3", location)) => Store::s3(location, s3_options(call)?)
+        Some((scheme, location)) => Store::in_bucket(scheme, location, &bucket_options(call))
             .map_err(|error| Failure::arguments(error.to_string())),
         None if !target.is_empty() => Ok(Store::directory(path(target).to_owned())),
-        _ => Err(Failure::arguments("the target must be a directory or s3://bucket/prefix")),
+        None => Err(Failure::arguments("the target must be a directory or s3://bucket/prefix")),
     }
 }
 
 /// Credentials have no flags, because other users can read the arguments of a process.
-fn s3_options(call: &Call) -> Result<S3Options, Failure> {
-    let variable = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
-    let setting = |flag, variables: &[&str]| match call.flags.string(flag) {
-        "" => variables.iter().find_map(|name| variable(name)),
-        value => Some(value.to_owned()),
-    };
-    let missing = |what| Failure::arguments(format!("a target in S3 needs {what}"));
-    let required = |name| variable(name).ok_or_else(|| missing(name));
-    Ok(S3Options {
-        endpoint: setting("s3-endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
-            .ok_or_else(|| missing("--s3-endpoint or AWS_ENDPOINT_URL"))?,
-        region: setting("s3-region", &["AWS_REGION", "AWS_DEFAULT_REGION"])
-            .unwrap_or_else(|| "us-east-1".to_owned()),
-        key_id: required("AWS_ACCESS_KEY_ID")?,
-        secret: required("AWS_SECRET_ACCESS_KEY")?,
-        session_token: variable("AWS_SESSION_TOKEN"),
-        trusted: setting("s3-cacert", &["AWS_CA_BUNDLE"]).map(Into::into),
-    })
+fn bucket_options(call: &Call) -> BucketOptions {
+    let mut options = BucketOptions::from_env();
+    options.set("AWS_CA_BUNDLE", call.flags.string("s3-cacert"));
+    options.set("AWS_ENDPOINT_URL_S3", call.flags.string("s3-endpoint"));
+    options.set("AWS_REGION", call.flags.string("s3-region"));
+    if call.flags.given("s3-virtual-host") {
+        let is_virtual = call.flags.bool("s3-virtual-host");
+        options.set("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", &is_virtual.to_string());
+    }
+    options
 }
 
 fn retention(call: &Call) -> Result<Option<Retention>, Failure> {

@@ -7,11 +7,12 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 
+use crate::bucket::Listed;
 use crate::error::Error;
 use crate::manifest::{Kind, Manifest};
 use crate::store::Store;
 
-/// Manifests that are requested at once. This hides most of the latency of S3.
+/// Manifests that are requested at once. This hides most of the latency of a bucket.
 const READS_MAX: usize = 16;
 
 /// The state of the cluster to restore.
@@ -96,7 +97,9 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error>
     for number in catalog.numbers.range(expired.clone()).rev() {
         store.delete(&manifest_name(*number)).await?;
     }
-    for name in catalog.files.range(expired).flat_map(|(_, names)| names) {
+    let claims = catalog.claims.range(expired.clone()).flat_map(|(_, claims)| claims);
+    let files = catalog.files.range(expired).flat_map(|(_, names)| names);
+    for name in files.chain(claims.map(|(_, name)| name)) {
         store.delete(name).await?;
     }
     Ok(pruned)
@@ -111,15 +114,19 @@ pub(crate) struct Catalog<'a> {
     files: BTreeMap<u64, Vec<String>>,
     /// The backups that could not be compared with the one before. All earlier ones are kept.
     holds: BTreeSet<u64>,
+    /// The claims of attempts at a backup, each with the time at which it was written.
+    claims: BTreeMap<u64, Vec<(i64, String)>>,
 }
 
 impl<'a> Catalog<'a> {
     pub(crate) async fn read(store: &'a Store) -> Result<Self, Error> {
-        let (numbers, files, holds) = Default::default();
-        let mut catalog = Self { store, numbers, files, holds };
-        for name in store.names().await? {
+        let (numbers, files, holds, claims) = Default::default();
+        let mut catalog = Self { store, numbers, files, holds, claims };
+        for Listed { name, written_s } in store.list().await? {
             if let Some(number) = number_of_data(&name) {
                 catalog.files.entry(number).or_default().push(name);
+            } else if let Some((number, ".claim")) = split_attempt(&name) {
+                catalog.claims.entry(number).or_default().push((written_s, name));
             } else if let Some((number, ".json")) = split_number(&name) {
                 catalog.numbers.insert(number);
             } else if let Some((number, ".hold")) = split_number(&name) {
@@ -135,6 +142,16 @@ impl<'a> Catalog<'a> {
 
     pub(crate) fn files(&self, number: u64) -> &[String] {
         self.files.get(&number).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn claims(&self, number: u64) -> &[(i64, String)] {
+        self.claims.get(&number).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether the manifest with the number of `backup` names its data.
+    pub(crate) async fn contains(&self, backup: &Manifest) -> Result<bool, Error> {
+        let stored = self.find(Moment::Number(backup.number)).await?;
+        Ok(stored.is_some_and(|stored| stored.file == backup.file))
     }
 
     pub(crate) fn is_held_at(&self, number: u64) -> bool {
@@ -254,11 +271,22 @@ pub(crate) fn new_data_name(number: u64, kind: Kind) -> String {
     format!("backup-{number:010}-{:08x}.{extension}", fastrand::u32(..))
 }
 
+pub(crate) fn claim_name(backup: &Manifest) -> String {
+    let stem = backup.file.split('.').next().unwrap_or_default();
+    format!("{stem}.claim")
+}
+
 fn number_of_data(name: &str) -> Option<u64> {
+    let (number, extension) = split_attempt(name)?;
+    matches!(extension, ".changes" | ".snapshot").then_some(number)
+}
+
+/// The number and the extension of a name that has a random part.
+fn split_attempt(name: &str) -> Option<(u64, &str)> {
     let (number, rest) = split_number(name)?;
     let (random, extension) = rest.strip_prefix('-')?.split_at_checked(8)?;
     let is_random = random.bytes().all(|digit| digit.is_ascii_hexdigit());
-    (is_random && matches!(extension, ".changes" | ".snapshot")).then_some(number)
+    is_random.then_some((number, extension))
 }
 
 fn split_number(name: &str) -> Option<(u64, &str)> {

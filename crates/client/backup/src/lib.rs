@@ -6,8 +6,8 @@
 //!                                          prune
 //! ```
 //!
-//! A [`Store`] is a directory or a prefix in S3. It holds numbered backups. Each consists of a
-//! [`Manifest`] and a bbolt file: either a snapshot, or the leases and the new records of etcd's
+//! A [`Store`] is a directory or a prefix in a bucket. It holds numbered backups. Each consists of
+//! a [`Manifest`] and a bbolt file: either a snapshot, or the leases and the new records of etcd's
 //! bucket `key`. A chain is a full backup with the incremental ones that follow it.
 //!
 //! The functions of this crate access files with blocking calls. If their future is dropped, they
@@ -31,25 +31,26 @@
 //! `manifest.rs`, then `save.rs` and `restore.rs`. Most tests are in
 //! `integration/tests/blackbox/backup.rs`, because they need members.
 
+mod bucket;
 mod catalog;
+mod commit;
 mod database;
 mod error;
 mod history;
 mod manifest;
 mod pending;
 mod restore;
-mod s3;
 mod save;
 mod source;
 mod store;
 mod verify;
 
+pub use bucket::BucketOptions;
 pub use catalog::{Moment, Pruned, Retention, list, prune};
 pub use error::Error;
 pub use manifest::{Kind, Manifest};
 pub use pending::PendingFile;
 pub use restore::{Restored, restore};
-pub use s3::S3Options;
 pub use save::{SaveOptions, Saved, save};
 pub use store::Store;
 pub use verify::{Verified, verify};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use client::{Client, Download};
 
-use crate::catalog::{Catalog, age, hold_name, manifest_name, new_data_name};
+use crate::catalog::{Catalog, age, new_data_name};
+use crate::commit::commit;
 use crate::database::{self, Input};
 use crate::error::Error;
 use crate::history::{self, Continuity};
@@ -35,6 +36,8 @@ pub struct Saved {
     /// Why it is unknown whether this backup continues the one before it. Retention then keeps all
     /// earlier backups.
     pub uncompared: Option<Error>,
+    /// Why files that no backup needs were not removed.
+    pub leftover: Option<Error>,
 }
 
 /// Makes one backup. It contains all writes that were acknowledged before the call. Calls
@@ -63,7 +66,7 @@ pub async fn save(
                     previous_sha256: Some(previous.sha256),
                     ..previous.chain
                 };
-                return commit(store, Saved { backup, uncompared: None }, data).await;
+                return commit(store, backup, data, None).await;
             }
             data.clear()?;
             kind = Kind::Compacted;
@@ -86,7 +89,7 @@ pub async fn save(
     }
     let backup = describe(catalog.next_number(), kind, source, contents, &data)?;
     let uncompared = uncompared.filter(|_| !options.allow_new_cluster);
-    commit(store, Saved { backup, uncompared }, data).await
+    commit(store, backup, data, uncompared).await
 }
 
 /// The backups of a cluster that has lost its data must not displace the good ones.
@@ -162,26 +165,4 @@ fn describe(
         origin: source.origin,
         sample,
     })
-}
-
-async fn commit(store: &Store, saved: Saved, data: PendingFile) -> Result<Saved, Error> {
-    let backup = &saved.backup;
-    store.put(backup, data).await?;
-    // Creating the manifest does not detect every concurrent backup: retention may have freed its
-    // name again, and some S3 servers ignore conditions.
-    let catalog = Catalog::read(store).await?;
-    if catalog.next_number() != backup.number {
-        store.delete(&backup.file).await?;
-        let place = store.describe("");
-        return Err(Error(format!("another process has changed {place} meanwhile; try again")));
-    }
-    if saved.uncompared.is_some() && !catalog.is_held_at(backup.number) {
-        store.create(&hold_name(backup.number), Vec::new()).await?;
-    }
-    store.create(&manifest_name(backup.number), backup.encode()).await?;
-    // Other attempts at this number cannot succeed any more.
-    for abandoned in catalog.files(backup.number).iter().filter(|name| **name != backup.file) {
-        store.delete(abandoned).await?;
-    }
-    Ok(saved)
 }

@@ -1,28 +1,28 @@
 //! The place where backups are kept: named files that appear completely or not at all.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
 
+use crate::bucket::{Bucket, BucketOptions, Listed};
 use crate::database::{self, Input};
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::pending::{PendingFile, sync_parent};
-use crate::s3::{Bucket, S3Options};
 
 /// A manifest contains one key, with up to four characters for each byte. This limit allows the
 /// largest requests that etcd recommends, 10 MiB.
 pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
 
-/// A directory, or a prefix in a bucket of S3.
+/// A directory, or a prefix in a bucket.
 pub struct Store(Place);
 
 enum Place {
     Directory(PathBuf),
-    S3(Box<Bucket>),
+    Bucket(Bucket),
 }
 
 impl Store {
@@ -31,27 +31,35 @@ impl Store {
         Self(Place::Directory(path))
     }
 
-    /// A store at `bucket` or `bucket/prefix`. The bucket must exist.
-    pub fn s3(location: &str, options: S3Options) -> Result<Self, Error> {
-        Ok(Self(Place::S3(Box::new(Bucket::new(location, options)?))))
+    /// A store at `bucket` or `bucket/prefix`. The bucket must exist. The scheme is `s3`, or `gs`
+    /// and `az` with the features `gcs` and `azure`.
+    pub fn in_bucket(scheme: &str, location: &str, options: &BucketOptions) -> Result<Self, Error> {
+        Ok(Self(Place::Bucket(Bucket::new(scheme, location, options)?)))
+    }
+
+    pub(crate) fn bucket(&self) -> Option<&Bucket> {
+        if let Place::Bucket(bucket) = &self.0 { Some(bucket) } else { None }
     }
 
     /// The quoted address of a file, for messages.
     pub(crate) fn describe(&self, name: &str) -> String {
         match &self.0 {
             Place::Directory(path) => format!("{:?}", path.join(name)),
-            Place::S3(bucket) => bucket.describe(name),
+            Place::Bucket(bucket) => bucket.describe(name),
         }
     }
 
-    pub(crate) async fn names(&self) -> Result<Vec<String>, Error> {
+    /// Lists the files. Those of a directory have no times.
+    pub(crate) async fn list(&self) -> Result<Vec<Listed>, Error> {
+        let listed = |entry: DirEntry| Listed {
+            name: entry.file_name().display().to_string(),
+            written_s: 0,
+        };
         match &self.0 {
             Place::Directory(path) => fs::read_dir(path)
-                .and_then(|entries| {
-                    entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into())).collect()
-                })
+                .and_then(|entries| entries.map(|entry| entry.map(listed)).collect())
                 .map_err(Error::file("list", path)),
-            Place::S3(bucket) => bucket.list().await,
+            Place::Bucket(bucket) => bucket.list().await,
         }
     }
 
@@ -65,11 +73,11 @@ impl Store {
                     .map_err(Error::file("read", &path))?;
                 Ok(bytes.into())
             }
-            Place::S3(bucket) => bucket.get(name).await,
+            Place::Bucket(bucket) => bucket.get(name).await,
         }
     }
 
-    /// Writes a manifest. Fails if it exists.
+    /// Writes a small file. Fails if it exists, except on a server without conditions.
     pub(crate) async fn create(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
         match &self.0 {
             Place::Directory(path) => {
@@ -77,7 +85,7 @@ impl Store {
                 file.append(&bytes)?;
                 file.publish(&path.join(name))
             }
-            Place::S3(bucket) => bucket.create(name, bytes.into()).await,
+            Place::Bucket(bucket) => bucket.create(name, bytes.into()).await,
         }
     }
 
@@ -96,7 +104,7 @@ impl Store {
     pub(crate) async fn put(&self, backup: &Manifest, data: PendingFile) -> Result<(), Error> {
         match &self.0 {
             Place::Directory(path) => data.publish(&path.join(&backup.file)),
-            Place::S3(bucket) => bucket.upload(&backup.file, &data, backup.bytes).await,
+            Place::Bucket(bucket) => bucket.upload(&backup.file, &data, backup.bytes).await,
         }
     }
 
@@ -106,7 +114,7 @@ impl Store {
         let copy;
         let path = match &self.0 {
             Place::Directory(path) => path.join(&backup.file),
-            Place::S3(bucket) => {
+            Place::Bucket(bucket) => {
                 copy = PendingFile::temporary()?;
                 bucket.download(&backup.file, &copy, backup.bytes).await?;
                 copy.path().to_owned()
@@ -131,7 +139,7 @@ impl Store {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
                 removed => removed.map_err(Error::file("remove", &path.join(name))),
             },
-            Place::S3(bucket) => bucket.delete(name).await,
+            Place::Bucket(bucket) => bucket.delete(name).await,
         }
     }
 }

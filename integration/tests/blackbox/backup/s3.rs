@@ -1,5 +1,8 @@
-//! Backups in S3. `s3.py` is the server.
+//! Backups in buckets. `s3.py` is the server, and SeaweedFS is one on demand.
 
+use std::time::{Duration, SystemTime};
+
+use integration::free_address;
 use tls::authority::{Authority, Subject};
 
 use super::*;
@@ -17,17 +20,76 @@ fn serve(site: &mut Site) -> Process {
     command.args(["-c", include_str!("s3.py")]);
     command.arg(site.cluster.path()).args([pair.certificate, pair.key]);
     let server = Process::spawn(&mut command, None);
-    let url = server.wait_for_line("https://", PATIENCE).expect("the server starts");
+    let [plain, secure] = ["http://", "https://"]
+        .map(|scheme| server.wait_for_line(scheme, PATIENCE).expect("the server starts"));
+    direct_services(site, &plain, &secure);
     site.variables.extend([
-        ("AWS_ENDPOINT_URL", url),
-        ("AWS_CA_BUNDLE", trusted),
+        ("AWS_CA_BUNDLE", trusted.clone()),
+        ("SSL_CERT_FILE", trusted),
+        ("AWS_SESSION_TOKEN", "token".into()),
+    ]);
+    server
+}
+
+/// Gives every service a URL on this machine, so that no default is used, and selects a bucket.
+fn direct_services(site: &mut Site, plain: &str, secure: &str) {
+    let host = plain.trim_start_matches("http://");
+    site.variables.extend([
+        ("AWS_ENDPOINT_URL", secure.into()),
+        ("AWS_ENDPOINT_URL_STS", secure.into()),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", plain.into()),
+        ("GOOGLE_BASE_URL", secure.into()),
+        ("GCE_METADATA_HOST", host.into()),
+        ("GCE_METADATA_IP", host.into()),
+        ("AZURE_STORAGE_ENDPOINT", secure.into()),
+        ("AZURE_AUTHORITY_HOST", secure.into()),
+        ("IDENTITY_ENDPOINT", format!("{plain}/managed-identity")),
+        ("HTTPS_PROXY", format!("http://user:word@{host}")),
+        ("NO_PROXY", "127.0.0.1".into()),
+        ("AZURE_STORAGE_ACCOUNT_NAME", "account".into()),
         ("AWS_REGION", "test-1".into()),
         ("AWS_ACCESS_KEY_ID", "id".into()),
         ("AWS_SECRET_ACCESS_KEY", "secret".into()),
-        ("AWS_SESSION_TOKEN", "token".into()),
     ]);
     site.target = format!("s3://{LOCATION}");
-    server
+}
+
+fn variable(site: &Site, name: &str) -> String {
+    site.variables.iter().rfind(|(other, _)| *other == name).expect("it is set").1.clone()
+}
+
+/// Makes the snapshot larger than one piece of an upload.
+fn enlarge(site: &Site) {
+    for _ in 0..9 {
+        site.ctl.run_with_input(&["put", "large"], &"x".repeat(1 << 20));
+    }
+}
+
+/// Saves a full and an incremental backup, and replaces both with a third one.
+fn save_and_prune(site: &Site) {
+    site.save("first");
+    site.run("del large; put k v");
+    site.save("changes");
+    site.verify("");
+    site.compact();
+    assert_eq!(site.backup("save --full --keep=1")[1]["deleted"], 2);
+    assert_eq!(site.numbers(), [3]);
+}
+
+/// Starts a `save`, and returns it when it is about to write its manifest.
+fn hold_save(site: &Site, server: &mut Process) -> Process {
+    order(server, "hold PUT .*json");
+    let save = Process::spawn(&mut site.command("save"), None);
+    server.wait_for_line("applying hold", PATIENCE).expect("the data is stored");
+    save
+}
+
+/// Makes all objects this many minutes old.
+fn age_objects(site: &Site, minutes: u64) {
+    for name in site.names(LOCATION) {
+        let file = fs::File::open(site.path(&format!("{LOCATION}/{name}"))).expect("opened");
+        file.set_modified(SystemTime::now() - Duration::from_secs(60 * minutes)).expect("set");
+    }
 }
 
 fn order(server: &mut Process, line: &str) {
@@ -36,25 +98,20 @@ fn order(server: &mut Process, line: &str) {
 }
 
 #[test]
-fn large_backups_are_saved_verified_and_pruned() {
+fn large_backups_are_saved_verified_and_pruned_with_object_lock() {
     let Some(mut site) = Site::start() else { return };
     let mut server = serve(&mut site);
-    for _ in 0..9 {
-        site.ctl.run_with_input(&["put", "large"], &"x".repeat(1 << 20));
-    }
-    order(&mut server, "fail POST .*uploadId");
-    site.refuses("save", "InternalError");
+    enlarge(&site);
+    order(&mut server, "mode locked");
+    order(&mut server, "AccessDenied partNumber=1");
+    site.refuses("save", "403 Forbidden: AccessDenied");
     server.wait_for_line("aborted", PATIENCE).expect("the upload is aborted");
 
     order(&mut server, "lose partNumber=2");
+    order(&mut server, "InternalError POST .*uploadId");
+    order(&mut server, "lose POST .*uploadId");
     order(&mut server, "lose PUT .*json");
-    site.save("first");
-    site.run("del large; put k v");
-    site.save("changes");
-    site.verify("");
-
-    site.compact();
-    assert_eq!(site.backup("save --full --keep=1")[1]["deleted"], 2);
+    save_and_prune(&site);
     assert_eq!(site.names(LOCATION).len(), 2);
     // A copy of the objects is a valid directory of backups.
     site.target = site.path(LOCATION);
@@ -65,11 +122,9 @@ fn large_backups_are_saved_verified_and_pruned() {
 fn of_two_concurrent_backups_only_one_is_stored() {
     let Some(mut site) = Site::start() else { return };
     let mut server = serve(&mut site);
-    order(&mut server, "hold PUT .*json");
-    let mut slow = Process::spawn(&mut site.command("save"), None);
-    server.wait_for_line("holding", PATIENCE).expect("the data is stored");
+    let mut slow = hold_save(&site, &mut server);
     // A process that is killed at this point leaves the same objects.
-    assert_eq!((site.names(LOCATION).len(), site.numbers().len()), (1, 0));
+    assert_eq!((site.names(LOCATION).len(), site.numbers().len()), (2, 0));
     site.run("put k v");
     let stored = site.save("first");
     order(&mut server, "release");
@@ -77,6 +132,174 @@ fn of_two_concurrent_backups_only_one_is_stored() {
     assert!(!slow.wait(PATIENCE).expect("it exits").success());
     assert_eq!(site.backup("list"), [stored]);
     assert_eq!(site.names(LOCATION).len(), 2);
+}
+
+#[test]
+fn concurrent_backups_do_not_need_conditions() {
+    let Some(mut site) = Site::start() else { return };
+    let mut server = serve(&mut site);
+    order(&mut server, "mode ignoring");
+    let mut slow = hold_save(&site, &mut server);
+    age_objects(&site, 1);
+    site.refuses("save", "another process is saving");
+    order(&mut server, "release");
+    assert!(slow.wait(PATIENCE).expect("it exits").success());
+    assert_eq!(site.names(LOCATION).len(), 2);
+    site.verify("");
+
+    // The objects of a killed process expire.
+    for extension in ["changes", "claim"] {
+        let name = format!("{LOCATION}/backup-0000000002-00000000.{extension}");
+        fs::write(site.path(&name), "").expect("written");
+    }
+    age_objects(&site, 21);
+    site.save("changes");
+    assert_eq!(site.names(LOCATION).len(), 4);
+}
+
+#[test]
+fn a_server_that_rejects_conditions_gets_backups_and_no_orphans() {
+    let Some(mut site) = Site::start() else { return };
+    let mut server = serve(&mut site);
+    order(&mut server, "mode rejecting");
+    order(&mut server, "AccessDenied PUT .*json");
+    site.refuses("save", "AccessDenied");
+    assert_eq!(site.names(LOCATION), [""; 0]);
+    site.save("first");
+    assert_eq!(site.names(LOCATION).len(), 2);
+
+    // A key that may not delete leaves its claim to retention.
+    order(&mut server, "AccessDenied DELETE");
+    site.save("changes");
+    assert_eq!(site.names(LOCATION).len(), 5);
+    site.backup("save --full --keep=1");
+    assert_eq!(site.names(LOCATION).len(), 2);
+}
+
+#[test]
+fn temporary_errors_are_repeated() {
+    let Some(mut site) = Site::start() else { return };
+    let mut server = serve(&mut site);
+    order(&mut server, "RequestTimeout PUT .*snapshot");
+    order(&mut server, "ConditionalRequestConflict PUT .*json");
+    for attempt in 1..=4 {
+        order(&mut server, &format!("SlowDown list-type|attempt {attempt}"));
+    }
+    site.save("first");
+    assert_eq!(site.names(LOCATION).len(), 2);
+}
+
+#[test]
+fn credentials_come_from_roles() {
+    let Some(mut site) = Site::start() else { return };
+    let mut server = serve(&mut site);
+    site.save("first");
+    let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+    site.variables.retain(|(name, _)| !keys.contains(name));
+    assert_eq!(site.numbers(), [1]);
+
+    // Only the last command reaches the instance's metadata service.
+    order(&mut server, "AccessDenied /latest/api/token");
+    let token = site.path("token");
+    fs::write(&token, "identity").expect("written");
+    let container = variable(&site, "AWS_EC2_METADATA_SERVICE_ENDPOINT") + "/container";
+    for role in [
+        [("AWS_WEB_IDENTITY_TOKEN_FILE", token.clone()), ("AWS_ROLE_ARN", "role".into())],
+        [
+            ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token),
+            ("AWS_CONTAINER_CREDENTIALS_FULL_URI", container),
+        ],
+    ] {
+        site.variables.extend(role);
+        site.save("changes");
+        site.variables.truncate(site.variables.len() - 2);
+    }
+    site.refuses("list", "needs AWS_ACCESS_KEY_ID");
+}
+
+#[test]
+fn requests_go_through_the_proxy_to_a_virtual_host() {
+    let Some(mut site) = Site::start() else { return };
+    let server = serve(&mut site);
+    // The host 127.0.0.1 begins with the name of this bucket.
+    fs::create_dir(site.path("127")).expect("created");
+    site.target = "s3://127/prefix".into();
+    site.backup("save --s3-virtual-host");
+    assert_eq!(site.names("127/prefix").len(), 2);
+    assert!(!server.lines().iter().any(|line| line.contains("tunnel")));
+
+    site.variables.push(("NO_PROXY", String::new()));
+    site.variables.push(("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true".into()));
+    site.save("changes");
+    server.wait_for_line("tunnel to 127.0.0.1", PATIENCE).expect("the proxy is used");
+    site.variables.push(("HTTPS_PROXY", variable(&site, "HTTPS_PROXY").replace("word", "wrong")));
+    site.refuses("list", "proxy authorization required");
+}
+
+#[test]
+fn the_stores_of_google_and_azure_get_backups() {
+    let Some(mut site) = Site::start() else { return };
+    let _server = serve(&mut site);
+    for scheme in ["gs", "az"] {
+        site.target = format!("{scheme}://bucket/{scheme}");
+        if site.attempt("list").is_err_and(|error| error.contains("with the Cargo feature")) {
+            println!("not tested: etcdctl is built without {scheme}://");
+            continue;
+        }
+        save_and_prune(&site);
+        assert_eq!(site.names(&format!("bucket/{scheme}")).len(), 2);
+    }
+}
+
+#[test]
+fn seaweedfs_gets_backups() {
+    let Some(weed) = std::env::var_os("ETCDD_SEAWEEDFS") else {
+        println!("not tested: ETCDD_SEAWEEDFS does not name the program weed");
+        return;
+    };
+    let Some(mut site) = Site::start() else { return };
+    let user = serde_json::json!({
+        "name": "test",
+        "credentials": [{"accessKey": "id", "secretKey": "secret"}],
+        "actions": ["Admin", "Read", "List", "Write"],
+    });
+    fs::write(site.path("users.json"), format!(r#"{{"identities": [{user}]}}"#)).expect("written");
+    let [mut command, mut shell] = [(); 2].map(|()| {
+        let mut command = site.program(weed.clone().into());
+        // The program writes its logs there.
+        command.env("TMPDIR", site.path(""));
+        command
+    });
+    command.args(["server", "-s3", "-dir=.", "-filer.localSocket=filer", "-s3.localSocket=s3"]);
+    let split =
+        |address: String| address.split_once(':').map(|(ip, port)| [ip, port].map(String::from));
+    let [ip, _] = split(free_address()).expect("it has a port");
+    command.args([format!("-ip={ip}"), format!("-ip.bind={ip}")]);
+    command.args(["-master.telemetry=false", "-s3.config=users.json", "-s3.port.iceberg=0"]);
+    command.args(["-master.volumeSizeLimitMB=64", "-volume.max=20", "-volume.minFreeSpace=0"]);
+    let [master, _, _, s3] = ["master", "volume", "filer", "s3"].map(|service| {
+        let [port, grpc] =
+            [(); 2].map(|()| split(free_address()).expect("it has a port")[1].clone());
+        command.args([format!("-{service}.port={port}"), format!("-{service}.port.grpc={grpc}")]);
+        (port, grpc)
+    });
+    let server = Process::spawn(&mut command, None);
+    server.wait_for_line("Start Seaweed S3 API Server", PATIENCE).expect("the server starts");
+    shell.arg("shell").arg(format!("-master={ip}:{}.{}", master.0, master.1));
+    let mut shell = Process::spawn(&mut shell, None);
+    shell.tell("s3.bucket.create -name bucket");
+    shell.wait_for_line("created bucket", PATIENCE).expect("the bucket is created");
+
+    let url = format!("http://{ip}:{}", s3.0);
+    direct_services(&mut site, &url, &url);
+    enlarge(&site);
+    save_and_prune(&site);
+    let mut saves = [(); 3].map(|()| Process::spawn(&mut site.command("save --full"), None));
+    let ends = saves.each_mut().map(|save| save.wait(PATIENCE).expect("it exits"));
+    assert_eq!(site.numbers().len(), 1 + ends.iter().filter(|end| end.success()).count());
+    site.verify("--number=4");
+    site.variables.push(("AWS_SECRET_ACCESS_KEY", "wrong".into()));
+    site.refuses("list", "SignatureDoesNotMatch");
 }
 
 #[test]
@@ -89,6 +312,8 @@ fn wrong_settings_are_reported() {
     for (name, value, expected) in [
         ("AWS_SECRET_ACCESS_KEY", "wrong", "SignatureDoesNotMatch"),
         ("AWS_SECRET_ACCESS_KEY", "", "needs AWS_SECRET_ACCESS_KEY"),
+        ("AWS_SESSION_TOKEN", "a\nb", "not printable"),
+        ("HTTPS_PROXY", "socks5://127.0.0.1:1", "HTTPS_PROXY must have the form"),
         ("AWS_ENDPOINT_URL", "/path", "must have the form"),
         ("AWS_ENDPOINT_URL", "", "needs --s3-endpoint"),
     ] {

@@ -1,0 +1,260 @@
+//! The objects below one prefix of a bucket. Large objects are transferred in pieces.
+//!
+//! The crate `object_store` speaks the protocols, finds credentials and repeats requests.
+//! `services.rs` configures it, and `transport.rs` sends its requests.
+
+mod services;
+mod transport;
+
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
+use http::StatusCode;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path;
+use object_store::{CredentialProvider, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
+
+pub use self::services::BucketOptions;
+use self::transport::Failure;
+use crate::error::Error;
+use crate::pending::PendingFile;
+
+/// The bytes in one request, and therefore in memory. S3 requires at least 5 MiB.
+const PIECE_BYTES: u64 = 8 << 20;
+/// S3's limit for one upload. Objects above 78 GiB need larger pieces.
+const PIECES_MAX: u64 = 10_000;
+/// Ends a listing that a faulty server continues for ever. A page has 1,000 names, so this allows
+/// a backup every minute for nine years.
+const PAGES_MAX: usize = 10_000;
+
+pub(crate) struct Bucket {
+    service: Service,
+    /// The target, with a slash at its end.
+    url: String,
+    prefix: Path,
+}
+
+/// An object in a listing.
+pub(crate) struct Listed {
+    pub(crate) name: String,
+    /// When it was written, in seconds by the server's clock.
+    pub(crate) written_s: i64,
+}
+
+/// The client of one bucket.
+struct Service {
+    objects: Arc<dyn ObjectStore>,
+    pages: Arc<dyn PaginatedListStore>,
+    /// Obtains credentials, unless the client has valid ones.
+    authenticate: Box<dyn Fn() -> BoxFuture<'static, object_store::Result<()>> + Send + Sync>,
+    /// The variables that a user without credentials most likely needs.
+    usual_credentials: &'static str,
+}
+
+impl Service {
+    fn new<C: 'static>(
+        credentials: Arc<dyn CredentialProvider<Credential = C>>,
+        client: impl ObjectStore + PaginatedListStore,
+        usual_credentials: &'static str,
+    ) -> Self {
+        let client = Arc::new(client);
+        let authenticate = Box::new(move || {
+            let credentials = credentials.clone();
+            async move { credentials.get_credential().map_ok(drop).await }.boxed()
+        });
+        Self { objects: client.clone(), pages: client, authenticate, usual_credentials }
+    }
+}
+
+impl Bucket {
+    pub(crate) fn new(
+        scheme: &str,
+        location: &str,
+        options: &BucketOptions,
+    ) -> Result<Self, Error> {
+        let location = location.trim_end_matches('/');
+        let invalid = || Error(format!("{location:?} does not have the form bucket/prefix"));
+        let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
+        // Servers disagree about the meaning of these segments.
+        if location.split('/').any(|segment| matches!(segment, "" | "." | ".."))
+            || !bucket.chars().all(|it| it.is_ascii_alphanumeric() || "-._:".contains(it))
+        {
+            return Err(invalid());
+        }
+        Ok(Self {
+            prefix: Path::parse(prefix).map_err(|_| invalid())?,
+            service: services::open(scheme, bucket, options)?,
+            url: format!("{scheme}://{location}/"),
+        })
+    }
+
+    pub(crate) fn describe(&self, name: &str) -> String {
+        format!("{:?}", format!("{}{name}", self.url))
+    }
+
+    /// Every command begins with a listing, so this function also reports missing credentials.
+    pub(crate) async fn list(&self) -> Result<Vec<Listed>, Error> {
+        (self.service.authenticate)().await.map_err(|error| {
+            let (url, usual) = (self.describe(""), self.service.usual_credentials);
+            Error(format!("{url} needs {usual}, or a role; found none ({})", reason(&error)))
+        })?;
+        let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
+        let (mut listed, mut page_token) = (Vec::new(), None);
+        for _ in 0..PAGES_MAX {
+            let delimiter = Some("/".into());
+            let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
+            let page = self.service.pages.list_paginated(prefix.as_deref(), options).await;
+            let page = page.map_err(self.failure("list", ""))?;
+            listed.extend(page.result.objects.iter().filter_map(|object| {
+                let name =
+                    object.location.as_ref().strip_prefix(prefix.as_deref().unwrap_or(""))?;
+                Some(Listed { name: name.to_owned(), written_s: object.last_modified.timestamp() })
+            }));
+            page_token = page.page_token.filter(|token| !token.is_empty());
+            if page_token.is_none() {
+                return Ok(listed);
+            }
+        }
+        Err(Error(format!("the server does not complete the listing of {}", self.describe(""))))
+    }
+
+    pub(crate) async fn get(&self, name: &str) -> Result<Bytes, Error> {
+        let path = self.path(name);
+        let read = self.service.objects.get(&path).and_then(|object| object.bytes());
+        read.await.map_err(self.failure("read", name))
+    }
+
+    /// Writes a small object. Fails if it exists and the server supports conditions.
+    pub(crate) async fn create(&self, name: &str, body: Bytes) -> Result<(), Error> {
+        let written = match self.put(name, body.clone(), PutMode::Create).await {
+            Err(error) if lacks_conditions(&error) => {
+                self.put(name, body, PutMode::Overwrite).await
+            }
+            // The object also exists if the answer to the first attempt was lost.
+            Err(error) if exists(&error) && self.get(name).await? == body => Ok(()),
+            written => written,
+        };
+        written.map_err(self.failure("create", name))
+    }
+
+    /// Whether the server refuses to create an object that exists. `name` must be an empty object.
+    pub(crate) async fn protects(&self, name: &str) -> Result<bool, Error> {
+        match self.put(name, Bytes::new(), PutMode::Create).await {
+            Err(error) if exists(&error) => Ok(true),
+            Err(error) if lacks_conditions(&error) => Ok(false),
+            written => written.map(|()| false).map_err(self.failure("create", name)),
+        }
+    }
+
+    pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
+        match self.service.objects.delete(&self.path(name)).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) if status(&error) == Some(StatusCode::NOT_FOUND) => Ok(()),
+            deleted => deleted.map_err(self.failure("remove", name)),
+        }
+    }
+
+    /// Appends an object to a file, up to the `length` that it should have.
+    pub(crate) async fn download(
+        &self,
+        name: &str,
+        file: &PendingFile,
+        length: u64,
+    ) -> Result<(), Error> {
+        let path = self.path(name);
+        for start in (0..length).step_by(PIECE_BYTES as usize) {
+            let piece = self.service.objects.get_range(&path, start..start + PIECE_BYTES).await;
+            let piece = piece.map_err(self.failure("read", name))?;
+            file.append(&piece)?;
+            if piece.len() as u64 != PIECE_BYTES {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn upload(
+        &self,
+        name: &str,
+        file: &PendingFile,
+        length: u64,
+    ) -> Result<(), Error> {
+        if length <= PIECE_BYTES {
+            let written = self.put(name, read(file, 0, length)?, PutMode::Overwrite).await;
+            return written.map_err(self.failure("write", name));
+        }
+        let upload = self.service.objects.put_multipart(&self.path(name)).await;
+        let mut upload = upload.map_err(self.failure("write", name))?;
+        let Err(error) = self.upload_pieces(name, &mut *upload, file, length).await else {
+            return Ok(());
+        };
+        Err(match upload.abort().await.map_err(self.failure("abort the upload of", name)) {
+            Ok(()) => error,
+            Err(also) => Error(format!("{error}; {also}")),
+        })
+    }
+
+    async fn upload_pieces(
+        &self,
+        name: &str,
+        upload: &mut dyn MultipartUpload,
+        file: &PendingFile,
+        length: u64,
+    ) -> Result<(), Error> {
+        let size = PIECE_BYTES.max(length.div_ceil(PIECES_MAX));
+        for start in (0..length).step_by(size as usize) {
+            let piece = read(file, start, size.min(length - start))?;
+            upload.put_part(piece.into()).await.map_err(self.failure("write", name))?;
+        }
+        let Err(error) = upload.complete().await else { return Ok(()) };
+        // The server has forgotten the upload if the answer to the first attempt was lost.
+        if status(&error) == Some(StatusCode::NOT_FOUND)
+            && self.service.objects.head(&self.path(name)).await.is_ok_and(|it| it.size == length)
+        {
+            return Ok(());
+        }
+        Err(self.failure("write", name)(error))
+    }
+
+    async fn put(&self, name: &str, body: Bytes, mode: PutMode) -> object_store::Result<()> {
+        self.service.objects.put_opts(&self.path(name), body.into(), mode.into()).await.map(drop)
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.prefix.clone().join(name)
+    }
+
+    fn failure(&self, verb: &str, name: &str) -> impl Fn(object_store::Error) -> Error {
+        let what = format!("could not {verb} {}", self.describe(name));
+        move |error| Error(format!("{what} ({})", reason(&error)))
+    }
+}
+
+fn read(file: &PendingFile, start: u64, length: u64) -> Result<Bytes, Error> {
+    let mut piece = vec![0; length as usize];
+    file.file().read_exact_at(&mut piece, start).map_err(Error::file("read", file.path()))?;
+    Ok(piece.into())
+}
+
+fn status(error: &object_store::Error) -> Option<StatusCode> {
+    Failure::within(error)?.status
+}
+
+fn reason(error: &object_store::Error) -> String {
+    Failure::within(error).map_or_else(|| tls::innermost(error), Failure::to_string)
+}
+
+/// Azure answers with 409, and some servers with 304.
+fn exists(error: &object_store::Error) -> bool {
+    use StatusCode as Is;
+    matches!(status(error), Some(Is::PRECONDITION_FAILED | Is::CONFLICT | Is::NOT_MODIFIED))
+}
+
+/// Some servers send the code `NotImplemented` with the status 400.
+fn lacks_conditions(error: &object_store::Error) -> bool {
+    status(error) == Some(StatusCode::NOT_IMPLEMENTED)
+        || Failure::within(error).is_some_and(|failure| failure.code == "NotImplemented")
+}

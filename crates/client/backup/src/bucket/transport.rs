@@ -1,0 +1,251 @@
+//! Sends the requests of `object_store` with the TLS of all other connections, and decides which
+//! failures it repeats.
+
+use std::error::Error as StdError;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+use std::{fmt, io, iter};
+
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use http::uri::Scheme;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::rt::TokioIo;
+use md5::{Digest, Md5};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::{ClientConfigKey, ClientOptions};
+use tls::{Connector, Stream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tower_service::Service;
+
+use crate::store::MANIFEST_BYTES_MAX;
+
+/// Allows for three lost packets.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of one attempt. It is enough for a piece at 70 kB/s.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The attempts to reach a server that has never been reached. A wrong address fails quickly.
+const FIRST_ATTEMPTS_MAX: usize = 3;
+/// The errors of S3 that are temporary although their status is not.
+const TEMPORARY_CODES: [&str; 3] =
+    ["ConditionalRequestConflict", "OperationAborted", "RequestTimeout"];
+
+/// Creates the HTTP clients for a bucket and for its credentials. They follow no redirects.
+#[derive(Clone, Debug)]
+pub(super) struct Transport {
+    pub(super) connector: Connector,
+    pub(super) proxies: Arc<Matcher>,
+    /// Whether uploads get the header `Content-MD5`. A bucket with Object Lock requires a checksum,
+    /// and servers that imitate S3 do not all accept the newer kinds.
+    pub(super) adds_checksums: bool,
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        // The timeout is shorter for a metadata service, because most machines have none.
+        let limit = options.get_config_value(&ClientConfigKey::ConnectTimeout);
+        let limit = limit.and_then(|text| go::parse_duration(&text).ok());
+        let connector =
+            self.connector.clone().with_connect_timeout(limit.unwrap_or(CONNECT_TIMEOUT));
+        let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
+        Ok(HttpClient::new(Sender {
+            transport: Self { connector, ..self.clone() },
+            allows_http: allows_http.is_some_and(|text| text == "true"),
+            has_connected: AtomicBool::new(false),
+            failed_connections: AtomicUsize::new(0),
+        }))
+    }
+}
+
+/// Why a request failed. It contains neither the URL nor the whole answer, because both can
+/// contain credentials.
+#[derive(Debug)]
+pub(super) struct Failure {
+    /// The status, if the server has answered.
+    pub(super) status: Option<StatusCode>,
+    /// The code in the server's error document, or an empty string.
+    pub(super) code: String,
+    why: String,
+}
+
+impl Failure {
+    pub(super) fn within<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Self> {
+        iter::successors(Some(error), |&error| error.source()).find_map(|it| it.downcast_ref())
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.why)
+    }
+}
+
+impl StdError for Failure {}
+
+/// `object_store` repeats a request after an error of this kind. All requests of this crate can be
+/// repeated.
+const TEMPORARY: HttpErrorKind = HttpErrorKind::Request;
+const FINAL: HttpErrorKind = HttpErrorKind::Unknown;
+
+fn failure(kind: HttpErrorKind, why: String) -> HttpError {
+    HttpError::new(kind, Failure { status: None, code: String::new(), why })
+}
+
+/// The HTTP client for one service.
+#[derive(Debug)]
+struct Sender {
+    transport: Transport,
+    allows_http: bool,
+    has_connected: AtomicBool,
+    failed_connections: AtomicUsize,
+}
+
+#[async_trait]
+impl HttpService for Sender {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let url = head.uri.clone();
+        let mut request = Request::from_parts(head, body.collect().await?.to_bytes());
+        if url.scheme() != Some(&Scheme::HTTPS) && !self.allows_http && !is_loopback(&url) {
+            return Err(failure(FINAL, format!("the URL of {} must use https", host(&url))));
+        }
+        self.complete(&mut request).map_err(|error| failure(FINAL, error.to_string()))?;
+        let answer = timeout(TIMEOUT, async {
+            let stream = self.open(&url).await.map_err(|error| self.unreachable(&error))?;
+            self.has_connected.store(true, Ordering::Relaxed);
+            exchange(stream, request).await.map_err(|it| failure(TEMPORARY, tls::innermost(&*it)))
+        });
+        let silence = |_| failure(TEMPORARY, format!("no answer within {TIMEOUT:?}"));
+        let answer = answer.await.map_err(silence)??;
+        check(&url, &answer)?;
+        Ok(answer.map(Into::into))
+    }
+}
+
+impl Sender {
+    /// Adds the headers that no signature needs to cover, and removes the host from the URL.
+    fn complete(&self, request: &mut Request<Bytes>) -> http::Result<()> {
+        let url = request.uri().clone();
+        *request.uri_mut() = url.path_and_query().map_or("/", |it| it.as_str()).parse()?;
+        let mut added = vec![
+            (header::HOST, url.authority().map_or("", |it| it.as_str()).to_owned()),
+            (header::USER_AGENT, "etcdctl".to_owned()),
+        ];
+        if matches!(*request.method(), Method::POST | Method::PUT) {
+            added.push((header::CONTENT_LENGTH, request.body().len().to_string()));
+        }
+        if self.transport.adds_checksums && request.method() == Method::PUT {
+            let checksum = BASE64_STANDARD.encode(Md5::digest(request.body()));
+            added.push((header::HeaderName::from_static("content-md5"), checksum));
+        }
+        for (name, value) in added {
+            request.headers_mut().entry(name).or_insert(HeaderValue::try_from(value)?);
+        }
+        Ok(())
+    }
+
+    async fn open(&self, url: &Uri) -> io::Result<TokioIo<Box<dyn Stream>>> {
+        let Transport { connector, proxies, .. } = &self.transport;
+        let Some(proxy) = proxies.intercept(url) else {
+            return connector.clone().call(url.clone()).await;
+        };
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), connector.clone());
+        if let Some(credentials) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(credentials.clone());
+        }
+        let stream = tunnel.call(url.clone()).await.map_err(|error| {
+            io::Error::other(format!("proxy {}: {}", proxy.uri(), tls::innermost(&error)))
+        })?;
+        Ok(TokioIo::new(Box::new(connector.over(stream.into_inner(), host(url)).await?)))
+    }
+
+    fn unreachable(&self, error: &io::Error) -> HttpError {
+        let attempts = self.failed_connections.fetch_add(1, Ordering::Relaxed) + 1;
+        let is_temporary =
+            self.has_connected.load(Ordering::Relaxed) || attempts < FIRST_ATTEMPTS_MAX;
+        failure(if is_temporary { TEMPORARY } else { FINAL }, tls::innermost(error))
+    }
+}
+
+async fn exchange(
+    stream: TokioIo<Box<dyn Stream>>,
+    request: Request<Bytes>,
+) -> Result<Response<Bytes>, Box<dyn StdError + Send + Sync>> {
+    let (mut sender, connection) = http1::handshake(stream).await?;
+    // Dropping the set closes the connection. Its errors also reach the sender.
+    let mut tasks = JoinSet::new();
+    tasks.spawn(connection);
+    let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
+    // No valid answer is longer than the longest manifest.
+    let body = Limited::new(body, MANIFEST_BYTES_MAX).collect().await?;
+    Ok(Response::from_parts(head, body.to_bytes()))
+}
+
+/// Converts the answers that report a failure.
+fn check(url: &Uri, answer: &Response<Bytes>) -> Result<(), HttpError> {
+    let status = answer.status();
+    let is_listing = url.query().is_some_and(|query| query.contains("list-type=2"));
+    if status.is_success() && !is_listing {
+        return Ok(());
+    }
+    let xml = String::from_utf8_lossy(answer.body());
+    if status.is_success() {
+        // `object_store` takes any document for a listing, and a missing token for its end. Backups
+        // would be overlooked.
+        let is_cut = element(&xml, "IsTruncated") == "true"
+            && element(&xml, "NextContinuationToken").is_empty();
+        if is_cut || !xml.contains("ListBucket") {
+            return Err(failure(FINAL, "the answer is not a complete listing".to_owned()));
+        }
+        return Ok(());
+    }
+    let [code, message] = ["Code", "Message"].map(|name| element(&xml, name));
+    let is_temporary = TEMPORARY_CODES.contains(&code)
+        || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS)
+        || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED);
+    let texts = [code, message].into_iter().filter(|text| !text.is_empty());
+    let why = texts.fold(status.to_string(), |why, text| format!("{why}: {}", text.escape_debug()));
+    let failure = Failure { status: Some(status), code: code.to_owned(), why };
+    Err(HttpError::new(if is_temporary { TEMPORARY } else { FINAL }, failure))
+}
+
+/// The text of the first element with this name, or an empty string.
+fn element<'a>(xml: &'a str, name: &str) -> &'a str {
+    let rest = xml.split_once(&format!("<{name}>")).map_or("", |(_, rest)| rest);
+    rest.split_once('<').map_or("", |(text, _)| text.trim())
+}
+
+/// The host of a URL, without the brackets of an IPv6 address.
+fn host(url: &Uri) -> &str {
+    url.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+fn is_loopback(url: &Uri) -> bool {
+    host(url).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    //! Answers that the server of the black-box tests does not send.
+
+    use super::*;
+
+    #[test]
+    fn only_a_complete_listing_is_accepted() {
+        let url = Uri::from_static("/bucket?list-type=2");
+        let accepts = |xml: &'static str| check(&url, &Response::new(xml.into())).is_ok();
+        assert!(accepts("<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"));
+        assert!(!accepts("<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"));
+        assert!(!accepts("<html><body>Sign in</body></html>"));
+    }
+}

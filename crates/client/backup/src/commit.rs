@@ -1,0 +1,113 @@
+//! Stores a backup so that only one of several concurrent attempts gets its number.
+//!
+//! A directory and most servers refuse to create a manifest that exists. Other servers replace it.
+//! So an attempt at a bucket first writes an empty object, its claim, and then lists the bucket. Of
+//! two attempts, at least one sees the other's claim or manifest. On a server without conditions,
+//! an attempt writes its manifest only after a listing that shows neither.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::catalog::{Catalog, claim_name, hold_name, manifest_name};
+use crate::error::Error;
+use crate::manifest::Manifest;
+use crate::pending::PendingFile;
+use crate::save::Saved;
+use crate::store::Store;
+
+/// A claim of this age belongs to a process that was killed. A running one has given up its
+/// requests by then.
+const CLAIM_AGE_MAX_S: i64 = 20 * 60;
+/// The earlier of two attempts waits this often for the later one, which needs three requests to
+/// withdraw.
+const POLLS_MAX: usize = 120;
+const POLL: Duration = Duration::from_millis(250);
+
+/// Stores a backup. [`Saved`] describes `uncompared`.
+pub(crate) async fn commit(
+    store: &Store,
+    backup: Manifest,
+    data: PendingFile,
+    uncompared: Option<Error>,
+) -> Result<Saved, Error> {
+    store.put(&backup, data).await?;
+    let publish = async {
+        let catalog = acquire(store, &backup).await?;
+        if uncompared.is_some() && !catalog.is_held_at(backup.number) {
+            store.create(&hold_name(backup.number), Vec::new()).await?;
+        }
+        store.create(&manifest_name(backup.number), backup.encode()).await?;
+        Ok::<_, Error>(catalog)
+    };
+    match publish.await {
+        Ok(catalog) => {
+            // A key that may only add objects can save backups too.
+            let leftover = remove_attempts(store, &catalog, &backup).await.err();
+            Ok(Saved { backup, uncompared, leftover })
+        }
+        Err(error) => Err(match withdraw(store, &backup).await {
+            Ok(()) => error,
+            Err(also) => Error(format!("{error}; {also}")),
+        }),
+    }
+}
+
+/// Waits until the backup's manifest cannot replace another one.
+async fn acquire<'a>(store: &'a Store, backup: &Manifest) -> Result<Catalog<'a>, Error> {
+    let (own, place) = (claim_name(backup), store.describe(""));
+    if let Some(bucket) = store.bucket() {
+        bucket.create(&own, bytes::Bytes::new()).await?;
+    }
+    let mut is_unprotected = false;
+    for _ in 0..POLLS_MAX {
+        let catalog = Catalog::read(store).await?;
+        // Even with conditions, the manifest's name can be free because retention has deleted it.
+        if catalog.next_number() != backup.number {
+            return Err(Error(format!("another process has changed {place} meanwhile; try again")));
+        }
+        let claims = catalog.claims(backup.number);
+        let now_s = claims.iter().map(|(written_s, _)| *written_s).max().unwrap_or_default();
+        let live = || claims.iter().filter(|(written_s, _)| now_s - written_s < CLAIM_AGE_MAX_S);
+        let Some(bucket) = store.bucket().filter(|_| live().any(|(_, name)| *name != own)) else {
+            return Ok(catalog);
+        };
+        if !is_unprotected {
+            if bucket.protects(&own).await? {
+                return Ok(catalog);
+            }
+            // The test has written the claim again, so its time has changed.
+            is_unprotected = true;
+        } else if live().min().is_some_and(|(_, name)| *name == own) {
+            sleep(POLL).await;
+        } else {
+            break;
+        }
+    }
+    Err(Error(format!(
+        "another process is saving to {place}; try again, after {} minutes if it was killed",
+        CLAIM_AGE_MAX_S / 60
+    )))
+}
+
+/// Removes the claims for a stored backup, and the data of other attempts, which cannot succeed.
+async fn remove_attempts(
+    store: &Store,
+    catalog: &Catalog<'_>,
+    backup: &Manifest,
+) -> Result<(), Error> {
+    let files = catalog.files(backup.number).iter().filter(|name| **name != backup.file);
+    for name in files.chain(catalog.claims(backup.number).iter().map(|(_, name)| name)) {
+        store.delete(name).await?;
+    }
+    Ok(())
+}
+
+/// Removes the files of an attempt that has failed.
+async fn withdraw(store: &Store, backup: &Manifest) -> Result<(), Error> {
+    // The manifest can exist although writing it has failed.
+    if !Catalog::read(store).await?.contains(backup).await? {
+        store.delete(&backup.file).await?;
+    }
+    store.delete(&claim_name(backup)).await
+}
