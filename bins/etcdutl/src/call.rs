@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use cmdline::failure::{Exit, Failure};
 use cmdline::flags::Parsed;
 use datadir::{Error, Progress, throttled};
+use serde_json::Value;
 
 /// How long to wait before trying again to lock a data directory that is in use. There is no event
 /// for the release of the lock.
@@ -72,7 +73,14 @@ pub(crate) fn progress() -> impl FnMut(Progress) {
 /// Prints a log line to standard error, in the form of etcd's `etcdutl`.
 #[track_caller]
 pub(crate) fn log(message: &str, fields: &[(&str, &str)]) {
-    let field = |(name, value): &(&str, &str)| format!("\"{name}\": {}", serde_json::json!(value));
+    let fields: Vec<_> = fields.iter().map(|(name, text)| (*name, Value::from(*text))).collect();
+    log_values(message, &fields);
+}
+
+/// The same with fields of any type.
+#[track_caller]
+pub(crate) fn log_values(message: &str, fields: &[(&str, Value)]) {
+    let field = |(name, value): &(&str, Value)| format!("\"{name}\": {value}");
     let fields = fields.iter().map(field).collect::<Vec<_>>().join(", ");
     let (now, caller) = (jiff::Timestamp::now(), std::panic::Location::caller());
     eprintln!("{now:.0}\tinfo\t{}:{}\t{message}\t{{{fields}}}", caller.file(), caller.line());

@@ -9,8 +9,9 @@ use cmdline::flags::{Flag, Kind, Parsed};
 use cmdline::table;
 use datadir::Parts;
 use datadir::etcd::{self, HashKv, Restore, Save, Saved, Status};
+use serde_json::json;
 
-use crate::call::{Format, given, log, progress, require, when_unused};
+use crate::call::{Format, given, log, log_values, progress, require, when_unused};
 
 /// The flags of `snapshot restore`, sorted by name.
 pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
@@ -151,10 +152,36 @@ pub(crate) fn restore(call: &Parsed) -> Result<(), Failure> {
         skips_hash_check: call.bool("skip-hash-check"),
         bump,
     };
-    let fields = [("path", &*path.to_string_lossy()), ("data-dir", &data_dir)];
-    log("restoring snapshot", &fields);
+    let wal_dir =
+        given(call, "wal-dir").map_or_else(|| format!("{data_dir}/member/wal"), str::to_owned);
+    let fields = [
+        ("path", json!(path.to_string_lossy())),
+        ("wal-dir", json!(wal_dir)),
+        ("data-dir", json!(data_dir)),
+        ("snap-dir", json!(format!("{data_dir}/member/snap"))),
+        ("initial-memory-map-size", json!(call.int("initial-memory-map-size"))),
+    ];
+    log_values("restoring snapshot", &fields);
     restore.run(&chosen, &mut progress())?;
-    log("restored snapshot", &fields);
+    log_members(&restore)?;
+    log_values("restored snapshot", &fields);
+    Ok(())
+}
+
+/// Logs the members of the new cluster. Scripts read the new ids from these lines.
+fn log_members(restore: &Restore) -> Result<(), Failure> {
+    let (identity, members) = restore.members()?;
+    for (id, member) in members.current {
+        let fields = [
+            ("cluster-id", json!(identity.cluster.to_string())),
+            // etcd writes these lines before it knows its own id.
+            ("local-member-id", json!("0")),
+            ("added-peer-id", json!(id.to_string())),
+            ("added-peer-peer-urls", json!(member.peer_urls)),
+            ("added-peer-is-learner", json!(member.is_learner)),
+        ];
+        log_values("added member", &fields);
+    }
     Ok(())
 }
 

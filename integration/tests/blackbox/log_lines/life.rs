@@ -119,6 +119,11 @@ impl Life {
         let printed = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{printed}");
         member.start();
+        let printed = self.named(printed.into_owned());
+        for message in ["restoring snapshot", "added member", "restored snapshot"] {
+            let line = printed.lines().filter_map(console_line).find(|line| line["msg"] == message);
+            self.awaited.push(line.unwrap_or_else(|| panic!("no {message:?} in {printed}")));
+        }
         self.expect(&[0], &["recovered/added member from store"]);
         self.expect(&[0], &["restored last compact revision", "restarting local member"]);
     }
@@ -294,4 +299,14 @@ impl Life {
     fn named(&self, text: String) -> String {
         self.names.iter().fold(text, |text, (known, name)| text.replace(known, name))
     }
+}
+
+/// Reads a line of `etcdutl`: time, level, caller, message and fields, separated by tabs.
+fn console_line(text: &str) -> Option<Line> {
+    let [_, level, _, message, fields] = text.split('\t').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let mut line: Line = serde_json::from_str(fields).ok()?;
+    line.extend([("level".to_owned(), level.into()), ("msg".to_owned(), message.into())]);
+    Some(line)
 }

@@ -65,7 +65,7 @@ impl Restore {
     /// The flags contradict each other, the file is damaged, a directory exists, or the disk fails.
     pub fn run(&self, chosen: &Chosen, tell: &mut dyn FnMut(Progress)) -> Result<(), Error> {
         check_keeps(chosen)?;
-        let (identity, members) = self.membership().map_err(Error::DataDir)?;
+        let (identity, members) = self.members()?;
         if Target::is_free(&self.data_dir) != Ok(true) {
             let path = &self.data_dir;
             return Err(Error::DataDir(format!(
@@ -85,6 +85,15 @@ impl Restore {
         let target = Target::begin(&self.data_dir, &[])?;
         target
             .undo_on_error(|| self.write(&database, (identity, &members), (chosen, &target), tell))
+    }
+
+    /// The ids of the new member and its cluster, and all members of that cluster.
+    ///
+    /// # Errors
+    ///
+    /// The flags contradict each other.
+    pub fn members(&self) -> Result<(Identity, Members), Error> {
+        self.membership().map_err(Error::DataDir)
     }
 
     fn write(
