@@ -213,6 +213,12 @@ impl Tools {
         self.existing("prometheus/bin")
     }
 
+    /// The folder with `kubeadm`, `kube-apiserver` and `kubectl`. `integration/setup kubernetes`
+    /// installs it.
+    pub fn kubernetes(&self) -> PathBuf {
+        self.existing("kubernetes/bin")
+    }
+
     /// The program that `go tool pprof` runs.
     pub fn pprof(&self) -> PathBuf {
         self.existing("bin/pprof")

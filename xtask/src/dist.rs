@@ -3,6 +3,7 @@
 //! one folder, whose name contains the version.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -138,6 +139,10 @@ fn archive(options: &Options) -> Result<PathBuf, String> {
     for (_, program) in PROGRAMS {
         copy(&programs.join(program), &folder)?;
     }
+    // Units and scripts that were written for etcd call this name. The link is relative, so it
+    // still works when both files are moved.
+    let link = folder.join("etcd");
+    symlink("etcdd", &link).map_err(|error| failed("making", &link, &error))?;
     for file in FILES {
         copy(&top().join(file), &folder)?;
     }

@@ -16,8 +16,12 @@ use serde_json::json;
 use crate::build::{finish, output, top};
 use crate::dist::{Options, PROGRAMS, architecture, committed, failed, platform, version};
 
-pub(crate) const DOES: &str =
-    "create the image etcdd:<version of etcd>-<release>, for `docker load`: options as for dist";
+pub(crate) const DOES: &str = "create the image etcdd:<version of etcd>-<release>, for `docker \
+    load`: [--repository=NAME] and the options of dist";
+
+/// The repository in the name that kubeadm uses, unless `--repository` sets another. It has a host,
+/// because a node that lacks the image would otherwise pull that name from a public registry.
+pub(crate) const REPOSITORY: &str = "localhost/etcdd";
 
 /// The empty directories of etcd's image, and their modes.
 const DIRECTORIES: [(&str, u32); 4] =
@@ -41,7 +45,9 @@ const WORKING_DIRECTORY: &str = "/var/lib/etcd/";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    match Options::read(arguments).and_then(|options| image(&options)) {
+    let made = split_repository(arguments)
+        .and_then(|(repository, others)| image(&Options::read(&others)?, repository));
+    match made {
         Ok(image) => {
             println!("{}", image.display());
             ExitCode::SUCCESS
@@ -53,8 +59,29 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
     }
 }
 
+/// The value of `--repository`, and the other arguments.
+fn split_repository(arguments: &[String]) -> Result<(&str, Vec<String>), String> {
+    let (mut repository, mut others) = (REPOSITORY, Vec::new());
+    for argument in arguments {
+        match argument.strip_prefix("--repository=") {
+            Some(value) => repository = value,
+            None => others.push(argument.clone()),
+        }
+    }
+    let is_name = |part: &str| {
+        let is_allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '.' | '_' | '-');
+        !part.is_empty() && part.chars().all(is_allowed)
+    };
+    // Only the host can have a port.
+    let mut parts = repository.split('/');
+    if parts.next().is_some_and(|host| host.splitn(2, ':').all(is_name)) && parts.all(is_name) {
+        return Ok((repository, others));
+    }
+    Err(format!("{repository:?} is not the name of a repository, such as {REPOSITORY}"))
+}
+
 /// Creates the image. Returns its file.
-pub(crate) fn image(options: &Options) -> Result<PathBuf, String> {
+pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, String> {
     let programs = options.programs()?;
     let work = options.output.join("image");
     if work.exists() {
@@ -83,7 +110,7 @@ pub(crate) fn image(options: &Options) -> Result<PathBuf, String> {
     let name = format!("{}.json", checksum(&described)?);
     let renamed = fs::rename(&described, work.join(&name));
     renamed.map_err(|error| failed("renaming", &described, &error))?;
-    let tags = [tag()?, format!("etcdd:v{}", version()?)];
+    let tags = tags(repository)?;
     let manifest = json!([{ "Config": name, "Layers": ["layer.tar"], "RepoTags": tags }]);
     write(&work.join("manifest.json"), &manifest.to_string())?;
     fs::remove_dir_all(&root).map_err(|error| failed("removing", &root, &error))?;
@@ -92,15 +119,26 @@ pub(crate) fn image(options: &Options) -> Result<PathBuf, String> {
     Ok(image)
 }
 
-/// The name of the image with its main tag, which is set in `Cargo.toml`. The image has a second
-/// tag with the version of etcdd.
+/// All names of the image. kubeadm can be given a repository and a tag, but always calls the image
+/// `etcd`.
+fn tags(repository: &str) -> Result<[String; 3], String> {
+    let for_kubeadm = format!("{repository}/etcd:{}", release()?);
+    Ok([tag()?, format!("etcdd:v{}", version()?), for_kubeadm])
+}
+
+/// The name of the image with its main tag.
 pub(crate) fn tag() -> Result<String, String> {
+    Ok(format!("etcdd:{}", release()?))
+}
+
+/// The main tag, which is set in `Cargo.toml`.
+fn release() -> Result<String, String> {
     let metadata = MetadataCommand::new().current_dir(top()).no_deps().exec();
     let metadata = metadata.map_err(|error| error.to_string())?.workspace_metadata;
     let version = version()?;
     let tag = metadata["image-tags"][&version].as_str();
-    let tag = tag.ok_or_else(|| format!("Cargo.toml has no image tag for version {version}"))?;
-    Ok(format!("etcdd:{tag}"))
+    tag.map(str::to_owned)
+        .ok_or_else(|| format!("Cargo.toml has no image tag for version {version}"))
 }
 
 /// Creates the files of the image.
@@ -201,8 +239,27 @@ mod tests {
 
     use cargo_metadata::MetadataCommand;
 
-    use super::tag;
+    use super::{release, split_repository, tag, tags};
     use crate::build::top;
+
+    #[test]
+    fn the_image_has_the_name_that_kubeadm_uses() {
+        let release = release().expect("Cargo.toml has a tag for this version");
+        let name = |arguments: &[&str]| {
+            let arguments: Vec<String> = arguments.iter().map(|&word| word.to_owned()).collect();
+            let (repository, others) = split_repository(&arguments)?;
+            assert_eq!(others, ["--output=here"]);
+            tags(repository).map(|[_, _, for_kubeadm]| for_kubeadm)
+        };
+        assert_eq!(name(&["--output=here"]), Ok(format!("localhost/etcdd/etcd:{release}")));
+        let chosen = name(&["--repository=images.example:5000/k8s", "--output=here"]);
+        assert_eq!(chosen, Ok(format!("images.example:5000/k8s/etcd:{release}")));
+        for wrong in ["", "images.example/", "https://images.example", "a/B", "a/etcd:1"] {
+            name(&[&format!("--repository={wrong}")]).expect_err(wrong);
+        }
+        let page = fs::read_to_string(top().join("docs/kubernetes.md"));
+        assert!(page.expect("the page can be read").contains(&format!("imageTag: {release}\n")));
+    }
 
     /// No two releases have the same tag. The number after etcd's version increases with each
     /// release.

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::build::{finish, output, target, top};
 use crate::dist::Options;
-use crate::image::{image, tag};
+use crate::image::{REPOSITORY, image, tag};
 
 pub(crate) const DOES: &str =
     "test members in containers, with all parts; --quick: only default parts; NAME …: these tests";
@@ -55,7 +55,7 @@ fn suite(tests: &[&str]) -> Result<(), String> {
     let target = target()?;
     let folder = target.join("integration");
     fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let image = image(&Options::of_built(target.join("debug"), folder.clone()))?;
+    let image = image(&Options::of_built(target.join("debug"), folder.clone()), REPOSITORY)?;
     let engine = Engine::find(&folder)?;
     finish(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
     let mut suite = engine.configure(Command::new(env!("CARGO")));

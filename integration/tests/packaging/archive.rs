@@ -11,7 +11,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 36] = [
+const CONTENTS: [&str; 39] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -33,16 +33,19 @@ const CONTENTS: [&str; 36] = [
     "docs/backup.md",
     "docs/clustering.md",
     "docs/compatibility.md",
+    "docs/data-directory.md",
     "docs/decisions.md",
     "docs/diagnostics.md",
     "docs/embedding.md",
     "docs/inspecting.md",
     "docs/install.md",
+    "docs/kubernetes.md",
     "docs/operations.md",
     "docs/performance.md",
     "docs/storage-and-transport.md",
     "docs/testing.md",
     "docs/tls.md",
+    "etcd",
     "etcdctl",
     "etcdd",
     "etcdd.conf",
@@ -161,6 +164,10 @@ fn three_services_from_the_archive_lose_one_and_get_it_back() {
         let script = programs.join(format!("completions/{program}.bash"));
         run(Command::new("bash").arg("-n").arg(script));
     }
+    // Guides for etcd install its programs like this, and their units call `etcd`.
+    run(Command::new("sh").args(["-c", "mkdir ../bin && mv etcd* ../bin"]).current_dir(&programs));
+    let version = run(Command::new(folder.path().join("bin/etcd")).arg("--version"));
+    assert!(version.contains("Git SHA: etcdd-"), "{version}");
 }
 
 /// The same with TLS, as in production: each member has a certificate, and clients without one are

@@ -1,0 +1,25 @@
+//! The steps of `docs/kubernetes.md`, with the real `kubeadm` and `kube-apiserver` on three nodes.
+//!
+//! Each node has its own network and mount namespaces, and reaches only the other nodes. The test
+//! takes the place of the kubelet: it runs the commands of kubeadm's manifests. It needs root, and
+//! the programs of `integration/setup kubernetes`.
+
+mod kubelet;
+mod node;
+mod steps;
+
+use steps::ControlPlane;
+
+#[test]
+fn a_stacked_control_plane_goes_through_its_whole_life() {
+    let mut plane = ControlPlane::init();
+    plane.join(1);
+    plane.join(2);
+    plane.write_and_watch();
+    plane.lose_a_member();
+    plane.upgrade();
+    plane.restore_a_backup();
+    plane.return_to_etcd();
+    plane.move_from_etcd();
+    plane.reset(2);
+}

@@ -1,0 +1,354 @@
+//! What an administrator does with a control plane, and what must hold afterwards.
+
+use std::fs;
+
+use integration::{Server, eventually};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::kubelet::{API_SERVER, ETCD, Kubelet, REPOSITORY, manifest};
+use crate::node::{Network, Node, STEP_TIMEOUT, finish};
+
+const NODES: usize = 3;
+
+/// The tags of two releases of the image, and an image of etcd itself.
+const TAG: &str = "3.7.1-1";
+const NEXT_TAG: &str = "3.7.1-2";
+const ETCD_IMAGE: &str = "localhost/genuine/etcd:3.6.5-0";
+
+const CONFIG: &str = "/etc/kubeadm.yaml";
+const API_VERSION: &str = "kubeadm.k8s.io/v1beta4";
+
+/// The files below `/etc/kubernetes` that an administrator copies to a further node.
+const SHARED_FILES: [&str; 9] = [
+    "pki/ca.crt",
+    "pki/ca.key",
+    "pki/etcd/ca.crt",
+    "pki/etcd/ca.key",
+    "pki/front-proxy-ca.crt",
+    "pki/front-proxy-ca.key",
+    "pki/sa.key",
+    "pki/sa.pub",
+    "super-admin.conf",
+];
+
+pub(crate) struct ControlPlane {
+    kubelets: Vec<Kubelet>,
+    /// The names of the config maps that the cluster must have.
+    written: Vec<&'static str>,
+    _network: Network,
+    _folder: TempDir,
+}
+
+impl ControlPlane {
+    /// Creates the nodes, and runs the phases of `kubeadm init` that need no kubelet.
+    pub(crate) fn init() -> Self {
+        let folder = TempDir::with_prefix("etcdd-kubernetes-").expect("a temporary folder");
+        let network = Network::new();
+        let nodes = (1..=NODES).map(|number| network.node(number, folder.path()));
+        let kubelets = nodes.map(Kubelet::new).collect();
+        let mut plane = Self { kubelets, written: Vec::new(), _network: network, _folder: folder };
+        plane.configure(TAG);
+        let first = &mut plane.kubelets[0];
+        let images = first.node.run(&format!("kubeadm config images list --config={CONFIG}"));
+        assert!(
+            images.lines().any(|image| image == format!("{REPOSITORY}/etcd:{TAG}")),
+            "{images}"
+        );
+        for phase in ["certs all", "kubeconfig all", "etcd local", "control-plane all"] {
+            first.node.run(&format!("kubeadm init phase {phase} --config={CONFIG}"));
+        }
+        for component in [ETCD, API_SERVER] {
+            first.start(component);
+            first.wait_until_ready(component);
+        }
+        // An API server is ready shortly before it has created this namespace.
+        let namespace = first.node.kubectl("get namespace default");
+        eventually(STEP_TIMEOUT, "the default namespace", || first.node.attempt(&namespace));
+        first.register(&first.node);
+        for phase in ["upload-config all", "bootstrap-token"] {
+            first.node.run(&format!("kubeadm init phase {phase} --config={CONFIG}"));
+        }
+        plane
+    }
+
+    /// Lets kubeadm add a node's member as a learner, and promote it.
+    pub(crate) fn join(&mut self, position: usize) {
+        let (first, node) = (self.node(0), self.node(position));
+        for file in SHARED_FILES.map(|file| format!("/etc/kubernetes/{file}")) {
+            node.write(&file, first.read(&file));
+        }
+        let config = json!({
+            "apiVersion": API_VERSION,
+            "kind": "JoinConfiguration",
+            "controlPlane": { "localAPIEndpoint": { "advertiseAddress": node.address } },
+            "discovery": { "file": { "kubeConfigPath": "/etc/kubernetes/super-admin.conf" } },
+            "nodeRegistration": registration(node),
+        });
+        node.write(CONFIG, config.to_string());
+        node.run(&format!("kubeadm join phase control-plane-prepare all --config={CONFIG}"));
+        let joining = node.spawn(["kubeadm", "join", "phase", "etcd-join", "--config", CONFIG]);
+        self.wait_for_image(position, TAG);
+        let kubelet = &mut self.kubelets[position];
+        kubelet.start(ETCD);
+        finish(joining).expect("kubeadm adds the member");
+        kubelet.wait_until_ready(ETCD);
+        kubelet.start(API_SERVER);
+        kubelet.wait_until_ready(API_SERVER);
+        self.kubelets[position].register(self.node(0));
+        assert_eq!(self.voters(), position + 1);
+    }
+
+    /// A watch at one API server sees what a client writes through another one.
+    pub(crate) fn write_and_watch(&mut self) {
+        self.write(0, "first");
+        let watch = self.node(2).kubectl("get configmaps --watch --output=name");
+        let watch = self.node(2).spawn(watch.split_whitespace());
+        watch.wait_for_line("configmap/first", STEP_TIMEOUT).expect("the watch begins");
+        self.write(1, "watched");
+        watch.wait_for_line("configmap/watched", STEP_TIMEOUT).expect("the change arrives");
+        self.check();
+    }
+
+    pub(crate) fn lose_a_member(&mut self) {
+        self.kubelets[0].stop(ETCD, Signal::KILL);
+        self.write(1, "without-a-member");
+        self.kubelets[0].start(ETCD);
+        self.kubelets[0].wait_until_ready(ETCD);
+        self.check();
+    }
+
+    /// Lets `kubeadm upgrade` replace the image on each node. It copies the running member's data
+    /// directory before.
+    pub(crate) fn upgrade(&mut self) {
+        const UPGRADE: &str =
+            "kubeadm upgrade node phase control-plane --kubeconfig=/etc/kubernetes/admin.conf";
+        self.upload(NEXT_TAG);
+        for position in 0..NODES {
+            let upgrading = self.node(position).spawn(UPGRADE.split(' '));
+            self.wait_for_image(position, NEXT_TAG);
+            let kubelet = &mut self.kubelets[position];
+            kubelet.stop(ETCD, Signal::TERM);
+            kubelet.start(ETCD);
+            kubelet.wait_until_ready(ETCD);
+            kubelet.report(ETCD);
+            finish(upgrading).expect("kubeadm upgrades the node");
+        }
+        self.write(2, "upgraded");
+        self.check();
+        // kubeadm does not return to a lower tag.
+        self.upload(TAG);
+        self.node(0).run(UPGRADE);
+        assert!(self.node(0).read(&manifest(ETCD)).contains(NEXT_TAG));
+
+        let node = self.node(0);
+        let copy = node.run("find /etc/kubernetes/tmp -path */kubeadm-backup-etcd-*/etcd -prune");
+        let copy = copy.lines().min().expect("kubeadm keeps its copy");
+        // A copy of a running member can be inconsistent, and is refused then.
+        match node.attempt(&etcdutl(&format!("snapshot save --data-dir={copy} /run/copy.db"))) {
+            Ok(_) => println!("{}", node.run(&etcdutl("snapshot status /run/copy.db"))),
+            Err(refusal) => assert!(refusal.contains(copy), "{refusal}"),
+        }
+    }
+
+    /// Objects that are written after the backup disappear, and the revision does not decrease.
+    pub(crate) fn restore_a_backup(&mut self) {
+        let first = self.node(0);
+        first.run(&etcdctl("backup save /var/lib/backups"));
+        self.write(0, "in-the-second-backup");
+        let first = self.node(0);
+        first.run(&etcdctl("backup save /var/lib/backups"));
+        first.run(&etcdctl("backup verify /var/lib/backups"));
+        first.run(&first.kubectl("create configmap too-late"));
+        let revision = self.revision();
+        first.run(&etcdctl("backup restore /var/lib/backups /run/backup.db"));
+        let file = fs::read(first.path("/run/backup.db")).expect("the file was written");
+        let url = |node: &Node| format!("https://{}:2380", node.address);
+        let listing = self.nodes().map(|node| format!("{}={}", node.name, url(node)));
+        let listing = listing.collect::<Vec<_>>().join(",");
+        self.stop_all();
+        for node in self.nodes() {
+            node.write("/run/backup.db", &file);
+            node.run("mv /var/lib/etcd /var/lib/etcd-damaged");
+            node.run(&etcdutl(&format!(
+                "snapshot restore /run/backup.db --data-dir=/var/lib/etcd --name={} \
+                 --initial-advertise-peer-urls={} --initial-cluster={listing} \
+                 --initial-cluster-token=restored --bump-revision=1000000000 --mark-compacted",
+                node.name,
+                url(node)
+            )));
+        }
+        self.start_all();
+        assert!(self.revision() > revision);
+        self.check();
+    }
+
+    /// etcd refuses the directory of etcdd, and serves all data after a conversion.
+    pub(crate) fn return_to_etcd(&mut self) {
+        self.stop_all();
+        self.replace_image(&format!("{REPOSITORY}/etcd:{NEXT_TAG}"), ETCD_IMAGE);
+        let first = &mut self.kubelets[0];
+        first.start(ETCD);
+        assert!(!first.pod(ETCD).wait(STEP_TIMEOUT).expect("etcd refuses to start").success());
+        first.stop(ETCD, Signal::KILL);
+        for node in self.nodes() {
+            node.run("mv /var/lib/etcd /var/lib/etcd-etcdd");
+            node.run(&etcdutl(
+                "convert --to=etcd --data-dir=/var/lib/etcd-etcdd --output-dir=/var/lib/etcd",
+            ));
+        }
+        self.start_all();
+        self.write(1, "in-etcd");
+        self.check();
+    }
+
+    pub(crate) fn move_from_etcd(&mut self) {
+        self.stop_all();
+        self.replace_image(ETCD_IMAGE, &format!("{REPOSITORY}/etcd:{NEXT_TAG}"));
+        self.start_all();
+        self.write(2, "moved");
+        self.check();
+        for node in self.nodes() {
+            let former = node.path("/var/lib/etcd/member/etcd-former");
+            assert!(former.exists());
+            node.run(&etcdutl("cleanup --data-dir=/var/lib/etcd"));
+            assert!(!former.exists());
+        }
+    }
+
+    /// Lets kubeadm remove a node's member.
+    pub(crate) fn reset(&mut self, position: usize) {
+        self.node(position).run("kubeadm reset phase remove-etcd-member");
+        assert_eq!(self.voters(), NODES - 1);
+        self.kubelets.remove(position);
+        self.write(0, "with-two-members");
+        self.check();
+    }
+
+    fn node(&self, position: usize) -> &Node {
+        &self.kubelets[position].node
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.kubelets.iter().map(|kubelet| &kubelet.node)
+    }
+
+    /// Writes the first node's configuration. It names the version of Kubernetes, because kubeadm
+    /// would otherwise ask a server for the newest one.
+    fn configure(&self, tag: &str) {
+        let node = self.node(0);
+        let init = json!({
+            "apiVersion": API_VERSION,
+            "kind": "InitConfiguration",
+            "localAPIEndpoint": { "advertiseAddress": node.address },
+            "nodeRegistration": registration(node),
+        });
+        let cluster = json!({
+            "apiVersion": API_VERSION,
+            "kind": "ClusterConfiguration",
+            "kubernetesVersion": node.run("kubeadm version --output=short"),
+            "controlPlaneEndpoint": format!("{}:6443", node.address),
+            "etcd": { "local": { "imageRepository": REPOSITORY, "imageTag": tag } },
+        });
+        node.write(CONFIG, format!("---\n{init}\n---\n{cluster}\n"));
+    }
+
+    /// Stores another tag in the cluster's configuration.
+    fn upload(&self, tag: &str) {
+        self.configure(tag);
+        self.node(0).run(&format!("kubeadm init phase upload-config kubeadm --config={CONFIG}"));
+    }
+
+    /// Waits until kubeadm has written the whole manifest of a member with this tag.
+    fn wait_for_image(&self, position: usize, tag: &str) {
+        let path = self.node(position).path(&manifest(ETCD));
+        eventually(STEP_TIMEOUT, "kubeadm's manifest", || match fs::read_to_string(&path) {
+            Ok(text) if text.contains(tag) && text.ends_with("status: {}\n") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    }
+
+    fn replace_image(&self, former: &str, image: &str) {
+        for node in self.nodes() {
+            let text = node.read(&manifest(ETCD));
+            assert!(text.contains(former), "{text}");
+            node.write(&manifest(ETCD), text.replace(former, image));
+        }
+    }
+
+    fn stop_all(&mut self) {
+        // An API server would wait for its clients for up to a minute.
+        for (component, signal) in [(API_SERVER, Signal::KILL), (ETCD, Signal::TERM)] {
+            self.kubelets.iter_mut().for_each(|kubelet| kubelet.stop(component, signal));
+        }
+    }
+
+    fn start_all(&mut self) {
+        for component in [ETCD, API_SERVER] {
+            self.kubelets.iter_mut().for_each(|kubelet| kubelet.start(component));
+            self.kubelets.iter_mut().for_each(|kubelet| kubelet.wait_until_ready(component));
+        }
+    }
+
+    /// Creates a config map through a node's API server. An attempt can time out during an
+    /// election, and still take effect.
+    fn write(&mut self, position: usize, name: &'static str) {
+        let node = self.node(position);
+        let create = node.kubectl(&format!("create configmap {name}"));
+        eventually(STEP_TIMEOUT, &create, || match node.attempt(&create) {
+            Err(error) if !error.contains("already exists") => Err(error),
+            _ => Ok(()),
+        });
+        self.written.push(name);
+        println!("{} has written {name}", self.node(position).name);
+    }
+
+    /// Checks that each API server lists exactly the config maps that were written.
+    fn check(&self) {
+        let mut written = self.written.clone();
+        written.sort_unstable();
+        for node in self.nodes() {
+            let list = node.kubectl("get configmaps --output=name");
+            let listed = eventually(STEP_TIMEOUT, &list, || node.attempt(&list));
+            let listed = listed.lines().filter_map(|line| line.strip_prefix("configmap/"));
+            assert_eq!(listed.collect::<Vec<_>>(), written, "{}", node.name);
+        }
+    }
+
+    fn voters(&self) -> usize {
+        let members = self.ask("member list")["members"].take();
+        let members = members.as_array().expect("etcdctl prints a list");
+        assert!(members.iter().all(|member| member["isLearner"] != true), "{members:?}");
+        members.len()
+    }
+
+    fn revision(&self) -> u64 {
+        self.ask("get absent")["header"]["revision"].as_u64().expect("a header has a revision")
+    }
+
+    fn ask(&self, arguments: &str) -> Value {
+        let command = etcdctl(&format!("--write-out=json {arguments}"));
+        let text = eventually(STEP_TIMEOUT, arguments, || self.node(0).attempt(&command));
+        serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
+    }
+}
+
+/// The socket does not exist, because no phase that the test runs needs a container runtime.
+fn registration(node: &Node) -> Value {
+    json!({ "name": node.name, "criSocket": "unix:///run/none" })
+}
+
+/// The command line of our `etcdctl` for a node's own member, with kubeadm's certificates.
+fn etcdctl(arguments: &str) -> String {
+    let (program, pki) = (Server::under_test().beside("etcdctl"), "/etc/kubernetes/pki/etcd");
+    format!(
+        "{} --endpoints=https://127.0.0.1:2379 --cacert={pki}/ca.crt \
+         --cert={pki}/healthcheck-client.crt --key={pki}/healthcheck-client.key {arguments}",
+        program.display()
+    )
+}
+
+fn etcdutl(arguments: &str) -> String {
+    format!("{} {arguments}", Server::under_test().beside("etcdutl").display())
+}
