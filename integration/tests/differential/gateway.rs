@@ -29,6 +29,9 @@ const OTHERS: [&str; 7] = [
     "/v3/watch",
 ];
 
+/// The levels of a nested transaction. JSON libraries often refuse a text that is as deep.
+const NESTING: usize = 45;
+
 /// Numbers from this one on are ids that the server has chosen.
 const CHOSEN_ID_MIN: u64 = 1 << 40;
 
@@ -75,6 +78,9 @@ fn gateways_have_the_same_answers() {
     let odd = paths.flat_map(|path| TEXTS.map(|text| (path, text)));
     let odd = odd.map(|(path, text)| Request { path, text, lines_max: usize::MAX });
     let lines = REQUESTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let nested = [r#"{"success":[{"request_txn":"#.repeat(NESTING), "}]}".repeat(NESTING)];
+    let nested = format!("/v3/kv/txn {}", nested.join("{}"));
+    let lines = [nested.as_str()].into_iter().chain(lines);
     let requests: Vec<_> = odd.chain(lines.map(Request::parse)).collect();
     let (ours, theirs) = thread::scope(|scope| {
         let ours = scope.spawn(|| answers(Server::under_test(), &requests));
@@ -120,7 +126,11 @@ fn answers(server: &Server, requests: &[Request<'_>]) -> Vec<String> {
 
 /// A line without white space, and without values that always differ.
 fn level(line: &str) -> String {
-    let Ok(mut value) = serde_json::from_str(line) else { return line.to_owned() };
+    let Ok(mut value) = serde_json::from_str(line) else {
+        // The answer to a nested transaction is too deep for the library.
+        let levels = line.matches("response_txn").count();
+        return if levels > 0 { format!("{levels} transactions") } else { line.to_owned() };
+    };
     level_value(&mut value);
     value.to_string()
 }

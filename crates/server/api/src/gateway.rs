@@ -9,9 +9,10 @@
 //! and that of the answer take room in the connection, too; see `room.rs`. Each message of a stream
 //! is a line, or a message of a websocket.
 
-mod fields;
+mod deadline;
 mod json;
 mod messages;
+mod request;
 mod websocket;
 
 use std::convert::Infallible;
@@ -26,11 +27,14 @@ use prost_reflect::MessageDescriptor;
 use proto::Method;
 use tonic::{Code, Status};
 
+use self::deadline::Deadline;
 use self::messages::{Messages, Objects, framed, too_long};
 use crate::caller::{Caller, Connection};
 use crate::clients::{Routes, on_suitable_thread};
 use crate::http::{failure, skip_body};
+use crate::redirect::redirect;
 use crate::room::{Kind, Room, Unsent};
+use crate::unary;
 
 /// The paths of the gateway begin with the first one. The second one is its name in an early
 /// release, and still works.
@@ -67,9 +71,7 @@ impl Routes {
         request: Request<Body>,
     ) -> Response {
         if request.uri().path() == TOP {
-            skip_body(request).await;
-            let below = [(header::LOCATION, HeaderValue::from_static(PREFIXES[0]))];
-            return (StatusCode::TEMPORARY_REDIRECT, below).into_response();
+            return redirect(request, PREFIXES[0]).await;
         }
         // The answer to a client that expects to act as the user in its certificate.
         if self.service.logins.by_certificate
@@ -97,11 +99,15 @@ impl Routes {
         connection: &Arc<Connection>,
         request: Request<Body>,
     ) -> Result<Response, Status> {
-        let method = match method_of(request.uri().path()) {
-            Ok(method) if request.method() == Verb::POST => method,
-            other => {
+        let read = method_of(request.uri().path()).and_then(|method| match *request.method() {
+            Verb::POST => Ok((method, Deadline::of(request.headers())?)),
+            _ => Err(Status::unimplemented("Method Not Allowed")),
+        });
+        let (method, deadline) = match read {
+            Ok(read) => read,
+            Err(status) => {
                 skip_body(request).await;
-                return other.and(Err(Status::unimplemented("Method Not Allowed")));
+                return Err(status);
             }
         };
         let described = json::described(method);
@@ -113,7 +119,8 @@ impl Routes {
             let text = text_of(body, bytes_max, &connection.room).await?;
             framed(&json::read(described.input(), &text)?).into()
         };
-        let answers = self.call(connection, method, &head.headers, body).await;
+        let answers = deadline.limit(self.call(connection, method, &head.headers, body)).await?;
+        let answers = Answers { deadline, ..answers };
         if described.is_server_streaming() { Ok(lines(answers).await) } else { one(answers).await }
     }
 
@@ -132,7 +139,8 @@ impl Routes {
         let answer = self.answer(method, &mut caller, Box::new(call)).await;
         let collected = Unsent::new(connection, Kind::Answer, answer.body().message_bytes());
         let (messages, kind) = (Messages::new(answer), json::described(method).output());
-        Answers { messages, collected, kind, connection: Arc::clone(connection) }
+        let (connection, deadline) = (Arc::clone(connection), Deadline::default());
+        Answers { messages, collected, kind, connection, deadline }
     }
 
     fn text_bytes_max(&self) -> usize {
@@ -148,8 +156,9 @@ fn method_of(path: &str) -> Result<Method, Status> {
 
 /// The gRPC metadata of a request, as far as this member uses it.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
-    const FORWARDED: [(&str, &str); 6] = [
+    const FORWARDED: [(&str, &str); 7] = [
         ("authorization", "authorization"),
+        ("grpc-metadata-authorization", "authorization"),
         ("grpc-metadata-client-api-version", "client-api-version"),
         ("grpc-metadata-hasleader", "hasleader"),
         ("grpc-metadata-token", "token"),
@@ -208,6 +217,7 @@ struct Answers {
     collected: Option<Unsent>,
     kind: MessageDescriptor,
     connection: Arc<Connection>,
+    deadline: Deadline,
 }
 
 /// An answer as JSON.
@@ -226,9 +236,16 @@ impl AsRef<[u8]> for Text {
 impl Answers {
     /// The next answer as JSON, or the error that ends the call; `None` after the last one.
     async fn next(&mut self) -> Option<Result<Text, Status>> {
-        let message = match self.messages.next().await? {
-            Ok(message) => message,
-            Err(status) => return Some(Err(status)),
+        let message = match self.deadline.limit(self.messages.next()).await {
+            Ok(Some(Ok(message))) => message,
+            Ok(Some(Err(status))) => return Some(Err(status)),
+            Ok(None) => return None,
+            Err(exceeded) => {
+                // This drops the call, so the error is the last answer.
+                self.messages = Messages::new(Response::new(unary::Body::default()));
+                self.deadline = Deadline::default();
+                return Some(Err(exceeded));
+            }
         };
         let (kind, bytes) = (self.kind.clone(), message.len());
         let count = || Unsent::new(&self.connection, Kind::Answer, bytes);

@@ -20,6 +20,7 @@ use crate::caller::Connection;
 use crate::clients::Routes;
 use crate::metrics_page::metrics;
 use crate::peer_pages::{downgrade_enabled, hash_kv, members};
+use crate::redirect::{cleaned, redirect};
 use crate::service::Service;
 use crate::{VERSION, debug, error, gate, gateway, words};
 
@@ -45,6 +46,8 @@ impl Routes {
             // Browsers send this request first, to learn the headers below. As in etcd, its path
             // does not matter.
             StatusCode::OK.into_response()
+        } else if let Some(path) = cleaned(request.uri().path()) {
+            redirect(request, &path).await
         } else if self.access.gateway == Gateway::Served && gateway::has(request.uri().path()) {
             self.gateway(connection, request).await
         } else {
@@ -127,6 +130,9 @@ async fn no_call(request: Request) -> Response {
 pub(crate) async fn not_found(request: Request) -> Response {
     if gate::is_grpc(request.headers()) {
         return gate::refusal(words::unknown(request.uri().path(), false));
+    }
+    if let Some(path) = cleaned(request.uri().path()) {
+        return redirect(request, &path).await;
     }
     skip_body(request).await;
     failure(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use identity::{AuthToken, Passwords};
 use proto::Method;
 use proto::etcdserverpb::RequestHeader;
-use state::auth;
+use state::{Published, Refusal, auth};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 use tracing::warn;
@@ -39,6 +39,14 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn caller(&self) -> auth::Caller<'_> {
         auth::Caller { user: self.user(), revision: self.revision }
+    }
+
+    /// Refuses a read if the user proved who it is at a revision that this state has not reached.
+    /// After a restore, the name in such a token can belong to another user. As in etcd, commands
+    /// have no such check.
+    pub(crate) fn check_read(&self, state: &Published) -> Result<(), Refusal> {
+        let is_ahead = self.revision > state.auth.revision();
+        if is_ahead { Err(auth::Refusal::OldRevision.into()) } else { Ok(()) }
     }
 
     /// The name of the user; empty if there is none.

@@ -35,9 +35,10 @@ impl Service {
         let identity = self.identify(caller).await?;
         let measured = self.read(move |state| {
             let UsageRequest { key, range_end, .. } = &request;
-            match state.auth.check(identity.caller(), Access::Read, key, range_end) {
+            let permitted = state.auth.check(identity.caller(), Access::Read, key, range_end);
+            match permitted.map_err(Into::into).and(identity.check_read(state)) {
                 Ok(()) => read::usage(state, &request),
-                Err(refusal) => Ok(Err(refusal.into())),
+                Err(refusal) => Ok(Err(refusal)),
             }
         });
         let mut response = measured.await?;

@@ -56,6 +56,7 @@ mod messages;
 mod metrics_page;
 mod monitor;
 mod peer_pages;
+mod redirect;
 mod repair;
 mod room;
 pub mod secrets;

@@ -1,11 +1,17 @@
 //! The page `/metrics`.
 
+use std::io::{self, Write};
+
 use axum::extract::State;
-use axum::http::{HeaderValue, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use metrics::{Page, add_process};
+use tokio::task::spawn_blocking;
 
 use crate::error;
+use crate::http::failure;
 use crate::service::Service;
 
 /// The content type of Prometheus' text format, as etcd sends it.
@@ -53,7 +59,7 @@ impl Drop for Scrape<'_> {
 }
 
 /// Answers with all figures of the member, the API and the process.
-pub(crate) async fn metrics(State(service): State<Service>) -> Response {
+pub(crate) async fn metrics(State(service): State<Service>, headers: HeaderMap) -> Response {
     service.monitor.scraping.add(1);
     let scrape = Scrape(&service);
     let mut page = Page::default();
@@ -69,7 +75,36 @@ pub(crate) async fn metrics(State(service): State<Service>) -> Response {
     add_allocations(&mut page);
     drop(scrape);
     service.monitor.scrapes.add(1);
-    ([(header::CONTENT_TYPE, FORMAT)], page.finish()).into_response()
+    let (format, text) = ([(header::CONTENT_TYPE, FORMAT)], page.finish());
+    if !prefers_gzip(&headers) {
+        return (format, text).into_response();
+    }
+    // This takes milliseconds, in which other requests on the connection's thread would wait.
+    match spawn_blocking(move || gzip(&text)).await.unwrap_or_else(|ended| Err(ended.into())) {
+        Ok(bytes) => (format, [(header::CONTENT_ENCODING, "gzip")], bytes).into_response(),
+        Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+    }
+}
+
+/// Whether `Accept-Encoding` gives gzip a higher weight than the plain text, as etcd decides it.
+fn prefers_gzip(headers: &HeaderMap) -> bool {
+    let weight = |names: &[&str]| {
+        let lists = headers.get_all(header::ACCEPT_ENCODING).iter();
+        let items = lists.filter_map(|list| list.to_str().ok()).flat_map(|list| list.split(','));
+        let weights = items.filter_map(|item| {
+            let (name, weight) = item.split_once(';').unwrap_or((item, "q=1"));
+            let weight = weight.trim().strip_prefix("q=")?.parse().ok();
+            weight.filter(|_| names.contains(&name.trim()))
+        });
+        weights.fold(0.0, f32::max)
+    };
+    weight(&["gzip"]) > weight(&["identity", "*"])
+}
+
+fn gzip(text: &str) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(text.as_bytes())?;
+    encoder.finish()
 }
 
 /// Adds the figures of the allocator, if the program has one that counts.

@@ -1,25 +1,20 @@
 //! Converts messages between JSON and protobuf, in the form of etcd's gateway.
 //!
-//! Requests are converted with the library's dynamic messages. An answer may have millions of keys,
-//! and a dynamic message needs some 600 bytes for each. So this module writes answers directly from
-//! their encoding.
+//! An answer may have millions of keys, and a dynamic message of the library needs some 600 bytes
+//! for each. So this module writes answers directly from their encoding.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor,
-    MethodDescriptor,
-};
+use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use proto::Method;
-use serde_json::{Deserializer, Value};
+use serde_json::Value;
 use tonic::Status;
 
-use super::fields;
+use super::request;
 
 /// Decoded for the first request, so that a member without such requests needs no memory for it.
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
@@ -45,12 +40,7 @@ pub(super) fn read(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Stat
     if text.trim_ascii().is_empty() {
         return Ok(Vec::new());
     }
-    let options = DeserializeOptions::new().deny_unknown_fields(false);
-    let malformed = |why: serde_json::Error| Status::invalid_argument(why.to_string());
-    let text = fields::checked(kind.clone(), text).map_err(malformed)?;
-    let mut json = Deserializer::from_slice(&text);
-    let message = DynamicMessage::deserialize_with_options(kind, &mut json, &options);
-    Ok(message.map_err(malformed)?.encode_to_vec())
+    request::encode(&kind, text).map_err(Status::invalid_argument)
 }
 
 /// Converts an answer to JSON.

@@ -187,6 +187,7 @@ async fn users_send_their_token() {
         ("authorization", token, 200),
         ("authorization", &format!("Bearer {token}"), 200),
         ("grpc-metadata-token", token, 200),
+        ("grpc-metadata-authorization", token, 200),
         ("authorization", "nonsense", 401),
         ("token", token, 400),
     ] {
@@ -201,4 +202,39 @@ async fn users_send_their_token() {
     let mut answer = Answer::to(&world.clients.on(connection), post("/v3/kv/put", put)).await;
     assert_eq!(answer.code, 400);
     assert!(answer.part().await.starts_with("CommonName of client sending a request"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_ends_at_its_timeout() {
+    let world = World::new().await;
+    let limited = async |path: &str, text: &'static str, timeout: &str| {
+        let mut request = post(path, text);
+        request.headers_mut().insert("grpc-timeout", timeout.parse().expect("it is a value"));
+        Answer::to(&world.clients, request).await
+    };
+    let exceeded = r#"{"code":4,"message":"context deadline exceeded"}"#;
+    for lease in [1, 2] {
+        send(&world, "/v3/lease/grant", &format!(r#"{{"ID":{lease},"TTL":1000}}"#)).await;
+    }
+    assert_eq!(limited("/v3/lock/lock", r#"{"name":"bA==","lease":1}"#, "1H").await.code, 200);
+    let mut waiting = limited("/v3/lock/lock", r#"{"name":"bA==","lease":2}"#, "50m").await;
+    assert_eq!((waiting.code, waiting.part().await.as_str()), (504, exceeded));
+
+    let mut watched = limited("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#, "200m").await;
+    let mut line = watched.part().await;
+    // On a slow machine, the timeout can expire before the watcher is created.
+    if line.contains("created") {
+        line = watched.part().await;
+    }
+    assert!(line.contains(exceeded), "{line}");
+    assert_eq!(watched.part().await, "");
+
+    for (timeout, code) in
+        [("-1S", 504), ("1", 400), ("S", 400), ("1s", 400), ("0S", 200), ("999999999999999H", 200)]
+    {
+        let answer = limited("/v3/kv/put", r#"{"key":"Yg=="}"#, timeout).await;
+        assert_eq!(answer.code, code, "{timeout}");
+    }
+    let (_, text) = send(&world, "/v3/kv/range", r#"{"key":"Yg=="}"#).await;
+    assert!(text.contains(r#""version":"2""#), "refused puts are not made: {text}");
 }

@@ -1,7 +1,10 @@
 //! HTTP pages.
 
+use std::io::read_to_string;
+
 use axum::body::Body;
 use axum::http::{Method, Request, StatusCode};
+use flate2::read::GzDecoder;
 use http_body_util::BodyExt;
 use proto::etcdserverpb::AlarmRequest;
 use proto::health::HealthCheckRequest;
@@ -121,4 +124,51 @@ async fn a_stream_of_health_ends_when_the_member_stops() {
     world.stopping.send_replace(true);
     let end = within("the end", answers.message()).await;
     assert_refused(end, Code::Unavailable, "etcdserver: server stopped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unclean_paths_are_redirected() {
+    let mut world = World::new().await;
+    for (method, path, location) in [
+        (Method::GET, "//health?serializable=true", "/health?serializable=true"),
+        (Method::GET, "/livez/../metrics", "/metrics"),
+        (Method::GET, "/../.././version/", "/version/"),
+        (Method::GET, "//", "/"),
+        (Method::GET, "//\\host", "/%5Chost"),
+        (Method::POST, "//v3/kv/range", "/v3/kv/range"),
+        (Method::POST, "/v3//kv/range", "/v3/kv/range"),
+        (Method::POST, "/v3?a", "/v3/?a"),
+    ] {
+        let link = format!("<a href=\"{location}\">Temporary Redirect</a>.\n\n");
+        let (head, body) = world.page(request(method.clone(), path)).await;
+        assert_eq!(head.status(), StatusCode::TEMPORARY_REDIRECT, "{path}");
+        assert_eq!(head.headers()["location"], location);
+        assert_eq!(body, if method == Method::GET { &link } else { "" });
+    }
+    let peer = world.peers.call(request(Method::GET, "//members")).await.expect("it is answered");
+    assert_eq!(peer.headers()["location"], "/members");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_are_compressed_if_the_client_prefers_that() {
+    let mut world = World::new().await;
+    for (accepted, is_compressed) in [
+        ("gzip", true),
+        ("br, gzip ; q=0.5, identity;q=0.1", true),
+        ("gzip;q=0", false),
+        ("identity, gzip", false),
+        ("*", false),
+        ("", false),
+    ] {
+        let mut scrape = request(Method::GET, "/metrics");
+        scrape.headers_mut().insert("accept-encoding", accepted.parse().expect("it is a value"));
+        let (head, body) = world.clients.call(scrape).await.expect("it is a page").into_parts();
+        let bytes = body.collect().await.expect("it ends").to_bytes();
+        assert_eq!(head.headers.contains_key("content-encoding"), is_compressed, "{accepted}");
+        let text = match is_compressed {
+            true => read_to_string(GzDecoder::new(&*bytes)),
+            false => read_to_string(&*bytes),
+        };
+        assert!(text.expect("it is text").contains("\netcd_server_has_leader "), "{accepted}");
+    }
 }

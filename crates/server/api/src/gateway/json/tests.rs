@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
-use prost_reflect::SerializeOptions;
+use prost::Message;
+use prost_reflect::{DynamicMessage, SerializeOptions};
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
     AlarmMember, AlarmResponse, HashResponse, LeaseTimeToLiveResponse, PutResponse, RangeResponse,
