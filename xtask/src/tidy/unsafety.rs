@@ -5,6 +5,7 @@ use super::{Complaint, source::Source, workspace::Workspace};
 /// The files that may contain `unsafe`, each with the reason.
 const UNSAFE: &[(&str, &str)] = &[
     ("crates/etcd/tls/src/x509/rsa.rs", "AWS-LC is called for RSA keys that `aws-lc-rs` rejects"),
+    ("crates/server/identity/src/pss.rs", "AWS-LC is called for salts that `aws-lc-rs` rejects"),
     ("crates/server/profile/benches/allocator.rs", "calls allocators"),
     ("crates/server/profile/src/cpu.rs", "sets a timer"),
     ("crates/server/profile/src/heap.rs", "implements an allocator"),

@@ -11,9 +11,11 @@ use aws_lc_rs::signature::{
 };
 use x509_cert::Certificate;
 use x509_cert::der::{Decode, Encode};
+use x509_cert::spki::SubjectPublicKeyInfoRef;
 
 use crate::Error;
 use crate::method::{Algorithm, Method, Scheme};
+use crate::pss::{self, Hash};
 
 /// A file that an option names.
 pub(crate) struct KeyFile<'a> {
@@ -30,6 +32,8 @@ pub(crate) enum Key {
     Pair {
         private: Option<Private>,
         public: ParsedPublicKey,
+        /// For methods with PSS: their hash, and the public key in PKCS #1.
+        pss: Option<(Hash, Vec<u8>)>,
     },
 }
 
@@ -61,12 +65,19 @@ impl Key {
         let public = public
             .map(|file| file.key("public", method.name, algorithm, Algorithm::public))
             .transpose()?;
-        match (private, public) {
-            (None, None) => Err(missing("a key in the file priv-key or pub-key")),
-            (None, Some(public)) => Ok(Self::Pair { private: None, public }),
-            (Some((_, own)), Some(public)) if !equal(&own, &public) => Err(Error::KeyMismatch),
-            (Some((private, public)), _) => Ok(Self::Pair { private: Some(private), public }),
-        }
+        let (private, public) = match (private, public) {
+            (None, None) => return Err(missing("a key in the file priv-key or pub-key")),
+            (None, Some(public)) => (None, public),
+            (Some((_, own)), Some(public)) if !equal(&own, &public) => {
+                return Err(Error::KeyMismatch);
+            }
+            (Some((private, public)), _) => (Some(private), public),
+        };
+        let pss = match algorithm {
+            Algorithm::Rsa { pss, .. } => pss.zip(pkcs1(&public)),
+            Algorithm::Ecdsa(_) | Algorithm::Ed25519 => None,
+        };
+        Ok(Self::Pair { private, public, pss })
     }
 
     pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
@@ -83,7 +94,12 @@ impl Key {
     pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Secret(key) => hmac::verify(key, message, signature).is_ok(),
-            Self::Pair { public, .. } => public.verify_sig(message, signature).is_ok(),
+            // The parsed key is faster, and accepts the salt with which members sign.
+            Self::Pair { public, pss, .. } => {
+                let any_salt =
+                    |(hash, key): &(Hash, Vec<u8>)| pss::verifies(key, *hash, message, signature);
+                public.verify_sig(message, signature).is_ok() || pss.as_ref().is_some_and(any_salt)
+            }
         }
     }
 }
@@ -191,4 +207,11 @@ fn equal(one: &ParsedPublicKey, other: &ParsedPublicKey) -> bool {
 /// The encoding that all public keys have in common.
 fn pkix(key: &ParsedPublicKey) -> Option<PublicKeyX509Der<'static>> {
     key.as_der().ok()
+}
+
+/// The encoding of an RSA key without the name of its algorithm.
+fn pkcs1(key: &ParsedPublicKey) -> Option<Vec<u8>> {
+    let pkix = pkix(key)?;
+    let info = SubjectPublicKeyInfoRef::from_der(pkix.as_ref()).ok()?;
+    Some(info.subject_public_key.raw_bytes().to_vec())
 }

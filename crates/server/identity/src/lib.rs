@@ -32,6 +32,7 @@ mod keys;
 mod method;
 mod options;
 mod passwords;
+mod pss;
 mod random;
 
 pub use self::error::Error;

@@ -133,3 +133,20 @@ fn unusable_keys_are_refused() {
         assert_eq!(error, Some(text.replace('@', &path(""))), "{options}");
     }
 }
+
+/// OpenSSL signed these tokens with `-sigopt rsa_pss_saltlen:max`, and that of PS384 with `0`.
+#[test]
+fn the_salt_of_pss_can_have_any_length() {
+    for line in include_str!("fixtures/salted-tokens").lines() {
+        let (method, token) = line.split_once(' ').expect("a line has a method and a token");
+        let signer = jwt(&format!("sign-method={method},priv-key=@rsa.pem"));
+        let other = signer.sign("root", 7, at(CREATED)).expect("there is a private key");
+        let (claims, _) = other.rsplit_once('.').expect("a token has a signature");
+        let (_, signature) = token.rsplit_once('.').expect("a token has a signature");
+        for key in ["priv-key=@rsa.pem", "pub-key=@rsa-certificate.pem"] {
+            let key = jwt(&format!("sign-method={method},{key}"));
+            assert_eq!(key.verify(token, at(CREATED)), Some(alice()), "{method}");
+            assert_eq!(key.verify(&format!("{claims}.{signature}"), at(CREATED)), None, "{method}");
+        }
+    }
+}

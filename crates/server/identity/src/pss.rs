@@ -1,0 +1,51 @@
+//! Verifies RSA-PSS signatures with a salt of any length, as `golang-jwt` does.
+//!
+//! `aws-lc-rs` accepts only a salt that is as long as the hash. Go and OpenSSL sign with the longest
+//! possible salt by default, so this module calls AWS-LC, the C library below `aws-lc-rs`.
+#![expect(unsafe_code, reason = "the library is written in C")]
+
+use aws_lc_rs::digest;
+use aws_lc_sys as aws_lc;
+
+/// The value with which the library finds the length of the salt in the signature.
+const ANY_SALT: i32 = -2;
+
+/// The hash of a signing method.
+#[derive(Clone, Copy)]
+pub(crate) enum Hash {
+    Sha256,
+    Sha384,
+    Sha512,
+}
+
+/// Whether the key, an `RSAPublicKey` of PKCS #1, has signed the message.
+pub(crate) fn verifies(key: &[u8], hash: Hash, message: &[u8], signature: &[u8]) -> bool {
+    let (algorithm, method): (_, unsafe extern "C" fn() -> *const aws_lc::EVP_MD) = match hash {
+        Hash::Sha256 => (&digest::SHA256, aws_lc::EVP_sha256),
+        Hash::Sha384 => (&digest::SHA384, aws_lc::EVP_sha384),
+        Hash::Sha512 => (&digest::SHA512, aws_lc::EVP_sha512),
+    };
+    let digest = digest::digest(algorithm, message);
+    let digest = digest.as_ref();
+    // SAFETY: each pointer is passed with the length of its slice, and the library only reads from
+    // them. `method` returns static data. The parsed key is not null when it is used, belongs to
+    // this function, and is freed once, after its last use.
+    unsafe {
+        let rsa = aws_lc::RSA_public_key_from_bytes(key.as_ptr(), key.len());
+        if rsa.is_null() {
+            return false;
+        }
+        let verified = aws_lc::RSA_verify_pss_mgf1(
+            rsa,
+            digest.as_ptr(),
+            digest.len(),
+            method(),
+            method(),
+            ANY_SALT,
+            signature.as_ptr(),
+            signature.len(),
+        );
+        aws_lc::RSA_free(rsa);
+        verified == 1
+    }
+}
