@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 use std::{env, fs};
 
-use simple_dns::rdata::RData;
+use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
 
 /// The variable with the address of a name server that replaces the system's settings.
@@ -18,6 +18,10 @@ const PORT: u16 = 53;
 
 /// The length of a message's header, in bytes.
 const HEADER_BYTES: usize = 12;
+
+/// The longest answer over UDP that a query offers to receive (EDNS0, RFC 6891). Go has the same
+/// value, because such a datagram fits into every IPv6 packet.
+const DATAGRAM_BYTES_MAX: u16 = 1_232;
 
 /// How many datagrams are read for one query. The port may get late answers to its former users.
 const DATAGRAMS_MAX: usize = 4;
@@ -96,11 +100,10 @@ impl Resolver {
 
     /// Asks one server after the other, until one knows whether the name has records.
     fn ask_any(&self, name: &Name<'_>) -> Result<Vec<Record>, String> {
-        // The limits are those of resolv.conf(5).
-        let timeout = Duration::from_secs(self.settings.timeout.clamp(1, 30).into());
         let mut failure = String::new();
+        // The limit is that of resolv.conf(5).
         for server in (0..self.settings.attempts.clamp(1, 5)).flat_map(|_| &self.servers) {
-            failure = match ask(*server, name, timeout) {
+            failure = match self.ask(*server, name) {
                 Ok(records) => return Ok(records),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     format!("{server}: i/o timeout")
@@ -110,27 +113,59 @@ impl Resolver {
         }
         Err(failure)
     }
-}
 
-fn ask(server: SocketAddr, name: &Name<'_>, timeout: Duration) -> io::Result<Vec<Record>> {
-    // The id must be unpredictable, so that answers are hard to forge. The hasher's keys are.
-    let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
-    query.set_flags(PacketFlag::RECURSION_DESIRED);
-    query.questions.push(Question::new(name.clone(), TYPE::SRV.into(), CLASS::IN.into(), false));
-    let bytes = query.build_bytes_vec().map_err(io::Error::other)?;
-    let mut answer = over_udp(server, &bytes, timeout)?;
-    if header_buffer::has_flags(&answer, PacketFlag::TRUNCATION).map_err(io::Error::other)? {
-        answer = over_tcp(server, &bytes, timeout)?;
+    fn ask(&self, server: SocketAddr, name: &Name<'_>) -> io::Result<Vec<Record>> {
+        // The id must be unpredictable, so that answers are hard to forge. The hasher's keys are.
+        let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
+        query.set_flags(PacketFlag::RECURSION_DESIRED);
+        query.questions.push(Question::new(
+            name.clone(),
+            TYPE::SRV.into(),
+            CLASS::IN.into(),
+            false,
+        ));
+        *query.opt_mut() =
+            Some(OPT { opt_codes: Vec::new(), udp_packet_size: DATAGRAM_BYTES_MAX, version: 0 });
+        let mut answer = self.exchange(server, &query)?;
+        // A server without EDNS0 rejects the query.
+        if matches!(header_buffer::rcode(&answer), Ok(RCODE::FormatError | RCODE::NotImplemented)) {
+            *query.opt_mut() = None;
+            answer = self.exchange(server, &query)?;
+        }
+        let answer =
+            Packet::parse(&answer).map_err(|_| io::Error::other("cannot unmarshal DNS message"))?;
+        let is_asked = |question: &Question<'_>| {
+            question.qname.to_string().eq_ignore_ascii_case(&name.to_string())
+        };
+        if !answer.has_flags(PacketFlag::RESPONSE) || !answer.questions.iter().any(is_asked) {
+            return Err(misbehaving());
+        }
+        // Only a server that has the zone or asks others can know that a name has no records.
+        let can_know = answer.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+            || answer.has_flags(PacketFlag::RECURSION_AVAILABLE);
+        match answer.rcode() {
+            RCODE::NoError if answer.answers.is_empty() && !can_know => {
+                Err(io::Error::other("lame referral"))
+            }
+            RCODE::NoError | RCODE::NameError => records(&answer),
+            _ => Err(misbehaving()),
+        }
     }
-    let answer =
-        Packet::parse(&answer).map_err(|_| io::Error::other("cannot unmarshal DNS message"))?;
-    let is_asked = |question: &Question<'_>| {
-        question.qname.to_string().eq_ignore_ascii_case(&name.to_string())
-    };
-    let is_valid = answer.has_flags(PacketFlag::RESPONSE)
-        && answer.questions.iter().any(is_asked)
-        && matches!(answer.rcode(), RCODE::NoError | RCODE::NameError);
-    if is_valid { records(&answer) } else { Err(misbehaving()) }
+
+    fn exchange(&self, server: SocketAddr, query: &Packet<'_>) -> io::Result<Vec<u8>> {
+        // The limit is that of resolv.conf(5).
+        let timeout = Duration::from_secs(self.settings.timeout.clamp(1, 30).into());
+        let query = query.build_bytes_vec().map_err(io::Error::other)?;
+        if !self.settings.use_vc {
+            let answer = over_udp(server, &query, timeout)?;
+            if !header_buffer::has_flags(&answer, PacketFlag::TRUNCATION)
+                .map_err(io::Error::other)?
+            {
+                return Ok(answer);
+            }
+        }
+        over_tcp(server, &query, timeout)
+    }
 }
 
 fn records(answer: &Packet<'_>) -> io::Result<Vec<Record>> {
@@ -186,15 +221,4 @@ fn misbehaving() -> io::Error {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::Resolver;
-
-    #[test]
-    fn short_names_are_looked_up_in_the_search_domains_first() {
-        let resolver = Resolver::parse(b"nameserver ::1\nnonsense\nsearch x y.\noptions ndots:2\n");
-        assert_eq!(resolver.servers[0].to_string(), "[::1]:53");
-        assert_eq!(resolver.candidates("a.b"), ["a.b.x", "a.b.y", "a.b"]);
-        assert_eq!(resolver.candidates("a.b.c"), ["a.b.c", "a.b.c.x", "a.b.c.y"]);
-        assert_eq!(resolver.candidates("a.b."), ["a.b"]);
-    }
-}
+mod tests;
