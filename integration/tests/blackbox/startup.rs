@@ -68,6 +68,9 @@ fn bad_flags() -> Vec<BadFlags> {
             1,
             "--advertise-client-urls is required when --listen-client-urls is set explicitly",
         ),
+        (&[CLIENT], 1, "advertise client URLs are not set"),
+        (&["--name=default", "--initial-cluster=b=http://127.0.0.1:1"], 1, "use default name"),
+        (&["--initial-cluster=b=http://127.0.0.1:1"], 1, "'data-dir' was empty; using default"),
         (&["--heartbeat-interval=0"], 1, "--heartbeat-interval must be >0 (set to 0ms)"),
         (&["--election-timeout=0"], 1, "--election-timeout must be >0 (set to 0ms)"),
         (

@@ -1,9 +1,10 @@
 //! Distributed tracing, with a collector that receives OpenTelemetry's protocol.
 
 use std::io::{Read, Write};
+use std::os::unix::net::UnixListener;
 use std::sync::mpsc::{Sender, channel};
 
-use integration::{Cluster, PATIENCE, Server, free_address};
+use integration::{Cluster, Consistency, PATIENCE, Server, eventually, free_address};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -63,7 +64,7 @@ fn spans_of(rate: u32, work: impl FnOnce(&Runtime, &str)) -> Vec<Span> {
     let incoming = runtime.block_on(async { TcpIncoming::bind(socket) }).expect("it is free");
     let service = TraceServiceServer::new(Collector(sender));
     runtime.spawn(tonic::transport::Server::builder().serve_with_incoming(service, incoming));
-    let mut cluster = traced_member(&address, rate);
+    let mut cluster = traced_member(&format!("dns:///{address}"), rate);
     work(&runtime, &cluster.members[0].client_url);
     cluster.terminate(0);
     spans.try_iter().collect()
@@ -149,4 +150,21 @@ fn a_member_works_and_stops_without_its_collector() {
         process.wait_for_line("failed to export traces", PATIENCE).expect("the loss is logged");
         assert!(cluster.terminate(0).success());
     }
+}
+
+#[test]
+fn the_collector_can_listen_on_a_unix_socket() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = folder.path().join("collector");
+    let listener = UnixListener::bind(&path).expect("the path is free");
+    listener.set_nonblocking(true).expect("it is a socket");
+    let cluster = traced_member(&format!("unix://{}", path.display()), 1_000_000);
+    let mut client = cluster.client();
+    eventually(PATIENCE, "the member to connect to the collector", || {
+        // Reads fill a batch, so that it is sent before its timer expires.
+        for _ in 0..100 {
+            client.get("key", Consistency::Serializable).expect("it is read");
+        }
+        listener.accept()
+    });
 }

@@ -1,5 +1,6 @@
 //! The configuration of a member.
 
+mod advice;
 mod cluster;
 mod compaction;
 mod diagnostics;

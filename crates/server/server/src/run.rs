@@ -16,7 +16,7 @@ use crate::config::{
     Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse,
 };
 use crate::log::{Log, last_word};
-use crate::{Assembly, BadConfig, Config, Error, LeaseCheckpoints, Member, notify};
+use crate::{Assembly, BadConfig, Config, Error, Member, notify};
 
 /// The exit code of Go's programs when a flag is invalid.
 const EXIT_SYNTAX: u8 = 2;
@@ -73,6 +73,11 @@ pub fn run_of(
         Err(Error::Config(error @ BadConfig::LogLevel(_))) => {
             eprintln!("panic: {error}");
             return ExitCode::from(EXIT_PANIC);
+        }
+        Err(Error::Config(error @ BadConfig::AdvertiseClientUrls)) => {
+            let text = error.to_string();
+            refuse(&text);
+            return give_up(LogLevel::Warn, "advertise client URLs are not set", ("error", &text));
         }
         Err(error) => return refuse(&error.to_string()),
     };
@@ -157,12 +162,7 @@ fn remark(settings: &Settings, config: &Config) {
             ),
         }
     }
-    if config.lease_checkpoints == LeaseCheckpoints::Noted {
-        warn!(
-            "Detected that checkpointing is enabled without persistence. Consider enabling \
-             feature gate LeaseCheckpointPersist"
-        );
-    }
+    settings.warn(config);
 }
 
 fn serve(settled: Settled, notify: Option<&str>) -> Result<(), Error> {

@@ -256,11 +256,9 @@ fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, String> {
             Some(number(flag, value)?).filter(|text| !is_validity_of_zero(flag, text))
         }
         (_, Yaml::Text(text)) if text.is_empty() && keeps_default => None,
-        // In a file, etcd ignores every value of this flag.
-        (Kind::OneOf(words), Yaml::Text(text))
-            if flag.name == "v2-deprecation" && !words.contains(&text.as_str()) =>
-        {
-            None
+        // In a file, etcd accepts every value of `v2-deprecation`, the only flag of this kind.
+        (Kind::SomeOf(words), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
+            words.first().map(|word| (*word).to_owned())
         }
         (_, Yaml::Text(text)) => Some(text.clone()),
         (_, other) => return Err(word(other).to_owned()),
@@ -312,7 +310,15 @@ fn go_type(flag: &Flag) -> &'static str {
         (Kind::Int, _) => "int",
         (Kind::Uint, _) => "uint",
         (Kind::Uint32, _) => "uint32",
-        (Kind::Gates | Kind::OneOf(_) | Kind::Origins | Kind::Text | Kind::Urls, _) => "string",
+        (
+            Kind::Gates
+            | Kind::OneOf(_)
+            | Kind::Origins
+            | Kind::SomeOf(_)
+            | Kind::Text
+            | Kind::Urls,
+            _,
+        ) => "string",
     }
 }
 

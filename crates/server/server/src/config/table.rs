@@ -730,7 +730,7 @@ pub(crate) static FLAGS: [Flag; 119] = [
     ),
     idle(
         "v2-deprecation",
-        Kind::OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]),
+        Kind::SomeOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]),
         "",
         Group::Clustering,
         "there is no v2 store",

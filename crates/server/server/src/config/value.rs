@@ -22,6 +22,8 @@ pub(crate) enum Kind {
     OneOf(&'static [&'static str]),
     /// URLs, separated by commas, or `*` for all.
     Origins,
+    /// Some of these words, separated by commas.
+    SomeOf(&'static [&'static str]),
     /// Anything.
     Text,
     /// 64 bits.
@@ -62,6 +64,10 @@ impl Kind {
             Self::OneOf(_) => Err("invalid value".to_owned()),
             Self::Origins if text != "*" => Self::Urls.parse(text),
             Self::Origins | Self::Text => Ok(Value::Text(text.to_owned())),
+            Self::SomeOf(words) => match text.split(',').find(|word| !words.contains(word)) {
+                Some(word) => Err(format!("invalid value {}", go::quote(word.as_bytes()))),
+                None => Ok(Value::Text(text.to_owned())),
+            },
             Self::Uint => go::parse_uint(text, Base::AsWritten).map(Value::Uint).map_err(of_flag),
             // etcd reads these flags itself, so the message is a different one.
             Self::Uint32 => go::parse_uint32(text, Base::AsWritten)

@@ -1,11 +1,13 @@
 //! Reads YAML, and therefore JSON, into a tree.
 //!
-//! `saphyr-parser` reads the syntax. This module decides what a plain word means. It follows the
+//! `syntax.rs` reads the syntax. This module decides what a plain word means. It follows the
 //! library that etcd uses, and thus YAML 1.1, in which `on` and `yes` are Boolean values.
+
+mod syntax;
 
 use std::collections::BTreeMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
+use self::syntax::{Event, Form};
 
 /// A value in a YAML document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,15 +35,9 @@ const MERGE: &str = "<<";
 
 /// Reads the first document of a file. An empty file contains `Null`.
 pub(super) fn parse(text: &str) -> Result<Yaml, String> {
-    let mut parser = Parser::new_from_str(text);
     let mut tree = Tree::default();
-    while let Some(event) = parser.next_event() {
-        let (event, span) = event
-            .map_err(|error| format!("yaml: line {}: {}", error.marker().line(), error.info()))?;
-        if event == Event::DocumentEnd {
-            break;
-        }
-        tree.take(event).map_err(|why| format!("yaml: line {}: {why}", span.start.line()))?;
+    for (event, anchor, line) in syntax::events(text)? {
+        tree.take(event, anchor).map_err(|why| format!("yaml: line {line}: {why}"))?;
     }
     Ok(tree.root.unwrap_or(Yaml::Null))
 }
@@ -50,37 +46,50 @@ pub(super) fn parse(text: &str) -> Result<Yaml, String> {
 #[derive(Default)]
 struct Tree {
     root: Option<Yaml>,
-    /// The lists and maps that have begun, each with the ID of its anchor.
-    open: Vec<(Open, usize)>,
-    /// The values that have an anchor, by its ID.
-    anchored: BTreeMap<usize, Yaml>,
+    /// The lists and maps that have begun, each with its anchor.
+    open: Vec<(Open, Option<String>)>,
+    /// The values that have an anchor, by its name.
+    anchored: BTreeMap<String, Yaml>,
     copies: usize,
 }
 
 enum Open {
     List(Vec<Yaml>),
     /// The entries, and the key whose value comes next.
-    Map(BTreeMap<String, Yaml>, Option<String>),
+    Map(BTreeMap<String, Yaml>, Option<Key>),
+}
+
+enum Key {
+    Merge,
+    Name(String),
 }
 
 impl Tree {
-    fn take(&mut self, event: Event<'_>) -> Result<(), String> {
+    fn take(&mut self, event: Event, anchor: Option<String>) -> Result<(), String> {
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                self.add(scalar(&text, style, tag.as_deref()), anchor)
-            }
-            Event::Alias(anchor) => {
-                let value = self.anchored.get(&anchor).cloned();
-                let value = value.ok_or("an anchored value contains itself")?;
+            Event::Scalar(text, Form::Text) => self.add(Yaml::Text(text), anchor),
+            Event::Scalar(text, Form::Plain) => match self.open.last_mut() {
+                Some((Open::Map(_, key @ None), _)) if text == MERGE => {
+                    *key = Some(Key::Merge);
+                    Ok(())
+                }
+                _ => self.add(plain(&text), anchor),
+            },
+            Event::Alias(name) => {
+                if self.open.iter().any(|(_, anchor)| anchor.as_ref() == Some(&name)) {
+                    return Err("an anchored value contains itself".to_owned());
+                }
+                let value = self.anchored.get(&name).cloned();
+                let value = value.ok_or_else(|| format!("unknown anchor '{name}' referenced"))?;
                 self.copies += size(&value);
                 if self.copies > COPIES_MAX {
                     return Err("document contains excessive aliasing".to_owned());
                 }
-                self.add(value, 0)
+                self.add(value, None)
             }
-            Event::SequenceStart(anchor, _) => self.begin(Open::List(Vec::new()), anchor),
-            Event::MappingStart(anchor, _) => self.begin(Open::Map(BTreeMap::new(), None), anchor),
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::List => self.begin(Open::List(Vec::new()), anchor),
+            Event::Map => self.begin(Open::Map(BTreeMap::new(), None), anchor),
+            Event::End => {
                 let (open, anchor) = self.open.pop().expect("each end has a beginning");
                 let value = match open {
                     Open::List(items) => Yaml::List(items),
@@ -88,11 +97,10 @@ impl Tree {
                 };
                 self.add(value, anchor)
             }
-            _ => Ok(()),
         }
     }
 
-    fn begin(&mut self, open: Open, anchor: usize) -> Result<(), String> {
+    fn begin(&mut self, open: Open, anchor: Option<String>) -> Result<(), String> {
         if self.open.len() == DEPTH_MAX {
             return Err(format!("exceeded max depth of {DEPTH_MAX}"));
         }
@@ -100,18 +108,16 @@ impl Tree {
         Ok(())
     }
 
-    /// Adds a complete value to the list or map that contains it. IDs of anchors begin with 1.
-    fn add(&mut self, value: Yaml, anchor: usize) -> Result<(), String> {
-        if anchor != 0 {
-            self.anchored.insert(anchor, value.clone());
-        }
+    /// Adds a complete value to the list or map that contains it.
+    fn add(&mut self, value: Yaml, anchor: Option<String>) -> Result<(), String> {
+        self.anchored.extend(anchor.map(|name| (name, value.clone())));
         match self.open.last_mut() {
             None => self.root = Some(value),
             Some((Open::List(items), _)) => items.push(value),
             Some((Open::Map(entries, key), _)) => match key.take() {
-                None => *key = Some(key_of(value)?),
-                Some(key) if key == MERGE => merge(entries, value)?,
-                Some(key) => drop(entries.insert(key, value)),
+                None => *key = Some(Key::Name(key_of(value)?)),
+                Some(Key::Merge) => merge(entries, value)?,
+                Some(Key::Name(name)) => drop(entries.insert(name, value)),
             },
         }
         Ok(())
@@ -126,16 +132,15 @@ fn key_of(value: Yaml) -> Result<String, String> {
     }
 }
 
-/// Adds the entries of one map or of several to another one, except those that it has.
+/// Adds the entries of one map or of several to another one. Among several, the first one counts.
+/// In etcd's library they replace entries that stand before them, although YAML says otherwise.
 fn merge(entries: &mut BTreeMap<String, Yaml>, value: Yaml) -> Result<(), String> {
     let maps = if let Yaml::List(maps) = value { maps } else { vec![value] };
-    for map in maps {
+    for map in maps.into_iter().rev() {
         let Yaml::Map(map) = map else {
             return Err("map merge requires map or sequence of maps as the value".to_owned());
         };
-        for (key, value) in map {
-            entries.entry(key).or_insert(value);
-        }
+        entries.extend(map);
     }
     Ok(())
 }
@@ -146,13 +151,6 @@ fn size(value: &Yaml) -> usize {
         Yaml::Map(entries) => entries.values().map(size).sum(),
         _ => 0,
     }
-}
-
-/// Text in quotes is text. The tag `!!str` makes a plain word text, and other tags make a quoted
-/// word what it looks like.
-fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Yaml {
-    let is_text = tag.map_or(style != ScalarStyle::Plain, |tag| tag.suffix == "str");
-    if is_text { Yaml::Text(text.to_owned()) } else { plain(text) }
 }
 
 fn plain(text: &str) -> Yaml {

@@ -43,7 +43,8 @@ impl Spans {
     /// Must be called on a runtime. Connects only when there are spans to send.
     pub(super) fn start(config: &TracingConfig) -> Result<Self, String> {
         let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic();
-        let exporter = exporter.with_endpoint(format!("http://{}", config.address)).build();
+        let scheme = if config.address.starts_with("unix://") { "" } else { "http://" };
+        let exporter = exporter.with_endpoint(format!("{scheme}{}", config.address)).build();
         let mut resource = Resource::builder().with_service_name(config.service_name.clone());
         if !config.instance_id.is_empty() {
             let id = KeyValue::new("service.instance.id", config.instance_id.clone());

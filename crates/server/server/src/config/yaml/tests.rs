@@ -64,12 +64,40 @@ fn json_is_yaml() {
 fn values_can_be_used_again() {
     let tls = map([("cert", text("c")), ("key", text("k"))]);
     let other = map([("cert", text("c")), ("key", text("other"))]);
-    let read = parse("a: &tls\n  cert: c\n  key: k\nb: *tls\nc:\n  key: other\n  <<: *tls\n");
+    let read = parse("a: &tls\n  cert: c\n  key: k\nb: *tls\nc:\n  <<: *tls\n  key: other\n");
     assert_eq!(read, Ok(map([("a", tls.clone()), ("b", tls), ("c", other)])));
     let error = parse("a: &a\n  b: *a\n").expect_err("it contains itself");
     assert!(error.contains("contains itself"), "{error}");
     let error = parse("a: 1\n<<: 2\n").expect_err("a number is no map");
     assert!(error.contains("map merge requires map"), "{error}");
+}
+
+/// The results are those of etcd 3.7.
+#[test]
+fn files_mean_what_they_mean_to_etcd() {
+    for (written, plain) in [
+        ("a:\tb\n", "a: b"),
+        ("a: \"1\"# hours\n", "a: '1'"),
+        ("a: [b]# list\n", "a: [b]"),
+        ("a: [\nb,\n\tc,#d\n]\n", "a: [b, c]"),
+        ("a:\n  b: {\nc: 1\n}\n", "a: {b: {c: 1}}"),
+        ("a: \"b\nc\"\n", "a: b c"),
+        ("a: |# block\n  b", "a: b"),
+        ("a: |\n  b\n  ", "a: \"b\\n\""),
+        ("a: 1\n<<: [{a: 2}, {a: 3, b: 3}]\n", "{a: 2, b: 3}"),
+        ("a: 1\n'<<': {a: 2}\n", "{'<<': {a: 2}, a: 1}"),
+    ] {
+        assert_eq!(parse(written), Ok(parse(plain).expect(plain)), "{written:?}");
+    }
+    let error = parse("a: 1\nb: @c\n").expect_err("the character is reserved");
+    assert_eq!(error, "yaml: line 2: found character that cannot start any token");
+}
+
+#[test]
+fn yaml_1_2_is_read_although_etcd_rejects_it() {
+    for written in ["a: [b]\n\t\n\t# c\n", "a:\n-\tb\n", "a: &c.d [b]\na: *c.d\n"] {
+        assert_eq!(parse(written), Ok(map([("a", Yaml::List(vec![text("b")]))])), "{written:?}");
+    }
 }
 
 #[test]
