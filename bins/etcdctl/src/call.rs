@@ -82,6 +82,14 @@ impl Call {
         self.wait(future)?.map_err(no_answer)
     }
 
+    /// Waits for the outcome of a request, for a command that has its own words for errors.
+    pub(crate) fn outcome<T>(
+        &self,
+        future: impl Future<Output = Result<T, Error>>,
+    ) -> Result<Result<T, Error>, Failure> {
+        Ok(self.wait(future)?.inspect_err(log_cause))
+    }
+
     /// The printer for answers.
     pub(crate) fn printer(&self) -> Result<Printer, Failure> {
         let settings = self.settings()?;
@@ -158,17 +166,26 @@ fn no_client(error: Error) -> Failure {
     }
 }
 
-/// The failure of a request. If the request timed out, its last error is logged, because the
-/// message of a timeout would hide causes such as a rejected certificate. The log line is that of
-/// etcd's client, without the time and the source line.
+/// The failure of a request.
 fn no_answer(error: Error) -> Failure {
-    let logged = match &error {
-        Error::Deadline { last: Some(last) } => Some(format!(
-            "{{\"level\":\"warn\",\"logger\":\"etcd-client\",\"msg\":\"retrying of unary invoker \
-             failed\",\"error\":{}}}",
-            quote(last.to_string().as_bytes())
-        )),
-        _ => None,
-    };
-    Failure { logged, ..Failure::from(error) }
+    Failure { logged: cause(&error), ..Failure::from(error) }
+}
+
+/// Logs the last error of a request that has timed out.
+pub(crate) fn log_cause(error: &Error) {
+    if let Some(line) = cause(error) {
+        eprintln!("{line}");
+    }
+}
+
+/// The last error of a request that has timed out, because the message of a timeout hides causes
+/// such as a rejected certificate. The log line is that of etcd's client, without the time and the
+/// source line.
+fn cause(error: &Error) -> Option<String> {
+    let Error::Deadline { last: Some(last) } = error else { return None };
+    Some(format!(
+        "{{\"level\":\"warn\",\"logger\":\"etcd-client\",\"msg\":\"retrying of unary invoker \
+         failed\",\"error\":{}}}",
+        quote(last.to_string().as_bytes())
+    ))
 }

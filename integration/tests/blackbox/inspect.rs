@@ -47,6 +47,18 @@ fn fails(ctl: &Etcdctl, arguments: &[&str], text: &str) {
     assert!(error.contains(text), "{arguments:?}: {error}");
 }
 
+/// With `--order`, etcd refuses to sort a stream.
+#[test]
+fn a_stream_is_sorted_by_a_field_without_an_order() {
+    for (_cluster, ctl) in [etcdd(), etcd(&[])].into_iter().flatten() {
+        ctl.run(&["put", "b", "1"]);
+        ctl.run(&["put", "a", "2"]);
+        let get = ["get", "", "--prefix", "--stream", "--sort-by=CREATE", "--order=ASCEND"];
+        assert_eq!(ctl.run(&get[..5]), "b\n1\na\n2\n");
+        fails(&ctl, &get, "does not support custom sort orders");
+    }
+}
+
 #[test]
 fn du_and_tree_are_equal_on_etcdd_and_etcd() {
     for (_cluster, ctl) in [etcdd(), etcd(&[])].into_iter().flatten() {

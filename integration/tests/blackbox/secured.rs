@@ -199,6 +199,15 @@ fn who_does_not_fit_is_refused_and_logged_with_the_reason() {
     fs::write(&list, certificates.authority.revoke(&[lost])).expect("the file can be written");
     let why = format!("transport: certificate serial {lost:04x} revoked");
     refuse(&certificates.of_client("lost"), &why);
+    if Server::under_test().is_etcdd() {
+        let (own, lost) = (own_etcdctl(&cluster), certificates.of_client("lost"));
+        for command in [&["put", "k", "v"][..], &["lease", "grant", "5"]] {
+            let told = attempt(&own, &lost, &[&["--command-timeout=2s"], command].concat());
+            let told = told.expect_err("the certificate is revoked");
+            let texts = ["context deadline exceeded", "error reading server preface"];
+            assert!(texts.iter().all(|text| told.contains(text)), "{told}");
+        }
+    }
     attempt(&ctl, &valid, &["get", "k"]).expect("this certificate is not revoked");
     println!(
         "rejected: no certificate, an unknown authority, an expired and a revoked certificate"
@@ -387,4 +396,19 @@ fn the_gateway_works_over_tls_with_every_protocol() {
     attempt(&ctl, &client, &["user", "add", "root:r"]).expect("the user is new");
     attempt(&ctl, &client, &["auth", "enable"]).expect("the user root exists");
     all_answer("CommonName of client sending a request against gateway");
+}
+
+#[test]
+fn top_names_etcdd_if_the_server_is_etcd_with_tls() {
+    if !Server::under_test().is_etcdd() {
+        println!("not tested: this test needs the etcdctl of etcdd");
+        return;
+    }
+    let certificates = Certificates::new();
+    let etcd = Server::at(Tools::installed().etcd_3_7());
+    let mut cluster = prepare_of(&etcd, &certificates, 1, &[]);
+    cluster.start_all();
+    let told = attempt(&own_etcdctl(&cluster), &certificates.of_client("client"), &["top"]);
+    let told = told.expect_err("etcd has no such call");
+    assert!(told.contains("status: 4") && told.contains("top needs etcdd"), "{told}");
 }

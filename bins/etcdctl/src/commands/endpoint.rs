@@ -6,7 +6,7 @@ use client::{Client, Consistency, Get, Reason};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::call::Call;
+use crate::call::{Call, log_cause};
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, Kind};
 use crate::print::{Answer, Health, alarm_word};
@@ -24,7 +24,7 @@ pub(crate) fn status(call: &Call) -> Result<(), Failure> {
     let mut statuses = Vec::new();
     let mut failed = false;
     for endpoint in endpoints(call)? {
-        match call.wait(call.client_at(&endpoint)?.status())? {
+        match call.outcome(call.client_at(&endpoint)?.status())? {
             Ok(status) => statuses.push((endpoint, status)),
             Err(error) => {
                 eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
@@ -40,7 +40,7 @@ pub(crate) fn hashkv(call: &Call) -> Result<(), Failure> {
     let mut hashes = Vec::new();
     let mut failure = None;
     for endpoint in endpoints(call)? {
-        match call.wait(call.client_at(&endpoint)?.hash_kv(call.flags.int("rev")))? {
+        match call.outcome(call.client_at(&endpoint)?.hash_kv(call.flags.int("rev")))? {
             Ok(hash) => hashes.push((endpoint, hash)),
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
@@ -60,7 +60,7 @@ pub(crate) fn health(call: &Call) -> Result<(), Failure> {
         let client = call.idle_client_at(&endpoint)?;
         examined.push(async move {
             let mut begun = Instant::now();
-            let error = match client.log_in().await {
+            let error = match client.log_in().await.inspect_err(log_cause) {
                 Ok(()) => {
                     // The time shows how fast the member answers, and not how fast it logs in.
                     begun = Instant::now();
@@ -82,7 +82,7 @@ pub(crate) fn health(call: &Call) -> Result<(), Failure> {
 /// A member is healthy if it answers a linearizable read and no alarm is active. A read that is
 /// rejected for lack of permission counts as answered.
 async fn examine(client: &Client) -> Result<(), String> {
-    match client.get(Get::new(HEALTH_KEY)).await {
+    match client.get(Get::new(HEALTH_KEY)).await.inspect_err(log_cause) {
         Err(error) if error.reason() != Reason::PermissionDenied => return Err(error.to_string()),
         Ok(_) | Err(_) => {}
     }
@@ -100,7 +100,7 @@ pub(crate) fn endpoints(call: &Call) -> Result<Vec<String>, Failure> {
     if !call.flags.bool("cluster") {
         return Ok(call.settings()?.endpoints.clone());
     }
-    let members = call.wait(call.client()?.members(Consistency::Linearizable))?;
+    let members = call.outcome(call.client()?.members(Consistency::Linearizable))?;
     let members = members.map_err(|error| {
         let what = "failed to fetch endpoints from etcd cluster member list";
         Failure::new(Exit::Error, format!("{what}: {error}"))

@@ -127,9 +127,11 @@ pub(crate) fn get_of(flags: &Parsed) -> Result<Get, Failure> {
             return Err(Failure::feature(message));
         }
     }
-    if let Some((by, order)) = sorting(flags)? {
-        get = get.sorted(by, order);
-    }
+    get = match sorting(flags)? {
+        // Members refuse to stream a range that names an order.
+        (by, None) if flags.bool("stream") => get.sorted_by(by),
+        (by, order) => get.sorted(by, order.unwrap_or(Order::Ascending)),
+    };
     if flags.bool("keys-only") {
         get = get.keys_only();
     }
@@ -241,13 +243,13 @@ fn both(a: &str, b: &str) -> Failure {
     Failure::arguments(message)
 }
 
-/// The order of the results, if `--sort-by` or `--order` is set. The defaults are by key and
-/// ascending.
-fn sorting(flags: &Parsed) -> Result<Option<(SortBy, Order)>, Failure> {
+/// The field by which the results are sorted, and the order if `--order` names one.
+fn sorting(flags: &Parsed) -> Result<(SortBy, Option<Order>), Failure> {
     let (by, order) = (flags.string("sort-by"), flags.string("order"));
     let order_read = match &*order.to_ascii_uppercase() {
-        "ASCEND" | "" => Order::Ascending,
-        "DESCEND" => Order::Descending,
+        "" => None,
+        "ASCEND" => Some(Order::Ascending),
+        "DESCEND" => Some(Order::Descending),
         _ => return Err(Failure::feature(format!("bad sort order {order}"))),
     };
     let by_read = match &*by.to_ascii_uppercase() {
@@ -258,6 +260,5 @@ fn sorting(flags: &Parsed) -> Result<Option<(SortBy, Order)>, Failure> {
         "VERSION" => SortBy::Version,
         _ => return Err(Failure::feature(format!("bad sort target {by}"))),
     };
-    let asked = !by.is_empty() || !order.is_empty();
-    Ok(asked.then_some((by_read, order_read)))
+    Ok((by_read, order_read))
 }

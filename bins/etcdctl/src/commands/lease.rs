@@ -22,7 +22,7 @@ pub(crate) fn grant(call: &Call) -> Result<(), Failure> {
     let ttl_s = parse_int(&text(ttl), Base::Ten)
         .map_err(|error| Failure::arguments(format!("bad TTL ({error})")))?;
     let response = call
-        .wait(call.client()?.grant(ttl_s, 0))?
+        .outcome(call.client()?.grant(ttl_s, 0))?
         .map_err(|error| Failure::new(Exit::Error, format!("failed to grant lease ({error})")))?;
     call.show(Answer::Grant(&response))
 }
@@ -33,7 +33,7 @@ pub(crate) fn revoke(call: &Call) -> Result<(), Failure> {
     };
     let id = lease_id(id)?;
     let response = call
-        .wait(call.client()?.revoke(id))?
+        .outcome(call.client()?.revoke(id))?
         .map_err(|error| Failure::new(Exit::Error, format!("failed to revoke lease ({error})")))?;
     call.show(Answer::Revoke(&response, id))
 }
@@ -46,16 +46,16 @@ pub(crate) fn timetolive(call: &Call) -> Result<(), Failure> {
     // etcd's `etcdctl` ignores `--command-timeout` here too.
     let client = call.client()?.with_timeout(None);
     let (response, keys) = if call.flags.bool("keys") {
-        (call.wait(client.time_to_live_with_keys(id))?, Keys::Asked)
+        (call.outcome(client.time_to_live_with_keys(id))?, Keys::Asked)
     } else {
-        (call.wait(client.time_to_live(id))?, Keys::NotAsked)
+        (call.outcome(client.time_to_live(id))?, Keys::NotAsked)
     };
     call.show(Answer::TimeToLive(&response.map_err(bad_connection)?, keys))
 }
 
 pub(crate) fn list(call: &Call) -> Result<(), Failure> {
     let client = call.client()?.with_timeout(None);
-    let response = call.wait(client.leases())?.map_err(bad_connection)?;
+    let response = call.outcome(client.leases())?.map_err(bad_connection)?;
     call.show(Answer::Leases(&response))
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn keep_alive(call: &Call) -> Result<(), Failure> {
     let id = lease_id(id)?;
     let client = call.client()?;
     if call.flags.bool("once") {
-        let response = call.wait(client.keep_alive_once(id))?.map_err(bad_connection)?;
+        let response = call.outcome(client.keep_alive_once(id))?.map_err(bad_connection)?;
         return call.show(Answer::KeepAlive(&response));
     }
     let mut keeper = match call.wait(client.with_timeout(None).keep_alive(id))? {

@@ -39,7 +39,7 @@ pub(crate) fn defrag(call: &Call) -> Result<(), Failure> {
     for endpoint in endpoint::endpoints(call)? {
         let client = call.client_at(&endpoint)?;
         let begun = Instant::now();
-        let outcome = call.wait(client.defragment())?;
+        let outcome = call.outcome(client.defragment())?;
         let took = format_duration(begun.elapsed());
         match outcome {
             Ok(_) => {

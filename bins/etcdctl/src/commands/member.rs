@@ -68,7 +68,7 @@ pub(crate) fn repair(call: &Call) -> Result<(), Failure> {
         call.answer(client.members(Consistency::Serializable))?;
         client = client.with_timeout(None);
     }
-    let header = match call.wait(client.member_repair(id))? {
+    let header = match call.outcome(client.member_repair(id))? {
         Err(Error::Refused { code: Code::Unimplemented, .. }) => {
             let why =
                 "the endpoint cannot repair members: it is etcd, or an older version of etcdd";

@@ -100,7 +100,9 @@ fn endpoints() {
     pair.same(&[&no_member[..], &["endpoint", "health"]].concat());
     let outcome = pair.ours.run(&[&no_member[..], &["endpoint", "status"]].concat(), "");
     let why = "context deadline exceeded";
-    assert_eq!(outcome.err, format!("Failed to get the status of endpoint 127.0.0.1:1 ({why})\n"));
+    let (logged, said) = outcome.err.split_once('\n').expect("standard error has two lines");
+    assert!(logged.contains("connection refused"), "{logged}");
+    assert_eq!(said, format!("Failed to get the status of endpoint 127.0.0.1:1 ({why})\n"));
     assert_eq!(outcome.code, Some(1));
     let out = pair.ours.normal(&String::from_utf8_lossy(&outcome.out));
     assert!(out.starts_with("ENDPOINT, MEMBER, 3.5.1, , "), "{out}");

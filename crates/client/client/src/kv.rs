@@ -65,6 +65,15 @@ impl Get {
         self
     }
 
+    /// Sorts the response by this field without naming an order, which means ascending. Unlike
+    /// [`sorted`](Self::sorted), members accept this in a stream. But they can apply a limit
+    /// before they sort.
+    pub fn sorted_by(mut self, by: SortBy) -> Self {
+        self.0.sort_target = by.into();
+        self.0.sort_order = SortOrder::None.into();
+        self
+    }
+
     /// Lets the chosen member answer from what it has applied. The answer may be out of date.
     pub fn serializable(mut self) -> Self {
         self.0.serializable = true;

@@ -52,6 +52,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod pool;
+mod preface;
 mod session;
 mod tokens;
 mod txn;

@@ -17,6 +17,7 @@ use urls::Target;
 
 use crate::client::Options;
 use crate::error::Error;
+use crate::preface::Confirming;
 
 /// How long a member is avoided after its last failure. It is then chosen only if all others have
 /// failed, too. A restart or an election takes about as long.
@@ -205,7 +206,8 @@ fn channel(endpoint: &str, options: &Options, connector: &Connector) -> Result<C
         // A server may answer requests that the client has cancelled. `h2` counts such answers as
         // errors over the whole life of a connection, and closes it after 1,024 of them.
         .http2_max_local_error_reset_streams(None);
-    Ok(endpoint.connect_with_connector_lazy(connector))
+    Ok(endpoint
+        .connect_with_connector_lazy(Confirming { connector, timeout: options.connect_timeout }))
 }
 
 /// How long nothing may arrive on a connection with open requests before the client sends a ping.

@@ -55,6 +55,8 @@ fn old_revisions_are_compared_and_exported() {
     ctl.run(&["put", "same", "1"]);
     fill(&ctl, [("b", "2"), ("z", "")]);
     ctl.run_with_input(&["import", "-"], r#"{"key":"c","value":"1","lease":"7","ttl":900.0}"#);
+    let quoted = r#"{"key":"c","value_base64":"MQ\n==\n","lease":"7","ttl":"900"}"#;
+    ctl.run_with_input(&["import", "-"], quoted);
     let all = "- a  (Pod shop/web)  [34 B]\n~ b  [1 B -> 1 B]\n\
                ~ c  [1 B -> 1 B, lease 0000000000000007]\n+ z  [0 B]\n";
     assert_eq!(ctl.run(&["diff", "--from-rev=2"]), all);
@@ -86,6 +88,7 @@ fn a_bad_line_is_named_and_nothing_is_written() {
         (r#"{"key_base64":"!","value":""}"#, "`key_base64`: "),
         (r#"{"\u001b":1}"#, r"column 9: unknown field `\x1b`"),
         (r#"{"key":"b","value":"","lease":"1"}"#, "`lease` needs a `ttl`"),
+        (r#"{"key":"b","value":"","lease":"1","ttl":"1h"}"#, "`ttl` must be an integer"),
         (r#"{"key":"b","value":"","lease":"x","ttl":5}"#, "`lease` must be"),
         (r#"{"key":"a","value":"2"}"#, "same key as line 1"),
         (&large(1_000), "larger than --max-request-bytes"),

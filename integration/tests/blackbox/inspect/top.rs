@@ -27,8 +27,11 @@ fn traffic_and_older_watchers_of_all_members_are_summed() {
     }
     let arguments = ["top", "--cluster", "--by-host", "--interval=100ms", "-w=json"];
     let mut top = members[0].spawn(&arguments);
-    for name in ["/w/", "127.0.0.1"] {
-        top.wait_for_line_with(&[name, r#""watchers":2"#], PATIENCE).unwrap();
+    top.wait_for_line_with(&["/w/", r#""watchers":2"#], PATIENCE).unwrap();
+    // Each member means another machine by this address.
+    let hosts = [0, 1].map(|at| format!("127.0.0.1 on {}", cluster.members[at].name));
+    for host in &hosts {
+        top.wait_for_line_with(&[host, r#""watchers":1"#], PATIENCE).unwrap();
     }
     for member in &members {
         member.run(&["put", "/w/x/y/z", &"x".repeat(10_000)]);
@@ -40,8 +43,8 @@ fn traffic_and_older_watchers_of_all_members_are_summed() {
     eventually(PATIENCE, "all traffic is reported", || {
         let requests = ["/w/x/", "/t/", "/never/"].map(|name| sum(&top, name, "requests"));
         let values = |name| ["received_bytes", "sent_bytes"].map(|of| sum(&top, name, of) / 10_000);
-        match (requests, ["/w/x/", "/w/", "127.0.0.1"].map(values)) {
-            ([8, 4, 0], [[2, 4], [0, 4], [2, sent]]) if sent >= 8 => Ok(()),
+        match (requests, ["/w/x/", "/w/", &hosts[0], &hosts[1]].map(values)) {
+            ([8, 4, 0], [[2, 4], [0, 4], [1, (4..)], [1, (4..)]]) => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });

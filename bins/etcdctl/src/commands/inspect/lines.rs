@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 
 use super::kubernetes;
 use super::report::{Cell, escape, json};
@@ -53,7 +54,7 @@ struct Fields {
     value: Option<String>,
     value_base64: Option<String>,
     lease: Option<String>,
-    ttl: Option<serde_json::Value>,
+    ttl: Option<Value>,
     #[serde(rename = "object")]
     _object: Option<IgnoredAny>,
 }
@@ -92,9 +93,7 @@ impl Record {
         if key.is_empty() {
             return Err("the key is empty".to_owned());
         }
-        // Programs for tables write `60.0` in a column that has gaps.
-        let whole = |ttl: f64| (ttl.fract() == 0.0).then_some(ttl as i64);
-        let lease = match (fields.lease, fields.ttl.map(|ttl| ttl.as_f64().and_then(whole))) {
+        let lease = match (fields.lease, fields.ttl.as_ref().map(integer)) {
             (None, None) => None,
             (Some(id), Some(Some(ttl_s @ 0..=LEASE_TTL_MAX_S))) => {
                 match u64::from_str_radix(&id, 16) {
@@ -102,11 +101,10 @@ impl Record {
                     _ => return Err("`lease` must be a hexadecimal ID other than 0".to_owned()),
                 }
             }
-            (Some(_), _) => {
-                return Err(format!(
-                    "`lease` needs a `ttl`, an integer from 0 to {LEASE_TTL_MAX_S}"
-                ));
+            (Some(_), Some(_)) => {
+                return Err(format!("`ttl` must be an integer from 0 to {LEASE_TTL_MAX_S}"));
             }
+            (Some(_), None) => return Err("`lease` needs a `ttl`".to_owned()),
             (None, Some(_)) => return Err("`ttl` needs a `lease`".to_owned()),
         };
         Ok(Self { key, value: either("value", fields.value, fields.value_base64)?, lease })
@@ -145,11 +143,19 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
+/// A whole number. The JSON gateway writes numbers in quotes, and programs for tables write `60.0`
+/// in a column that has gaps.
+fn integer(value: &Value) -> Option<i64> {
+    let number = value.as_str().map_or(value.as_f64(), |quoted| quoted.parse().ok())?;
+    (number.fract() == 0.0).then_some(number as i64)
+}
+
 fn either(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into()),
+        // Tools such as `base64` insert line breaks.
         (None, Some(base64)) => STANDARD
-            .decode(base64)
+            .decode(base64.replace(['\r', '\n'], ""))
             .map(Bytes::from)
             .map_err(|why| format!("`{name}_base64`: {why}")),
         _ => Err(format!("expected exactly one of `{name}` and `{name}_base64`")),

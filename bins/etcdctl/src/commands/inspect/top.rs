@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdout};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::Top;
+use client::{Consistency, Error, Reason, Top};
 use go::{format_duration, format_size};
 use proto::inspectpb::{Source, TopRequest, TopResponse, Traffic};
 
@@ -58,12 +59,23 @@ pub(crate) fn top(call: &Call) -> Result<(), Failure> {
         let stream = start(call, &endpoint, request.clone());
         streams.push((stream.map_err(|failure| explained(&endpoint, failure))?, endpoint));
     }
+    let endpoints: Vec<_> = streams.iter().map(|(_, endpoint)| endpoint.as_str()).collect();
+    let names = member_names(call, &endpoints)?;
     for _ in 0..count {
         // By member, because a member can have several endpoints.
         let mut reports = BTreeMap::new();
         for (stream, endpoint) in &mut streams {
-            let report = call.answer(stream.next()).map_err(|why| explained(endpoint, why))?;
+            let report = call.wait(stream.next())?;
+            let report = report.map_err(|error| explained(endpoint, failure_of(error)))?;
             reports.insert(report.header.unwrap_or_default().member_id, report);
+        }
+        if reports.len() > 1 {
+            for (id, report) in &mut reports {
+                let member = names.get(id).cloned().unwrap_or_else(|| format!("{id:x}"));
+                for client in report.clients.iter_mut().filter(|client| is_local(&client.name)) {
+                    client.name = format!("{} on {member}", text(&client.name)).into();
+                }
+            }
         }
         if is_readable && count > 1 && stdout().is_terminal() {
             write_out(CLEAR)?;
@@ -93,10 +105,38 @@ fn start(call: &Call, endpoint: &str, request: TopRequest) -> Result<Top, Failur
     let client = call.client_at(endpoint)?;
     // Only a call with a timeout of its own reports why connecting has failed.
     call.answer(client.status())?;
-    call.wait(client.top(request))?.map_err(|error| match is_unimplemented(&error) {
+    call.wait(client.top(request))?.map_err(failure_of)
+}
+
+/// etcd refuses the call when it begins. With TLS, it does so in place of the first report.
+fn failure_of(error: Error) -> Failure {
+    match is_unimplemented(&error) {
         true => Failure::feature("this server does not report its traffic; top needs etcdd"),
         false => error.into(),
-    })
+    }
+}
+
+/// The names of the members by their IDs, if there are several endpoints and one is a voter's.
+fn member_names(call: &Call, endpoints: &[&str]) -> Result<BTreeMap<u64, String>, Failure> {
+    for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
+        match call.outcome(call.client_at(endpoint)?.members(Consistency::Serializable))? {
+            Ok(list) => {
+                return Ok(list.members.into_iter().map(|one| (one.id, one.name)).collect());
+            }
+            Err(error) if error.reason() == Reason::NotSupportedForLearner => {}
+            Err(error) => return Err(explained(endpoint, error.into())),
+        }
+    }
+    Ok(BTreeMap::new())
+}
+
+/// Whether a client is on the machine of its member. At another member, the same address belongs to
+/// another client.
+fn is_local(client: &[u8]) -> bool {
+    let client = text(client);
+    let address = client.rsplit('@').next().unwrap_or_default();
+    let host = address.parse().or_else(|_| address.parse().map(|address: SocketAddr| address.ip()));
+    address == "unix" || host.is_ok_and(|host: IpAddr| host.to_canonical().is_loopback())
 }
 
 struct Screen {

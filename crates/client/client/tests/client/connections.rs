@@ -53,6 +53,21 @@ async fn a_write_goes_to_another_member_if_the_first_does_not_answer() {
     assert_eq!(member.methods(), ["put", "put"]);
 }
 
+/// A server that rejects a certificate closes the connection in the same way.
+#[tokio::test]
+async fn a_write_is_sent_only_after_the_server_has_answered_the_preface() {
+    let (client, listener) = connecting().await;
+    let calling = tokio::spawn(put(client));
+    for answer in [&b""[..], b"HTTP/1.1 400 Bad Request\r\n\r\n"] {
+        let (mut stream, _) = soon(listener.accept()).await.expect("the client connects");
+        stream.read_exact(&mut [0; 24]).await.expect("the client sends the preface");
+        stream.write_all(answer).await.expect("the client waits");
+    }
+    let mut server = Server::accept(&listener).await;
+    server.answer_next().await;
+    calling.await.expect("the third connection is used");
+}
+
 /// Calls that are cancelled together. `h2` remembers 50 of them for a second.
 const CANCELLED: usize = 100;
 

@@ -1,0 +1,152 @@
+//! Completes a connection only when the server has answered the preface of HTTP/2.
+//!
+//! With TLS 1.3, a server rejects a client's certificate after the client has finished its
+//! handshake. `hyper` sends requests at once, so it cannot tell that rejection from a connection
+//! that broke after the server executed a write. This module first exchanges empty settings. A
+//! failure is then one of connecting: no request was sent, and every call can be repeated.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use hyper_util::rt::TokioIo;
+use tls::{Connector, Stream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::timeout;
+use tonic::transport::Uri;
+use tower_service::Service;
+
+/// The first bytes of a client (RFC 9113, section 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// The head of a frame consists of a length of three bytes, a type, flags and a stream's id.
+const HEAD_BYTES: usize = 9;
+const SETTINGS: u8 = 4;
+const EMPTY_SETTINGS: [u8; HEAD_BYTES] = [0, 0, 0, SETTINGS, 0, 0, 0, 0, 0];
+const ACKNOWLEDGEMENT: [u8; HEAD_BYTES] = [0, 0, 0, SETTINGS, 1, 0, 0, 0, 0];
+
+/// Limit of the frames before the acknowledgement. Servers send fewer than a hundred bytes.
+const EARLY_BYTES_MAX: usize = 16 << 10;
+
+/// Opens connections whose server has answered.
+#[derive(Clone)]
+pub(crate) struct Confirming {
+    pub(crate) connector: Connector,
+    /// How long the server has for its answer.
+    pub(crate) timeout: Duration,
+}
+
+impl Service<Uri> for Confirming {
+    type Response = TokioIo<Confirmed>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.connector.poll_ready(context)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let (connecting, limit) = (self.connector.call(uri), self.timeout);
+        Box::pin(async move {
+            let mut stream = connecting.await?.into_inner();
+            let answered = timeout(limit, exchange(&mut stream)).await;
+            match answered.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
+                Ok(early) => Ok(TokioIo::new(Confirmed { stream, early, skipped: PREFACE.len() })),
+                Err(error) => {
+                    let why = match error.kind() {
+                        ErrorKind::TimedOut => "i/o timeout".to_owned(),
+                        ErrorKind::UnexpectedEof => "EOF".to_owned(),
+                        _ => error.to_string(),
+                    };
+                    let why = format!("error reading server preface: {why}");
+                    Err(io::Error::new(error.kind(), why))
+                }
+            }
+        })
+    }
+}
+
+/// Sends the preface with empty settings. Returns the frames before their acknowledgement.
+async fn exchange(stream: &mut Box<dyn Stream>) -> io::Result<Bytes> {
+    let sent = stream.write_all(&[PREFACE, &EMPTY_SETTINGS].concat()).await;
+    // If the server has closed the connection, the error of a read tells its reason.
+    let sent = sent.and(stream.flush().await);
+    let mut early = Vec::new();
+    loop {
+        let mut head = [0; HEAD_BYTES];
+        stream.read_exact(&mut head).await?;
+        if head == ACKNOWLEDGEMENT {
+            return sent.map(|()| early.into());
+        }
+        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
+        let start = early.len() + HEAD_BYTES;
+        if start + length > EARLY_BYTES_MAX {
+            return Err(io::Error::other("the server does not answer in HTTP/2"));
+        }
+        early.extend(head);
+        early.resize(start + length, 0);
+        stream.read_exact(&mut early[start..]).await?;
+    }
+}
+
+/// A connection after the exchange. To `hyper`, it looks like a new one.
+pub(crate) struct Confirmed {
+    stream: Box<dyn Stream>,
+    /// The frames that were received during the exchange. They are read first.
+    early: Bytes,
+    /// How many bytes of the next writes are dropped, because they repeat the preface.
+    skipped: usize,
+}
+
+impl AsyncRead for Confirmed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.early.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(context, buffer);
+        }
+        let length = self.early.len().min(buffer.remaining());
+        buffer.put_slice(&self.early[..length]);
+        self.early.advance(length);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Confirmed {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if self.skipped == 0 {
+            return Pin::new(&mut self.stream).poll_write_vectored(context, pieces);
+        }
+        let length = self.skipped.min(pieces.iter().map(|piece| piece.len()).sum());
+        self.skipped -= length;
+        Poll::Ready(Ok(length))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
