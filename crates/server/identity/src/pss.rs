@@ -1,7 +1,7 @@
 //! Verifies RSA-PSS signatures with a salt of any length, as `golang-jwt` does.
 //!
-//! `aws-lc-rs` accepts only a salt that is as long as the hash. Go and OpenSSL sign with the longest
-//! possible salt by default, so this module calls AWS-LC, the C library below `aws-lc-rs`.
+//! `aws-lc-rs` accepts only a salt that is as long as the hash. Go and OpenSSL sign with the
+//! longest possible salt by default, so this module calls AWS-LC, the C library below it.
 #![expect(unsafe_code, reason = "the library is written in C")]
 
 use aws_lc_rs::digest;

@@ -24,8 +24,8 @@ pub struct DiagnosticsConfig {
 /// Where traces are sent, and which.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracingConfig {
-    /// `--distributed-tracing-address`: the host and the port of the collector, or `unix://` and the
-    /// path of its socket.
+    /// `--distributed-tracing-address`: the host and the port of the collector, or `unix://` and
+    /// the path of its socket.
     pub address: String,
     /// `--distributed-tracing-service-name`
     pub service_name: String,
