@@ -26,7 +26,7 @@ pub struct Options {
     /// By what the members recognize the user. Clusters that use authentication require
     /// credentials, or a client certificate in `tls`.
     pub credentials: Option<Credentials>,
-    /// How long connecting to a member may take.
+    /// How long connecting to a member may take, and then its answer to the preface of HTTP/2.
     pub connect_timeout: Duration,
     /// How long a call may take, including all its attempts. `None` means no limit.
     pub timeout: Option<Duration>,
