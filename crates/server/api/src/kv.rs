@@ -68,8 +68,7 @@ impl Service {
             self.linearize().await?;
         }
         let identity = self.identify(caller).await?;
-        let permitted = permit::range(&self.handle.published(), identity.caller(), &request);
-        permitted.map_err(error::of_refusal)?;
+        permit_range(&self.handle.published(), &identity, &request).map_err(error::of_refusal)?;
         let key = request.key.clone();
         self.activity.count_key(&key, || received(request.encoded_len()));
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
@@ -197,7 +196,7 @@ impl Service {
         }
         let identity = self.identify(caller).await?;
         let read = move |state: &Published, request: &RangeRequest, identity: &Identity| {
-            match permit::range(state, identity.caller(), request) {
+            match permit_range(state, identity, request) {
                 Ok(()) => RangeRest::begin(state, request, bytes_max, host::together),
                 Err(refusal) => Ok(Err(refusal)),
             }
@@ -223,7 +222,9 @@ impl Service {
         }
         let (identity, request) = (self.identify(caller).await?, request.clone());
         let _place = caller.connection.room.for_a_long_answer().await;
-        let read = move |state: &Published| match permit::txn(state, identity.caller(), &request)? {
+        let read = move |state: &Published| match permit::txn(state, identity.caller(), &request)?
+            .and(identity.check_read(state))
+        {
             Ok(()) => read::txn(state, &request),
             Err(refusal) => Ok(Err(refusal)),
         };
@@ -276,7 +277,7 @@ impl Service {
         let Some(mut range) = range else { return Ok(None) };
         let read = self.read(move |state| {
             if let Some((identity, request)) = &unchecked
-                && let Err(refusal) = permit::range(state, identity.caller(), request)
+                && let Err(refusal) = permit_range(state, identity, request)
             {
                 return Ok(Err(refusal));
             }
@@ -291,4 +292,12 @@ impl Service {
         let answer = RangeStreamResponse { range_response: Some(chunk) };
         Ok(Some((answer, (!is_last).then_some(range))))
     }
+}
+
+fn permit_range(
+    state: &Published,
+    identity: &Identity,
+    request: &RangeRequest,
+) -> Result<(), Refusal> {
+    permit::range(state, identity.caller(), request).and(identity.check_read(state))
 }
