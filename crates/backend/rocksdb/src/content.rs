@@ -8,14 +8,15 @@ use backend::flat::Within;
 use backend::{Batch, Operation, Records, Stats, View};
 use home::{Books, Fault, Kind, Place, sync_below};
 use rocksdb::properties::{BLOCK_CACHE_USAGE, CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
-use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, WriteBatch, WriteOptions};
+use rocksdb::{
+    BlockBasedOptions, Cache, DB, DBCompressionType, IngestExternalFileOptions, SstFileWriter,
+    WriteBatch, WriteOptions,
+};
 use store_rocksdb::fault;
 
 use crate::view::RocksdbView;
 
 const FILES: &str = "rocksdb";
-/// The size of the batches in which a replacement is written, in bytes.
-const CHUNK_BYTES: usize = 1 << 20;
 /// The maximum number of memtables, including the one that receives new batches.
 const MEMTABLES: i32 = 4;
 /// The number of bytes that are read and decompressed at once.
@@ -92,7 +93,7 @@ impl home::Content for Content {
         let database = store_rocksdb::create(&files, options.of_rocksdb())?;
         let books = Books::create(&place)?;
         let this = Self { database, files, books, place };
-        this.fill(records)?;
+        this.fill(options, records)?;
         sync_below(&this.files)?;
         Ok(this)
     }
@@ -130,7 +131,7 @@ impl home::Content for Content {
         }
         // The number is in the same batch, so the loss of a batch also loses its number.
         writes.put(Books::COUNT, self.books.next());
-        self.commit(writes, &WriteOptions::default())?;
+        self.commit(writes)?;
         self.books.wrote();
         Ok(())
     }
@@ -165,28 +166,38 @@ impl Content {
         &self.database
     }
 
-    fn commit(&self, writes: WriteBatch, how: &WriteOptions) -> Result<(), Fault> {
-        let written = self.database.write_opt(writes, how);
-        written.map_err(|error| fault("writing", &self.files, &error))
+    fn commit(&self, writes: WriteBatch) -> Result<(), Fault> {
+        store_rocksdb::write(&self.database, &self.files, writes, WriteOptions::default())
     }
 
-    /// Writes records into an empty database, followed by the number of the first batch. No journal
-    /// is needed, because a content that a crash interrupts is not used.
-    fn fill(&self, records: &mut dyn Records) -> Result<(), backend::Fault> {
-        let mut without_journal = WriteOptions::default();
-        without_journal.disable_wal(true);
+    /// Adds records to an empty database, followed by the number of the first batch. This thread
+    /// writes the sorted files itself. A flush in the background would wait for a full disk to get
+    /// space again, instead of failing.
+    fn fill(&self, options: &Options, records: &mut dyn Records) -> Result<(), backend::Fault> {
+        let failed = |error| fault("writing", &self.files, &error);
+        let (file_bytes, options) = (options.memtable_bytes as u64, options.of_rocksdb());
         let mut records = Books::RECORDS.ascending(records);
-        let mut writes = WriteBatch::default();
-        while let Some((key, value)) = records.next()? {
-            writes.put(key, value);
-            if writes.size_in_bytes() > CHUNK_BYTES {
-                self.commit(std::mem::take(&mut writes), &without_journal)?;
+        let (mut record, mut paths) = (records.next()?, Vec::new());
+        while record.is_some() {
+            let path = self.place.path().join(format!("filling-{}.sst", paths.len()));
+            let mut file = SstFileWriter::create(&options);
+            file.open(&path).map_err(failed)?;
+            while let Some((key, value)) = record.take_if(|_| file.file_size() < file_bytes) {
+                file.put(key, value).map_err(failed)?;
+                record = records.next()?;
             }
+            file.finish().map_err(failed)?;
+            paths.push(path);
         }
+        if !paths.is_empty() {
+            let mut moving = IngestExternalFileOptions::default();
+            moving.set_move_files(true);
+            self.database.ingest_external_file_opts(&moving, paths).map_err(failed)?;
+        }
+        let mut writes = WriteBatch::default();
         writes.put(Books::COUNT, Books::FIRST.to_be_bytes());
-        self.commit(writes, &without_journal)?;
-        let flushed = self.database.flush();
-        Ok(flushed.map_err(|error| fault("writing", &self.files, &error))?)
+        self.commit(writes)?;
+        Ok(self.database.flush_wal(true).map_err(failed)?)
     }
 }
 

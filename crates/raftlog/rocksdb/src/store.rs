@@ -132,8 +132,7 @@ impl RocksdbStore {
     fn commit(&self, writes: WriteBatch) -> Result<(), Fault> {
         let mut options = WriteOptions::default();
         options.set_sync(!self.skips_syncs);
-        let written = self.database.write_opt(writes, &options);
-        written.map_err(|error| fault("writing", &self.path, &error))
+        store_rocksdb::write(&self.database, &self.path, writes, options)
     }
 }
 

@@ -32,6 +32,8 @@ mod fault;
 mod open;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod write;
 
 pub use fault::fault;
 pub use open::{create, open, options};
+pub use write::write;

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use backend::{Backend, Batch, Fault, Table};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tempfile::TempDir;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Open;
 
@@ -15,9 +16,14 @@ const TABLE: Table = Table { id: 4, name: "full-disks" };
 const DISK: &CStr = c"size=48m";
 /// The least size of a file.
 const BLOCK_BYTES: usize = 4096;
-/// A number of records that fits into one memtable. More would start a flush in the background,
-/// which could free space after the disk was filled.
-const FEW: u32 = 300;
+/// A number of records that fills several memtables.
+const STORED: u32 = 3000;
+/// The space with which a copy can begin, but not end.
+const SOME_BYTES: u64 = 2 << 20;
+
+/// How often a defragmentation may succeed on a disk that was just filled. A flush or a merge in
+/// the background can free space, but a fresh copy leaves them nothing to do.
+const ATTEMPTS_MAX: usize = 5;
 
 /// A small file system in memory.
 pub struct Disk(TempDir);
@@ -57,6 +63,14 @@ impl Disk {
         use std::io::Write;
         let mut filler = File::create(self.filler()).expect("there is room for a name");
         while filler.write_all(&[1; BLOCK_BYTES]).is_ok() {}
+    }
+
+    /// Fills the disk, except for some bytes.
+    fn fill_but(&self, free_bytes: u64) {
+        self.fill();
+        let filler = File::options().write(true).open(self.filler()).expect("it is there");
+        let bytes = filler.metadata().expect("it is there").len();
+        filler.set_len(bytes - free_bytes).expect("it can be shortened");
     }
 
     /// Frees the space that [`fill`](Self::fill) took.
@@ -117,12 +131,14 @@ pub fn a_write_without_room_ends_the_engine(open: Open<'_>) {
 pub fn a_replacement_without_room_leaves_the_old_content(open: Open<'_>) {
     let Some(disk) = Disk::mount() else { return };
     let engine = disk.open(open);
-    put(&*engine, 0..FEW);
+    put(&*engine, 0..STORED);
     engine.sync().expect("there is room");
-    disk.fill();
-    let replaced = engine.replace(&mut Many { next: 0, count: 30_000 });
-    assert!(matches!(replaced, Err(Fault::Full { .. })), "{replaced:?}");
-    check(&*engine, FEW);
+    for free_bytes in [0, SOME_BYTES] {
+        disk.fill_but(free_bytes);
+        let replaced = engine.replace(&mut Noise(Many { next: 0, count: 30_000 }));
+        assert!(matches!(replaced, Err(Fault::Full { .. })), "{replaced:?}");
+        check(&*engine, STORED);
+    }
     disk.make_room();
     engine.replace(&mut Many { next: 0, count: 100 }).expect("there is room");
     check(&*engine, 100);
@@ -134,21 +150,23 @@ pub fn a_replacement_without_room_leaves_the_old_content(open: Open<'_>) {
 pub fn a_defragmentation_without_room_changes_nothing(open: Open<'_>) {
     let Some(disk) = Disk::mount() else { return };
     let engine = disk.open(open);
-    put(&*engine, 0..FEW + 1);
+    put(&*engine, 0..STORED + 1);
     engine.sync().expect("there is room");
-    let mut batch = Batch::new();
-    batch.delete(TABLE, FEW.to_be_bytes().to_vec());
-    engine.write(batch).expect("it is written");
-    disk.fill();
-    let defragmented = engine.defragment();
-    assert!(matches!(defragmented, Err(Fault::Full { .. })), "{defragmented:?}");
-    check(&*engine, FEW);
+    let fault = (0..ATTEMPTS_MAX).find_map(|_| {
+        let mut batch = Batch::new();
+        batch.delete(TABLE, STORED.to_be_bytes().to_vec());
+        engine.write(batch).expect("it is written");
+        disk.fill();
+        engine.defragment().inspect(|()| disk.make_room()).err()
+    });
+    assert!(matches!(fault, Some(Fault::Full { .. })), "{fault:?}");
+    check(&*engine, STORED);
     disk.make_room();
     engine.defragment().expect("there is room");
-    put(&*engine, FEW..FEW + 100);
+    put(&*engine, STORED..STORED + 100);
     engine.sync().expect("the engine still accepts writes");
     drop(engine);
-    check(&*disk.open(open), FEW + 100);
+    check(&*disk.open(open), STORED + 100);
 }
 
 /// A source of records of a thousand bytes.
@@ -167,5 +185,17 @@ impl backend::Records for Many {
         let key = self.next.to_be_bytes().to_vec();
         self.next += 1;
         Ok(Some((TABLE, key.into(), vec![8; 1000].into())))
+    }
+}
+
+/// The same keys, with values that cannot be compressed.
+struct Noise(Many);
+
+impl backend::Records for Noise {
+    fn next(&mut self) -> Result<Option<(Table, bytes::Bytes, bytes::Bytes)>, Fault> {
+        Ok(self.0.next()?.map(|(table, key, _)| {
+            let value = (0..125).flat_map(|seed| xxh3_64_with_seed(&key, seed).to_be_bytes());
+            (table, key.clone(), value.collect())
+        }))
     }
 }

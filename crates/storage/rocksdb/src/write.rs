@@ -1,0 +1,47 @@
+//! Writes a batch without waiting for disk space.
+
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use home::Fault;
+use rocksdb::properties::{BACKGROUND_ERRORS, IS_WRITE_STOPPED};
+use rocksdb::{DB, ErrorKind, WriteBatch, WriteOptions};
+
+use crate::fault::fault;
+
+/// How often a stopped writer checks whether it may continue. A flush takes much longer.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Writes a batch to the database in a directory.
+///
+/// RocksDB stops writers while its flushes or merges are behind. If one of these has failed for
+/// lack of space, RocksDB lets them wait until there is space again, which may never happen. This
+/// function does the waiting itself, and fails instead.
+///
+/// # Errors
+///
+/// [`Fault::Full`] if writes are stopped after such a failure, or another fault.
+pub fn write(
+    database: &DB,
+    directory: &Path,
+    batch: WriteBatch,
+    mut options: WriteOptions,
+) -> Result<(), Fault> {
+    let failed = |error| fault("writing", directory, &error);
+    options.set_no_slowdown(true);
+    match database.write_opt(WriteBatch::from_data(batch.data()), &options) {
+        Err(error) if error.kind() == ErrorKind::Incomplete => {}
+        written => return written.map_err(failed),
+    }
+    let is_set = |name| database.property_int_value(name).map(|n| n > Some(0)).map_err(failed);
+    while is_set(IS_WRITE_STOPPED)? {
+        if is_set(BACKGROUND_ERRORS)? {
+            return Err(Fault::Full { doing: format!("writing {}", directory.display()) });
+        }
+        thread::sleep(CHECK_INTERVAL);
+    }
+    // RocksDB may still delay the batch, for a time that depends on its size.
+    options.set_no_slowdown(false);
+    database.write_opt(batch, &options).map_err(failed)
+}
