@@ -145,6 +145,7 @@ impl Stopped {
         };
         let (member, names) = (root.join("member"), Names::of(&root)?);
         let log = wal_dir.map_or_else(|| member.join(log_folder(&names.log)), Path::to_owned);
+        separate::check_log(&member, &member.join(log_folder(&names.log)), &log)?;
         Ok(Self { chosen: choose(parts, &names)?, log, engine: member.join(&names.engine), root })
     }
 

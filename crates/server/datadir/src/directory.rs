@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::owner::check_ours;
+use crate::etcd::separate;
 use crate::{Chosen, Error, LogSite};
 
 pub(crate) use self::note::FILE as NOTE;
@@ -94,6 +95,7 @@ impl DataDir {
         chosen.names.check(&member)?;
         let log_site = LogSite { directory: &log, skips_syncs: site.skips_syncs };
         let has_log = chosen.log.is_there(&log_site).map_err(Error::Raftlog)?;
+        separate::check_log(&member, &in_member(), &log)?;
         let has_engine = chosen.engine.is_there(&engine);
         let (root, spool) = (site.root.to_path_buf(), member.join("spool"));
         Ok(Self { member, log, engine, spool, root, has_engine, has_log })
@@ -111,6 +113,8 @@ impl DataDir {
         make(&self.member, "cannot access member directory")?;
         // An older version that has written the directory must be able to open it again.
         if Names::read(&self.member)?.is_none() {
+            // A directory with nothing but the placeholder counts as a failed restore.
+            make(&self.spool, "cannot access the directory for snapshots")?;
             self.write_placeholder()?;
         }
         // The note comes before any data, because data without a note counts as that of `wal` and

@@ -89,6 +89,34 @@ fn the_placeholder_names_the_command_that_saves_the_current_data() {
 }
 
 #[test]
+fn a_failed_restore_of_the_placeholder_founds_no_cluster() {
+    let (mut host, ours) = (Host::new(&[]), Programs::ours());
+    continue_with_etcdd(&mut host, &mut Keys::new());
+    let (db, failed) = (host.root.join("member/snap/db"), host.path("failed"));
+    let target = flag("data-dir", &failed);
+    let arguments = ["snapshot", "restore", "--skip-hash-check", &target, db.to_str().unwrap()];
+    Programs::of("3.7").attempt(&arguments).expect_err("it is no database");
+    host.member().data_dir = failed;
+    host.refuse(&ours, "etcdutl snapshot save --data-dir");
+}
+
+/// `kubeadm` undoes a failed upgrade in this way.
+#[test]
+fn a_backup_of_etcd_that_is_copied_over_the_directory_serves_again() {
+    let (mut host, mut keys) = after_etcd("3.7", &[]);
+    let (ours, backup) = (Programs::ours(), host.path("backup"));
+    copy(&host.root, &backup);
+    continue_with_etcdd(&mut host, &mut keys.clone());
+    run(Command::new("cp").arg("-r").args([&backup.join("member"), &host.root]));
+    host.serve(&Programs::of("3.7"), &keys);
+    host.put(&mut keys, "after the rollback");
+    host.member().terminate();
+    host.refuse(&ours, "if etcd has run on that backup since");
+    ["member/parts", "member/lsm"].iter().for_each(|name| remove(&host.root.join(name)));
+    host.serve(&ours, &keys);
+}
+
+#[test]
 fn the_former_files_are_named_and_one_command_removes_them() {
     let ours = Programs::ours();
     let (mut host, keys) = after_etcd("3.7", &[]);
@@ -171,9 +199,11 @@ fn a_deleted_key_of_the_v2_api_does_not_prevent_the_move() {
 
 #[test]
 fn a_lost_database_is_rebuilt_from_a_complete_log() {
-    let (mut host, keys) = after_etcd("3.4.23", &[]);
-    remove(&host.root.join("member/snap/db"));
-    host.serve(&Programs::ours(), &keys);
+    for lost in ["member/snap/db", "member/snap"] {
+        let (mut host, keys) = after_etcd("3.4.23", &[]);
+        remove(&host.root.join(lost));
+        host.serve(&Programs::ours(), &keys);
+    }
 
     let (mut host, _) = after_etcd("3.4.23", &["--snapshot-count=1"]);
     remove(&host.root.join("member/snap/db"));

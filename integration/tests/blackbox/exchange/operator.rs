@@ -97,7 +97,8 @@ impl Operator {
         let Belief { is_ours, is_interrupted, .. } = self.directory;
         if is_ours || is_interrupted && self.host.has_placeholder() {
             let before = digests(&self.host.root);
-            self.host.refuse(&self.theirs, "member/snap/db");
+            let release = ["3.4.23", "3.5.1", "3.6", "3.7"][self.random.usize(..4)];
+            self.host.refuse(&Programs::of(release), "member/snap/db");
             assert_eq!(digests(&self.host.root), before, "etcd has changed the directory");
         } else {
             self.host.serve(&self.theirs, &self.directory.keys);

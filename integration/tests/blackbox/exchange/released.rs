@@ -14,7 +14,7 @@ use integration::{Cluster, Etcdctl, PATIENCE, eventually};
 use serde_json::json;
 
 use super::history::AS_ROOT;
-use super::host::{Host, Keys, has_placeholder, remove, run};
+use super::host::{Host, Keys, has_placeholder, run};
 use super::in_place::crash_everywhere;
 use super::{Programs, flag};
 
@@ -98,10 +98,19 @@ fn moving_a_separate_directory_continues_after_a_crash_at_any_rename() {
 
 #[test]
 fn a_separate_directory_does_not_replace_a_later_restore() {
-    let mut host = moved();
-    let db = File::options().write(true).open(host.root.join("member/snap/db"));
-    db.and_then(|db| db.set_modified(SystemTime::now())).expect("the database exists");
-    host.refuse(&Programs::ours(), "was changed or removed after it was converted");
-    remove(&host.root);
-    host.refuse(&Programs::ours(), "was changed or removed after it was converted");
+    let ours = Programs::ours();
+    for place in ["m0.etcdd", "m0/etcdd"] {
+        let mut host = moved();
+        fs::rename(host.path("m0.etcdd"), host.path(place)).expect("it can be renamed");
+        let db = File::options().write(true).open(host.root.join("member/snap/db"));
+        db.and_then(|db| db.set_modified(SystemTime::now())).expect("the database exists");
+        host.refuse(&ours, "run touch");
+        fs::rename(host.root.join("member"), host.path("old")).expect("it can be renamed");
+        host.refuse(&ours, "without --wal-dir");
+        // etcd's log has the ids of the member, but not its later entries.
+        let (separate, outdated) = (host.path(place), flag("wal-dir", &host.path("old/wal")));
+        host.member().data_dir = separate;
+        host.member().add_flag(outdated);
+        host.refuse(&ours, "leave out --wal-dir");
+    }
 }

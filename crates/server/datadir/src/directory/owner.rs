@@ -42,10 +42,11 @@ impl Owner {
             return Ok(Self::Etcdd);
         }
         let has_our_data = Names::is_noted(&member) || member.join("lsm").exists();
+        let is_etcds = || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
         Ok(match Db::of(&member)? {
             Db::Other if has_our_data => Self::Both,
             Db::Other => Self::Etcd,
-            Db::Missing if !has_our_data && member.join("snap").exists() => Self::Etcd,
+            Db::Missing if !has_our_data && is_etcds() => Self::Etcd,
             Db::Missing | Db::Placeholder if member.join(CONVERTING).exists() => Self::Converting,
             Db::Missing | Db::Placeholder => Self::Etcdd,
         })
@@ -65,6 +66,12 @@ impl Db {
     }
 }
 
+/// Whether a directory has no other entries than these.
+fn has_only(directory: &Path, names: &[&str]) -> bool {
+    let is_named = |entry: fs::DirEntry| names.iter().any(|name| entry.file_name() == *name);
+    fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_named)))
+}
+
 /// Checks that the directory is etcdd's alone, or has no data.
 pub(super) fn check_ours(root: &Path) -> Result<(), Error> {
     let member = root.join("member");
@@ -75,22 +82,31 @@ pub(super) fn check_ours(root: &Path) -> Result<(), Error> {
             "invalid datadir; both member and proxy directories exist".to_owned(),
         ));
     }
+    let is_bare =
+        member.is_dir() && has_only(&member, &["snap"]) && Db::of(&member)? == Db::Placeholder;
     let (shown, member) = (root.display(), member.display());
     Err(Error::DataDir(match Owner::of(root)? {
+        // etcd's tools leave this when they are asked to restore the placeholder.
+        Owner::Etcdd if is_bare => format!(
+            "{member}/snap/db is a copy of etcdd's placeholder, and {shown} has no data: save the \
+             original directory with etcdutl snapshot save --data-dir and restore that file, or \
+             remove {member} for a new member"
+        ),
         Owner::Etcdd => return Ok(()),
         Owner::Etcd => format!(
-            "{shown} contains the data of a genuine etcd ({member}/snap exists): a member of \
-             etcdd with this --data-dir converts it, if its parts store data on disk"
+            "{shown} contains the data of a genuine etcd: a member of etcdd with this --data-dir \
+             converts it, if its parts store data on disk"
         ),
         Owner::Converting => format!(
             "the conversion of {shown} is not finished: start etcdd with this --data-dir to \
              finish it"
         ),
         Owner::Both => format!(
-            "{shown} contains the data of etcdd, and a database of etcd in {member}/snap/db: to \
-             continue with etcdd's data in {member}/{}, remove {member}/snap; to use the \
-             database, restore it to an empty directory with etcdutl snapshot restore \
-             --skip-hash-check",
+            "{shown} contains the data of etcdd, and a database of etcd in {member}/snap/db: if a \
+             backup was copied over it, remove {member} and copy the backup again; if etcd has \
+             run on that backup since, remove {member}/parts and {member}/{}; if the file is a \
+             snapshot, restore it to an empty directory with etcdutl snapshot restore; if only \
+             the file is unwanted, remove {member}/snap",
             names.map(|names| names.engine).unwrap_or_default()
         ),
     }))

@@ -77,6 +77,7 @@ fn a_log_without_its_engine_is_refused() {
     let log = temporary.path().join("member/wal");
     fs::create_dir_all(&log).expect("it can be created");
     fs::write(log.join("0000000000000000-0000000000000000.wal"), "").expect("it can be written");
+    fs::create_dir(temporary.path().join("member/spool")).expect("it can be created");
     let error = look(temporary.path()).expect_err("the engine is missing");
     assert!(error.ends_with("of the backend is missing"), "{error}");
 }

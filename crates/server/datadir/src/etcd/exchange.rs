@@ -141,12 +141,16 @@ impl<'a> Exchange<'a> {
         create(&path).and_then(write).map_err(|error| refused("writing", &path, &error))
     }
 
-    /// Checks that the log does not end up in two places. The path itself may differ, as in a copy.
+    /// Checks that the log does not end up in two places. A copy of it may have another path.
     fn check_flags(&self) -> Result<(), Error> {
         let path = self.folder.join("wal-dir");
         let remedy = match (fs::read(&path), self.wal_dir) {
-            (Ok(noted), None) => format!("with --wal-dir={}", String::from_utf8_lossy(&noted)),
-            (Ok(_), Some(_)) => return Ok(()),
+            (Ok(noted), Some(given))
+                if noted == given.as_os_str().as_encoded_bytes() || !names(given)?.is_empty() =>
+            {
+                return Ok(());
+            }
+            (Ok(noted), _) => format!("with --wal-dir={}", String::from_utf8_lossy(&noted)),
             (Err(error), _) if error.kind() != io::ErrorKind::NotFound => {
                 return Err(refused("reading", &path, &error));
             }
@@ -230,7 +234,7 @@ impl<'a> Exchange<'a> {
 }
 
 /// The names in a directory, in order. A missing directory has none.
-fn names(directory: &Path) -> Result<Vec<OsString>, Error> {
+pub(super) fn names(directory: &Path) -> Result<Vec<OsString>, Error> {
     let listed = fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
     let mut names: Vec<_> = match listed {

@@ -19,10 +19,11 @@ use state::{Machine, Members, Published};
 use units::{Index, Position, Time};
 
 use super::database::{Database, release, write};
+use super::exchange::names;
 use super::v2::V2Keys;
 use super::{DB, WAL, entries, snap, snap_folder};
 use crate::convert::site;
-use crate::directory::log_folder;
+use crate::directory::{log_folder, refused, sync};
 use crate::progress::Tell;
 use crate::source::Source;
 use crate::target::Target;
@@ -80,7 +81,8 @@ impl Import {
         let new = chosen.log.create(&site(&folder), self.opened.identity)?;
         let translate =
             &mut |entry| entries::of_etcd(entry, self.stored, &published.auth, &self.log);
-        log::copy(&self.opened, new, &machine::marker(published), translate)
+        log::copy(&self.opened, new, &machine::marker(published), translate)?;
+        take_last_name(&self.log, &folder, published.applied.index)
     }
 
     /// Applies all entries, and passes the state to a function.
@@ -109,6 +111,31 @@ impl Import {
     }
 }
 
+/// Gives the only segment of a new log the name of etcd's last one. `kubeadm` undoes an upgrade by
+/// copying a backup over the directory. That then replaces the segment, which etcd could not read
+/// as a continuation of its own.
+fn take_last_name(etcds: &Path, new: &Path, marker: Index) -> Result<(), Error> {
+    let segments = |directory| -> Result<Vec<String>, Error> {
+        let names = names(directory)?.into_iter().filter_map(|name| name.into_string().ok());
+        Ok(names.filter(|name| first_index(name).is_some()).collect())
+    };
+    let (theirs, ours) = (segments(etcds)?, segments(new)?);
+    let (Some(last), [only]) = (theirs.last(), &ours[..]) else { return Ok(()) };
+    // etcd's tools look for a marker only in segments that begin before it.
+    if first_index(last) > Some(marker) {
+        return Ok(());
+    }
+    let path = new.join(only);
+    fs::rename(&path, new.join(last)).map_err(|error| refused("renaming", &path, &error))?;
+    sync(new)
+}
+
+/// The index in the name of a segment.
+fn first_index(name: &str) -> Option<Index> {
+    let (_, first) = name.strip_suffix(".wal")?.split_once('-')?;
+    u64::from_str_radix(first, 16).ok().map(Index)
+}
+
 /// Locks the files of a member of etcd.
 pub(super) fn hold(root: &Path, wal: PathBuf) -> Result<Source, Error> {
     if !wal.is_dir() {
@@ -120,7 +147,8 @@ pub(super) fn hold(root: &Path, wal: PathBuf) -> Result<Source, Error> {
             wal.display()
         )));
     }
-    Source::hold([wal, snap_folder(root)])
+    let snap = Some(snap_folder(root)).filter(|snap| snap.exists());
+    Source::hold([wal.clone(), snap.unwrap_or(wal)])
 }
 
 /// Copies the log of etcd and opens the copy, because opening a log changes its files.

@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -31,14 +32,36 @@ pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
     let Some(separate) = locate(root)?.filter(|_| owner != Owner::Converting) else {
         return Ok(None);
     };
-    if owner == Owner::Etcd && is_origin(root, &separate)? {
+    let (db, origin) = (snap_folder(root).join(DB), origin(&separate));
+    let is_equal = owner == Owner::Etcd && db.exists() && has_fingerprint(&db, &origin)?;
+    // Restoring the same snapshot again gives the same fingerprint, in a newer file.
+    if is_equal && modified(&db)? <= modified(&origin)? {
         return Ok(Some(separate));
     }
     // Only the operator knows which data is wanted. A wrong choice would lose writes.
     let (root, new) = (root.display(), separate.display());
+    let remedy = if is_equal {
+        format!("run touch {}", origin.display())
+    } else {
+        format!("use --data-dir={new} without --wal-dir")
+    };
     Err(Error::DataDir(format!(
         "etcd's data in {root} was changed or removed after it was converted to {new}: to continue \
-         with the converted data, use --data-dir={new}; otherwise remove {new}"
+         with the converted data, {remedy}; otherwise remove {new}"
+    )))
+}
+
+/// Checks that a separate directory is not used with another log than its own. The directory of
+/// `--wal-dir` still has etcd's log, which has the same ids but lacks all later entries.
+pub(crate) fn check_log(member: &Path, own: &Path, chosen: &Path) -> Result<(), Error> {
+    let is_other = own.canonicalize().is_ok_and(|own| chosen.canonicalize().ok() != Some(own));
+    if !is_other || !member.join(ORIGIN).exists() {
+        return Ok(());
+    }
+    Err(Error::DataDir(format!(
+        "the raft log of this member is in {}, not in {}: leave out --wal-dir, or move the log",
+        own.display(),
+        chosen.display()
     )))
 }
 
@@ -64,22 +87,16 @@ fn is_converted(new: &Path) -> Result<bool, Error> {
     Ok(new.is_dir() && has_origin()? && !Target::is_free(new)?)
 }
 
-/// Whether etcd's database is the one from which the separate directory was converted.
-fn is_origin(root: &Path, separate: &Path) -> Result<bool, Error> {
-    let (db, origin) = (snap_folder(root).join(DB), origin(separate));
-    let modified = |path: &Path| {
-        let time = fs::metadata(path).and_then(|about| about.modified());
-        time.map_err(|error| refused("stat", path, &error))
-    };
-    // Restoring the same snapshot again gives the same fingerprint. A directory inside `root` would
-    // have been removed for that.
-    if !db.exists() || !separate.starts_with(root) && modified(&db)? > modified(&origin)? {
-        return Ok(false);
-    }
-    let noted = fs::read_to_string(&origin).map_err(|error| refused("reading", &origin, &error))?;
+fn modified(path: &Path) -> Result<SystemTime, Error> {
+    let time = fs::metadata(path).and_then(|about| about.modified());
+    time.map_err(|error| refused("stat", path, &error))
+}
+
+fn has_fingerprint(db: &Path, origin: &Path) -> Result<bool, Error> {
+    let noted = fs::read_to_string(origin).map_err(|error| refused("reading", origin, &error))?;
     let mut head = Vec::new();
-    let read = File::open(&db).and_then(|db| db.take(FINGERPRINT_BYTES).read_to_end(&mut head));
-    read.map_err(|error| refused("reading", &db, &error))?;
+    let read = File::open(db).and_then(|db| db.take(FINGERPRINT_BYTES).read_to_end(&mut head));
+    read.map_err(|error| refused("reading", db, &error))?;
     Ok(noted == format!("{:032x}\n", xxh3_128(&head)))
 }
 
