@@ -2,6 +2,7 @@
 //! defragmentation and `alarm disarm`, as etcd's documentation describes.
 
 use integration::{Cluster, Failure};
+use serde_json::Value;
 
 const QUOTA: &str = "--quota-backend-bytes=16000000";
 /// The number of keys. They are overwritten in turn, so nearly all stored data is history.
@@ -32,4 +33,23 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
     cluster.members[0].kill();
     cluster.members[0].start();
     assert_eq!(etcdctl.run(&["put", "after", "a restart"]), "OK\n");
+}
+
+#[test]
+fn the_size_of_the_database_has_fallen_when_defrag_answers() {
+    let cluster = Cluster::start(1);
+    let (etcdctl, mut client) = (cluster.etcdctl("3.5.1"), cluster.client());
+    let value: String = (0..500_000).map(|_| fastrand::alphanumeric()).collect();
+    for number in 0..40 {
+        client.put(&format!("key-{number}"), &value).expect("there is room");
+    }
+    // This moves the values from memory to files.
+    etcdctl.run(&["defrag"]);
+    etcdctl.run(&["del", "--prefix", "key-"]);
+    let revision = client.status().expect("the member runs").revision;
+    etcdctl.run(&["compact", &revision.to_string()]);
+    etcdctl.run(&["defrag"]);
+    let status = etcdctl.run(&["endpoint", "status", "--write-out=json"]);
+    let status: Value = serde_json::from_str(&status).expect("it is JSON");
+    assert!(status[0]["Status"]["dbSize"].as_u64().is_some_and(|size| size < 500_000), "{status}");
 }

@@ -452,7 +452,8 @@ impl Shared {
         self.set_awaited(false);
         match merged {
             Ok(Merged::Nothing | Merged::Some) => {
-                // The compactor frees the old files once no view reads them.
+                self.tree().settle();
+                // The compactor frees the remaining old files once no view reads them.
                 self.wake_compactor();
                 Ok(())
             }

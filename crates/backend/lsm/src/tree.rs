@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 use backend::{Batch, Fault};
 use home::hold;
@@ -47,6 +47,8 @@ pub(crate) struct Tree {
     /// read may take. This list keeps a reference to each state, so that one of the engine's
     /// threads frees it.
     former: Mutex<Vec<Arc<State>>>,
+    /// Shared by the threads that free such states, so that another one can wait for them.
+    freeing: RwLock<()>,
     /// The newest view, if it still exists. Locked while a view is created.
     newest: Mutex<Weak<LsmView>>,
     /// Locked during a flush.
@@ -102,6 +104,7 @@ impl Tree {
             manifest: Mutex::new(manifest),
             state: Mutex::new(Arc::new(state)),
             former: Mutex::default(),
+            freeing: RwLock::default(),
             newest: Mutex::default(),
             flushing: Mutex::default(),
             file_bytes: merging.file_bytes,
@@ -300,6 +303,7 @@ impl Tree {
 
     /// Frees the states that no view holds. Returns whether views still hold earlier states.
     pub(crate) fn free_former(&self) -> bool {
+        let _freeing = self.freeing.read().unwrap_or_else(PoisonError::into_inner);
         let mut former = hold(&self.former);
         // While the list is locked, a state that only the list refers to gets no new reference.
         let free = former.extract_if(.., |state| Arc::strong_count(state) == 1).collect::<Vec<_>>();
@@ -311,6 +315,14 @@ impl Tree {
             self.measure();
         }
         are_held
+    }
+
+    /// Like [`free_former`](Self::free_former), but also waits for the states that other threads
+    /// free. The size on the disk then includes no file that nothing reads.
+    pub(crate) fn settle(&self) {
+        self.free_former();
+        let _alone = self.freeing.write().unwrap_or_else(PoisonError::into_inner);
+        self.measure();
     }
 
     fn measure(&self) {

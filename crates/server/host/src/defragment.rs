@@ -18,8 +18,7 @@ pub enum Defragmented {
 
 impl Shared {
     /// Waits until the running compaction has dropped its versions, then has the engine return
-    /// their space. Also waits for the hash that may still read the former files. Calls run one
-    /// after the other, so that they never occupy more than one thread.
+    /// their space. Calls run one after the other, so that they never occupy more than one thread.
     pub(crate) async fn defragment(&self) -> Result<Defragmented, Error> {
         let mut published = self.published.subscribe();
         let mut ending = self.ending.subscribe();
@@ -31,6 +30,8 @@ impl Shared {
             }
             _ = ending.wait_for(Option::is_some) => return Err(Error::Stopped),
         }
+        // The hash of the compaction reads the former files, so the engine could not remove them.
+        self.reads.hashes.idle().await;
         let shared = self.weak().upgrade().ok_or(Error::Stopped)?;
         let defragmenting = self.runtime.spawn_blocking(move || {
             // The defragmentation continues if the caller gives up. The next call waits for its
@@ -39,10 +40,7 @@ impl Shared {
             shared.stores.with(|open| open.backend.defragment())
         });
         match defragmenting.await {
-            Ok(Some(Ok(()))) => {
-                self.reads.hashes.idle().await;
-                Ok(Defragmented::Done)
-            }
+            Ok(Some(Ok(()))) => Ok(Defragmented::Done),
             Ok(Some(Err(Fault::Full { .. }))) => Ok(Defragmented::DiskFull),
             Ok(Some(Err(fault))) => {
                 self.end(fault.into());

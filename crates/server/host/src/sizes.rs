@@ -83,7 +83,8 @@ impl Backend for Measured {
         let defragmented = self.engine.defragment();
         figures.defragmenting.set(0);
         figures.defragmentations.took(began.elapsed());
-        self.outdate();
+        // The sizes are read here, because no call after this one may return the older ones.
+        *self.seen() = Some(Seen::now(self.engine.stats()));
         defragmented
     }
 
@@ -107,10 +108,15 @@ impl Backend for Measured {
             return former.stats;
         }
         // This call reads the sizes. Other calls return the older ones meanwhile.
-        former.believed_until = now + BELIEVED;
+        let reading_until = now + BELIEVED;
+        former.believed_until = reading_until;
         drop(seen);
         let stats = self.engine.stats();
-        *self.seen() = Some(Seen::now(stats));
+        // If the engine has changed meanwhile, these sizes may be older than the cached ones.
+        if let Some(seen) = self.seen().as_mut().filter(|seen| seen.believed_until == reading_until)
+        {
+            *seen = Seen::now(stats);
+        }
         stats
     }
 }

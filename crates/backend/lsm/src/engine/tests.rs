@@ -51,3 +51,20 @@ fn merges_take_their_time_unless_they_are_waited_for() {
     work.no_room[FLUSHER] = true;
     assert!(!work.is_leisurely(0), "merges free disk space");
 }
+
+#[test]
+fn a_defragmentation_removes_the_files_that_views_have_released() {
+    let directory = tempfile::tempdir().expect("there is room for a directory");
+    let engine = LsmBackend::open(directory.path(), Options::USUAL).expect("the engine opens");
+    let mut batch = Batch::new();
+    batch.put(TABLE, &b"key"[..], (0..1 << 18).flat_map(u32::to_le_bytes).collect::<Vec<_>>());
+    engine.write(batch).and_then(|()| engine.sync()).expect("the disk is sound");
+    let view = engine.view();
+    let mut batch = Batch::new();
+    batch.delete(TABLE, &b"key"[..]);
+    engine.write(batch).and_then(|()| engine.defragment()).expect("the disk is sound");
+    assert!(engine.stats().disk_bytes > 1 << 19, "the view reads the old file");
+    drop(view);
+    engine.defragment().expect("the disk is sound");
+    assert!(engine.stats().disk_bytes < 1 << 17);
+}
