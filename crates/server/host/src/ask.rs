@@ -2,12 +2,14 @@
 //!
 //! A message is a version byte followed by protobuf. A member gives no answer to a question that it
 //! cannot decode, so that members of different versions can be mixed.
+//!
+//! The caller may be no member, unless peers use TLS. So answers contain no keys, values or users.
 
 use prost::Message;
 use proto::etcdserverpb::HashKvResponse;
 use units::{LeaseId, NodeId, Revision};
 
-use crate::repair::{Digest, Roster, Step};
+use crate::repair::{Delivery, Digest, Roster, Step};
 use crate::{Cause, Error};
 use state::Refusal;
 
@@ -41,6 +43,9 @@ pub(crate) enum Question {
     /// A step of a repair. Programs without repairs do not answer.
     #[prost(message, tag = "8")]
     Repair(Step),
+    /// A chunk of a copy, for the member that is repaired.
+    #[prost(message, tag = "9")]
+    Deliver(Delivery),
 }
 
 /// An answer to a [`Question`].
@@ -76,7 +81,7 @@ pub(crate) enum Answer {
     /// The digest of the state that is kept for a repair.
     #[prost(message, tag = "10")]
     Digest(Digest),
-    /// The next bytes of that state.
+    /// The next bytes of that state. Only older versions answer so.
     #[prost(bytes = "bytes", tag = "11")]
     Chunk(bytes::Bytes),
     /// Why a step of a repair has failed.
@@ -108,7 +113,7 @@ pub(crate) struct LeaseAsked {
     /// The lease.
     pub(crate) id: i64,
     #[prost(bool, tag = "2")]
-    /// Whether the answer includes the lease's keys.
+    /// Whether the answer includes the lease's keys. Only older versions ask for them.
     pub(crate) keys: bool,
 }
 
@@ -158,7 +163,7 @@ pub(crate) struct Nothing {}
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     question: Option<Question>,
 }
 
@@ -174,9 +179,9 @@ impl Question {
         Self::KeepAlive(id.0)
     }
 
-    /// Asks for the remaining time of a lease, and for its keys if `keys` is set.
-    pub(crate) fn time_to_live(id: LeaseId, keys: bool) -> Self {
-        Self::TimeToLive(LeaseAsked { id: id.0, keys })
+    /// Asks for the remaining time of a lease.
+    pub(crate) fn time_to_live(id: LeaseId) -> Self {
+        Self::TimeToLive(LeaseAsked { id: id.0, keys: false })
     }
 
     /// Asks for a learner to become a voter.
@@ -267,7 +272,7 @@ mod tests {
     fn questions_and_answers_come_back_as_they_were() {
         let questions = [
             Question::keep_alive(LeaseId(-5)),
-            Question::time_to_live(LeaseId(7), true),
+            Question::time_to_live(LeaseId(7)),
             Question::promote(NodeId(u64::MAX)),
             Question::Versions(Nothing {}),
             Question::hash(Revision(9)),

@@ -63,8 +63,14 @@ impl Shared {
             if self.leads() {
                 return self.time_to_live_here(id, keys).await;
             }
-            let question = Question::time_to_live(id, keys == Keys::Named);
-            self.ask_the_leader(&question).await.and_then(remaining)
+            let answer = self.ask_the_leader(&Question::time_to_live(id)).await?;
+            let Some(mut left) = remaining(answer)? else { return Ok(None) };
+            // The leader names no keys to callers of its peer port.
+            if keys == Keys::Named {
+                self.linearize(self.request_timeout()).await?;
+                left.keys = self.read(move |published| lease_keys(published, id)).await?;
+            }
+            Ok(Some(left))
         })
         .await
     }

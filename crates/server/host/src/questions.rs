@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use node::Ticket;
+use state::Level;
 use state::read::hash_kv;
 use transport::{CallError, CallTicket};
 use units::{LeaseId, NodeId, Revision};
@@ -12,6 +13,10 @@ use crate::ask::{Answer, Hashed, LeaseAsked, LeaseLeft, Nothing, Question, from_
 use crate::leases::Keys;
 use crate::shared::Shared;
 use crate::{Cause, Error};
+
+/// The highest level of versions that ask the leader for the keys of a lease. Above it, no member
+/// asks for them.
+const KEYS_ASKED_UP_TO: Level = Level(4);
 
 /// A question that waits for its answer. Dropping it removes its ticket, and a late answer is
 /// ignored.
@@ -67,6 +72,7 @@ impl Shared {
             Question::Versions(Nothing {}) => Ok(Answer::Version(self.config.version.to_string())),
             Question::Level(Nothing {}) => Ok(Answer::Level(self.config.state.level.0.into())),
             Question::Repair(step) => Ok(self.answer_step(step).await?),
+            Question::Deliver(delivery) => Ok(self.repairs.mailbox.receive(delivery)),
             Question::Sample(sample) => self.sample(sample).await,
             Question::Hash(revision) => self.hashed(Revision(revision)).await.map(Answer::Hashed),
         };
@@ -79,6 +85,9 @@ impl Shared {
     }
 
     async fn left(&self, LeaseAsked { id, keys }: LeaseAsked) -> Result<Answer, Error> {
+        if keys && self.published().level > KEYS_ASKED_UP_TO {
+            return Err(Error::NotCapable);
+        }
         let keys = if keys { Keys::Named } else { Keys::Omitted };
         let left = self.time_to_live_here(LeaseId(id), keys).await?;
         Ok(Answer::Left(left.map_or_else(LeaseLeft::default, |left| LeaseLeft {

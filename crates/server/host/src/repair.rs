@@ -5,7 +5,8 @@
 //!   Prepare ───────────────────────► each waits for the mark
 //!   Mark ──────────────────────────► one proposes it; each keeps its state after that entry
 //!   Digest ────────────────────────► each hashes that state; a majority must agree
-//!   Chunk, Chunk, … ───────────────► one of the majority sends that state
+//!   Push, Push, … ─────────────────► one of the majority reads that state in chunks,
+//!   (`delivery`) ◄────────────────── and sends each to the member's peer URL
 //!   hashes the copy in a second engine, and compares
 //! ```
 //!
@@ -14,8 +15,10 @@
 //! # Invariants
 //!
 //! - The member's own data has no vote, and is not changed before the copy is verified.
+//! - No answer to a step contains keys, values or users, because the caller may be no member.
 //! - The mark changes no state, so it needs no command level.
 
+mod delivery;
 mod fetch;
 mod lending;
 mod mark;
@@ -28,6 +31,7 @@ use std::fmt;
 
 use units::NodeId;
 
+pub(crate) use self::delivery::Delivery;
 pub(crate) use self::lending::{Loans, expire_loans};
 pub(crate) use self::mark::is_mark;
 pub(crate) use self::online::{Repairs, repair_when_named};
@@ -84,7 +88,10 @@ impl Shared {
             Action::Prepare => self.prepare_loan(step),
             Action::Mark => self.propose_mark(step.repair).await,
             Action::Digest => self.lend_digest(step).await,
-            Action::Chunk => self.lend_chunk(step).await,
+            Action::Chunk => Err(Unrepaired::because(
+                "it sends a copy only to a peer URL; upgrade the member that is repaired",
+            )),
+            Action::Push => self.push_chunk(step).await,
             Action::Release => Ok(self.loans.release(step)),
             Action::Begin => self.begin_repair(),
             Action::Outcome => self.repair_outcome().await,

@@ -8,10 +8,10 @@ use datadir::DataDir;
 use host::{Ending, Handle};
 use identity::{AuthToken, Passwords};
 use listen::{Bound, Client, Listening, Options, Ports, Workers, for_all_clients};
-use raftlog::Identity;
 use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::sleep;
 use tracing::{info, warn};
 use units::NodeId;
 use urls::Urls;
@@ -28,6 +28,10 @@ use crate::{Assembly, Config, Error, HttpConfig, adoption, corruption, repair};
 /// etcd warns of higher limits than these, and operators search their logs for its lines.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
 const RECOMMENDED_QUOTA_BYTES: u64 = 8 << 30;
+
+/// The pause before a member that starts repeats a read. A member with a full disk is refused at
+/// once.
+const JOIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// A running member. It serves its peers from the start, and its clients after it has joined its
 /// cluster. If it is dropped before [`stop`](Self::stop) is called, it ends as if its process was
@@ -121,7 +125,7 @@ impl Member {
 
         joined(&handle).await.inspect_err(note)?;
         let _placeholder = adoption::keep_etcd_out(&plan, &handle).await;
-        announce_membership(config, identity);
+        announce_membership(&plan, &handle);
         let offer = if pages.is_some() { Offer::Calls } else { Offer::All };
         let clients = serve_clients(clients, client_routes.offering(offer), &plan, stop);
         let pages = pages.map(|pages| {
@@ -319,8 +323,13 @@ fn announce_peers(config: &Config, id: NodeId) {
     }
 }
 
-/// Logs that the cluster knows this member.
-fn announce_membership(config: &Config, identity: Identity) {
+/// Logs that the cluster knows this member. Warns if the cluster has users whose permissions the
+/// peer URLs do not protect.
+fn announce_membership(Plan { config, security, .. }: &Plan, handle: &Handle) {
+    if handle.peek(|state| state.auth.is_enabled()) {
+        security.warn_of_open_peer_urls(&config.listen_peer_urls);
+    }
+    let identity = handle.identity();
     let client_urls = config.advertise_client_urls.to_strings().join(" ");
     info!(
         "local-member-id" = %identity.node,
@@ -372,7 +381,7 @@ async fn joined(handle: &Handle) -> Result<(), Error> {
         match handle.linearize().await {
             Ok(()) => return Ok(()),
             Err(host::Error::Stopped) => joined = Err(host::Error::Stopped),
-            Err(_) => {}
+            Err(_) => sleep(JOIN_PAUSE).await,
         }
     }
     Err(Error::Ended(handle.ended().await))

@@ -74,6 +74,22 @@ impl Security {
         Ok(Self { clients, metrics, peers, among_peers })
     }
 
+    /// Warns if a program that is no member can use a peer URL. It could send what a member sends,
+    /// and so bypass users and roles. The permissions of a Unix socket keep such programs out.
+    pub(crate) fn warn_of_open_peer_urls(&self, urls: &Urls) {
+        let verifies = self.among_peers.asks_clients || self.among_peers.trusted.is_some();
+        let is_guarded = |url: &Url| {
+            url.is_unix() || verifies && (url.is_secure() || url.scheme().always_encrypts())
+        };
+        for url in urls.iter().filter(|url| !is_guarded(url)) {
+            warn!(
+                "peer-url" = %url,
+                "authentication is enabled, but peers are not authenticated: any program that \
+                 reaches this URL can get all data; use TLS with --peer-client-cert-auth"
+            );
+        }
+    }
+
     /// Connects to peers over HTTP/1.
     pub(crate) fn connector(&self) -> Connector {
         Connector::new(&self.among_peers, &[b"http/1.1"])

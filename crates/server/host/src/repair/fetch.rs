@@ -112,9 +112,7 @@ impl<C: Calls> Attempt<'_, C> {
     ) -> Result<(), Unrepaired> {
         let mut bytes = 0;
         loop {
-            let Answer::Chunk(chunk) = self.ask(source, Action::Chunk).await? else {
-                return Err(Unrepaired::unexpected(source));
-            };
+            let chunk = self.next_chunk(source).await?;
             bytes += chunk.len() as u64;
             if !(destination.has_room)(bytes) {
                 return Err(Unrepaired::because("the disk has no room for two copies of the data"));

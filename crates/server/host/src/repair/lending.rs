@@ -10,9 +10,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use units::NodeId;
 
-use super::{DONE, Digest, PENDING, Step, Unrepaired};
+use super::wire::{Action, answer_of};
+use super::{DONE, Delivery, Digest, PENDING, Step, Unrepaired};
 use crate::Error;
-use crate::ask::Answer;
+use crate::ask::{Answer, Question};
 use crate::content::Export;
 use crate::shared::Shared;
 
@@ -110,7 +111,10 @@ impl Shared {
         Ok(Answer::Digest(known.ok().and_then(|known| *known).ok_or_else(no_state)??))
     }
 
-    pub(super) async fn lend_chunk(&self, step: Step) -> Result<Answer, Unrepaired> {
+    /// Sends the next chunk to the member of the loan. The transport knows that member's registered
+    /// peer URLs, because its addition was applied before the mark, and prefers them to the URLs
+    /// that a caller names.
+    pub(super) async fn push_chunk(&self, step: Step) -> Result<Answer, Unrepaired> {
         let mut content =
             self.loans.with(step, |loan| loan.content.take())?.ok_or_else(no_state)?;
         let read = self.read(move |_| {
@@ -124,7 +128,11 @@ impl Shared {
         });
         let (chunk, content) = read.await?;
         self.loans.with(step, |loan| loan.content = Some(content))?;
-        Ok(Answer::Chunk(chunk))
+        let (member, delivery) = (NodeId(step.member), Delivery { repair: step.repair, chunk });
+        let delivered = self.call(member, Question::Deliver(delivery).into_wire()).await?;
+        answer_of(member, Action::Push, delivered)
+            .map(|_| DONE)
+            .map_err(|why| Unrepaired(format!("it cannot send the copy to the peer URL of {why}")))
     }
 }
 

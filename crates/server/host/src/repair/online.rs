@@ -21,6 +21,7 @@ use tracing::{info, warn};
 use transport::CallError;
 use units::NodeId;
 
+use super::delivery::Mailbox;
 use super::fetch::Destination;
 use super::wire::{Action, Attempt, Calls};
 use super::{DONE, PENDING, Roster, Scratch, Step, Unrepaired};
@@ -53,6 +54,7 @@ pub(crate) struct Repairs {
     outcome: watch::Sender<Option<Outcome>>,
     ready: Mutex<Option<Ready>>,
     announcements: AtomicU64,
+    pub(crate) mailbox: Mailbox,
 }
 
 impl Repairs {
@@ -60,7 +62,8 @@ impl Repairs {
         // The outcome is asked for only after a repair has begun.
         let lost = Unrepaired::because("it has restarted during the repair; repeat the command");
         let outcome = watch::Sender::new(Some(Err(lost)));
-        Self { outcome, ready: Mutex::default(), announcements: AtomicU64::new(0) }
+        let (ready, mailbox) = Default::default();
+        Self { outcome, ready, announcements: AtomicU64::new(0), mailbox }
     }
 
     /// Whether this member is being repaired. Its log must not be trimmed then.
@@ -113,6 +116,10 @@ impl Calls for Shared {
             return self.answer_step(step).await.map(Answer::into_wire).ok_or(CallError::NoAnswer);
         }
         self.call(to, step.into_wire()).await.unwrap_or(Err(CallError::Unreachable))
+    }
+
+    fn mailbox(&self) -> &Mailbox {
+        &self.repairs.mailbox
     }
 }
 

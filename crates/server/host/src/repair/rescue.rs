@@ -1,7 +1,13 @@
-//! Fetches a copy for a member that cannot run, because its engine is damaged or missing.
+//! Fetches a copy for a member that cannot run, because its engine is damaged or missing, or
+//! because its log lacks entries that it has acknowledged.
 //!
 //! Such a member does not know its peers, because the engine has the list of members. It waits
 //! until one of them connects, and asks that one. It takes no part in consensus meanwhile.
+//!
+//! The copy also makes up for forgotten acknowledgements and votes. Its last entry, the mark, was
+//! proposed after this member had stopped, and a majority has applied it without this member. So
+//! the copy contains every entry that was committed with this member's help. A candidate that this
+//! member has voted for lacks the mark, and neither that majority nor this member votes for it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,6 +23,7 @@ use tracing::warn;
 use transport::{CallError, CallTicket, Lane, Peer, Sink, Source, Transport, UnreadableSnapshot};
 use units::{HardState, NodeId};
 
+use super::delivery::Mailbox;
 use super::fetch::Destination;
 use super::wire::{Action, Attempt, Calls};
 use super::{Scratch, Step, Unrepaired};
@@ -38,11 +45,16 @@ pub struct Rescue {
     /// The peer that has last sent a frame or a request.
     contact: watch::Sender<Option<NodeId>>,
     calls: Waiters<Result<Bytes, CallError>>,
+    mailbox: Mailbox,
 }
 
 impl Default for Rescue {
     fn default() -> Self {
-        Self { contact: watch::Sender::new(None), calls: Waiters::new() }
+        Self {
+            contact: watch::Sender::new(None),
+            calls: Waiters::new(),
+            mailbox: Mailbox::default(),
+        }
     }
 }
 
@@ -137,6 +149,10 @@ impl Calls for Line<'_> {
         self.transport.call(to, CallTicket(ticket), step.into_wire());
         answered.await.unwrap_or(Err(CallError::Unreachable))
     }
+
+    fn mailbox(&self) -> &Mailbox {
+        &self.rescue.mailbox
+    }
 }
 
 impl Sink for Rescue {
@@ -146,9 +162,12 @@ impl Sink for Rescue {
 
     fn call(&self, from: NodeId, request: Bytes, answer: Box<dyn transport::Answer>) {
         self.contact.send_replace(Some(from));
-        if let Some(Question::Repair(_)) = Question::from_wire(&request) {
-            answer.give(Answer::Unrepaired(BUSY.into()).into_wire());
-        }
+        let said = match Question::from_wire(&request) {
+            Some(Question::Deliver(delivery)) => self.mailbox.receive(delivery),
+            Some(Question::Repair(_)) => Answer::Unrepaired(BUSY.into()),
+            _ => return,
+        };
+        answer.give(said.into_wire());
     }
 
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {

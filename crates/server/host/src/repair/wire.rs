@@ -13,6 +13,7 @@ use transport::CallError;
 use units::NodeId;
 
 use super::Unrepaired;
+use super::delivery::Mailbox;
 use crate::ask::{Answer, Question};
 
 /// How many records a digest reads ahead. Even the largest ones then take less than 100 MB.
@@ -42,7 +43,7 @@ pub(crate) enum Action {
     Mark = 2,
     /// Answer with the digest of the kept state, or with [`Answer::Pending`].
     Digest = 3,
-    /// Send the next bytes of the kept state. The chunk after the last one is empty.
+    /// Answer with the next bytes of the kept state. Only versions without [`Action::Push`] do so.
     Chunk = 4,
     /// Drop the kept state.
     Release = 5,
@@ -50,6 +51,8 @@ pub(crate) enum Action {
     Begin = 6,
     /// To the member that is repaired: answer with the outcome, or with [`Answer::Pending`].
     Outcome = 7,
+    /// Send the next bytes of the kept state to the member that is repaired, and answer then.
+    Push = 8,
 }
 
 /// The voters of a cluster, sorted by id.
@@ -127,6 +130,9 @@ impl fmt::Display for Digest {
 pub(super) trait Calls: Sync {
     fn send(&self, to: NodeId, step: Step)
     -> impl Future<Output = Result<Bytes, CallError>> + Send;
+
+    /// Where the chunks arrive that members send to this one.
+    fn mailbox(&self) -> &Mailbox;
 }
 
 impl Step {
@@ -146,16 +152,45 @@ pub(super) struct Attempt<'a, C> {
 impl<C: Calls> Attempt<'_, C> {
     /// Sends a step, and waits for the answer. An error names the member that was asked.
     pub(super) async fn ask(&self, to: NodeId, action: Action) -> Result<Answer, Unrepaired> {
-        let step = Step { action: action.into(), member: self.member.0, repair: self.id };
-        let is_first = matches!(action, Action::Roster | Action::Prepare | Action::Begin);
-        let why = match self.calls.send(to, step).await.map(|bytes| Answer::from_wire(&bytes)) {
-            Ok(Some(Answer::Unrepaired(why))) => why,
-            Ok(answer) => return answer.ok_or_else(|| Unrepaired::unexpected(to)),
-            Err(error @ CallError::NoAnswer) if is_first => {
-                format!("{error}; if it runs a version of etcdd without repairs, upgrade it")
-            }
-            Err(error) => error.to_string(),
-        };
-        Err(Unrepaired(format!("member {to}: {why}")))
+        answer_of(to, action, self.send(to, action).await)
     }
+
+    /// The next bytes of the state that a member keeps. The chunk after the last one is empty.
+    pub(super) async fn next_chunk(&self, from: NodeId) -> Result<Bytes, Unrepaired> {
+        self.calls.mailbox().open(self.id);
+        let pushed = self.send(from, Action::Push).await;
+        let delivered = self.calls.mailbox().close();
+        let answer = match pushed {
+            // An older version does not know this step.
+            Err(CallError::NoAnswer) if delivered.is_none() => self.ask(from, Action::Chunk).await,
+            pushed => answer_of(from, Action::Push, pushed),
+        };
+        match (answer?, delivered) {
+            (Answer::Done(_), Some(chunk)) | (Answer::Chunk(chunk), None) => Ok(chunk),
+            _ => Err(Unrepaired::unexpected(from)),
+        }
+    }
+
+    async fn send(&self, to: NodeId, action: Action) -> Result<Bytes, CallError> {
+        let step = Step { action: action.into(), member: self.member.0, repair: self.id };
+        self.calls.send(to, step).await
+    }
+}
+
+/// Decodes a member's answer to an action. An error names that member.
+pub(super) fn answer_of(
+    from: NodeId,
+    action: Action,
+    result: Result<Bytes, CallError>,
+) -> Result<Answer, Unrepaired> {
+    let is_first = matches!(action, Action::Roster | Action::Prepare | Action::Begin);
+    let why = match result.map(|bytes| Answer::from_wire(&bytes)) {
+        Ok(Some(Answer::Unrepaired(why))) => why,
+        Ok(answer) => return answer.ok_or_else(|| Unrepaired::unexpected(from)),
+        Err(error @ CallError::NoAnswer) if is_first => {
+            format!("{error}; if it runs a version of etcdd without repairs, upgrade it")
+        }
+        Err(error) => error.to_string(),
+    };
+    Err(Unrepaired(format!("member {from}: {why}")))
 }

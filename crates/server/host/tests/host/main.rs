@@ -11,6 +11,7 @@ mod repair;
 mod small_disk;
 mod snapshots;
 mod stall;
+mod strangers;
 mod watching;
 mod world;
 mod writes;

@@ -9,7 +9,8 @@ use units::{Entry, EntryKind, Index, Term, Time};
 
 use super::*;
 use crate::content::Export;
-use crate::repair::{DONE, Step};
+use crate::repair::delivery::Mailbox;
+use crate::repair::{DONE, Delivery, Step};
 
 const CONFIG: state::Config = state::Config {
     node: NodeId(1),
@@ -50,26 +51,44 @@ fn state_with(value: &'static str) -> Arc<Published> {
 struct Voters {
     values: Vec<&'static str>,
     content: Mutex<Export>,
+    /// The step by which their version sends a chunk.
+    sends_by: Action,
+    mailbox: Mailbox,
 }
 
 impl Calls for Voters {
     async fn send(&self, to: NodeId, step: Step) -> Result<Bytes, CallError> {
+        let chunk = || self.content.lock().unwrap().chunk().unwrap().unwrap_or_default();
         let answer = match (self.values[usize::try_from(to.0).unwrap() - 2], step.action()) {
             ("down", _) => return Err(CallError::Unreachable),
             (value, Action::Digest) => Answer::Digest(Digest::of(&state_with(value)).unwrap()),
-            (_, Action::Chunk) => {
-                Answer::Chunk(self.content.lock().unwrap().chunk().unwrap().unwrap_or_default())
+            (_, action @ (Action::Chunk | Action::Push)) if action != self.sends_by => {
+                return Err(CallError::NoAnswer);
+            }
+            (_, Action::Chunk) => Answer::Chunk(chunk()),
+            (_, Action::Push) => {
+                let stray = Delivery { repair: step.repair + 1, chunk: "stray".into() };
+                assert_ne!(self.mailbox.receive(stray), DONE);
+                self.mailbox.receive(Delivery { repair: step.repair, chunk: chunk() })
             }
             _ => DONE,
         };
         Ok(answer.into_wire())
     }
+
+    fn mailbox(&self) -> &Mailbox {
+        &self.mailbox
+    }
 }
 
 /// Fetches a copy with the value `a` for member 1, on a disk with so much room.
-async fn fetch(values: &[&'static str], room: u64) -> Result<Machine, Unrepaired> {
+async fn fetch(
+    values: &[&'static str],
+    room: u64,
+    sends_by: Action,
+) -> Result<Machine, Unrepaired> {
     let content = Mutex::new(Export::new(Box::new(state::Export::new(&state_with("a")))));
-    let calls = &Voters { values: values.to_vec(), content };
+    let calls = &Voters { values: values.to_vec(), content, sends_by, mailbox: Mailbox::default() };
     let folder = tempfile::tempdir().unwrap();
     let directory = folder.path().join("copy");
     let scratch = &Scratch { directory, open: Arc::new(|_| Ok(engine())) };
@@ -81,9 +100,15 @@ async fn fetch(values: &[&'static str], room: u64) -> Result<Machine, Unrepaired
 #[tokio::test]
 async fn a_majority_outvotes_members_that_differ_or_are_down() {
     for values in [["b", "a", "a", "a"], ["a", "down", "a", "a"]] {
-        let copy = fetch(&values, u64::MAX).await.unwrap();
+        let copy = fetch(&values, u64::MAX, Action::Push).await.unwrap();
         assert_eq!(Digest::of(copy.published()), Digest::of(&state_with("a")));
     }
+}
+
+#[tokio::test]
+async fn older_voters_answer_with_the_chunks() {
+    let copy = fetch(&["a"; 4], u64::MAX, Action::Chunk).await.unwrap();
+    assert_eq!(Digest::of(copy.published()), Digest::of(&state_with("a")));
 }
 
 #[tokio::test]
@@ -96,7 +121,7 @@ async fn a_copy_needs_a_majority_its_hash_its_voters_and_room() {
         (&["a", "a"], u64::MAX, "other voters"),
         (&["a", "a", "a", "a"], 10, "no room"),
     ] {
-        let Unrepaired(why) = fetch(values, room).await.unwrap_err();
+        let Unrepaired(why) = fetch(values, room, Action::Push).await.unwrap_err();
         assert!(why.contains(reason), "{values:?}: {why}");
     }
 }

@@ -1,0 +1,67 @@
+//! The chunks of a copy, on their way to the peer URL of the member that is repaired.
+//!
+//! Without TLS, any program can send steps in a member's name. A voter therefore does not answer a
+//! step with data. It sends the chunk in a question of its own, and the transport connects to the
+//! URL that the cluster has registered for that member.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::DONE;
+use crate::ask::Answer;
+
+/// The arguments of [`Question::Deliver`](crate::ask::Question::Deliver).
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Delivery {
+    /// The attempt that has asked for the chunk. Only the voters know this number.
+    #[prost(uint64, tag = "1")]
+    pub(super) repair: u64,
+    /// The next bytes of the kept state. The chunk after the last one is empty.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) chunk: Bytes,
+}
+
+/// Receives the one chunk that this member has asked for.
+#[derive(Default)]
+pub(crate) struct Mailbox(Mutex<Slot>);
+
+#[derive(Default)]
+enum Slot {
+    #[default]
+    Closed,
+    /// This attempt waits for a chunk.
+    Awaited(u64),
+    Filled(Bytes),
+}
+
+impl Mailbox {
+    /// Accepts the next chunk of this attempt.
+    pub(super) fn open(&self, repair: u64) {
+        *self.slot() = Slot::Awaited(repair);
+    }
+
+    /// Stores the chunk if this member waits for it.
+    pub(crate) fn receive(&self, Delivery { repair, chunk }: Delivery) -> Answer {
+        let mut slot = self.slot();
+        if !matches!(*slot, Slot::Awaited(awaited) if awaited == repair) {
+            return Answer::Unrepaired("it has not asked for this copy".into());
+        }
+        *slot = Slot::Filled(chunk);
+        DONE
+    }
+
+    /// Accepts no more chunks. Returns the one that has arrived.
+    pub(super) fn close(&self) -> Option<Bytes> {
+        match std::mem::take(&mut *self.slot()) {
+            Slot::Filled(chunk) => Some(chunk),
+            Slot::Closed | Slot::Awaited(_) => None,
+        }
+    }
+
+    fn slot(&self) -> MutexGuard<'_, Slot> {
+        // No code that holds this lock panics in the middle of a change.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,119 @@
+//! What the questions of the peer port reveal to a program that is no member.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::encoding::{bytes as field, uint64};
+use state::Command;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use transport::memory::Memory;
+use transport::{
+    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Transport, UnreadableSnapshot,
+};
+use units::{LeaseId, NodeId};
+
+use crate::world::{CLUSTER, World, put_with, until_idle, urls, within, write};
+
+const SECRET: &str = "top-secret";
+
+/// The numbers of questions, and of the steps of a repair.
+const TIME_TO_LIVE: u32 = 2;
+const REPAIR: u32 = 8;
+const PREPARE: u64 = 1;
+const MARK: u64 = 2;
+const DIGEST: u64 = 3;
+const CHUNK: u64 = 4;
+const PUSH: u64 = 8;
+
+/// A caller of one member.
+struct Stranger {
+    network: Memory,
+    member: NodeId,
+    received: UnboundedReceiver<Bytes>,
+}
+
+/// Passes on all answers and requests that reach the stranger.
+struct Recorder(UnboundedSender<Bytes>);
+
+impl Stranger {
+    fn new(world: &World, member: NodeId) -> Self {
+        let (sender, received) = unbounded_channel();
+        let network = world.network.join(CLUSTER, NodeId(99), Arc::new(Recorder(sender)));
+        network.set_peers(&[Peer { id: member, urls: urls(member) }]);
+        Self { network, member, received }
+    }
+
+    /// Asks a question whose fields are these numbers. Returns the answer as text.
+    async fn ask(&mut self, question: u32, numbers: &[u64]) -> String {
+        let (mut fields, mut request) = (Vec::new(), vec![1]);
+        (1..).zip(numbers).for_each(|(tag, number)| uint64::encode(tag, number, &mut fields));
+        field::encode(question, &fields, &mut request);
+        self.network.call(self.member, CallTicket(0), request.into());
+        let answer = within("an answer", self.received.recv()).await.expect("the network runs");
+        let answer = String::from_utf8_lossy(&answer).into_owned();
+        assert!(!answer.contains(SECRET), "{answer:?}");
+        answer
+    }
+}
+
+impl Sink for Recorder {
+    fn frame(&self, _: NodeId, _: Lane, _: Bytes) {}
+
+    fn call(&self, _: NodeId, request: Bytes, _: Box<dyn Answer>) {
+        drop(self.0.send(request));
+    }
+
+    fn called(&self, _: CallTicket, result: Result<Bytes, CallError>) {
+        drop(self.0.send(result.unwrap_or_default()));
+    }
+
+    fn snapshot(&self, _: NodeId, _: Bytes, _: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
+        Err(UnreadableSnapshot("this peer ignores snapshots".into()))
+    }
+
+    fn snapshot_sent(&self, _: NodeId, _: bool) {}
+
+    fn unreachable(&self, _: NodeId) {}
+
+    fn removed(&self, _: NodeId) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_steps_of_a_repair_return_no_data() {
+    let world = World::new(3);
+    let leader = world.leader().await;
+    write(world.member(leader), "key", SECRET).await;
+    let (mut stranger, named) = (Stranger::new(&world, leader), world.other_than(leader).0);
+    assert!(stranger.ask(REPAIR, &[PREPARE, 99, 1]).await.contains("no such member"));
+    within("a chunk for the named member", async {
+        // An election can lose the mark.
+        for repair in 2.. {
+            for step in [PREPARE, MARK, DIGEST, CHUNK] {
+                stranger.ask(REPAIR, &[step, named, repair]).await;
+            }
+            if stranger.ask(REPAIR, &[PUSH, named, repair]).await.contains("has not asked for") {
+                return;
+            }
+        }
+    })
+    .await;
+    let refusal = stranger.ask(REPAIR, &[CHUNK, named, 1]).await;
+    assert!(refusal.contains("upgrade the member that is repaired"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_does_not_name_the_keys_of_a_lease() {
+    let world = World::new(1);
+    let leader = world.leader().await;
+    let member = world.member(leader);
+    until_idle(member).await;
+    let mut command = Command::default();
+    let grant = command.lease_grant.get_or_insert_default();
+    (grant.id, grant.ttl) = (7, 600);
+    member.propose(command).await.expect("the lease is granted");
+    member.propose(put_with(SECRET, "1", LeaseId(7))).await.expect("the lease exists");
+    let mut stranger = Stranger::new(&world, leader);
+    for with_keys in [0, 1] {
+        assert!(!stranger.ask(TIME_TO_LIVE, &[7, with_keys]).await.is_empty());
+    }
+}
