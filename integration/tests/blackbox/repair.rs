@@ -1,5 +1,7 @@
 //! Members whose data differs or is damaged get a copy from the others.
 
+mod outdated;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -347,4 +349,8 @@ fn only_root_repairs() {
     assert!(repair("ann:ann", &id).unwrap_err().contains("permission denied"));
     assert!(repair("root:root", "1").unwrap_err().contains("member not found"));
     eventually(PATIENCE, "the repair", || repair("root:root", &id));
+
+    cluster.members[0].terminate();
+    cluster.members[0].start();
+    wait_for(&mut cluster.members[0], "authentication is enabled, but peers are not authenticated");
 }

@@ -98,8 +98,13 @@ impl Progress {
     /// Handles a rejection: the peer does not hold the entry at `refused`, and the logs may match
     /// up to `hint`. Answers to old messages are ignored.
     pub(crate) fn rejected(&mut self, refused: Index, hint: Index) {
+        // The answer is old, or the peer has lost entries. It would reject the same message again
+        // at once, so the next one waits for a heartbeat.
+        if refused <= self.matched {
+            return;
+        }
         match self.feeding {
-            Feeding::Replicate if self.matched < refused && refused < self.next => {
+            Feeding::Replicate if refused < self.next => {
                 // The peer lacks some of the entries after `matched`, so the leader continues there
                 // and needs no hint.
                 self.probe(self.matched.next());

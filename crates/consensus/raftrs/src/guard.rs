@@ -106,7 +106,12 @@ impl Raftrs {
                 self.may_lead(from, is_newer) && !self.is_installing() && rooted && agrees
             }
             Body::AppendAccepted { matched } => is_newer || matched.0 <= raft.raft_log.last_index(),
-            Body::AppendRejected { .. } | Body::HeartbeatAnswer { .. } => true,
+            // If the peer rejects an entry that it has acknowledged, the answer is old, or the peer
+            // has lost entries. The library would send them again as if nothing had happened.
+            Body::AppendRejected { refused, .. } => {
+                is_newer || raft.prs().get(from.0).is_none_or(|peer| refused.0 > peer.matched)
+            }
+            Body::HeartbeatAnswer { .. } => true,
             Body::Heartbeat { .. } => self.may_lead(from, is_newer),
             Body::PreVote { transfer, .. } | Body::Vote { transfer, .. } => {
                 *transfer || !is_newer || !self.ignores_candidates()

@@ -60,6 +60,14 @@ pub enum Effect {
     },
     /// The term, its leader or this member's role has changed.
     Leadership(Leadership),
+    /// The log lacks entries that this member has acknowledged, so it may lack votes too. Stop at
+    /// once. The node ignores its peers from here on.
+    Outdated {
+        /// The leader that has received the acknowledgement.
+        leader: NodeId,
+        /// An index that was acknowledged.
+        index: Index,
+    },
     /// The read may be answered from the state that is published at present, or from any later one.
     ReadDone {
         /// The ticket of the read.
@@ -120,6 +128,8 @@ pub enum Effect {
 pub enum Refusal {
     /// The member that should become leader is not a voter.
     BadTransferee,
+    /// The read needs entries for which this member's disk has no room. Another member may answer.
+    Behind,
     /// Another leader was elected during the read. The client may retry it.
     LeaderChanged,
     /// Leadership cannot be transferred, because this member knows no leader.
@@ -153,6 +163,7 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::BadTransferee => "the member cannot become leader",
+            Self::Behind => "the disk has no room for the newest entries",
             Self::LeaderChanged => "another leader was elected",
             Self::NoLeader => "no leader is known",
             Self::NoSpace => "the disk is full",

@@ -44,6 +44,12 @@ pub enum Event {
         /// The entries that were read. Empty if they were trimmed meanwhile.
         entries: Vec<Entry>,
     },
+    /// The result of a check of the disk. The intake is closed while the entries that were accepted
+    /// may need all of this space. Before the first of these events, there is no such limit.
+    FreeSpace {
+        /// The bytes that the log and the engine may still write together.
+        bytes: u64,
+    },
     /// The member has just started and can reach its peers. If it knows no leader, it campaigns
     /// earlier.
     HastenElection {

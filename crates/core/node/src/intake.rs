@@ -4,6 +4,8 @@ use bytes::Bytes;
 use consensus::{Body, Message};
 use units::{Entry, EntryKind, Term};
 
+use crate::allowance::Allowance;
+
 /// Bytes of commands from earlier terms that a closed member still accepts. Other members accepted
 /// these commands before they were closed too. The limit is a fraction of the space that is left on
 /// a disk that counts as full.
@@ -25,22 +27,33 @@ pub enum Intake {
 /// While the [`Intake`] is closed, removes commands from peers' messages, or drops the messages.
 #[derive(Debug)]
 pub(crate) struct Admission {
+    /// The intake that the node's owner has set.
     intake: Intake,
+    /// The intake is also closed while this is used up.
+    pub(crate) allowance: Allowance,
+    /// Whether entries of the leader's last message with entries were dropped.
+    has_dropped: bool,
     /// Bytes of commands from earlier terms that may still enter while commands may not.
     former_bytes: usize,
 }
 
 impl Admission {
     pub(crate) fn open() -> Self {
-        Self { intake: Intake::Open, former_bytes: FORMER_BYTES_MAX }
+        let (intake, allowance) = (Intake::Open, Allowance::unlimited());
+        Self { intake, allowance, has_dropped: false, former_bytes: FORMER_BYTES_MAX }
     }
 
     pub(crate) fn intake(&self) -> Intake {
-        self.intake
+        if self.allowance.is_used_up() { Intake::Closed } else { self.intake }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.intake == Intake::Closed
+        self.intake() == Intake::Closed
+    }
+
+    /// Whether this member falls behind its leader until the intake opens.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.has_dropped && self.is_closed()
     }
 
     pub(crate) fn set(&mut self, intake: Intake) {
@@ -52,10 +65,24 @@ impl Admission {
 
     /// Removes from a peer's message what must not enter the log. Returns `None` if the message
     /// must be dropped.
-    pub(crate) fn admit(&mut self, mut message: Message) -> Option<Message> {
-        if !self.is_closed() {
-            return Some(message);
+    pub(crate) fn admit(&mut self, message: Message) -> Option<Message> {
+        if self.is_closed() {
+            return self.restrict(message);
         }
+        match &message.body {
+            Body::Append { entries, .. } => {
+                self.has_dropped &= entries.is_empty();
+                entries.iter().for_each(|entry| self.allowance.spend(&entry.data));
+            }
+            Body::Propose { entries } => {
+                entries.iter().for_each(|(_, data)| self.allowance.spend(data));
+            }
+            _ => {}
+        }
+        Some(message)
+    }
+
+    fn restrict(&mut self, mut message: Message) -> Option<Message> {
         let term = message.term;
         match &mut message.body {
             Body::Append { entries, .. } => {
@@ -64,6 +91,9 @@ impl Admission {
                 // The leader could have sent a shorter message too. But an empty one would be
                 // acknowledged, and the leader would send the same entries again at once.
                 entries.truncate(first_refused.unwrap_or(sent));
+                if sent > 0 {
+                    self.has_dropped = first_refused.is_some();
+                }
                 if sent > 0 && entries.is_empty() {
                     return None;
                 }

@@ -34,6 +34,8 @@
 
 extern crate alloc;
 
+mod acknowledged;
+mod allowance;
 mod effect;
 mod event;
 pub mod frame;

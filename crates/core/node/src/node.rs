@@ -10,6 +10,7 @@ use bytes::Bytes;
 use consensus::{Body, Consensus, Leadership, Marker, Message, ReadTicket, Role};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time, planted};
 
+use crate::acknowledged::Acknowledged;
 use crate::intake::{Admission, Intake};
 use crate::membership::{Membership, decode_change, encode_change};
 use crate::proposals::Forwarded;
@@ -57,6 +58,8 @@ pub struct Node {
     consensus: Box<dyn Consensus>,
     leadership: Leadership,
     admission: Admission,
+    /// `None` after [`Effect::Outdated`].
+    acknowledged: Option<Acknowledged>,
     /// The newest term whose leader accepts no commands.
     closed_term: Option<Term>,
     proposals: Proposals,
@@ -112,6 +115,7 @@ impl Node {
             leadership: Leadership { term: status.term, leader: status.leader, role: status.role },
             consensus,
             admission: Admission::open(),
+            acknowledged: Some(Acknowledged::before(&status)),
             closed_term: None,
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
@@ -136,11 +140,17 @@ impl Node {
         match event {
             Event::Applied { index, changes } => self.applied(index, changes),
             Event::Durable { index } => {
+                self.admission.allowance.stored(index);
                 self.trim.durable(index);
                 self.trim();
             }
             Event::EntriesRead { first, entries } => {
                 self.consensus.entries_read(self.now, first, entries);
+            }
+            Event::FreeSpace { bytes } => {
+                // The entries that consensus has accepted must be counted first.
+                self.drain();
+                self.admission.allowance.renew(bytes);
             }
             Event::HastenElection { by } => self.consensus.hasten_election(self.now, by),
             Event::Intake(intake) => self.set_intake(intake),
@@ -253,8 +263,12 @@ impl Node {
     fn enqueue(&mut self, proposal: Proposal) {
         let ticket = proposal.ticket;
         if self.admission.is_closed() && proposal.payload.is_command() {
-            self.refuse([ticket], Refusal::NoSpace);
-        } else if !self.proposals.push(proposal) {
+            return self.refuse([ticket], Refusal::NoSpace);
+        }
+        if let Payload::Command(command) = &proposal.payload {
+            self.admission.allowance.spend(command);
+        }
+        if !self.proposals.push(proposal) {
             self.refuse([ticket], Refusal::TooManyRequests);
         }
     }
@@ -340,6 +354,11 @@ impl Node {
     fn receive(&mut self, from: NodeId, data: &Bytes) {
         match frame::decode(from, self.id, data) {
             Ok((message, intake)) if is_sound(&message.body) => {
+                let Some(acknowledged) = &self.acknowledged else { return };
+                if let Some(index) = acknowledged.exceeded_by(&message) {
+                    self.acknowledged = None;
+                    return self.effects.push_back(Effect::Outdated { leader: from, index });
+                }
                 match intake {
                     // A delayed message of an earlier leader must not change what is known of a
                     // newer one.
@@ -408,6 +427,16 @@ impl Node {
         self.leadership.leader == Some(self.id)
             && self.opening.term == self.leadership.term
             && self.opening.index <= self.applied
+    }
+
+    fn read_ready(&mut self, ticket: ReadTicket, index: Index) {
+        // The reads would wait until they time out. Their clients can ask another member instead.
+        if self.admission.is_stalled() && index > self.consensus.status().last.index {
+            let refused = self.reads.give_up(ticket);
+            return self.refuse(refused, Refusal::Behind);
+        }
+        self.reads.confirm(ticket, index);
+        self.finish_reads();
     }
 
     fn finish_reads(&mut self) {
@@ -503,6 +532,7 @@ impl Node {
             any = true;
             match effect {
                 consensus::Effect::Append { ticket, entries, hard_state, sync } => {
+                    self.admission.allowance.appended(&entries);
                     // Entries must wait until the log continues after the snapshot. Later writes
                     // wait behind them to keep their order.
                     let held = !self.held.is_empty()
@@ -523,10 +553,7 @@ impl Node {
                 consensus::Effect::ReadLog { first, last, bytes_max } => {
                     self.effects.push_back(Effect::ReadLog { first, last, bytes_max });
                 }
-                consensus::Effect::ReadReady { ticket, index } => {
-                    self.reads.confirm(ticket, index);
-                    self.finish_reads();
-                }
+                consensus::Effect::ReadReady { ticket, index } => self.read_ready(ticket, index),
                 consensus::Effect::ReadLost { ticket } => self.reads.lost(self.now, ticket),
                 consensus::Effect::Send(message) => self.send(&message),
                 consensus::Effect::SnapshotWanted { to } => {
@@ -539,6 +566,9 @@ impl Node {
     }
 
     fn send(&mut self, message: &Message) {
+        if let Some(acknowledged) = &mut self.acknowledged {
+            acknowledged.sent(message);
+        }
         let (to, frame) = (message.to, frame::encode(message, self.admission.intake()));
         self.effects.push_back(if matches!(message.body, Body::Snapshot { .. }) {
             assert_eq!(

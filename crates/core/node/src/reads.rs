@@ -121,10 +121,14 @@ impl Reads {
     /// Handles an answer: any state that has applied the index may be read. Answers to requests of
     /// earlier rounds are ignored, because their index is too old.
     pub(crate) fn confirm(&mut self, answer: ReadTicket, index: Index) {
-        let is_ours = |round: &mut Round| round.first <= answer && answer < self.next;
-        if let Some(round) = self.round.take_if(|round| is_ours(round)) {
+        if let Some(round) = self.answered(answer) {
             self.confirmed.push_back((index, round.tickets));
         }
+    }
+
+    /// Handles an answer whose index this member cannot reach. Returns the reads that need it.
+    pub(crate) fn give_up(&mut self, answer: ReadTicket) -> Vec<Ticket> {
+        self.answered(answer).map(|round| self.release(round.tickets)).unwrap_or_default()
     }
 
     /// Handles a lost read request. It is repeated at once.
@@ -173,6 +177,11 @@ impl Reads {
     /// The number of unfinished reads.
     pub(crate) fn len(&self) -> usize {
         self.wanted.len()
+    }
+
+    /// Ends the round if the answer belongs to it.
+    fn answered(&mut self, answer: ReadTicket) -> Option<Round> {
+        self.round.take_if(|round| round.first <= answer && answer < self.next)
     }
 
     fn abandon(&mut self) -> Vec<Ticket> {

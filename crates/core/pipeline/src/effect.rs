@@ -71,6 +71,13 @@ pub enum Effect<'a> {
     },
     /// Ask the engine to merge its files soon, because many records were deleted.
     MergeSoon,
+    /// As [`node::Effect::Outdated`]: the member must stop.
+    Outdated {
+        /// The leader that has received the acknowledgement.
+        leader: NodeId,
+        /// An index that was acknowledged.
+        index: Index,
+    },
     /// Propose the command.
     Propose {
         /// The command.

@@ -176,6 +176,7 @@ impl Orderer {
                 Effect::Leadership(leadership)
             }
             NodeEffect::DiscardSnapshot { spool } => Effect::DiscardSnapshot { spool },
+            NodeEffect::Outdated { leader, index } => Effect::Outdated { leader, index },
             NodeEffect::ReadDone { ticket } => Effect::Answer { ticket, answer: Answer::Readable },
             NodeEffect::ReadLog { first, last, bytes_max } => {
                 Effect::ReadLog { first, last, bytes_max }

@@ -4,6 +4,7 @@
 //!   DIR/member/repair/damaged   a note that the next start must replace the engine, and why
 //!   DIR/member/repair/copy      the engine in which a copy from other members is verified
 //!   DIR/member/repair/former    the engine that a start has last replaced
+//!   DIR/member/repair/outdated  a note that the log lacks acknowledged entries, and why
 //!   DIR/member/repair/refused   a note that the other members have another history
 //! ```
 
@@ -38,12 +39,36 @@ impl DataDir {
     ///
     /// When the file system reports an error.
     pub fn refuse_repairs(&self, why: &str) -> Result<(), Error> {
-        let note = self.refusal_note();
-        fs::create_dir_all(self.repair())
-            .and_then(|()| fs::write(&note, why))
-            .and_then(|()| fs::File::open(&note)?.sync_all())
-            .and_then(|()| self.sync_names())
-            .map_err(|error| refused("cannot write", &note, &error))
+        self.write_note(&self.refusal_note(), why)
+    }
+
+    /// Notes durably that the log lacks entries which the member has acknowledged, and how that has
+    /// shown. Only the leader of that time knows it, so a later start could not find out again.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn note_outdated(&self, why: &str) -> Result<(), Error> {
+        self.write_note(&self.outdated_note(), why)
+    }
+
+    /// The text of [`note_outdated`](Self::note_outdated), if there is that note.
+    ///
+    /// # Errors
+    ///
+    /// When the note cannot be read.
+    pub fn outdated(&self) -> Result<Option<String>, Error> {
+        read_note(&self.outdated_note())
+    }
+
+    /// Durably removes the note of [`note_outdated`](Self::note_outdated), if there is one.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn clear_outdated(&self) -> Result<(), Error> {
+        let note = self.outdated_note();
+        removed(&note, fs::remove_file(&note).and_then(|()| self.sync_names()))
     }
 
     /// Checks that no start has refused repairs.
@@ -53,23 +78,22 @@ impl DataDir {
     /// When the note of [`refuse_repairs`](Self::refuse_repairs) exists, or cannot be read.
     pub fn check_repairable(&self) -> Result<(), Error> {
         let note = self.refusal_note();
-        match fs::read_to_string(&note) {
-            Ok(why) => Err(Error::DataDir(format!(
-                "cannot repair {}: the other members have another history ({}); replace this \
-                 member, or restore the others and remove {}",
-                self.engine.display(),
-                why.escape_debug(),
-                note.display()
-            ))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(refused("cannot read", &note, &error)),
-        }
+        let Some(why) = read_note(&note)? else { return Ok(()) };
+        Err(Error::DataDir(format!(
+            "cannot repair {}: the other members have another history ({}); replace this member, \
+             or restore the others and remove {}",
+            self.engine.display(),
+            why.escape_debug(),
+            note.display()
+        )))
     }
 
-    /// Whether there is a log whose engine is missing, or is noted as damaged.
+    /// Whether there is a log that is noted as outdated, or whose engine is missing or is noted as
+    /// damaged.
     #[must_use]
     pub fn needs_repair(&self) -> bool {
-        self.has_log && (!self.has_engine || self.damage_note().exists())
+        let is_noted = self.damage_note().exists() || self.outdated_note().exists();
+        self.has_log && (!self.has_engine || is_noted)
     }
 
     /// Puts the copy in the engine's place. `fit_log` runs while there is no engine. After a crash,
@@ -85,7 +109,8 @@ impl DataDir {
             self.rename(&self.engine, &former)?;
         }
         fit_log()?;
-        self.rename(&self.copy(), &self.engine)
+        self.rename(&self.copy(), &self.engine)?;
+        self.clear_outdated()
     }
 
     /// Removes the copy and the note of damage, unless a crash has interrupted the copy's adoption.
@@ -103,6 +128,14 @@ impl DataDir {
         removed(&copy, fs::remove_dir_all(&copy))
     }
 
+    fn write_note(&self, note: &Path, text: &str) -> Result<(), Error> {
+        fs::create_dir_all(self.repair())
+            .and_then(|()| fs::write(note, text))
+            .and_then(|()| fs::File::open(note)?.sync_all())
+            .and_then(|()| self.sync_names())
+            .map_err(|error| refused("cannot write", note, &error))
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
         fs::rename(from, to)
             .and_then(|()| self.sync_names())
@@ -117,6 +150,10 @@ impl DataDir {
         self.repair().join("former")
     }
 
+    fn outdated_note(&self) -> PathBuf {
+        self.repair().join("outdated")
+    }
+
     fn refusal_note(&self) -> PathBuf {
         self.repair().join("refused")
     }
@@ -127,6 +164,14 @@ impl DataDir {
 
     fn damage_note(&self) -> PathBuf {
         self.repair().join("damaged")
+    }
+}
+
+fn read_note(note: &Path) -> Result<Option<String>, Error> {
+    match fs::read_to_string(note) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(refused("cannot read", note, &error)),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use state::Refusal;
+use units::{Index, NodeId};
 
 /// Why a request failed, or why its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +66,13 @@ pub enum Ending {
     Engine(backend::Fault),
     /// The log failed, or its data cannot be trusted.
     Log(raftlog::Fault),
+    /// The log lacks entries that the member has acknowledged, so it may lack votes too.
+    Outdated {
+        /// The leader that has received the acknowledgement.
+        leader: NodeId,
+        /// An index that was acknowledged.
+        index: Index,
+    },
     /// The member was removed from the cluster.
     Removed,
     /// This program, or a part that it uses, cannot serve the cluster. The text says why.
@@ -75,6 +83,7 @@ impl From<node::Refusal> for Error {
     fn from(refusal: node::Refusal) -> Self {
         match refusal {
             node::Refusal::BadTransferee => Self::BadTransferee,
+            node::Refusal::Behind => Self::TimedOut(Cause::Applying),
             node::Refusal::LeaderChanged => Self::LeaderChanged,
             node::Refusal::NoLeader => Self::NoLeader,
             node::Refusal::NoSpace => Self::Refused(Refusal::NoSpace),
@@ -129,6 +138,11 @@ impl fmt::Display for Ending {
             Self::Bug(what) => write!(f, "a bug: {what}"),
             Self::Engine(fault) => write!(f, "the engine failed: {fault}"),
             Self::Log(fault) => write!(f, "the raft log failed: {fault}"),
+            Self::Outdated { leader, index } => write!(
+                f,
+                "this member has acknowledged index {index} to the leader {leader}, but its raft \
+                 log does not show that: its data directory is an old copy or was emptied"
+            ),
             Self::Removed => f.write_str("the member was removed from the cluster"),
         }
     }

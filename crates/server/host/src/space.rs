@@ -10,6 +10,9 @@
 //! The member removes it when the disk is nearly full, so that committed entries can still be
 //! written, and creates it again when there is room. Votes, reads and changes of members are
 //! accepted at all times, and a leader with a full disk transfers leadership to another member.
+//!
+//! Between two checks, the node counts the bytes that enter the log, and acts as on a full disk
+//! when they may have used up the room of the last check.
 
 mod disk;
 mod gauge;
@@ -30,8 +33,7 @@ use gauge::{Gauge, Wish};
 pub use disk::{Disk, Look, Room};
 pub(crate) use gauge::Level;
 
-/// How often the disks are checked. A check costs some microseconds. In this time, a fast disk
-/// writes about as much as the limits in `gauge.rs` leave free.
+/// How often the disks are checked. A check costs some microseconds.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// How often a leader with a full disk tries to transfer leadership. Members with full disks refuse
@@ -116,6 +118,11 @@ impl Space {
             self.report();
         }
         changed
+    }
+
+    /// Bytes that entries may take, by the last check.
+    fn usable(&self) -> u64 {
+        self.disks.iter().map(|disk| gauge::usable(disk.room)).min().unwrap_or(u64::MAX)
     }
 
     fn report(&self) {
@@ -217,6 +224,7 @@ pub(crate) fn run(shared: &Shared, mut space: Space) -> Result<(), Ending> {
         if space.look(if cramped { Level::Low } else { Level::Ample }) {
             shared.post(Event::Intake(space.seen.intake()));
         }
+        shared.post(Event::FreeSpace { bytes: space.usable() });
         let due = handed_over.is_none_or(|at| at.elapsed() >= HAND_OVER_EVERY);
         if space.level == Level::Full && due && shared.leads() {
             handed_over = Some(Instant::now());

@@ -32,6 +32,13 @@ pub(crate) struct Origin {
     pub(crate) founds: bool,
 }
 
+impl Origin {
+    /// Whether this member joins a cluster in which it has already taken part.
+    pub(crate) fn has_started(&self) -> bool {
+        !self.founds && is_started(&self.members, self.id)
+    }
+}
+
 /// Why a member cannot get into its cluster. The messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
@@ -97,7 +104,7 @@ pub(crate) async fn origin(config: &Config, reach: &Reach<'_>) -> Result<Origin,
             let origin = founding(config);
             // No answer is normal here, because the other founders may not run yet.
             let known = ask::membership(&others, reach, config.connect_timeout()).await;
-            let founded = known.is_some_and(|known| is_started(&known, origin.id));
+            let founded = known.is_some_and(|known| is_started(&known.members, origin.id));
             if founded { Err(Refused::AlreadyBootstrapped(origin.id)) } else { Ok(origin) }
         }
         ClusterState::Existing => {
@@ -112,8 +119,8 @@ pub(crate) async fn origin(config: &Config, reach: &Reach<'_>) -> Result<Origin,
 
 /// Whether this member has joined its cluster before. A member publishes its client URLs when it
 /// joins.
-fn is_started(known: &Membership, id: NodeId) -> bool {
-    known.members.iter().any(|member| member.id == id.0 && !member.client_urls.is_empty())
+fn is_started(members: &[Member], id: NodeId) -> bool {
+    members.iter().any(|member| member.id == id.0 && !member.client_urls.is_empty())
 }
 
 /// The cluster that the flags describe. It is the same on every member with the same flags.

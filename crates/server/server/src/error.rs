@@ -9,6 +9,7 @@ use state::Halt;
 
 use crate::bootstrap::Refused;
 use crate::config::BadConfig;
+use crate::repair::with_remedy;
 
 /// Why a member does not start, or why it ended. The message is one line, with etcd's words where
 /// etcd has some.
@@ -55,6 +56,7 @@ impl fmt::Display for Error {
             Self::Listen { address, error } => {
                 Unbound { address: address.clone(), error: error.clone() }.fmt(f)
             }
+            Self::Ended(ending @ Ending::Outdated { .. }) => f.write_str(&with_remedy(ending)),
             Self::Ended(ending) => ending.fmt(f),
             Self::Engine(fault) => fault.fmt(f),
             Self::Raftlog(fault) => fault.fmt(f),

@@ -1,14 +1,17 @@
-//! `--auto-repair` for an engine that is damaged or missing.
+//! `--auto-repair` for an engine that is damaged or missing, and for a log that is outdated.
 //!
 //! A member that meets damage notes this in its data directory, and ends. Its next start replaces
 //! the engine with a verified copy from the other members, before it opens the engine.
+//!
+//! An outdated log lacks entries and votes that the member has promised to keep. Such a member does
+//! not start before a repair has succeeded.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use std::{env, thread};
+use std::{env, fmt, thread};
 
 use backend::Fault;
 use datadir::DataDir;
@@ -19,6 +22,7 @@ use tracing::{error, info, warn};
 use units::Position;
 
 use crate::assemble::Plan;
+use crate::bootstrap::Origin;
 use crate::member::{among_peers, serve_peers};
 use crate::parts::Chosen;
 use crate::start::blocking;
@@ -55,10 +59,29 @@ fn is_enabled(config: &Config, chosen: &Chosen) -> bool {
     config.cluster.auto_repair && !config.cluster.force_new && keeps
 }
 
-/// Inspects the data directory. A missing engine is an error unless it can be repaired.
+/// Inspects the data directory. A missing engine and an outdated log are errors unless they can be
+/// repaired.
 pub(crate) fn look(config: &Config, chosen: &Chosen) -> Result<DataDir, Error> {
-    let look = if is_enabled(config, chosen) { DataDir::look_for_repair } else { DataDir::look };
-    Ok(look(&config.site(), &chosen.stores)?)
+    let data = DataDir::look_for_repair(&config.site(), &chosen.stores)?;
+    if is_enabled(config, chosen) {
+        return Ok(data);
+    }
+    match data.outdated()? {
+        // The only member of a new cluster has made no promises to others.
+        Some(_) if config.cluster.force_new && data.has_engine => data.clear_outdated()?,
+        Some(why) => return Err(Error::DataDir(with_remedy(&why))),
+        None => {}
+    }
+    Ok(DataDir::look(&config.site(), &chosen.stores)?)
+}
+
+/// The message for a member with an outdated log.
+pub(crate) fn with_remedy(why: &impl fmt::Display) -> String {
+    format!(
+        "{why}; it may have forgotten its votes, so start it with its newest data directory or \
+         with --auto-repair, or remove it from the cluster and add it again with an empty data \
+         directory"
+    )
 }
 
 impl Plan {
@@ -67,8 +90,38 @@ impl Plan {
         is_enabled(&self.config, &self.chosen) && self.data.needs_repair()
     }
 
-    /// Prepares a repair at the next start, if the member ends because its data is damaged.
+    /// The error for a member without a log that has run before. If repairs are enabled, this
+    /// leaves an empty log without an engine, which the next start repairs.
+    pub(crate) fn refuse_emptied(&self, origin: &Origin) -> Result<Error, Error> {
+        let why = format!(
+            "member {} has already been bootstrapped, but {} contains no raft log",
+            origin.id,
+            self.data.log.display()
+        );
+        if is_enabled(&self.config, &self.chosen) {
+            self.data.make(&self.chosen.stores)?;
+            // The note comes first, so that no crash leaves a log that looks like a new member's.
+            self.data.note_outdated(&why)?;
+            drop(self.create_log(origin)?);
+            self.restart.0.store(true, Ordering::SeqCst);
+        }
+        Ok(Error::DataDir(with_remedy(&why)))
+    }
+
+    /// Prepares a repair at the next start, if the member ends because its data is damaged or
+    /// outdated.
     pub(crate) fn note_damage(&self, cause: &Error) {
+        if let Error::Ended(ending @ Ending::Outdated { .. }) = cause
+            && self.chosen.stores.log.keeps()
+        {
+            match self.data.note_outdated(&ending.to_string()) {
+                Ok(()) if is_enabled(&self.config, &self.chosen) => {
+                    self.restart.0.store(true, Ordering::SeqCst);
+                }
+                Ok(()) => {}
+                Err(error) => warn!("error" = %error, "failed to note that the log is outdated"),
+            }
+        }
         let is_damage = matches!(
             cause,
             Error::Inconsistent(_)

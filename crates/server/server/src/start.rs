@@ -103,6 +103,10 @@ impl Start {
             |member: &state::Member| Peer { id: NodeId(member.id), urls: member.peer_urls.clone() };
         let peers = others.map(peer).collect();
         blocking(plan, move |plan| {
+            // A log in memory is empty at every start, and the start has warned of that.
+            if origin.has_started() && plan.chosen.stores.log.keeps() {
+                return Err(plan.refuse_emptied(&origin)?);
+            }
             plan.data.make(&plan.chosen.stores)?;
             // The engine is made first, because a log without an engine means that it was lost.
             let engine = engine.map_or_else(|| plan.engine(), Ok)?;

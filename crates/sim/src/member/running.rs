@@ -517,6 +517,7 @@ impl Environment for Running {
                 }
             }
             Effect::LeaderReady { .. } => self.facts.note(Fact::Ready(now)),
+            Effect::Outdated { .. } => return Err(Violation("a log seems outdated".into()).into()),
             Effect::Propose { command, by_leader_of } => {
                 if let Some(revoke) = &command.lease_revoke {
                     self.facts.note(Fact::LeaseExpired { now, lease: revoke.id });

@@ -79,6 +79,23 @@ pub fn a_leader_without_quorum_commits_nothing(make: Make) {
     assert!(commands(&mut cluster, leader).is_empty());
 }
 
+/// A peer that has lost acknowledged entries rejects every message. The leader continues without
+/// it, and does not answer each rejection with another message.
+pub fn a_leader_is_calm_if_a_peer_loses_entries(make: Make) {
+    let (mut cluster, leader) = led(make, 3);
+    let peer = others(&cluster, leader)[0];
+    let copy = cluster.member(peer).disk.clone();
+    propose(&mut cluster, leader, &["a"]).expect("the member leads");
+    cluster.run();
+    cluster.member(peer).crash(0);
+    cluster.member(peer).disk = copy;
+    cluster.with(peer, Member::start);
+    propose(&mut cluster, leader, &["b"]).expect("the member leads");
+    // This panics if the members exchange messages without end.
+    rest(&mut cluster, 1);
+    assert_eq!(commands(&mut cluster, leader), ["a", "b"]);
+}
+
 /// Committed entries survive a change of leaders, and the new leader continues after them.
 pub fn what_is_committed_outlives_its_leader(make: Make) {
     let (mut cluster, first) = led(make, 3);

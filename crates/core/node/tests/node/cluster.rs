@@ -231,6 +231,7 @@ impl World {
                 member.log.clear();
                 self.handle(id, Event::SnapshotInstalled { marker });
             }
+            Effect::Outdated { .. } => panic!("no member loses its log"),
             Effect::ReadDone { ticket } => drop(self.member(id).done.insert(ticket)),
             Effect::ReadLog { first, last, .. } => {
                 let wanted = first..=last;
@@ -452,8 +453,9 @@ fn a_member_without_room_is_left_behind_and_catches_up() {
     let (read, late) = (world.read(full), Duration::from_secs(3));
     world.run_for(late);
     assert_eq!(world.leader(), Some(leader), "the full member still follows");
-    assert!(!world.has_applied(full, "many") && !world.member(full).done.contains(&read));
+    assert!(!world.has_applied(full, "many") && world.member(full).refused.contains(&read));
     world.handle(full, Event::Intake(Intake::Open));
+    let read = world.read(full);
     world.propose(leader, "last");
     world.run_until("the rest", |world| world.all_have("last"));
     assert!(world.members[&full].done.contains(&read));

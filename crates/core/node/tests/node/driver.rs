@@ -542,7 +542,8 @@ fn body(args: &mut ArgumentConsumer<'_>) -> Answer<Body> {
         }
         "accepted" => Body::AppendAccepted { matched: Index(2) },
         "rejected" => Body::AppendRejected { refused: Index(2), hint: last },
-        "heartbeat" => Body::Heartbeat { commit: Index(1), context: Bytes::new() },
+        "heartbeat" => Body::Heartbeat { commit: Index(0), context: Bytes::new() },
+        "heartbeat-ahead" => Body::Heartbeat { commit: Index(1), context: Bytes::new() },
         "heartbeat-answer" => Body::HeartbeatAnswer { context: Bytes::new() },
         "pre-vote" => Body::PreVote { last, transfer: false, committed: Position::default() },
         "pre-vote-answer" => Body::PreVoteAnswer { granted: true, committed: Position::default() },

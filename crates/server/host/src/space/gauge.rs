@@ -86,6 +86,12 @@ pub(crate) fn spare(room: Room) -> u64 {
     room.free.saturating_sub(low(room))
 }
 
+/// Bytes that entries may take. The limit is below that of a full disk, so that a disk which they
+/// fill counts as full.
+pub(crate) fn usable(room: Room) -> u64 {
+    room.free.saturating_sub(full(room) / 2)
+}
+
 /// The size of the reserve.
 pub(crate) fn reserve(room: Room) -> u64 {
     RESERVE_BYTES_MAX.min(room.total / RESERVE_DIVISOR)

@@ -1,6 +1,6 @@
 //! Full disks: which requests are refused, and which are not.
 
-use host::{Error, Handle};
+use host::{Cause, Error, Handle};
 use state::{Command, Outcome, Refusal};
 use tokio::task::yield_now;
 use units::NodeId;
@@ -102,6 +102,36 @@ async fn a_leader_without_room_makes_way_for_one_that_has_some() {
     world.seats[&full].disk.make_room();
     write(world.member(other), "a", "last").await;
     world.assert_equal().await;
+}
+
+/// Every check finds the same small room, as if all entries arrived between two checks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_accepts_no_more_entries_than_fit_on_its_disk() {
+    let world = World::with(3, |config| {
+        (config.trim.kept_entries_max, config.trim.kept_bytes_max) = (100_000, 100 << 20);
+        // The follower must not become the leader.
+        config.consensus.election_timeout *= 10;
+    });
+    let leader = world.leader().await;
+    let id = world.other_than(leader);
+    let (follower, seat) = (world.member(id), &world.seats[&id]);
+    write(follower, "a", "1").await;
+    seat.disk.fill();
+    until_refused(follower, || put("b", "1")).await;
+    seat.engine.fill();
+
+    let (value, mut written) = ("x".repeat(100_000), 0);
+    while follower.linearize().await != Err(Error::TimedOut(Cause::Applying)) {
+        assert!(written < 16 << 20, "the follower has accepted more than its disk can hold");
+        write(world.member(leader), "large", &value).await;
+        written += value.len();
+    }
+    assert_eq!(local(follower, "a").as_deref(), Some("1"));
+
+    seat.disk.make_room();
+    seat.engine.make_room();
+    write(world.member(leader), "a", "2").await;
+    assert_eq!(read(follower, "a").await.as_deref(), Some("2"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use host::{Disk, Room};
 
-/// Small, so that the reserve, an eighth of it, is created quickly.
-const TOTAL: u64 = 8 << 20;
+/// Small, so that the reserve, an eighth of it, is created quickly. The rest has room for two
+/// copies of all that a test writes between two checks.
+const TOTAL: u64 = 32 << 20;
 
 /// A disk on which only the test and the reserve take space.
 pub(crate) struct SmallDisk {

@@ -1,0 +1,59 @@
+//! Notices that this member has acknowledged more than its log contains.
+//!
+//! That happens if a member starts from an old copy of its data, or without it. Raft is not safe
+//! then: the member may vote twice in a term, or for a candidate that lacks committed entries.
+
+use consensus::{Body, Message, Status};
+use units::{Index, Position};
+
+/// The most that this member can have acknowledged: a leader's term, and an index in its log.
+#[derive(Debug)]
+pub(crate) struct Acknowledged(Position);
+
+impl Acknowledged {
+    /// An acknowledgement is sent only when its term and its entries are durable. So none before
+    /// the start has exceeded the stored term, or the end of the log in that term.
+    pub(crate) fn before(start: &Status) -> Self {
+        Self(Position { term: start.term, index: start.last.index })
+    }
+
+    /// Records a message that this member sends.
+    pub(crate) fn sent(&mut self, message: &Message) {
+        if let (Body::AppendAccepted { matched }, Some(term)) = (&message.body, message.term) {
+            self.0 = self.0.max(Position { term, index: *matched });
+        }
+    }
+
+    /// The index in a message that proves a forgotten acknowledgement. A heartbeat's commit index
+    /// is at most what its receiver has acknowledged in that term.
+    pub(crate) fn exceeded_by(&self, message: &Message) -> Option<Index> {
+        let (Body::Heartbeat { commit, .. }, Some(term)) = (&message.body, message.term) else {
+            return None;
+        };
+        (*commit > Index(0) && Position { term, index: *commit } > self.0).then_some(*commit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use units::{NodeId, Term};
+
+    use super::*;
+
+    #[test]
+    fn a_heartbeat_may_commit_only_what_was_acknowledged_in_its_term() {
+        let message =
+            |term, body| Message { from: NodeId(1), to: NodeId(2), term: Some(Term(term)), body };
+        let is_proof = |known: &Acknowledged, term, commit| {
+            let heartbeat = Body::Heartbeat { commit: Index(commit), context: Bytes::new() };
+            known.exceeded_by(&message(term, heartbeat)).is_some()
+        };
+        let mut known = Acknowledged(Position { term: Term(3), index: Index(10) });
+        assert!(!is_proof(&known, 2, 20) && !is_proof(&known, 3, 10) && !is_proof(&known, 4, 0));
+        assert!(is_proof(&known, 3, 11));
+        assert!(is_proof(&known, 4, 5), "the log is long enough, but may have other entries");
+        known.sent(&message(4, Body::AppendAccepted { matched: Index(5) }));
+        assert!(!is_proof(&known, 4, 5) && is_proof(&known, 4, 6));
+    }
+}

@@ -1,0 +1,89 @@
+//! Members that start with an empty data directory, or with an old copy of their own.
+
+use std::fs;
+use std::process::Command;
+
+use integration::{Cluster, Consistency, Member, PATIENCE, Server, eventually};
+
+use super::{REPAIRED, value, wait_for};
+
+/// Only the leader that has received an acknowledgement can show that it was forgotten, so a busy
+/// machine must not cause an election.
+const STEADY: &str = "--election-timeout=5000";
+
+/// Writes through a member, so that it has acknowledged the entry or a later one.
+fn write(member: &Member, value: &str) {
+    eventually(PATIENCE, "a put", || member.client().put("key", value));
+    eventually(PATIENCE, "a read", || member.client().get("key", Consistency::Linearizable));
+}
+
+fn check_refused(member: &mut Member, reason: &str) {
+    member.spawn();
+    assert!(!member.wait_for_end().success());
+    let line = member.process().wait_for_line_with(&["fatal", reason, "--auto-repair"], PATIENCE);
+    line.unwrap_or_else(|why| panic!("{why}"));
+}
+
+fn check_repaired(member: &mut Member, expected: &str) {
+    member.start();
+    wait_for(member, REPAIRED);
+    assert_eq!(value(member), expected);
+}
+
+#[test]
+fn an_emptied_member_ends_or_is_repaired() {
+    let mut cluster = Cluster::start(3);
+    let (id, member) = (cluster.member_id(0), &mut cluster.members[0]);
+    write(member, "1");
+    member.terminate();
+    member.wipe();
+    member.remove_flags("--initial-cluster-state");
+    member.add_flag("--initial-cluster-state=existing".to_owned());
+    check_refused(member, "has already been bootstrapped");
+    assert!(!member.data_dir.join("member/wal").exists());
+
+    // Without this member the others have no quorum, and it must not help to form one.
+    cluster.members[2].terminate();
+    cluster.members[0].add_flag("--auto-repair".to_owned());
+    cluster.members[0].spawn();
+    wait_for(&mut cluster.members[0], "no majority");
+    cluster.members[0].kill();
+    cluster.members[2].start();
+    check_repaired(&mut cluster.members[0], "1");
+    assert_eq!(cluster.member_id(0), id);
+
+    // It votes again.
+    cluster.members[1].terminate();
+    write(&cluster.members[0], "2");
+}
+
+#[test]
+fn a_member_with_an_old_copy_ends_or_is_repaired() {
+    for consensus in ["--consensus=raft", "--consensus=raftrs"] {
+        let Some(server) = Server::with_parts(&[consensus]) else { continue };
+        let mut cluster = Cluster::prepare(server, 3, &[consensus, STEADY]);
+        cluster.start_all();
+        let (copy, leader) = (cluster.path().join("copy"), cluster.leader());
+        let member = &mut cluster.members[(leader + 1) % 3];
+        let go_back = |member: &mut Member, value| {
+            member.terminate();
+            let copied = Command::new("cp").arg("-r").args([&member.data_dir, &copy]).status();
+            assert!(copied.is_ok_and(|status| status.success()));
+            member.start();
+            write(member, value);
+            member.terminate();
+            member.wipe();
+            fs::rename(&copy, &member.data_dir).expect("the copy exists");
+        };
+        go_back(member, "1");
+        check_refused(member, "the member failed");
+        // The second start has the note of the first, and needs no leader.
+        check_refused(member, "discovery failed");
+        member.add_flag("--auto-repair".to_owned());
+        check_repaired(member, "1");
+
+        go_back(member, "2");
+        check_repaired(member, "2");
+        cluster.check_same_data();
+    }
+}
