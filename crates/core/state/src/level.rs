@@ -12,7 +12,8 @@
 //!   2   users and roles
 //!   3   downgrades
 //!   4   keys of any length
-//!   5   the file `member/snap/db` in every data directory
+//!   5   the file `member/snap/db` in every data directory; etcd's rules for permissions with an
+//!       empty key, and for keys that name a missing lease (`imported.rs`)
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release

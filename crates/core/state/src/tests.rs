@@ -5,6 +5,7 @@ mod alarms;
 mod answers;
 mod crash;
 mod database;
+mod imported;
 mod keys;
 mod large;
 mod leases;

@@ -10,6 +10,7 @@ use integration::{Cluster, Member, PATIENCE, Process};
 use super::host::copy;
 use super::{Programs, check, digests, flag, write};
 use crate::disk_full::{Disk, can_try};
+use crate::gateway;
 
 /// Starts a member that must end with this text in its log.
 #[track_caller]
@@ -166,4 +167,32 @@ fn a_disk_that_fills_keeps_nothing_half_made() {
         assert!(error.contains(small.path().to_str().unwrap()), "{error}");
         assert!(is_empty(small.path()), "{error}");
     }
+}
+
+#[test]
+fn a_permission_with_an_empty_key_from_etcd_3_4_gives_no_access() {
+    let mut cluster = Cluster::prepare(&Programs::of("3.4.23").server, 1, &super::FLAGS);
+    cluster.start_all();
+    let url = cluster.members[0].client_url.clone();
+    for (path, request) in [
+        ("auth/role/add", r#"{"name":"all"}"#),
+        ("auth/role/grant", r#"{"name":"all","perm":{"permType":"READWRITE","range_end":"AA=="}}"#),
+        ("auth/user/add", r#"{"name":"ann","password":"a"}"#),
+        ("auth/user/grant", r#"{"user":"ann","role":"all"}"#),
+    ] {
+        gateway::call(&url, path, request);
+    }
+    gateway::log_in(&url);
+    let is_denied = |cluster: &Cluster| {
+        for command in [&["get", "a"][..], &["put", "a", "1"], &["del", "--from-key", "a"]] {
+            let done = cluster.etcdctl("3.5.1").attempt(&[&["--user=ann:a"], command].concat());
+            assert!(done.as_ref().is_err_and(|it| it.contains("permission denied")), "{done:?}");
+        }
+    };
+    is_denied(&cluster);
+    cluster.terminate(0);
+    cluster.members[0].replace_program(&Programs::ours().server);
+    cluster.start_all();
+    is_denied(&cluster);
+    assert_eq!(cluster.etcdctl("3.5.1").run(&["--user=root:r", "get", "a"]), "");
 }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use backend::{Backend, Batch, MemBackend};
 use host::{Ending, Error};
-use proto::etcdserverpb::DowngradeVersionTestRequest;
-use state::{Command, Level, Outcome, Published, Version, downgrade_to};
+use proto::etcdserverpb::{DowngradeVersionTestRequest, LeaseGrantRequest};
+use state::{Command, Level, Outcome, Published, TABLES, Version, downgrade_to};
+use units::LeaseId;
 
 use crate::world::{World, until, write};
 
@@ -63,4 +65,31 @@ async fn a_downgrade_ends_when_all_members_have_its_version() {
     }
     until(world.member(leader), "the end", |seen| seen.downgrade.is_none()).await;
     assert_eq!(world.member(leader).published().cluster_version, Some(TARGET));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_id_of_a_missing_lease_is_granted_once_all_members_detach_its_keys() {
+    const LEASE: LeaseId = LeaseId(7);
+    const BEFORE: Level = Level(Level::IMPORTED.0 - 1);
+    let mut world = World::with(1, |config| config.state.level = BEFORE);
+    let id = world.leader().await;
+    until(world.member(id), "a level", |seen| seen.level == BEFORE).await;
+    world.stop(id).await;
+    // Loading a database of etcd leaves this record for a key that names a missing lease.
+    let table = TABLES.into_iter().find(|table| table.name == "lease-keys").expect("it exists");
+    let mut batch = Batch::new();
+    batch.put(table, [&LEASE.0.to_be_bytes()[..], b"key"].concat(), Vec::new());
+    let engine = MemBackend::open(&world.seats[&id].engine).expect("the member is stopped");
+    engine.write(batch).and_then(|()| engine.sync()).expect("the disk is sound");
+    drop(engine);
+    let lease_grant = Some(LeaseGrantRequest { id: LEASE.0, ttl: 600 });
+    let grant = Command { lease_grant, ..Command::default() };
+    world.start(id);
+    assert_eq!(world.member(id).propose(grant.clone()).await, Err(Error::NotCapable));
+    world.stop(id).await;
+    world.adjust(|_| {});
+    world.start(id);
+    until(world.member(id), "a level", |seen| seen.level == Level::NEWEST).await;
+    world.member(id).propose(grant).await.expect("it is granted");
+    assert_eq!(state::read::lease_keys(&world.member(id).published(), LEASE), Ok(Vec::new()));
 }

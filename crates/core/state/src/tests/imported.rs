@@ -1,0 +1,82 @@
+//! Records that only data from etcd contains.
+
+use alloc::vec;
+use core::num::NonZeroUsize;
+
+use prost::Message;
+use proto::authpb::Role;
+use proto::etcdserverpb::LeaseGrantRequest;
+
+use super::database::{Buckets, dumped, loaded};
+use super::users::{of, secured, written};
+use super::world::{World, put};
+use crate::{Command, Common, Level, Refusal, Version};
+
+fn raise(world: &mut World) {
+    let version = Version { major: 3, minor: 7, patch: 0 };
+    world.run(Common { version, level: Level::IMPORTED }.command()).expect("the level is known");
+}
+
+/// A database in which `a`, `b` and `c` name the missing lease 5, and `d` has the lease 6.
+fn with_a_missing_lease() -> Buckets {
+    let mut world = World::new();
+    for (key, id) in [("a", 5), ("b", 5), ("c", 5), ("d", 6)] {
+        assert!(matches!(world.grant(id, 60), Ok(60) | Err(Refusal::LeaseExists)));
+        world.put_leased(key, id).expect("the lease exists");
+    }
+    let mut buckets = dumped(&world);
+    buckets.get_mut("lease").expect("there are leases").remove(0);
+    buckets
+}
+
+#[test]
+fn a_key_that_names_a_missing_lease_outlives_a_later_lease_with_that_id() {
+    for batch_bytes_max in [NonZeroUsize::MIN, NonZeroUsize::MAX] {
+        let mut world = loaded(&with_a_missing_lease()).expect("it is valid");
+        world.machine = world.machine.with_batch_bytes_max(batch_bytes_max);
+        raise(&mut world);
+        assert_eq!(world.grant(5, 60), Ok(60));
+        assert!(world.lease_keys(5).is_empty());
+        // A put attaches the key, although the key names the lease already.
+        world.put_leased("b", 5).expect("the lease exists");
+        world.revoke(5).expect("the lease exists");
+        assert_eq!(world.keys(), ["a", "c", "d"]);
+        assert_eq!(world.get("a").map(|record| record.lease), Some(5));
+        assert_eq!(world.lease_keys(6), ["d"]);
+    }
+}
+
+#[test]
+fn the_id_of_a_missing_lease_is_not_proposed_while_older_members_would_attach_its_keys() {
+    let mut world = loaded(&with_a_missing_lease()).expect("it is valid");
+    for (id, level) in [(5, Level::IMPORTED), (6, Level::FIRST), (7, Level::FIRST)] {
+        let lease_grant = Some(LeaseGrantRequest { id, ttl: 60 });
+        let grant = Command { lease_grant, ..Command::default() };
+        assert_eq!(world.published().level_for(&grant), Ok(Ok(level)));
+    }
+    // If an older member proposes it, all members do the same.
+    assert_eq!(world.grant(5, 60), Ok(60));
+    assert_eq!(world.lease_keys(5), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_permission_with_an_empty_key_permits_no_command() {
+    let mut buckets = dumped(&secured());
+    let (_, stored) = &mut buckets.get_mut("authRoles").expect("there is a role")[0];
+    let mut role = Role::decode(stored.clone()).expect("it is a role");
+    let mut everything = role.key_permission[0].clone();
+    (everything.key, everything.range_end) = (vec![].into(), vec![0].into());
+    role.key_permission.insert(0, everything);
+    *stored = role.encode_to_vec().into();
+    let mut world = loaded(&buckets).expect("it is valid");
+    let revision = world.published().auth.revision();
+    let put_of_ann = |key| of("ann", revision, written(put(key, "1")));
+    let denied = Refusal::Auth(auth::Refusal::Denied);
+    assert_eq!(world.published().level_for(&put_of_ann("a")), Ok(Ok(Level::FIRST)));
+    assert_eq!(world.published().level_for(&put_of_ann("z")), Ok(Err(denied)));
+    // If an older member proposes it, all members do the same.
+    assert!(world.run_for(put_of_ann("z")).is_ok());
+    raise(&mut world);
+    assert_eq!(world.run_for(put_of_ann("z")), Err(denied));
+    assert!(world.run_for(put_of_ann("a")).is_ok());
+}
