@@ -142,6 +142,8 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
         text.parse().unwrap_or_else(|_| panic!("ETCDD_KEYS is {text:?}, which is not a number"))
     });
     let mut cluster = Cluster::start_with(2, &FLAGS);
+    let mut etcdctl = cluster.etcdctl("3.5.1");
+    etcdctl.flags.push("--command-timeout=10m".to_owned());
     let leader = cluster.leader();
     let [link, follower] = [leader, 1 - leader].map(|at| Link::to(&cluster.members[at]));
     let mut leases = LeaseClient::new(link.channel.clone());
@@ -154,7 +156,7 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
                 .map(|number| Request::RequestPut(PutRequest { lease, ..put(number) }));
             eventually(PATIENCE, "puts", || link.txn(puts.clone()));
         }
-        cluster.check_same_data();
+        etcdctl.check_same_data();
         let last =
             WatchCreateRequest { key: put(keys - 1).key, prev_kv: true, ..Default::default() };
         let mut watchers = [&link, &follower].map(|link| (link, link.watch(last.clone())));
@@ -175,9 +177,9 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
         for (member, before) in cluster.members.iter_mut().zip(before) {
             check_peak(member, what, before, DELETION_BYTES_MAX);
         }
-        cluster.check_same_data();
-        let left = ["get", "--prefix", "/k/", "--limit=1", "--command-timeout=5m"];
-        assert_eq!(eventually(PATIENCE, "a range", || cluster.etcdctl("3.5.1").attempt(&left)), "");
+        etcdctl.check_same_data();
+        let left = ["get", "--prefix", "/k/", "--limit=1"];
+        assert_eq!(eventually(PATIENCE, "a range", || etcdctl.attempt(&left)), "");
     }
 }
 
