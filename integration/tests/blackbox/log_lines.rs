@@ -29,7 +29,7 @@ const MEASURED: [&str; 11] = [
 ];
 
 /// The same for fields with exactly these names.
-const VARYING: [&str; 3] = ["local-server-version", "msg", "ts"];
+const VARYING: [&str; 4] = ["local-server-version", "msg", "storage-version", "ts"];
 
 #[test]
 fn a_cluster_logs_the_lines_of_etcd_through_its_whole_life() {

@@ -152,7 +152,10 @@ impl Member {
         match self.handle.ended().await {
             Ending::Asked => Ok(()),
             Ending::Removed => {
-                info!("the member has been permanently removed from the cluster");
+                let error = "the member has been permanently removed from the cluster";
+                info!("{error}");
+                warn!("error" = error, "server error");
+                warn!("data-dir used by this member must be removed");
                 Ok(())
             }
             ending => Err(Error::Ended(ending)).inspect_err(|error| self.plan.note_damage(error)),
@@ -185,7 +188,9 @@ impl Member {
             pages.end().await;
         }
         let ending = handle.stop().await;
+        log_peer_traffic(config, "stopping serving");
         peers.end().await;
+        log_peer_traffic(config, "stopped serving");
         if let Some(checks) = checks {
             checks.end().await;
         }
@@ -205,6 +210,12 @@ async fn bind_if_any(urls: Option<&Urls>, ports: Ports) -> Result<Option<Bound>,
 
 /// Logs the settings, and warns if a limit is very high or a part keeps nothing on disk.
 fn introduce(config: &Config, chosen: &Chosen, data: &DataDir) {
+    let (kind, message) = if data.has_log {
+        ("member", "server has already been initialized")
+    } else {
+        ("empty", "Initialize and start etcd server")
+    };
+    info!("data-dir" = %config.data_dir.display(), "dir-type" = kind, "{message}");
     let fields = config.shown(data.has_log);
     let fields = fields.into_iter().map(|(name, value)| format!("\"{name}\":{value}"));
     // One field for all; see `log::FIELDS`.
@@ -318,8 +329,12 @@ fn announce_peers(config: &Config, id: NodeId) {
         "listen-metrics-urls" = ?metrics,
         "now serving peer/client/metrics"
     );
+    log_peer_traffic(config, "serving");
+}
+
+fn log_peer_traffic(config: &Config, doing: &str) {
     for url in config.listen_peer_urls.iter() {
-        info!("address" = url.address(), "serving peer traffic");
+        info!("address" = url.address(), "{doing} peer traffic");
     }
 }
 
@@ -342,6 +357,7 @@ fn announce_membership(Plan { config, security, .. }: &Plan, handle: &Handle) {
 
 /// Logs the client URLs, and whether they use TLS.
 fn announce(config: &Config) {
+    info!("service" = "", "status" = "SERVING", "grpc service status changed");
     for url in config.listen_client_urls.iter() {
         let how = if url.is_secure() {
             "serving client traffic securely"

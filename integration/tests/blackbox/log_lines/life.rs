@@ -58,6 +58,7 @@ impl Life {
         self.expect(
             &[0],
             &[
+                "Initialize and start etcd server",
                 "starting local member",
                 "enabled backend quota",
                 "kvstore restored",
@@ -71,6 +72,7 @@ impl Life {
                 "enabled capabilities for version",
                 "published local member to cluster through raft",
                 "ready to serve client requests",
+                "grpc service status changed",
                 "successfully notified init daemon",
             ],
         );
@@ -104,6 +106,8 @@ impl Life {
                 "received signal; shutting down",
                 "closing etcd server",
                 "skipped leadership transfer for single voting member cluster",
+                "stopping serving peer traffic",
+                "stopped serving peer traffic",
                 "closed etcd server",
             ],
         );
@@ -124,7 +128,10 @@ impl Life {
             let line = printed.lines().filter_map(console_line).find(|line| line["msg"] == message);
             self.awaited.push(line.unwrap_or_else(|| panic!("no {message:?} in {printed}")));
         }
-        self.expect(&[0], &["recovered/added member from store"]);
+        self.expect(
+            &[0],
+            &["server has already been initialized", "recovered/added member from store"],
+        );
         self.expect(&[0], &["restored last compact revision", "restarting local member"]);
     }
 
@@ -185,16 +192,16 @@ impl Life {
         let etcdctl = self.step();
         let value = "x".repeat(QUOTA_BYTES);
         etcdctl.attempt_with_input(&["put", "large"], &value).expect_err("it exceeds the quota");
+        self.expect_alarm("alarm raised");
         etcdctl.run(&["alarm", "disarm"]);
-        // etcd 3.7 logs nothing here.
+        self.expect_alarm("alarm disarmed");
+    }
+
+    /// etcd 3.7 has no lines about alarms, so these are not compared.
+    fn expect_alarm(&self, message: &str) {
         for member in BOTH.into_iter().filter(|_| self.is_etcdd) {
-            for message in ["alarm raised", "alarm disarmed"] {
-                let line = self.wait(member, message);
-                assert_eq!(
-                    [&line["level"], &line["alarm"], &line["from"]],
-                    ["warn", "NOSPACE", "m0"]
-                );
-            }
+            let line = self.wait(member, message);
+            assert_eq!([&line["level"], &line["alarm"], &line["from"]], ["warn", "NOSPACE", "m0"]);
         }
     }
 
@@ -239,6 +246,7 @@ impl Life {
         self.step();
         self.cluster.remove(1);
         self.expect(&[0], &["removed member", "m0 switched to configuration voters=(m0)"]);
+        self.expect(&[1], &["server error", "data-dir used by this member must be removed"]);
     }
 
     fn lead(&mut self, member: usize) {
