@@ -40,14 +40,15 @@ fn the_size_of_the_database_has_fallen_when_defrag_answers() {
     let cluster = Cluster::start(1);
     let (etcdctl, mut client) = (cluster.etcdctl("3.5.1"), cluster.client());
     let value: String = (0..500_000).map(|_| fastrand::alphanumeric()).collect();
-    for number in 0..40 {
+    for number in 0..100 {
         client.put(&format!("key-{number}"), &value).expect("there is room");
     }
     // This moves the values from memory to files.
     etcdctl.run(&["defrag"]);
     etcdctl.run(&["del", "--prefix", "key-"]);
     let revision = client.status().expect("the member runs").revision;
-    etcdctl.run(&["compact", &revision.to_string()]);
+    // The hash of this compaction still reads the old files when it has ended.
+    etcdctl.run(&["compact", "--physical", &revision.to_string()]);
     etcdctl.run(&["defrag"]);
     let status = etcdctl.run(&["endpoint", "status", "--write-out=json"]);
     let status: Value = serde_json::from_str(&status).expect("it is JSON");
