@@ -16,6 +16,10 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// An ordered storage engine based on `sled`, in a directory of its own.
 pub type SledBackend = home::Engine<Content>;
+/// The free space that a replacement leaves for the buffers that `sled` has not written yet.
+const SPARE_BYTES: u64 = 8 << 20;
+/// How many times `sled` may write a new record, because it rewrites pages when they split.
+const WRITTEN_FACTOR: u64 = 4;
 
 /// The options of an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +72,7 @@ impl home::Content for Content {
     ) -> Result<Self, backend::Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
         let store = Store::open(&place.path().join(FILES), cache_bytes)?;
-        fill(&store, records)?;
+        fill(&store, &place, records)?;
         store.sync()?;
         sync_below(store.path())?;
         let books = Books::create(&place)?;
@@ -176,17 +180,22 @@ impl Content {
 
 /// Writes records in ascending order into an empty store, followed by the number of the first
 /// batch.
-fn fill(store: &Store, records: &mut dyn Records) -> Result<(), backend::Fault> {
+fn fill(store: &Store, place: &Place, records: &mut dyn Records) -> Result<(), backend::Fault> {
+    // If a write fails in `sled`'s threads, a flush can wait for ever. So the disk must not fill.
+    let apply = |writes, bytes: usize| {
+        place.check_room(SPARE_BYTES + WRITTEN_FACTOR * bytes as u64)?;
+        store.apply(writes)
+    };
     let (mut writes, mut bytes) = (sled::Batch::default(), 0);
     let mut records = Books::RECORDS.ascending(records);
     while let Some((key, value)) = records.next()? {
         bytes += key.len() + value.len();
         writes.insert(key, &*value);
         if bytes > CHUNK_BYTES {
-            store.apply(std::mem::take(&mut writes))?;
+            apply(std::mem::take(&mut writes), bytes)?;
             bytes = 0;
         }
     }
     writes.insert(Books::COUNT, &Books::FIRST.to_be_bytes());
-    Ok(store.apply(writes)?)
+    Ok(apply(writes, bytes)?)
 }

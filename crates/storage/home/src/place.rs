@@ -38,6 +38,20 @@ impl Place {
         self.retired.store(false, Ordering::Release);
     }
 
+    /// Checks that the disk has this many free bytes.
+    ///
+    /// # Errors
+    ///
+    /// [`Fault::Full`], [`Fault::Io`].
+    pub fn check_room(&self, bytes: u64) -> Result<(), Fault> {
+        let disk = rustix::fs::statvfs(&self.path)
+            .map_err(|error| Fault::io("measuring", &self.path, &error.into()))?;
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < bytes {
+            return Err(Fault::Full { doing: format!("writing {}", self.path.display()) });
+        }
+        Ok(())
+    }
+
     /// Returns the disk space that the files take, in bytes. Files may be removed meanwhile.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {

@@ -18,8 +18,8 @@ const DISK: &CStr = c"size=48m";
 const BLOCK_BYTES: usize = 4096;
 /// A number of records that fills several memtables.
 const STORED: u32 = 3000;
-/// The space with which a copy can begin, but not end.
-const SOME_BYTES: u64 = 2 << 20;
+/// Free space in KiB, so that the disk fills at different steps of a copy.
+const FREE_KIB: [u64; 5] = [0, 700, 1500, 5000, 16_000];
 
 /// How often a defragmentation may succeed on a disk that was just filled. A flush or a merge in
 /// the background can free space, but a fresh copy leaves them nothing to do.
@@ -133,9 +133,9 @@ pub fn a_replacement_without_room_leaves_the_old_content(open: Open<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED);
     engine.sync().expect("there is room");
-    for free_bytes in [0, SOME_BYTES] {
-        disk.fill_but(free_bytes);
-        let replaced = engine.replace(&mut Noise(Many { next: 0, count: 30_000 }));
+    for free_kib in FREE_KIB {
+        disk.fill_but(free_kib << 10);
+        let replaced = engine.replace(&mut Noise::new());
         assert!(matches!(replaced, Err(Fault::Full { .. })), "{replaced:?}");
         check(&*engine, STORED);
     }
@@ -188,14 +188,23 @@ impl backend::Records for Many {
     }
 }
 
-/// The same keys, with values that cannot be compressed.
-struct Noise(Many);
+/// An endless source of large values that cannot be compressed. It is faster than a disk, so an
+/// engine that writes in the background makes its writer wait.
+struct Noise {
+    next: u32,
+    value: bytes::Bytes,
+}
+
+impl Noise {
+    fn new() -> Self {
+        let value = (0..32 << 10).flat_map(|seed| xxh3_64_with_seed(&[], seed).to_be_bytes());
+        Self { next: 0, value: value.collect() }
+    }
+}
 
 impl backend::Records for Noise {
     fn next(&mut self) -> Result<Option<(Table, bytes::Bytes, bytes::Bytes)>, Fault> {
-        Ok(self.0.next()?.map(|(table, key, _)| {
-            let value = (0..125).flat_map(|seed| xxh3_64_with_seed(&key, seed).to_be_bytes());
-            (table, key.clone(), value.collect())
-        }))
+        self.next += 1;
+        Ok(Some((TABLE, self.next.to_be_bytes().to_vec().into(), self.value.clone())))
     }
 }
