@@ -234,6 +234,15 @@ impl Group {
         Ok(former)
     }
 
+    /// Deletes the keys of the interval in ascending order. Returns their last versions.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn delete_range(&mut self, keys: &Interval) -> Result<Vec<Former>, Fault> {
+        Ok(self.delete_some(keys, usize::MAX)?.0)
+    }
+
     /// Deletes the keys of the interval in ascending order, until the current command takes
     /// `bytes_max` bytes of memory. Deletes at least one key if there is any. Returns the last
     /// versions of the deleted keys, and the rest of the interval if it has further keys.
@@ -241,7 +250,7 @@ impl Group {
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn delete_range(
+    pub fn delete_some(
         &mut self,
         keys: &Interval,
         bytes_max: usize,

@@ -197,9 +197,13 @@ impl Snapshot {
         self.reader().select(from, to, selection)
     }
 
-    /// All changes of the revisions `from..=to`, up to the revision that exceeds `bytes_max`.
-    #[cfg(test)]
-    pub(crate) fn changes(
+    /// All changes of the revisions `from..=to`, up to the revision that exceeds `bytes_max`. See
+    /// [`select`](Self::select).
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn changes(
         &self,
         from: Revision,
         to: Revision,

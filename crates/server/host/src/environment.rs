@@ -99,7 +99,7 @@ impl Environment for Shared {
             }
             Effect::LeaderReady { .. } => self.leading.send_modify(|leading| leading.ready = true),
             Effect::MergeSoon => self.stores.merge_soon(),
-            Effect::Outdated { leader, index } => return Err(Ending::Outdated { leader, index }),
+            Effect::Outdated { leader, index } => return Err(Ending::outdated(leader, index)),
             Effect::Propose { command, by_leader_of } => self.propose_aside(*command, by_leader_of),
             Effect::Publish(published) => {
                 log_common(self, &self.published(), published);

@@ -66,13 +66,6 @@ pub enum Ending {
     Engine(backend::Fault),
     /// The log failed, or its data cannot be trusted.
     Log(raftlog::Fault),
-    /// The log lacks entries that the member has acknowledged, so it may lack votes too.
-    Outdated {
-        /// The leader that has received the acknowledgement.
-        leader: NodeId,
-        /// An index that was acknowledged.
-        index: Index,
-    },
     /// The member was removed from the cluster.
     Removed,
     /// This program, or a part that it uses, cannot serve the cluster. The text says why.
@@ -129,6 +122,25 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
+/// The end of the text of a member whose log is outdated.
+const OUTDATED: &str = "its data directory is an old copy or was emptied";
+
+impl Ending {
+    /// The log lacks entries that the member has acknowledged to a leader, and perhaps votes.
+    pub(crate) fn outdated(leader: NodeId, index: Index) -> Self {
+        Self::Unfit(format!(
+            "this member has acknowledged index {index} to the leader {leader}, but its raft log \
+             does not show that: {OUTDATED}"
+        ))
+    }
+
+    /// Whether the member has stopped because its log lacks entries that it has acknowledged.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        matches!(self, Self::Unfit(why) if why.ends_with(OUTDATED))
+    }
+}
+
 impl fmt::Display for Ending {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -138,11 +150,6 @@ impl fmt::Display for Ending {
             Self::Bug(what) => write!(f, "a bug: {what}"),
             Self::Engine(fault) => write!(f, "the engine failed: {fault}"),
             Self::Log(fault) => write!(f, "the raft log failed: {fault}"),
-            Self::Outdated { leader, index } => write!(
-                f,
-                "this member has acknowledged index {index} to the leader {leader}, but its raft \
-                 log does not show that: its data directory is an old copy or was emptied"
-            ),
             Self::Removed => f.write_str("the member was removed from the cluster"),
         }
     }

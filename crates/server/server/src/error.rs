@@ -56,7 +56,7 @@ impl fmt::Display for Error {
             Self::Listen { address, error } => {
                 Unbound { address: address.clone(), error: error.clone() }.fmt(f)
             }
-            Self::Ended(ending @ Ending::Outdated { .. }) => f.write_str(&with_remedy(ending)),
+            Self::Ended(ending) if ending.is_outdated() => f.write_str(&with_remedy(ending)),
             Self::Ended(ending) => ending.fmt(f),
             Self::Engine(fault) => fault.fmt(f),
             Self::Raftlog(fault) => fault.fmt(f),

@@ -111,7 +111,8 @@ impl Plan {
     /// Prepares a repair at the next start, if the member ends because its data is damaged or
     /// outdated.
     pub(crate) fn note_damage(&self, cause: &Error) {
-        if let Error::Ended(ending @ Ending::Outdated { .. }) = cause
+        if let Error::Ended(ending) = cause
+            && ending.is_outdated()
             && self.chosen.stores.log.keeps()
         {
             match self.data.note_outdated(&ending.to_string()) {

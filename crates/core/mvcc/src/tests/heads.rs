@@ -91,7 +91,7 @@ fn a_put_asks_the_engine_once_for_a_key_and_no_more() {
     let (counting, snapshot) = Counting::of(&world);
     let mut group = Group::new(&snapshot, heads);
     put_in(&mut group, "a", b"4");
-    let (gone, _) = group.delete_range(&interval("a", ""), usize::MAX).expect("no faults");
+    let gone = group.delete_range(&interval("a", "")).expect("no faults");
     assert_eq!(gone.len(), 1);
     group.end();
     put_in(&mut group, "a", b"5");

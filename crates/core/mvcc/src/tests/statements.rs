@@ -294,7 +294,7 @@ fn kv_5_d1_deletes_in_the_order_of_keys_and_tells_what_was_there() {
     let mut world = World::new();
     world.run(&[put("c", "3"), put("a", "1"), put("b", &"2".repeat(3000))]);
     let mut group = world.group();
-    let (gone, _) = group.delete_range(&interval("a", "z"), usize::MAX).expect("no faults");
+    let gone = group.delete_range(&interval("a", "z")).expect("no faults");
     let values: Vec<usize> = gone
         .iter()
         .map(|former| group.reader().record(former).expect("no faults").value().len())

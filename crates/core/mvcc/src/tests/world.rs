@@ -183,7 +183,7 @@ pub(super) fn command(group: &mut Group, ops: &[Op]) -> Option<Arc<Changes>> {
                 group.put(&key, value, LeaseId(*lease)).expect("no faults");
             }
             Op::Delete(key, end) => {
-                group.delete_range(&interval(key, end), usize::MAX).expect("no faults");
+                group.delete_range(&interval(key, end)).expect("no faults");
             }
         }
     }
