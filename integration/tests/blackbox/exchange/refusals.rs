@@ -184,7 +184,7 @@ fn a_permission_with_an_empty_key_from_etcd_3_4_gives_no_access() {
     }
     gateway::log_in(&url);
     let is_denied = |cluster: &Cluster| {
-        for command in [&["get", "a"][..], &["put", "a", "1"], &["del", "--from-key", "a"]] {
+        for command in [&["get", "a"][..], &["del", "--from-key", "a"], &["put", "a", "1"]] {
             let done = cluster.etcdctl("3.5.1").attempt(&[&["--user=ann:a"], command].concat());
             assert!(done.as_ref().is_err_and(|it| it.contains("permission denied")), "{done:?}");
         }

@@ -10,7 +10,7 @@ use prost::Message;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 use state::auth::ROOT;
-use state::{Auth, Command};
+use state::{Auth, Command, Level, Published};
 use units::{Entry, EntryKind, Index};
 
 use super::snap;
@@ -28,12 +28,6 @@ fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
         return Ok(Command::default());
     }
     state::decode(entry.data.clone()).map_err(|error| failed(entry, log, &error.to_string()))
-}
-
-/// Whether an entry of etcd enables or disables authentication.
-pub(super) fn switches_authentication(entry: &Entry) -> bool {
-    command(entry, Path::new(""))
-        .is_ok_and(|command| command.auth_enable.is_some() || command.auth_disable.is_some())
 }
 
 /// Translates an entry of etcd. Up to the index `stored`, the database has the effects of all
@@ -61,6 +55,22 @@ pub(super) fn of_etcd(
         return Err(failed(&entry, log, NOT_SETTLED));
     }
     Ok(Entry { data: state::encode(&command), ..entry })
+}
+
+/// Gives a translated entry etcd's result, although the converted state is below
+/// [`Level::IMPORTED`]. `published` is the state after the committed entries before it.
+pub(super) fn with_result_of_etcd(
+    entry: Entry,
+    published: &Published,
+    log: &Path,
+) -> Result<Entry, Error> {
+    let is_next = entry.index == published.applied.index.next();
+    match published.level_for(&command(&entry, log)?)? {
+        Ok(level) if level < Level::IMPORTED => Ok(entry),
+        // etcd has refused the command. Version 3.4 does not store the index of such an entry.
+        Err(_) if is_next => Ok(Entry { data: Bytes::new(), ..entry }),
+        Ok(_) | Err(_) => Err(failed(&entry, log, NOT_SETTLED)),
+    }
 }
 
 /// Translates an entry of etcdd for every etcd from 3.4 on.

@@ -16,7 +16,7 @@ use backend::Backend;
 use raftlog::Opened;
 use state::database::{self, CLUSTER, CLUSTER_VERSION, CONSISTENT_INDEX, KEY, META};
 use state::{Machine, Members, Published};
-use units::{Index, Position, Time};
+use units::{Entry, Index, Position, Time};
 
 use super::database::{Database, release, write};
 use super::exchange::names;
@@ -79,8 +79,7 @@ impl Import {
         let published = self.machine.published();
         let folder = target.member.join(log_folder(&chosen.names.log));
         let new = chosen.log.create(&site(&folder), self.opened.identity)?;
-        let translate =
-            &mut |entry| entries::of_etcd(entry, self.stored, &published.auth, &self.log);
+        let translate = &mut |entry| translate(entry, self.stored, published, &self.log);
         log::copy(&self.opened, new, &machine::marker(published), translate)?;
         take_last_name(&self.log, &folder, published.applied.index)
     }
@@ -96,19 +95,20 @@ impl Import {
 
     fn apply_up_to(&mut self, last: Index) -> Result<(), Error> {
         let Self { opened, machine, stored, log, .. } = self;
-        log::each_chunk(opened, machine.published().applied.index, &mut |mut chunk| {
-            chunk.retain(|entry| entry.index <= last);
-            // The translation of an entry depends on whether authentication is enabled.
-            for part in chunk.split_inclusive(entries::switches_authentication) {
-                let auth = &machine.published().auth;
-                let translate = |entry| entries::of_etcd(entry, *stored, auth, log);
-                let part: Result<Vec<_>, _> = part.iter().cloned().map(translate).collect();
-                machine.apply(Time::default(), &part?)?;
+        log::each_chunk(opened, machine.published().applied.index, &mut |chunk| {
+            // The translation of an entry depends on the state before it.
+            for entry in chunk.into_iter().take_while(|entry| entry.index <= last) {
+                let entry = translate(entry, *stored, machine.published(), log)?;
+                machine.apply(Time::default(), &[entry])?;
             }
             Ok(())
         })?;
         machine::compact(machine)
     }
+}
+
+fn translate(entry: Entry, stored: Index, state: &Published, log: &Path) -> Result<Entry, Error> {
+    entries::with_result_of_etcd(entries::of_etcd(entry, stored, &state.auth, log)?, state, log)
 }
 
 /// Gives the only segment of a new log the name of etcd's last one. `kubeadm` undoes an upgrade by
