@@ -96,7 +96,7 @@ fn a_copy_of_a_running_member_has_a_state_that_existed_or_is_refused() {
 /// Starts the copy, and compares it with the original. Returns `false` if it is refused.
 fn serves_a_former_state(copy: &mut Host, original: &Host) -> bool {
     if let Err(log) = copy.attempt(&Programs::ours()) {
-        assert!(log.contains(copy.root.to_str().unwrap()), "{log}");
+        assert!(log.contains(copy.root.to_str().expect("it is UTF-8")), "{log}");
         return false;
     }
     let revision = copy.member().client().status().expect("it answers").revision;
