@@ -102,11 +102,13 @@ impl Bucket {
             Error(format!("{url} needs {usual}, or a role; found none ({})", reason(&error)))
         })?;
         let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
+        // Other objects are left out, because `object_store` rejects a page with an unusual name.
+        let ours = format!("{}backup-", prefix.as_deref().unwrap_or(""));
         let (mut listed, mut page_token) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
             let delimiter = Some("/".into());
             let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
-            let page = self.service.pages.list_paginated(prefix.as_deref(), options).await;
+            let page = self.service.pages.list_paginated(Some(&ours), options).await;
             let page = page.map_err(self.failure("list", ""))?;
             listed.extend(page.result.objects.iter().filter_map(|object| {
                 let name =

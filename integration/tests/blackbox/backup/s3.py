@@ -87,7 +87,7 @@ def listing(bucket, query):
         return element("Contents", elements(Key=escape(key), Size=status.st_size, LastModified=time))
 
     prefix, after = query.get("prefix", ""), query.get("continuation-token", "")
-    keys = sorted(prefix + file.name for file in (bucket / prefix).glob("*"))
+    keys = sorted(str(file.relative_to(bucket)) for file in bucket.glob(prefix + "*"))
     keys = [key for key in keys if key > after]
     page = "".join(map(entry, keys[:NAMES_PER_PAGE]))
     if len(keys) > NAMES_PER_PAGE:
@@ -126,10 +126,10 @@ def multipart(method, file, query, body):
 def azure_listing(container, prefix):
     def entry(file):
         details = {"Last-Modified": formatdate(usegmt=True), "Content-Length": 0, "Content-Type": "x"}
-        name = escape(prefix + file.name)
+        name = escape(str(file.relative_to(container)))
         return element("Blob", elements(Name=name, Properties=elements(**details)))
 
-    blobs = "".join(map(entry, (container / prefix).glob("*")))
+    blobs = "".join(map(entry, container.glob(prefix + "*")))
     return 200, element("EnumerationResults", element("Blobs", blobs))
 
 

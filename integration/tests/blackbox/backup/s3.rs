@@ -313,7 +313,6 @@ fn wrong_settings_are_reported() {
         ("AWS_SECRET_ACCESS_KEY", "wrong", "SignatureDoesNotMatch"),
         ("AWS_SECRET_ACCESS_KEY", "", "needs AWS_SECRET_ACCESS_KEY"),
         ("AWS_SESSION_TOKEN", "a\nb", "not printable"),
-        ("HTTPS_PROXY", "socks5://127.0.0.1:1", "HTTPS_PROXY must have the form"),
         ("AWS_ENDPOINT_URL", "/path", "must have the form"),
         ("AWS_ENDPOINT_URL", "", "needs --s3-endpoint"),
     ] {
@@ -321,4 +320,9 @@ fn wrong_settings_are_reported() {
         site.refuses("save", expected);
         site.variables.pop();
     }
+    // A proxy of an unknown kind matters only to requests that would use it.
+    site.variables.push(("HTTPS_PROXY", "socks5://127.0.0.1:1".into()));
+    site.refuses("save", "NoSuchBucket");
+    site.variables.push(("NO_PROXY", String::new()));
+    site.refuses("save", "HTTPS_PROXY must have the form");
 }

@@ -83,20 +83,30 @@ impl BucketOptions {
     }
 
     /// Metadata services use plain HTTP, so their requests never go to the proxy.
-    fn transport(&self, trusted: Option<&str>) -> Result<Transport, Error> {
-        let proxy = self.text(&["HTTPS_PROXY", "https_proxy"])?.unwrap_or_default();
-        let matcher = |exceptions| Matcher::builder().https(proxy).no(exceptions).build();
+    /// A proxy of another kind is an error, unless requests to `bucket_url` would not use it.
+    fn transport(
+        &self,
+        trusted: Option<&str>,
+        bucket_url: Option<&str>,
+    ) -> Result<Transport, Error> {
+        let mut proxy = self.text(&["HTTPS_PROXY", "https_proxy"])?.unwrap_or_default();
+        let exceptions = self.any("NO_PROXY").or(self.any("no_proxy")).unwrap_or("");
+        let matcher = |proxy, exceptions| Matcher::builder().https(proxy).no(exceptions).build();
         // A matcher ignores a proxy that it cannot parse.
-        let parsed = matcher("").intercept(&Uri::from_static("https://any"));
+        let parsed = matcher(proxy, "").intercept(&Uri::from_static("https://any"));
         let is_http = parsed.is_some_and(|it| parse_url(&it.uri().to_string()).is_some());
         if !proxy.is_empty() && !is_http {
-            let form = "http[s]://[user:password@]host[:port]";
-            return Err(Error(format!("HTTPS_PROXY must have the form {form}")));
+            let is_direct = |url: Uri| matcher("http://any", exceptions).intercept(&url).is_none();
+            if !bucket_url.and_then(parse_url).is_some_and(is_direct) {
+                let form = "http[s]://[user:password@]host[:port]";
+                return Err(Error(format!("HTTPS_PROXY must have the form {form}")));
+            }
+            proxy = "";
         }
         let settings = tls::Settings { trusted: trusted.map(Into::into), ..Default::default() };
         Ok(Transport {
             connector: Connector::new(&settings, &[]),
-            proxies: Arc::new(matcher(self.any("NO_PROXY").or(self.any("no_proxy")).unwrap_or(""))),
+            proxies: Arc::new(matcher(proxy, exceptions)),
             adds_checksums: false,
         })
     }
@@ -120,13 +130,14 @@ pub(super) fn open(scheme: &str, bucket: &str, options: &BucketOptions) -> Resul
 
 fn s3(bucket: &str, options: &BucketOptions) -> Result<Service, Error> {
     let region = options.text(&["AWS_REGION", "AWS_DEFAULT_REGION"])?.unwrap_or("us-east-1");
-    let transport = options.transport(options.any("AWS_CA_BUNDLE"))?;
+    let url = bucket_url(bucket, options)?;
+    let transport = options.transport(options.any("AWS_CA_BUNDLE"), Some(&url))?;
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(region)
         // With this option, `object_store` takes the endpoint for the URL of the bucket.
         .with_virtual_hosted_style_request(true)
-        .with_endpoint(bucket_url(bucket, options)?)
+        .with_endpoint(url)
         // Not every server can delete several objects at once.
         .with_config(Key::DisableBulkDelete, "true")
         .with_client_options(client_options())
@@ -164,10 +175,10 @@ fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, Str
     const KEY: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
     let required = |name| options.text(&[name])?.ok_or_else(|| needs(name));
     let (regional, without_token) = (format!("https://sts.{region}.amazonaws.com"), "/dev/null");
-    let settings = if options.text(&KEY)?.is_some() {
+    let settings = if KEY.iter().any(|name| options.any(name).is_some()) {
         vec![
             (Key::AccessKeyId, Some(required(KEY[0])?)),
-            (Key::SecretAccessKey, Some(required(KEY[1])?)),
+            (Key::SecretAccessKey, Some(options.any(KEY[1]).ok_or_else(|| needs(KEY[1]))?)),
             (Key::Token, options.text(&["AWS_SESSION_TOKEN"])?),
         ]
     } else if let Some(file) = options.any("AWS_WEB_IDENTITY_TOKEN_FILE") {
@@ -215,7 +226,7 @@ fn google(bucket: &str, options: &BucketOptions) -> Result<Service, Error> {
         .with_bucket_name(bucket)
         .with_client_options(client_options())
         .with_retry(RETRIES)
-        .with_http_connector(options.transport(None)?);
+        .with_http_connector(options.transport(None, None)?);
     for (key, value) in [
         (Key::ApplicationCredentials, options.any("GOOGLE_APPLICATION_CREDENTIALS")),
         (Key::ServiceAccount, options.any("GOOGLE_SERVICE_ACCOUNT")),
@@ -239,7 +250,7 @@ fn azure(container: &str, options: &BucketOptions) -> Result<Service, Error> {
         .with_container_name(container)
         .with_client_options(client_options())
         .with_retry(RETRIES)
-        .with_http_connector(options.transport(None)?);
+        .with_http_connector(options.transport(None, None)?);
     for (key, value) in [
         (Key::AccessKey, options.text(&["AZURE_STORAGE_ACCOUNT_KEY"])?),
         (Key::SasKey, options.text(&["AZURE_STORAGE_SAS_TOKEN"])?),
