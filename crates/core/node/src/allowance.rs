@@ -49,7 +49,9 @@ impl Allowance {
 
     /// Records a write to the log.
     pub(crate) fn appended(&mut self, entries: &[Entry]) {
-        let Some(last) = entries.last() else { return };
+        let Some((first, last)) = entries.first().zip(entries.last()) else { return };
+        // Entries that these replace never reach the engine.
+        while self.unstored.pop_back_if(|(end, _)| *end >= first.index).is_some() {}
         let bytes = entries.iter().map(|entry| weight(&entry.data)).sum::<u64>();
         let group = self.unstored.pop_back_if(|(_, bytes)| *bytes < GROUP_BYTES);
         self.unstored.push_back((last.index, bytes + group.map_or(0, |(_, bytes)| bytes)));
@@ -88,5 +90,20 @@ mod tests {
             allowance.renew(2 << 20);
             assert_eq!(allowance.is_used_up(), is_used_up);
         }
+    }
+
+    #[test]
+    fn truncated_entries_do_not_count() {
+        let entry = |index, bytes| Entry {
+            kind: EntryKind::Normal,
+            term: Term(1),
+            index: Index(index),
+            data: vec![0; bytes].into(),
+        };
+        let mut allowance = Allowance::unlimited();
+        allowance.appended(&[entry(9, 1 << 20)]);
+        allowance.appended(&[entry(8, 0)]);
+        allowance.renew(2 << 20);
+        assert!(!allowance.is_used_up());
     }
 }

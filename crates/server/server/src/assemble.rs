@@ -3,6 +3,7 @@
 use std::net::UdpSocket;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use axum::Router;
@@ -34,6 +35,8 @@ pub(crate) struct Plan {
     pub(crate) chosen: Chosen,
     pub(crate) security: Security,
     pub(crate) restart: Restart,
+    /// See [`Plan::note_whether_restored`].
+    pub(crate) is_restored: AtomicBool,
 }
 
 /// How often the engine is synced. After a crash, a member applies the entries of about this time
@@ -305,6 +308,10 @@ impl Plan {
             }
             ending => Error::Ended(ending),
         })?;
+        // Only the finished recovery makes the forgotten promises of an outdated log harmless.
+        if force_new_cluster {
+            self.data.clear_outdated()?;
+        }
         Ok((handle, carried))
     }
 

@@ -89,7 +89,8 @@ impl Member {
         let data = repair::look(&config, &chosen)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;
-        let plan = Arc::new(Plan { config, data, chosen, security, restart });
+        let plan =
+            Arc::new(Plan { config, data, chosen, security, restart, is_restored: false.into() });
         let config = &plan.config;
         let is_repaired = plan.needs_repair();
         if is_repaired {
@@ -98,6 +99,7 @@ impl Member {
         }
         let note = |error: &Error| plan.note_damage(error);
         let begun = begin(&plan).await.inspect_err(note)?;
+        plan.note_whether_restored(&begun.log);
         let (identity, is_restarted) = (begun.log.identity, begun.is_restarted);
         let (workers, among_peers) = among_peers(&mut peers)?;
         let started = blocking(&plan, |plan| plan.start(begun, among_peers)).await;

@@ -19,7 +19,7 @@ use host::{Ending, Rescue};
 use listen::Bound;
 use raftlog::{Identity, Marker, Opened};
 use tracing::{error, info, warn};
-use units::Position;
+use units::{Position, Term};
 
 use crate::assemble::Plan;
 use crate::bootstrap::Origin;
@@ -68,7 +68,7 @@ pub(crate) fn look(config: &Config, chosen: &Chosen) -> Result<DataDir, Error> {
     }
     match data.outdated()? {
         // The only member of a new cluster has made no promises to others.
-        Some(_) if config.cluster.force_new && data.has_engine => data.clear_outdated()?,
+        Some(_) if config.cluster.force_new && data.has_engine => {}
         Some(why) => return Err(Error::DataDir(with_remedy(&why))),
         None => {}
     }
@@ -80,7 +80,8 @@ pub(crate) fn with_remedy(why: &impl fmt::Display) -> String {
     format!(
         "{why}; it may have forgotten its votes, so start it with its newest data directory or \
          with --auto-repair, or remove it from the cluster and add it again with an empty data \
-         directory"
+         directory; if it was just restored from a snapshot, stop all members of the old cluster \
+         instead, and start it again"
     )
 }
 
@@ -88,6 +89,13 @@ impl Plan {
     /// Whether this start must replace the engine first.
     pub(crate) fn needs_repair(&self) -> bool {
         is_enabled(&self.config, &self.chosen) && self.data.needs_repair()
+    }
+
+    /// Records whether the log is as a restore leaves it: it begins after the entries that add the
+    /// founders, and has received none. The old cluster has the same ids if its token was the same.
+    pub(crate) fn note_whether_restored(&self, log: &Opened) {
+        let is_restored = log.last == log.marker.position && log.last.term == Term(1);
+        self.is_restored.store(is_restored, Ordering::SeqCst);
     }
 
     /// The error for a member without a log that has run before. If repairs are enabled, this
@@ -114,6 +122,8 @@ impl Plan {
         if let Error::Ended(ending) = cause
             && ending.is_outdated()
             && self.chosen.stores.log.keeps()
+            // A repair would undo the restore, which is right once the old leader has ended.
+            && !self.is_restored.load(Ordering::SeqCst)
         {
             match self.data.note_outdated(&ending.to_string()) {
                 Ok(()) if is_enabled(&self.config, &self.chosen) => {

@@ -87,3 +87,34 @@ fn a_member_with_an_old_copy_ends_or_is_repaired() {
         cluster.check_same_data();
     }
 }
+
+#[test]
+fn a_restored_member_is_not_repaired_from_the_old_cluster() {
+    let mut cluster = Cluster::start_with(3, &[STEADY, "--auto-repair"]);
+    let (file, leader) = (cluster.path().join("saved.db"), cluster.leader());
+    write(&cluster.members[leader], "saved");
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[leader..=leader]);
+    etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]);
+    let listing: Vec<String> = cluster.members.iter().map(Member::listing).collect();
+    let restore = |member: &mut Member| {
+        member.kill();
+        member.wipe();
+        let restored = Command::new(Server::under_test().beside("etcdutl"))
+            .args(["snapshot", "restore", "--initial-cluster-token=integration"])
+            .args(["--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url])
+            .args(["--initial-cluster", &listing.join(","), "--data-dir"])
+            .args([&member.data_dir, &file])
+            .output();
+        assert!(restored.is_ok_and(|output| output.status.success()));
+    };
+    let first = &mut cluster.members[(leader + 1) % 3];
+    write(first, "unwanted");
+    restore(first);
+    check_refused(first, "stop all members of the old cluster");
+    [leader, (leader + 2) % 3].into_iter().for_each(|nth| restore(&mut cluster.members[nth]));
+    cluster.start_all();
+    for member in &cluster.members {
+        eventually(PATIENCE, "a read", || member.client().get("key", Consistency::Linearizable));
+        assert_eq!(value(member), "saved");
+    }
+}
