@@ -21,7 +21,11 @@ pub const ANSWER_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 256 << 20 }
 
 /// The memory of a previous version besides its bytes: its place in a vector that may be half
 /// empty, and its allocation.
-const PREVIOUS_OVERHEAD: usize = 96;
+pub(crate) const PREVIOUS_OVERHEAD: usize = 96;
+
+/// The most bytes of previous versions in an answer for each byte of the store's size. That size
+/// counts at least a third of [`PREVIOUS_OVERHEAD`] for each version.
+pub(crate) const PREVIOUS_FACTOR: u64 = 3;
 
 /// Reads the records for the answer to one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

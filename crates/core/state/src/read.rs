@@ -63,7 +63,7 @@ pub fn txn(
 /// Whether [`is_answer_too_large`] can be true for these operations. This reads nothing.
 #[must_use]
 pub fn may_answer_much(published: &Published, request: &TxnRequest) -> bool {
-    let bytes_max = published.snapshot.size().saturating_mul(crate::txn::wide_reads(request));
+    let bytes_max = published.snapshot.size().saturating_mul(crate::txn::answer_factor(request));
     bytes_max > ANSWER_BYTES_MAX as u64
 }
 

@@ -13,7 +13,7 @@ use proto::spliced::{RangeResponse, Response, ResponseOp, TxnResponse};
 use units::Revision;
 
 use crate::Command;
-use crate::answer::{ANSWER_BYTES_MAX, Answering};
+use crate::answer::{ANSWER_BYTES_MAX, Answering, PREVIOUS_FACTOR, PREVIOUS_OVERHEAD};
 use crate::command::Work;
 use crate::compare::all_hold;
 use crate::keys::{check_put, revision};
@@ -112,17 +112,18 @@ pub(crate) fn read(
     Ok(Ok(TxnResponse { header, succeeded: plan.succeeded, responses }))
 }
 
-/// The number of operations in all branches that can answer with many records.
-pub(crate) fn wide_reads(txn: &TxnRequest) -> u64 {
+/// How many times the store's size the operations in all branches can answer with. Operations that
+/// read few records do not count.
+pub(crate) fn answer_factor(txn: &TxnRequest) -> u64 {
     let count = |op: &RequestOp| match &op.request {
         Some(Request::RequestDeleteRange(delete)) => {
-            u64::from(delete.prev_kv && !delete.range_end.is_empty())
+            PREVIOUS_FACTOR * u64::from(delete.prev_kv && !delete.range_end.is_empty())
         }
         Some(Request::RequestRange(range)) => {
             let is_few = range.count_only || (1..=FEW_RECORDS).contains(&range.limit);
             u64::from(!is_few && !range.range_end.is_empty())
         }
-        Some(Request::RequestTxn(txn)) => wide_reads(txn),
+        Some(Request::RequestTxn(txn)) => answer_factor(txn),
         Some(Request::RequestPut(_)) | None => 0,
     };
     txn.success.iter().chain(&txn.failure).map(count).sum()
@@ -131,19 +132,21 @@ pub(crate) fn wide_reads(txn: &TxnRequest) -> u64 {
 /// See [`read::is_answer_too_large`](crate::read::is_answer_too_large).
 pub(crate) fn is_answer_too_large(reader: &Reader<'_>, txn: &TxnRequest) -> Result<bool, Fault> {
     let measure = |range: &RangeRequest| match reader.resolve(Revision(range.revision)) {
-        Ok(at) if !range.count_only => Query::new(range).measure(reader, at).map(|found| found.1),
-        Ok(_) | Err(_) => Ok(0),
+        Ok(at) if !range.count_only => Query::new(range).measure(reader, at),
+        Ok(_) | Err(_) => Ok((0, 0, false)),
     };
     let mut bytes = 0;
     for op in Plan::choose(reader, txn)?.flat() {
         match &op.request {
             Some(Request::RequestRange(range)) if bytes <= ANSWER_BYTES_MAX => {
-                bytes += measure(range)?;
+                bytes += measure(range)?.1;
             }
             Some(Request::RequestDeleteRange(delete)) => {
                 if delete.prev_kv {
                     let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
-                    bytes += measure(&RangeRequest { key, range_end, ..RangeRequest::default() })?;
+                    let range = RangeRequest { key, range_end, ..RangeRequest::default() };
+                    let (records, encoded, _) = measure(&range)?;
+                    bytes += encoded + records * PREVIOUS_OVERHEAD;
                 }
                 // Later operations may find fewer keys than this state has.
                 break;
