@@ -14,7 +14,7 @@ use state::auth::{Access, Caller};
 use state::permit::{self, LeasePermit};
 use state::{Export, Level, Published, Refusal, TABLES};
 use units::{Index, LeaseId, NodeId, Revision};
-use watch::{ReadOutcome, ReadRequest};
+use watch::{Body, Picked, ReadOutcome, ReadRequest, Response};
 
 use crate::checks::history::Told;
 use crate::disk::Disk;
@@ -165,9 +165,30 @@ impl Machine {
 
     /// Reads old changes for a watcher. `host` does this on another thread.
     pub(crate) fn changes(&self, request: &ReadRequest) -> Result<ReadOutcome, Ending> {
-        // With this small limit, watchers that are behind need several reads.
-        let request = ReadRequest { bytes_max: 1 << 10, ..request.clone() };
+        // With these small limits, watchers that are behind need several reads, and a revision
+        // with a few events stays in the engine.
+        let request =
+            ReadRequest { bytes_max: 1 << 10, revision_bytes_max: 300, ..request.clone() };
         fault(request.read(&self.published().snapshot))
+    }
+
+    /// The response with the events that its stream reads from the engine; `None` if they are
+    /// compacted.
+    pub(crate) fn with_events(&self, response: &Response) -> Result<Option<Response>, Fault> {
+        let mut response = response.clone();
+        if let Body::Events(delivery) = &mut response.body
+            && let Some(stored) = delivery.stored.take()
+        {
+            let Some(source) = stored.source(&self.published().snapshot) else { return Ok(None) };
+            let mut changes = mvcc::Changes { revision: stored.revision, events: Vec::new() };
+            for read in stored.read(&source, 0) {
+                let (_, mut event) = read?;
+                source.resolve_previous(stored.revision, &mut event)?;
+                changes.events.push(event);
+            }
+            delivery.picked.push(Picked { changes: Arc::new(changes), places: None });
+        }
+        Ok(Some(response))
     }
 
     /// The value of an event's key before the event, for watchers that request it.
@@ -185,7 +206,12 @@ pub(crate) fn all_events(applied: &state::Applied) -> Result<Vec<Arc<mvcc::Chang
     let mut events = applied.events.clone();
     if let Some(mvcc::Unlisted { revision, lowest, highest }) = &applied.unlisted {
         let wants = &mut |_, key: &[u8]| (&lowest[..]..=&highest[..]).contains(&key);
-        let selection = mvcc::Selection { wants, kept_bytes_max: 0, read_bytes_max: 0 };
+        let selection = mvcc::Selection {
+            wants,
+            kept_bytes_max: 0,
+            read_bytes_max: 0,
+            revision_bytes_max: usize::MAX,
+        };
         let read = applied.published.snapshot.select(*revision, *revision, selection);
         events.extend(fault(read)?.0);
     }

@@ -63,7 +63,7 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
-    layer("crates/core/watch", &[UNITS, "crates/core/mvcc"], &[]),
+    layer("crates/core/watch", &[UNITS, "crates/core/mvcc"], &["crates/backend/contract"]),
     layer(
         "crates/core/pipeline",
         &[

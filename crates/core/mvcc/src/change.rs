@@ -1,8 +1,9 @@
 //! Changes in the form in which watchers receive them.
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::ops::Bound;
+use core::ops::{Bound, RangeInclusive};
 
 use backend::{Direction, Fault, Projection, Step};
 use bytes::Bytes;
@@ -43,8 +44,7 @@ pub struct Unlisted {
     pub highest: Bytes,
 }
 
-/// Which changes to read from the engine. The limits are checked between revisions, because the
-/// result contains whole ones.
+/// Which changes to read from the engine. The result contains whole revisions.
 pub struct Selection<'a> {
     /// Whether the change of a key at a revision is needed. Revisions are passed in order.
     pub wants: &'a mut dyn FnMut(Revision, &[u8]) -> bool,
@@ -52,6 +52,18 @@ pub struct Selection<'a> {
     pub kept_bytes_max: usize,
     /// The bytes of versions after which to stop, whether they are needed or not.
     pub read_bytes_max: usize,
+    /// The most memory for the events of one revision. The result ends before a larger one, which
+    /// [`Snapshot::each_change`](crate::Snapshot::each_change) can read.
+    pub revision_bytes_max: usize,
+}
+
+/// A change in the engine, during a scan.
+pub struct StoredChange<'a> {
+    at: RevisionKey,
+    version: Version<'a>,
+    meta: Meta,
+    /// The bytes that the scan has read for it.
+    bytes: usize,
 }
 
 /// One change of one key.
@@ -96,6 +108,38 @@ impl Event {
     pub fn memory(&self) -> usize {
         size_of::<Self>() + self.encoded.len() + self.previous.memory()
     }
+
+    /// Whether the command of this revision may have changed the key before this stored change.
+    pub(crate) fn may_repeat_key(&self, revision: Revision) -> bool {
+        self.create || matches!(self.previous, Previous::At(before) if before.main == revision)
+    }
+}
+
+impl StoredChange<'_> {
+    /// The position of the change.
+    #[must_use]
+    pub fn at(&self) -> RevisionKey {
+        self.at
+    }
+
+    /// The key that changed.
+    #[must_use]
+    pub fn key(&self) -> &[u8] {
+        self.meta.key(self.version.record())
+    }
+
+    /// Whether the key was put or deleted.
+    #[must_use]
+    pub fn kind(&self) -> EventKind {
+        if self.version.tombstone { EventKind::Delete } else { EventKind::Put }
+    }
+
+    /// Copies the change. [`Event::previous`] is valid only after
+    /// [`Snapshot::resolve_previous`](crate::Snapshot::resolve_previous).
+    #[must_use]
+    pub fn event(&self) -> Event {
+        read_event(self.at, &self.version, &self.meta)
+    }
 }
 
 impl Previous {
@@ -137,34 +181,29 @@ impl Reader<'_> {
         &self,
         from: Revision,
         to: Revision,
-        Selection { wants, kept_bytes_max, read_bytes_max }: Selection<'_>,
+        Selection { wants, kept_bytes_max, read_bytes_max, revision_bytes_max }: Selection<'_>,
     ) -> Result<(Vec<Arc<Changes>>, Revision), Fault> {
         let mut all: Vec<Changes> = Vec::new();
         let (mut kept, mut read, mut current, mut through) = (0, 0, from, to);
-        let (from, to) = (RevisionKey::first(from).encode(), RevisionKey::last(to).encode());
-        let bounds = (Bound::Included(&from[..]), Bound::Included(&to[..]));
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
-            let at = RevisionKey::decode(key)
-                .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
-            if at.main != current && (kept > kept_bytes_max || read > read_bytes_max) {
+        let (mut kept_before, mut firsts) = (0, FirstEvents::default());
+        self.each_change(RevisionKey::first(from)..=RevisionKey::last(to), &mut |change| {
+            let revision = change.at.main;
+            if revision != current && (kept > kept_bytes_max || read > read_bytes_max) {
                 through = current;
-                return Ok(Step::Stop);
+                return Step::Stop;
             }
-            (current, read) = (at.main, read + key.len() + value.len());
-            let version = Version::read(value)?;
-            let meta = version.meta()?;
-            if !wants(at.main, meta.key(version.record())) {
-                return Ok(Step::Next);
+            (current, read) = (revision, read + change.bytes);
+            if !wants(revision, change.key()) {
+                return Step::Next;
             }
-            if all.last().is_none_or(|last| last.revision != at.main) {
-                all.push(Changes { revision: at.main, events: Vec::new() });
+            if all.last().is_none_or(|last| last.revision != revision) {
+                all.push(Changes { revision, events: Vec::new() });
+                (kept_before, firsts) = (kept, FirstEvents::default());
             }
-            let mut event = read_event(at, &version, &meta);
+            let mut event = change.event();
             let events = &mut all.last_mut().expect("the revision has an element").events;
-            let here = matches!(event.previous, Previous::At(before) if before.main == at.main);
-            if (event.create || here)
-                && let Some(first) = events.iter().find(|first| first.key == event.key)
+            if event.may_repeat_key(revision)
+                && let Some(first) = firsts.find(events, &event.key)
             {
                 // The same command changed the key before. `Previous` refers to the state before
                 // the whole command, so it is that of the first change.
@@ -172,9 +211,51 @@ impl Reader<'_> {
             }
             kept += event.memory();
             events.push(event);
-            Ok(Step::Next)
+            if kept - kept_before > revision_bytes_max {
+                all.pop();
+                through = Revision(revision.0 - 1);
+                return Step::Stop;
+            }
+            Step::Next
         })?;
         Ok((all.into_iter().map(Arc::new).collect(), through))
+    }
+
+    /// See [`Snapshot::each_change`](crate::Snapshot::each_change).
+    pub(crate) fn each_change(
+        &self,
+        positions: RangeInclusive<RevisionKey>,
+        visit: &mut dyn FnMut(&StoredChange<'_>) -> Step,
+    ) -> Result<(), Fault> {
+        let (from, to) = (positions.start().encode(), positions.end().encode());
+        let bounds = (Bound::Included(&from[..]), Bound::Included(&to[..]));
+        let how = (Direction::Ascending, Projection::Records);
+        scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
+            let at = RevisionKey::decode(key)
+                .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
+            let version = Version::read(value)?;
+            let meta = version.meta()?;
+            Ok(visit(&StoredChange { at, version, meta, bytes: key.len() + value.len() }))
+        })
+    }
+}
+
+/// The place of each key's first event in a revision. Events are indexed only when a key is
+/// searched, because most revisions need no search.
+#[derive(Default)]
+struct FirstEvents {
+    places: BTreeMap<Bytes, usize>,
+    indexed: usize,
+}
+
+impl FirstEvents {
+    /// `events` must begin with those of the former call.
+    fn find<'a>(&mut self, events: &'a [Event], key: &[u8]) -> Option<&'a Event> {
+        for (place, event) in events.iter().enumerate().skip(self.indexed) {
+            self.places.entry(event.key.clone()).or_insert(place);
+        }
+        self.indexed = events.len();
+        self.places.get(key).map(|place| &events[*place])
     }
 }
 

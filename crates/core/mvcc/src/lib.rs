@@ -64,8 +64,8 @@ mod usage;
 mod tests;
 
 pub use arena::Arena;
-pub use backend::Fault;
-pub use change::{Changes, Event, EventKind, Previous, Selection, Unlisted};
+pub use backend::{Fault, Step};
+pub use change::{Changes, Event, EventKind, Previous, Selection, StoredChange, Unlisted};
 pub use compaction::{Budget, Compaction};
 pub use counter::Counter;
 pub use crc::Crc32c;

@@ -4,13 +4,13 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
-use core::ops::Bound;
+use core::ops::{Bound, RangeInclusive};
 
 use backend::{Direction, Fault, Projection, Step, View};
 use bytes::Bytes;
 use units::Revision;
 
-use crate::change::{Changes, Event, Previous, Selection};
+use crate::change::{Changes, Event, Previous, Selection, StoredChange};
 use crate::fences::Fences;
 use crate::lately::Lately;
 use crate::reader::Reader;
@@ -210,8 +210,41 @@ impl Snapshot {
         bytes_max: usize,
     ) -> Result<Vec<Arc<Changes>>, Fault> {
         let wants = &mut |_, _: &[u8]| true;
-        let all = Selection { wants, kept_bytes_max: bytes_max, read_bytes_max: usize::MAX };
+        let all = Selection {
+            wants,
+            kept_bytes_max: bytes_max,
+            read_bytes_max: usize::MAX,
+            revision_bytes_max: usize::MAX,
+        };
         Ok(self.select(from, to, all)?.0)
+    }
+
+    /// Visits the changes at these positions in order, without keeping them in memory. Compacted
+    /// ones are missing.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn each_change(
+        &self,
+        positions: RangeInclusive<RevisionKey>,
+        visit: &mut dyn FnMut(&StoredChange<'_>) -> Step,
+    ) -> Result<(), Fault> {
+        self.reader().each_change(positions, visit)
+    }
+
+    /// Makes the event of a [`StoredChange`] refer to the state before its whole command.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn resolve_previous(&self, revision: Revision, event: &mut Event) -> Result<(), Fault> {
+        let before = Revision(revision.0 - 1);
+        if event.may_repeat_key(revision) && before >= self.store.compacted {
+            let record = self.reader().get(&event.key, before)?;
+            event.previous = record.map_or(Previous::None, |record| Previous::Record(record.bytes));
+        }
+        Ok(())
     }
 
     /// The `KeyValue` that the event's key had before the event's revision, encoded. `None` if the

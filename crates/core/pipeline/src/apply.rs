@@ -328,7 +328,8 @@ impl Applier {
             self.hub.handle(began, watch::Event::Changed { changes: events });
         }
         if let Some(unlisted) = unlisted {
-            self.hub.handle(began, watch::Event::Unlisted(unlisted));
+            let snapshot = published.snapshot.clone();
+            self.hub.handle(began, watch::Event::Unlisted { unlisted, snapshot });
         }
         if let Some(revision) = compacted {
             self.hub.handle(began, watch::Event::Compacted { revision });

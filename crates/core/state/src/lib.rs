@@ -99,4 +99,4 @@ pub use proto::etcdserverpb::InternalRaftRequest as Command;
 // Re-exported because the machine's methods and the published state use them.
 pub use auth::{self, Auth};
 pub use lease::{Config as LeaseConfig, Remaining, Renewal};
-pub use mvcc::Budget;
+pub use mvcc::{Budget, Snapshot};

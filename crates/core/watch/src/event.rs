@@ -1,13 +1,14 @@
 //! The inputs and outputs of the hub.
 
-use alloc::sync::Arc;
+use alloc::collections::BTreeMap;
+use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use mvcc::{Changes, Interval, Unlisted};
+use mvcc::{Changes, EventKind, Interval, Snapshot, Unlisted};
 use units::Revision;
 
-use crate::Response;
+use crate::{Response, Span};
 
 /// Identifies a stream of a client. The caller that opens the stream chooses the id, and never uses
 /// an id twice.
@@ -85,7 +86,12 @@ pub enum Event {
         cost: usize,
     },
     /// Like [`Changed`](Self::Changed), for a revision whose events are only in the engine.
-    Unlisted(Unlisted),
+    Unlisted {
+        /// The revision.
+        unlisted: Unlisted,
+        /// The state at that revision.
+        snapshot: Snapshot,
+    },
 }
 
 /// The options of a new watcher.
@@ -119,6 +125,15 @@ pub struct Filters {
     pub deletes: bool,
 }
 
+impl Filters {
+    pub(crate) fn pass(self, kind: EventKind) -> bool {
+        match kind {
+            EventKind::Put => !self.puts,
+            EventKind::Delete => !self.deletes,
+        }
+    }
+}
+
 /// An output of the hub. The caller must execute effects in order.
 #[derive(Clone, Debug)]
 pub enum Effect {
@@ -140,8 +155,10 @@ pub enum Effect {
 pub struct ReadRequest {
     /// Identifies the request in [`Event::ReadDone`].
     pub token: u64,
-    /// The keys whose changes are needed, each with the first revision. Sorted by revision.
-    pub intervals: Vec<(Revision, Interval)>,
+    /// The changes that are needed, sorted by their first revision.
+    pub wanted: Vec<Wanted>,
+    /// The snapshot to read instead of the newest one, if it still exists.
+    pub kept: Weak<Snapshot>,
     /// The first revision.
     pub from: Revision,
     /// The last revision. The engine may not have it yet when it is read: a view that ends earlier
@@ -149,6 +166,21 @@ pub struct ReadRequest {
     pub to: Revision,
     /// The number of event bytes after which to stop, at the end of a revision.
     pub bytes_max: usize,
+    /// The most memory for the events of one revision.
+    pub revision_bytes_max: usize,
+}
+
+/// The changes that one watcher needs from a read.
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    /// Identifies the watcher in [`ReadOutcome::Large`].
+    pub token: u64,
+    /// The first revision.
+    pub from: Revision,
+    /// The keys.
+    pub interval: Interval,
+    /// Events to leave out.
+    pub filters: Filters,
 }
 
 /// The result of a [`ReadRequest`].
@@ -165,5 +197,10 @@ pub enum ReadOutcome {
     Compacted {
         /// The lowest revision that can be read.
         revision: Revision,
+    },
+    /// The first requested revision is too large for memory.
+    Large {
+        /// The positions of the events of each watcher that has some, by [`Wanted::token`].
+        spans: BTreeMap<u64, Span>,
     },
 }

@@ -8,16 +8,18 @@ use core::ops::Bound;
 use core::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Changes, Interval, Unlisted};
+use mvcc::{Changes, Interval, Snapshot, Unlisted};
 use units::{Revision, Time, planted};
 
 use crate::matching::Matching;
 use crate::ring::Ring;
 use crate::scans::{Scans, Turn};
+use crate::stored::KeptSnapshots;
 use crate::stream::Stream;
 use crate::watcher::{Phase, Watcher, WatcherKey};
 use crate::{
-    Body, Create, Effect, Event, Picked, ReadOutcome, Refusal, Response, StreamId, WatchId,
+    Body, Create, Delivery, Effect, Event, Picked, ReadOutcome, Refusal, Response, Span, StreamId,
+    WatchId,
 };
 
 /// Bytes of events after which a catch-up response ends, at the end of a revision. This is large
@@ -59,6 +61,7 @@ pub struct Hub {
     /// have caught up since they were added.
     behind: VecDeque<WatcherKey>,
     scans: Scans,
+    kept: KeptSnapshots,
     /// Streams by the time of their next progress responses.
     ticks: BTreeSet<(Time, StreamId)>,
     random: u64,
@@ -91,6 +94,7 @@ impl Hub {
             matching: Matching::default(),
             behind: VecDeque::new(),
             scans: Scans::default(),
+            kept: KeptSnapshots::default(),
             ticks: BTreeSet::new(),
             // The state of xorshift must not be 0.
             random: config.seed | 1,
@@ -104,6 +108,7 @@ impl Hub {
         // Clients recognize a compaction by a revision above 0. No event has a lower one than 1.
         (self.revision, self.compacted) = (revision, compacted.max(Revision(1)));
         self.ring.clear();
+        self.kept = KeptSnapshots::default();
         let open = self.watchers.iter().filter(|(_, one)| !matches!(one.phase, Phase::Ended));
         for key in open.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.end(key);
@@ -126,18 +131,20 @@ impl Hub {
             Event::ReadDone { token, outcome } => self.read_done(token, outcome),
             Event::Restored { revision, compacted } => self.restored(revision, compacted),
             Event::Taken { stream, cost } => self.taken(stream, cost),
-            Event::Unlisted(unlisted) => self.unlisted(&unlisted),
+            Event::Unlisted { unlisted, snapshot } => self.unlisted(now, &unlisted, snapshot),
         }
     }
 
     /// The time at which to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        self.ticks.first().map(|(at, _)| *at)
+        self.ticks.first().map(|(at, _)| *at).into_iter().chain(self.kept.deadline()).min()
     }
 
-    /// Sends the progress responses that are due to watchers that have had no events.
+    /// Sends the progress responses that are due to watchers that have had no events, and releases
+    /// old snapshots.
     pub fn handle_timeout(&mut self, now: Time) {
+        self.kept.release_expired(now);
         while let Some((_, id)) = self.ticks.first().copied().filter(|(at, _)| *at <= now) {
             self.ticks.pop_first();
             let names: Vec<WatchId> = match self.streams.get_mut(&id) {
@@ -161,9 +168,9 @@ impl Hub {
     /// continue at the moment. A step is bounded, so it can run between two changes.
     pub fn catch_up(&mut self) -> bool {
         let (served, stepped) = (self.step_in_scanned(), self.step_behind());
+        self.kept.release_unused();
         let watchers = &self.watchers;
-        let interval = |turn: &Turn| waiting_for(watchers, turn).map(|watcher| &watcher.interval);
-        let read = self.scans.begin(self.revision, interval);
+        let read = self.scans.begin(self.revision, |turn| waiting_for(watchers, turn));
         let has_begun = read.is_some();
         self.effects.extend(read.map(Effect::Read));
         served || stepped || has_begun
@@ -212,6 +219,7 @@ impl Hub {
             start: create.start,
             phase,
             quiet: true,
+            kept: Vec::new(),
         };
         self.watchers.insert((id, name), watcher);
         self.deliver(id, name, Body::Created);
@@ -298,17 +306,23 @@ impl Hub {
 
     /// Handles a revision whose events are only in the engine. Live watchers that it may concern
     /// read it from there.
-    fn unlisted(&mut self, Unlisted { revision, lowest, highest }: &Unlisted) {
+    fn unlisted(&mut self, now: Time, unlisted: &Unlisted, snapshot: Snapshot) {
+        let Unlisted { revision, lowest, highest } = unlisted;
         assert_eq!(*revision, self.revision.next(), "changes must be without gaps");
         self.revision = *revision;
         self.ring.clear();
-        for (key, Watcher { interval, phase, .. }) in &mut self.watchers {
+        let snapshot = self.kept.keep(now, snapshot);
+        for (key, Watcher { interval, phase, kept, .. }) in &mut self.watchers {
             let overlaps =
                 interval.contains(lowest) || (lowest..=highest).contains(&interval.start());
             if overlaps && matches!(*phase, Phase::Live { from } if from <= *revision) {
                 *phase = Phase::Behind { next: *revision };
                 self.behind.push_back(*key);
+            } else if kept.is_empty() {
+                continue;
             }
+            kept.retain(|former| former.strong_count() > 0);
+            kept.push(snapshot.clone());
         }
     }
 
@@ -326,7 +340,7 @@ impl Hub {
             }
             if next > self.revision {
                 self.set(key, Phase::Live { from: next });
-            } else if next < self.compacted {
+            } else if self.is_compacted_for(key, next) {
                 self.end(key);
             } else if self.ring.reaches(next) {
                 let (picked, stopped) = self.watchers[&key].pick_step(self.ring.from(next));
@@ -356,6 +370,10 @@ impl Hub {
         if !is_served {
             return true;
         }
+        if let Some(span) = scanned.spans.remove(&turn.token) {
+            self.deliver_stored(key, next, span);
+            return true;
+        }
         let first = scanned.changes.partition_point(|changes| changes.revision < next);
         let through = scanned.through;
         match self.watchers[&key].pick_step(scanned.changes[first..].iter()) {
@@ -366,6 +384,24 @@ impl Hub {
             }
         }
         true
+    }
+
+    /// Delivers a large revision, which the watcher's stream reads from the engine.
+    fn deliver_stored(&mut self, key: WatcherKey, revision: Revision, span: Span) {
+        let watcher = &self.watchers[&key];
+        if revision < self.compacted && watcher.kept_with(revision).is_none() {
+            return self.end(key);
+        }
+        self.send(key, watcher.stored_delivery(revision, span));
+        self.caught_up(key, Vec::new(), revision);
+    }
+
+    /// Whether a compaction ends a watcher that needs this revision. A watcher that is behind only
+    /// because of an unlisted revision would be live in etcd, so it continues if it can.
+    fn is_compacted_for(&self, key: WatcherKey, next: Revision) -> bool {
+        let watcher = &self.watchers[&key];
+        let is_in_ring = !watcher.kept.is_empty() && self.ring.reaches(next);
+        next < self.compacted && !is_in_ring && watcher.kept_with(next).is_none()
     }
 
     /// Whether the stream of a watcher has room. If not, the watcher waits for it, and then
@@ -381,12 +417,21 @@ impl Hub {
     }
 
     fn read_done(&mut self, token: u64, outcome: ReadOutcome) {
-        if let ReadOutcome::Compacted { revision } = outcome {
-            self.compacted = self.compacted.max(revision);
-        }
+        let compacted = match outcome {
+            ReadOutcome::Compacted { revision } => revision,
+            ReadOutcome::Changes { .. } | ReadOutcome::Large { .. } => self.compacted,
+        };
         for turn in self.scans.end(token, outcome) {
-            if waiting_for(&self.watchers, &turn).is_some() {
+            // After a reset no watcher waits for the read, whose revision is of another history.
+            if waiting_for(&self.watchers, &turn).is_none() {
+                continue;
+            }
+            self.compacted = self.compacted.max(compacted);
+            if self.is_compacted_for(turn.key, turn.next) {
                 self.end(turn.key);
+            } else {
+                self.set(turn.key, Phase::Behind { next: turn.next });
+                self.behind.push_back(turn.key);
             }
         }
     }
@@ -408,9 +453,8 @@ impl Hub {
     /// Ends a watcher whose next revision is compacted. Its id stays in use until the client
     /// cancels it.
     fn end(&mut self, key: WatcherKey) {
-        let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
-        watcher.phase = Phase::Ended;
-        self.matching.remove(&watcher.interval, key);
+        self.set(key, Phase::Ended);
+        self.matching.remove(&self.watchers[&key].interval, key);
         self.deliver(key.0, key.1, Body::Compacted { revision: self.compacted });
     }
 
@@ -422,6 +466,7 @@ impl Hub {
         let next = self.revision.next();
         (self.revision, self.compacted) = (revision, self.compacted.max(compacted));
         self.ring.clear();
+        self.kept = KeptSnapshots::default();
         for (key, watcher) in &mut self.watchers {
             let Phase::Live { from } = watcher.phase else {
                 continue;
@@ -473,18 +518,23 @@ impl Hub {
     }
 
     fn set(&mut self, key: WatcherKey, phase: Phase) {
-        self.watchers.get_mut(&key).expect("the watcher exists").phase = phase;
+        let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
+        watcher.phase = phase;
+        if matches!(phase, Phase::Ended | Phase::Live { .. }) {
+            watcher.kept = Vec::new();
+        }
     }
 
     /// Delivers events, if there are any. The response carries the store's revision. If these are
     /// live events, that is also their own revision.
     fn deliver_events(&mut self, key: WatcherKey, picked: Vec<Picked>) {
-        if picked.is_empty() {
-            return;
+        if !picked.is_empty() {
+            self.send(key, self.watchers[&key].delivery(picked));
         }
-        let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
-        watcher.quiet = false;
-        let delivery = watcher.delivery(picked);
+    }
+
+    fn send(&mut self, key: WatcherKey, delivery: Delivery) {
+        self.watchers.get_mut(&key).expect("the watcher exists").quiet = false;
         self.deliver(key.0, key.1, Body::Events(delivery));
     }
 

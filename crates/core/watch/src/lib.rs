@@ -11,7 +11,8 @@
 //! is up to date is *live*: each change is matched once against all watchers and shared by the live
 //! ones that it concerns. Any other watcher catches up in steps, from a ring of recent changes or,
 //! if the ring does not reach back far enough, from the engine. One read of the engine runs at a
-//! time, and serves all watchers that need its revisions.
+//! time, and serves all watchers that need its revisions. The events of a large revision stay in
+//! the engine until they are sent: see [`StoredEvents`].
 //!
 //! # Invariants
 //!
@@ -42,15 +43,19 @@ mod matching;
 mod response;
 mod ring;
 mod scans;
+mod stored;
 mod stream;
 mod watcher;
 
 #[cfg(test)]
 mod tests;
 
-pub use event::{Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, WatchId};
+pub use event::{
+    Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, Wanted, WatchId,
+};
 pub use hub::{Config, Hub, Numbers};
 pub use response::{Body, Delivery, Picked, Refusal, Response};
+pub use stored::{Span, StoredEvents};
 
 /// The change of one key in a [`Delivery`].
 pub use mvcc::Event as KeyEvent;

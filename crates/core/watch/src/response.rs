@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use mvcc::Changes;
 use units::Revision;
 
-use crate::WatchId;
+use crate::{StoredEvents, WatchId};
 
 /// One response for a stream.
 #[derive(Clone, Debug)]
@@ -47,6 +47,8 @@ pub enum Body {
 pub struct Delivery {
     /// In order of revisions.
     pub picked: Vec<Picked>,
+    /// The events of a large revision. If there are some, `picked` is empty.
+    pub stored: Option<Arc<StoredEvents>>,
     /// Whether to include the previous value of each key.
     pub previous: bool,
     /// Whether the response may be split into several messages.
@@ -100,7 +102,8 @@ impl Delivery {
     /// The number of events.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.picked.iter().map(Picked::count).sum()
+        let stored = self.stored.as_ref().map_or(0, |stored| stored.span.count);
+        stored + self.picked.iter().map(Picked::count).sum::<usize>()
     }
 
     /// The memory of the events in bytes.

@@ -5,17 +5,17 @@
 //! its result, and the others keep their places. Watchers with similar revisions therefore come to
 //! advance together.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use mvcc::{Changes, Fault, Interval, Selection, Snapshot};
+use mvcc::{Changes, Fault, RevisionKey, Selection, Snapshot, Step};
 use units::Revision;
 
 use crate::hub::CATCH_UP_BYTES_MAX;
 use crate::matching::Matching;
-use crate::watcher::WatcherKey;
-use crate::{ReadOutcome, ReadRequest, StreamId, WatchId};
+use crate::watcher::{Watcher, WatcherKey};
+use crate::{ReadOutcome, ReadRequest, Span, StreamId, Wanted, WatchId};
 
 /// Watchers that share a read. This bounds the time for which the hub prepares it.
 const SHARING_MAX: usize = 4_096;
@@ -23,6 +23,10 @@ const SHARING_MAX: usize = 4_096;
 /// Bytes of changes that one read examines, whether they match or not. This bounds the time for
 /// which other watchers wait.
 const READ_BYTES_MAX: usize = 16 << 20;
+
+/// The most memory for the events of one revision that are read from the engine. It is the size of
+/// a stream's queue, and more than that of the largest value by default.
+const REVISION_BYTES_MAX: usize = 4 << 20;
 
 /// A watcher that waits for changes from the engine.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +61,8 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct Scanned {
     pub(crate) changes: Vec<Arc<Changes>>,
+    /// See [`ReadOutcome::Large`]. If there are some, `changes` is empty.
+    pub(crate) spans: BTreeMap<u64, Span>,
     /// The changes are complete up to this revision.
     pub(crate) through: Revision,
     /// The watchers that have not received all of them yet.
@@ -72,26 +78,32 @@ impl Scans {
     }
 
     /// Begins a read up to the revision `to`, if a watcher waits and the former read is used up.
-    /// `interval` returns the keys of a watcher that still waits for its turn.
+    /// `waiting` returns the watcher of a turn, if it still waits for it.
     pub(crate) fn begin<'a>(
         &mut self,
         to: Revision,
-        interval: impl Fn(&Turn) -> Option<&'a Interval>,
+        waiting: impl Fn(&Turn) -> Option<&'a Watcher>,
     ) -> Option<ReadRequest> {
         if self.scanned().is_some() || matches!(self.stage, Stage::Reading { .. }) {
             return None;
         }
-        while interval(self.queue.front()?).is_none() {
+        while waiting(self.queue.front()?).is_none() {
             self.queue.pop_front();
         }
         let (from, sharing) = (self.queue.front()?.next, self.queue.len().min(SHARING_MAX));
         let turns = self.queue.iter().take(sharing).filter(|turn| turn.next >= from);
-        let mut intervals: Vec<_> =
-            turns.filter_map(|turn| Some((turn.next, interval(turn)?.clone()))).collect();
-        intervals.sort_by_key(|(next, _)| *next);
+        let wanted = turns.filter_map(|turn| {
+            let watcher = waiting(turn)?;
+            let (interval, filters) = (watcher.interval.clone(), watcher.filters);
+            Some(Wanted { token: turn.token, from: turn.next, interval, filters })
+        });
+        let mut wanted: Vec<_> = wanted.collect();
+        wanted.sort_by_key(|wanted| wanted.from);
+        let kept = waiting(self.queue.front()?)?.kept_with(from).unwrap_or_default();
         let token = self.draw_token();
         self.stage = Stage::Reading { token, from, sharing };
-        Some(ReadRequest { token, intervals, from, to, bytes_max: CATCH_UP_BYTES_MAX })
+        let (bytes_max, revision_bytes_max) = (CATCH_UP_BYTES_MAX, REVISION_BYTES_MAX);
+        Some(ReadRequest { token, wanted, kept, from, to, bytes_max, revision_bytes_max })
     }
 
     /// Takes the result of the running read. Returns the watchers that leave the queue because
@@ -105,10 +117,15 @@ impl Scans {
             self.queue.drain(..sharing).partition(|turn| match &outcome {
                 ReadOutcome::Changes { through, .. } => (from..=*through).contains(&turn.next),
                 ReadOutcome::Compacted { revision } => turn.next < *revision,
+                ReadOutcome::Large { .. } => turn.next == from,
             });
         others.into_iter().rev().for_each(|turn| self.queue.push_front(turn));
-        let ReadOutcome::Changes { changes, through } = outcome else { return turns };
-        self.stage = Stage::Serving(Scanned { changes, through, turns });
+        let (changes, spans, through) = match outcome {
+            ReadOutcome::Changes { changes, through } => (changes, BTreeMap::new(), through),
+            ReadOutcome::Compacted { .. } => return turns,
+            ReadOutcome::Large { spans } => (Vec::new(), spans, from),
+        };
+        self.stage = Stage::Serving(Scanned { changes, spans, through, turns });
         VecDeque::new()
     }
 
@@ -136,24 +153,56 @@ impl ReadRequest {
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn read(&self, snapshot: &Snapshot) -> Result<ReadOutcome, Fault> {
+    pub fn read(&self, newest: &Snapshot) -> Result<ReadOutcome, Fault> {
+        let kept = self.kept.upgrade();
+        let snapshot = kept.as_deref().unwrap_or(newest);
         if self.from < snapshot.compacted() {
             return Ok(ReadOutcome::Compacted { revision: snapshot.compacted() });
         }
-        let (mut begun, mut later) = (Matching::default(), self.intervals.iter().peekable());
+        let (mut begun, mut later) = (Matching::default(), self.wanted.iter().peekable());
         let wants = &mut |revision: Revision, key: &[u8]| {
-            while let Some((_, interval)) = later.next_if(|(first, _)| *first <= revision) {
+            while let Some(wanted) = later.next_if(|wanted| wanted.from <= revision) {
                 // It does not matter which watcher needs a key.
-                begun.insert(interval, (StreamId(0), WatchId(0)));
+                begun.insert(&wanted.interval, (StreamId(0), WatchId(0)));
             }
             let mut is_needed = false;
             begun.visit(key, &mut |_| is_needed = true);
             is_needed
         };
-        let selection =
-            Selection { wants, kept_bytes_max: self.bytes_max, read_bytes_max: READ_BYTES_MAX };
+        let selection = Selection {
+            wants,
+            kept_bytes_max: self.bytes_max,
+            read_bytes_max: READ_BYTES_MAX,
+            revision_bytes_max: self.revision_bytes_max,
+        };
         let to = self.to.min(snapshot.revision());
         let (changes, through) = snapshot.select(self.from, to, selection)?;
+        if through < to && through < self.from {
+            return Ok(ReadOutcome::Large { spans: self.spans(snapshot)? });
+        }
         Ok(ReadOutcome::Changes { changes, through })
+    }
+
+    /// Finds the events of each watcher in the first revision, without keeping them.
+    fn spans(&self, snapshot: &Snapshot) -> Result<BTreeMap<u64, Span>, Fault> {
+        let (mut matching, mut filters) = (Matching::default(), BTreeMap::new());
+        for wanted in self.wanted.iter().take_while(|wanted| wanted.from == self.from) {
+            // The token stands for the watcher.
+            matching.insert(&wanted.interval, (StreamId(wanted.token), WatchId(0)));
+            filters.insert(wanted.token, wanted.filters);
+        }
+        let mut spans = BTreeMap::new();
+        let positions = RevisionKey::first(self.from)..=RevisionKey::last(self.from);
+        snapshot.each_change(positions, &mut |change| {
+            let at = change.at().sub;
+            matching.visit(change.key(), &mut |(StreamId(token), _)| {
+                if filters[&token].pass(change.kind()) {
+                    let span = spans.entry(token).or_insert(Span { first: at, last: at, count: 0 });
+                    (span.last, span.count) = (at, span.count + 1);
+                }
+            });
+            Step::Next
+        })?;
+        Ok(spans)
     }
 }

@@ -1,13 +1,14 @@
 //! Tests of etcd's watch behaviour. The name of each test is the statement that it checks.
 
 use alloc::string::String;
-use alloc::sync::Arc;
+use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use core::time::Duration;
 
+use backend::{Backend, MemBackend, MemDisk};
 use bytes::Bytes;
-use mvcc::{Changes, EventKind, Interval, Previous, Unlisted};
+use mvcc::{Changes, EventKind, Interval, Previous, Snapshot, Unlisted};
 use units::{Revision, Time};
 
 use crate::{
@@ -119,6 +120,21 @@ impl World {
         self.handle(Event::Changed { changes: vec![changes] });
     }
 
+    /// Deletes the keys `b` to `d` in revision 2, without events in memory. Returns the state of
+    /// the hub's snapshot.
+    fn delete_unlisted(&mut self) -> Weak<mvcc::Store> {
+        let (revision, lowest, highest) = (Revision(2), "b".into(), "d".into());
+        let events = ["b", "c", "d"].map(|key| event(key, EventKind::Delete)).into();
+        self.history.push(Arc::new(Changes { revision, events }));
+        let view = MemBackend::open(&MemDisk::new()).unwrap().view();
+        let mut store = mvcc::Store::open(&*view).unwrap();
+        store.revision = revision;
+        let snapshot = Snapshot::new(view, Arc::new(store));
+        let store = Arc::downgrade(snapshot.store());
+        self.handle(Event::Unlisted { unlisted: Unlisted { revision, lowest, highest }, snapshot });
+        store
+    }
+
     fn put(&mut self, key: &str) {
         self.write(&[(key, EventKind::Put)]);
     }
@@ -139,17 +155,18 @@ impl World {
     /// Answers the requests to the engine from the history.
     fn answer(&mut self) {
         for request in core::mem::take(&mut self.reads) {
-            let outcome = if request.from < self.compacted {
+            let outcome = if request.from < self.compacted && request.kept.strong_count() == 0 {
                 ReadOutcome::Compacted { revision: self.compacted }
             } else {
-                let through = request.to.min(Revision(request.from.0 + READ_MAX - 1));
+                let to = request.kept.upgrade().map_or(request.to, |kept| kept.revision());
+                let through = to.min(Revision(request.from.0 + READ_MAX - 1));
                 self.revisions_read += through.0 - request.from.0 + 1;
                 let is_needed = |one: &&Arc<Changes>| {
                     let mut begun =
-                        request.intervals.iter().filter(|(first, _)| *first <= one.revision);
+                        request.wanted.iter().filter(|wanted| wanted.from <= one.revision);
                     let keys = || one.events.iter().map(|event| &event.key);
                     (request.from..=through).contains(&one.revision)
-                        && begun.any(|(_, all)| keys().any(|key| all.contains(key)))
+                        && begun.any(|wanted| keys().any(|key| wanted.interval.contains(key)))
                 };
                 let changes = self.history.iter().filter(is_needed).cloned().collect();
                 ReadOutcome::Changes { changes, through }
@@ -607,15 +624,12 @@ fn a_revision_that_is_not_in_memory_is_read_for_the_watchers_of_its_keys() {
         world.create(create(key, range_end, 0));
     }
     world.said();
-    let (revision, lowest, highest) = (Revision(2), "b".into(), "d".into());
-    let events = ["b", "c", "d"].map(|key| event(key, EventKind::Delete)).into();
-    world.history.push(Arc::new(Changes { revision, events }));
-    world.handle(Event::Unlisted(Unlisted { revision, lowest, highest }));
+    world.delete_unlisted();
     assert_eq!(world.hub.numbers().behind, 2);
     world.put("a");
     assert_eq!(world.said(), ["2 put a@3 (3)"]);
     world.catch_up();
-    assert_eq!(world.said(), ["0 delete b@2 put a@3 (3)", "1 delete d@2 (3)"]);
+    assert_eq!(world.said(), ["0 delete b@2 (3)", "0 put a@3 (3)", "1 delete d@2 (3)"]);
 }
 
 #[test]
@@ -628,4 +642,56 @@ fn a_response_with_few_events_of_a_revision_does_not_keep_the_others() {
     assert_eq!(Arc::strong_count(&changes), 1);
     world.drain();
     assert_eq!(world.said(), ["0 created (1)", "0 put a@2 (2)"]);
+}
+
+#[test]
+fn a_compaction_right_after_an_unlisted_revision_ends_no_watcher_that_was_live() {
+    let mut world = World::new();
+    // The read for this watcher finds the compaction while the others wait in its queue.
+    world.create(create("z", "", 1));
+    world.hub.catch_up();
+    world.create(create("a", "c", 0));
+    world.create(create("bb", "", 0));
+    let kept = world.delete_unlisted();
+    world.hub.catch_up();
+    world.put("a");
+    world.put("a");
+    world.compact(4);
+    world.said();
+    world.catch_up();
+    assert_eq!(world.said(), ["0 compacted 4 (0)", "1 delete b@2 (4)", "1 put a@3 put a@4 (4)"]);
+    assert_eq!((world.hub.numbers().behind, kept.strong_count()), (0, 0));
+    world.create(create("a", "", 3));
+    world.catch_up();
+    assert_eq!(world.said(), ["3 created (4)", "3 compacted 4 (0)"]);
+}
+
+#[test]
+fn the_snapshot_of_an_unlisted_revision_is_kept_for_a_limited_time() {
+    let mut world = World::new();
+    world.create(create("b", "", 0));
+    let kept = world.delete_unlisted();
+    world.put("a");
+    world.compact(3);
+    world.hub.handle_timeout(world.hub.deadline().unwrap());
+    assert_eq!((kept.strong_count(), world.hub.deadline()), (0, None));
+    world.catch_up();
+    assert_eq!(world.said(), ["0 created (1)", "0 compacted 3 (0)"]);
+}
+
+#[test]
+fn a_read_from_before_a_reset_does_not_compact_the_new_history() {
+    let mut world = World::with_ring(0);
+    (0..5).for_each(|_| world.put("a"));
+    world.create(create("a", "", 2));
+    world.hub.catch_up();
+    world.compact(6);
+    world.hub.reset(Revision(3), Revision(-1));
+    world.answer();
+    world.history.truncate(2);
+    world.compacted = Revision(-1);
+    world.said();
+    world.create(create("a", "", 3));
+    world.catch_up();
+    assert_eq!(world.said(), ["1 created (3)", "1 put a@3 (3)"]);
 }

@@ -1,13 +1,14 @@
 //! One watcher and its progress.
 
-use alloc::sync::Arc;
+use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
-use mvcc::{Changes, EventKind, Interval};
+use mvcc::{Changes, Interval, Snapshot};
 use units::{Revision, planted};
 
 use crate::hub::CATCH_UP_BYTES_MAX;
-use crate::{Delivery, Filters, Picked, StreamId, WatchId};
+use crate::stored::contains;
+use crate::{Delivery, Filters, Picked, Span, StoredEvents, StreamId, WatchId};
 
 /// Revisions in one catch-up response, as in etcd.
 const CATCH_UP_REVISIONS_MAX: usize = 1_000;
@@ -31,6 +32,9 @@ pub(crate) struct Watcher {
     pub(crate) phase: Phase,
     /// Whether the watcher has received no events since the last time at which progress was due.
     pub(crate) quiet: bool,
+    /// The snapshots of the unlisted revisions since the watcher was last live, if the first of
+    /// them made it fall behind. Otherwise empty.
+    pub(crate) kept: Vec<Weak<Snapshot>>,
 }
 
 /// The progress of a watcher.
@@ -59,8 +63,9 @@ pub(crate) enum Phase {
 impl Watcher {
     /// Selects the events of a revision that concern the watcher. Returns `None` if there are none.
     pub(crate) fn pick(&self, changes: &Arc<Changes>) -> Option<Picked> {
-        let concerns =
-            |event: &mvcc::Event| self.interval.contains(&event.key) && self.wants(event);
+        let concerns = |event: &mvcc::Event| {
+            self.interval.contains(&event.key) && self.filters.pass(event.kind)
+        };
         let concerning = || (0..).zip(&changes.events).filter(|(_, event)| concerns(event));
         let (count, bytes) = concerning()
             .fold((0, 0), |(count, bytes), (_, event)| (count + 1, bytes + event.memory()));
@@ -108,13 +113,21 @@ impl Watcher {
     }
 
     pub(crate) fn delivery(&self, picked: Vec<Picked>) -> Delivery {
-        Delivery { picked, previous: self.previous, fragment: self.fragment }
+        Delivery { picked, stored: None, previous: self.previous, fragment: self.fragment }
     }
 
-    fn wants(&self, event: &mvcc::Event) -> bool {
-        match event.kind {
-            EventKind::Put => !self.filters.puts,
-            EventKind::Delete => !self.filters.deletes,
-        }
+    /// A delivery of events that stay in the engine.
+    pub(crate) fn stored_delivery(&self, revision: Revision, span: Span) -> Delivery {
+        let (interval, filters) = (self.interval.clone(), self.filters);
+        let kept = self.kept_with(revision).unwrap_or_default();
+        let stored = Some(Arc::new(StoredEvents { revision, span, interval, filters, kept }));
+        Delivery { stored, ..self.delivery(Vec::new()) }
+    }
+
+    /// A snapshot that is kept for the watcher and contains this revision.
+    pub(crate) fn kept_with(&self, revision: Revision) -> Option<Weak<Snapshot>> {
+        let has_it =
+            |kept: &&Weak<Snapshot>| kept.upgrade().is_some_and(|it| contains(&it, revision));
+        self.kept.iter().find(has_it).cloned()
     }
 }

@@ -184,6 +184,8 @@ impl<K: Keyspace> Observer<K> {
             range_end: self.queue.end.clone(),
             start_revision: header.revision + 1,
             filters: vec![FilterType::Nodelete.into()],
+            // Only the first event is needed, and a revision can be as large as the keyspace.
+            fragment: true,
             ..WatchCreateRequest::default()
         };
         let first = Changes::first(&self.keyspace, candidates).await?;

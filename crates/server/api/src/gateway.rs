@@ -138,7 +138,7 @@ impl Routes {
         *call.headers_mut() = headers;
         let answer = self.answer(method, &mut caller, Box::new(call)).await;
         let collected = Unsent::new(connection, Kind::Answer, answer.body().message_bytes());
-        let (messages, kind) = (Messages::new(answer), json::described(method).output());
+        let (messages, kind) = (Messages::of(method, answer), json::described(method).output());
         let (connection, deadline) = (Arc::clone(connection), Deadline::default());
         Answers { messages, collected, kind, connection, deadline }
     }

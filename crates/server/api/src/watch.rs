@@ -247,7 +247,9 @@ impl Watching {
             handle.glance(read)
         };
         let (piece, rest) = encoded.map_err(error::of_host)?.ok_or_else(|| {
-            Status::unavailable("etcdserver: previous values were compacted while they were sent")
+            Status::unavailable(
+                "etcdserver: events or previous values were compacted while they were sent",
+            )
         })?;
         let (bytes, took) = (piece.fields.encoded_len(), took + began.elapsed());
         self.watchers.count_sent(id, bytes);

@@ -197,7 +197,13 @@ impl World {
             let watched = stream.watchers.get_mut(&response.id);
             ensure!(watched.is_some(), "no watcher exists for {response:?}");
             let watched = watched.expect("this was just checked");
-            let heard = watched.hear(source, &response);
+            let whole = match running.machine.with_events(&response) {
+                Ok(Some(whole)) => whole,
+                Ok(None) => return Err(Violation(format!("{response:?} is already compacted"))),
+                // The client never receives this response, and continues with a new stream.
+                Err(_) => return self.close_stream(id, End::Wanted),
+            };
+            let heard = watched.hear(source, &whole);
             self.checks.by_model(heard)?;
         }
         stream.queue.push_back(response);
@@ -233,6 +239,11 @@ impl World {
             return Ok(());
         }
         self.happens_to(node, |running, checks| {
+            let Some(Response { body: Body::Events(delivery), .. }) =
+                running.machine.with_events(response)?
+            else {
+                return Ok(());
+            };
             for picked in &delivery.picked {
                 let revision = picked.changes.revision;
                 for event in picked.events() {

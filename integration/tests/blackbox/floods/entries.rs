@@ -28,6 +28,9 @@ const KEYS: usize = 13_000;
 /// The engine's cache, which reads of old data fill.
 const CACHE_BYTES: usize = 64 * MIB;
 
+/// The unsent changes of a connection, and the copies from which they are made.
+const UNSENT_BYTES_MAX: usize = 2 * 32 * MIB;
+
 const FLAGS: [&str; 2] = ["--unsafe-no-fsync", "--max-txn-ops=1000"];
 
 /// A connection to one member.
@@ -190,8 +193,6 @@ fn previous_values_that_are_never_read() {
     }
     const VALUES: usize = 40;
     const STREAMS: u32 = 12;
-    /// The unsent changes of a connection, and the copies from which they are made.
-    const UNSENT_BYTES_MAX: usize = 2 * 32 * MIB;
     let mut cluster = Cluster::start_with(1, &FLAGS);
     let link = Link::to(&cluster.members[0]);
     link.put_large_values(VALUES);
@@ -217,4 +218,37 @@ fn previous_values_that_are_never_read() {
     }
     let bytes_max = CACHE_BYTES + UNSENT_BYTES_MAX;
     check_peak(&mut cluster.members[0], "unread previous values", before, bytes_max);
+}
+
+#[test]
+fn rewritten_values_that_are_never_read() {
+    if !is_limited() {
+        return;
+    }
+    const VALUES: usize = 40;
+    const STREAMS: u32 = 12;
+    let mut cluster = Cluster::start_with(1, &FLAGS);
+    let link = Link::to(&cluster.members[0]);
+    link.put_large_values(VALUES);
+    let (key, range_end) = ("/k/".into(), "/k0".into());
+    let all = WatchCreateRequest { key, range_end, ..Default::default() };
+    let mut live = link.watch(all.clone());
+    let kept = |number| Request::RequestPut(PutRequest { ignore_value: true, ..put(number) });
+    let rewritten = link.txn((0..VALUES).map(kept)).expect("the member serves");
+    let start_revision = rewritten.header.expect("there is one").revision;
+    let values = link.next(&mut live).events.into_iter().filter_map(|event| event.kv);
+    assert!(values.map(|kv| kv.value.len()).eq([MIB; VALUES]));
+    let before = reset_peak(&mut cluster.members[0]);
+    let create = creation(WatchCreateRequest { start_revision, ..all }).encode_to_vec();
+    let mut unread = Frames::connect(&cluster.members[0].client_url);
+    let first = unread.open("/etcdserverpb.Watch/Watch", STREAMS);
+    for number in 0..STREAMS {
+        unread.send(first + 2 * number, &prefixed(&create));
+        unread.settle();
+        // This waits for a read of the revision, so that the streams do not all share one.
+        let one = WatchCreateRequest { key: put(0).key, start_revision, ..Default::default() };
+        assert_eq!(link.next(&mut link.watch(one)).events.len(), 1);
+    }
+    let bytes_max = CACHE_BYTES + UNSENT_BYTES_MAX;
+    check_peak(&mut cluster.members[0], "unread values", before, bytes_max);
 }

@@ -203,6 +203,22 @@ fn what_a_key_held_before_a_command_that_changed_it_again_and_again() {
 }
 
 #[test]
+fn each_key_of_a_revision_with_many_creations_has_its_own_previous_value() {
+    let mut world = World::new();
+    world.run(&[put("k", "1")]);
+    let created = (0..500).map(|number| put(&format!("n{number}"), ""));
+    let again = [put("k", "2"), put("n7", "2")];
+    let ops = [delete("k")].into_iter().chain(created).chain(again).collect();
+    let seen = world.apply(&[ops, vec![put("k", "3"), put("k", "4")]]);
+    let read = world.snapshot.changes(Revision(3), Revision(4), usize::MAX).expect("no faults");
+    let previous = |changes: &crate::Changes| {
+        let of = |event| world.snapshot.previous(changes.revision, event).expect("no faults");
+        changes.events.iter().map(of).collect::<Vec<_>>()
+    };
+    assert!(seen.iter().flatten().map(|it| previous(it)).eq(read.iter().map(|it| previous(it))));
+}
+
+#[test]
 fn kv_c3_m4_the_delete_may_be_the_newest_change() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);

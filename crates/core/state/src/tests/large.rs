@@ -87,7 +87,12 @@ fn a_command_in_pieces_has_the_same_result_and_the_same_events() {
         let (lowest, highest) = keys().min().zip(keys().max()).expect("there are events");
         assert_eq!(pieces.unlisted, Some(Unlisted { revision, lowest, highest }));
         let wants = &mut |_, _: &[u8]| true;
-        let selection = Selection { wants, kept_bytes_max: 0, read_bytes_max: 0 };
+        let selection = Selection {
+            wants,
+            kept_bytes_max: 0,
+            read_bytes_max: 0,
+            revision_bytes_max: usize::MAX,
+        };
         let read = pieces.published.snapshot.select(revision, revision, selection);
         assert_eq!(read, Ok((whole.events, revision)));
     }
@@ -154,6 +159,18 @@ fn only_the_member_that_waits_reads_an_answer_and_only_up_to_a_limit() {
         assert_eq!(applied.published.snapshot.revision(), Revision(KEYS as i64 + 2));
         assert!(state(waiting.published()) == state(&applied.published));
     }
+}
+
+#[test]
+fn the_previous_versions_of_many_short_keys_are_foreseen_to_be_too_large() {
+    let mut world = World::new();
+    let puts = (0..ANSWER_BYTES_MAX / 100).map(|number| op(put(&format!("k{number:05}"), "")));
+    world.txn(all(puts)).expect("they are put");
+    assert!(world.published().snapshot.size() < ANSWER_BYTES_MAX as u64);
+    let txn = all([op(DeleteRangeRequest { prev_kv: true, ..delete("k", "l") })]);
+    assert!(read::may_answer_much(world.published(), &txn));
+    assert_eq!(read::is_answer_too_large(world.published(), &txn), Ok(true));
+    assert_eq!(world.txn(txn), Err(Refusal::AnswerDropped));
 }
 
 #[test]

@@ -9,12 +9,17 @@ use axum::body::{BodyDataStream, HttpBody};
 use axum::http::Response;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::StreamExt;
+use proto::Method;
 use tonic::{Code, Status};
 
 use crate::caller::Connection;
 use crate::messages::COUNTED_BYTES_MIN;
 use crate::room::Taken;
 use crate::unary::{Body, PREFIX_BYTES};
+
+/// The longest message of a watch stream. The write of another client determines its length, and it
+/// is in memory as a whole, together with its text. This has room for a million deletions.
+const WATCH_MESSAGE_BYTES_MAX: usize = 128 << 20;
 
 /// A message as gRPC sends it: after a byte that says that it is not compressed, and its length.
 pub(super) fn framed(message: &[u8]) -> Bytes {
@@ -130,12 +135,21 @@ pub(super) struct Messages {
     refused: Option<Status>,
     /// What has arrived of the next messages.
     bytes: BytesMut,
+    /// The longest message.
+    bytes_max: usize,
 }
 
 impl Messages {
     pub(super) fn new(answer: Response<Body>) -> Self {
         let refused = failure(answer.headers());
-        Self { body: answer.into_body(), refused, bytes: BytesMut::new() }
+        Self { body: answer.into_body(), refused, bytes: BytesMut::new(), bytes_max: usize::MAX }
+    }
+
+    /// Like [`new`](Self::new), with the method's limit for a message.
+    pub(super) fn of(method: Method, answer: Response<Body>) -> Self {
+        let bytes_max =
+            if method == Method::WatchWatch { WATCH_MESSAGE_BYTES_MAX } else { usize::MAX };
+        Self { bytes_max, ..Self::new(answer) }
     }
 
     /// The next message, or the error that ends the call; `None` after the last one.
@@ -144,6 +158,16 @@ impl Messages {
             return Some(Err(status));
         }
         loop {
+            if let Some(length) = self.length().filter(|length| *length > self.bytes_max) {
+                let status = Status::resource_exhausted(format!(
+                    "etcdserver: the events of one revision are too large for JSON ({length} vs. \
+                     {} bytes); watch with \"fragment\": true",
+                    self.bytes_max
+                ));
+                // This drops the call, so the error is the last answer.
+                *self = Self::new(Response::new(Body::default()));
+                return Some(Err(status));
+            }
             if let Some(message) = self.message() {
                 return Some(Ok(message));
             }
@@ -164,10 +188,15 @@ impl Messages {
         }
     }
 
+    /// The length of the first message, if its prefix has arrived.
+    fn length(&self) -> Option<usize> {
+        let length = self.bytes.get(1..PREFIX_BYTES)?;
+        Some(u32::from_be_bytes(length.try_into().expect("four bytes were taken")) as usize)
+    }
+
     /// The first message, if all of it has arrived.
     fn message(&mut self) -> Option<Bytes> {
-        let length = self.bytes.get(1..PREFIX_BYTES)?;
-        let length = u32::from_be_bytes(length.try_into().expect("four bytes were taken")) as usize;
+        let length = self.length()?;
         let missing = (PREFIX_BYTES + length).saturating_sub(self.bytes.len());
         if missing > 0 {
             // A long message arrives in many pieces. They are copied once.

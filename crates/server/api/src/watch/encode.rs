@@ -1,17 +1,20 @@
 //! Encodes the responses of watchers like etcd.
 //!
-//! The events of one revision form one message, unless the client accepts fragments. With their
-//! previous values they can be as large as the keyspace. So a long message is first measured, and
-//! then encoded piece by piece while the client receives it. Each piece reads the newest state,
-//! because a client that does not read must not keep old files of the engine on the disk.
+//! The events of one revision form one message, unless the client accepts fragments. They can be
+//! as large as the keyspace. So a long message is first measured, and then encoded piece by piece
+//! while the client receives it. No snapshot is held between two pieces, because a client that does
+//! not read must not keep old files of the engine on the disk.
+
+use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use proto::etcdserverpb::ResponseHeader;
 use proto::spliced::WatchResponse;
-use state::{Fault, Published};
+use state::{Fault, Published, Snapshot};
 use tonic::Status;
+use units::Revision;
 use watch::{Body, Delivery, KeyEvent, Refusal, Response};
 
 /// The tag of `prev_kv` in `mvccpb.Event`: field 3, preceded by its length.
@@ -49,8 +52,11 @@ pub(super) struct Encoding {
 }
 
 /// A piece, and the rest of its response. `None` if the message cannot be completed, because a
-/// compaction has removed previous values since it was measured.
+/// compaction has removed its events, or previous values since it was measured.
 pub(super) type Encoded = Option<(Piece, Option<Encoding>)>;
+
+/// An event that is not encoded yet, after the position that follows it and its revision.
+type Pending<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
 
 impl Encoding {
     pub(super) fn new(response: Response, header: ResponseHeader) -> Self {
@@ -76,7 +82,8 @@ impl Encoding {
 
     /// A response without events.
     pub(super) fn of(envelope: WatchResponse) -> Self {
-        let delivery = Delivery { picked: Vec::new(), previous: false, fragment: false };
+        let delivery =
+            Delivery { picked: Vec::new(), stored: None, previous: false, fragment: false };
         Self { envelope, delivery, next: (0, 0), missing: (0, 0) }
     }
 
@@ -85,28 +92,35 @@ impl Encoding {
         self.envelope.watch_id
     }
 
-    /// Whether the remaining events need more than so many previous values.
+    /// Whether the remaining events may need more than so many reads of the engine.
     pub(super) fn reads_more_than(&self, count: usize) -> bool {
-        self.delivery.previous && self.rest().nth(count).is_some()
+        self.delivery.stored.is_some()
+            || self.delivery.previous && self.picked().nth(count).is_some()
     }
 
     /// Encodes the next piece. Previous values are read from the published state, unless they were
     /// compacted.
     pub(super) fn piece(mut self, limits: Limits, published: &Published) -> Result<Encoded, Fault> {
+        let newest = &published.snapshot;
+        let kept = match self.delivery.stored.as_ref().map(|stored| stored.source(newest)) {
+            Some(None) => return Ok(None),
+            kept => kept.flatten(),
+        };
+        let source = kept.as_ref().unwrap_or(newest);
         let (mut events, mut bytes) = (Vec::new(), 0);
         let is_begun = self.missing.0 > 0;
         // The events of the message that are found here, and their bytes.
         let (mut count, mut length, mut fragment) = (0, 0, false);
         let overhead = WatchResponse { fragment: true, ..self.envelope.clone() }.encoded_len();
         let mut next = self.next;
-        for (after, event) in self.rest() {
+        for pending in self.picked().map(Ok).chain(self.stored(source)) {
+            let (after, revision, event) = pending?;
             let is_full = !events.is_empty() && bytes >= limits.piece_bytes;
             if is_begun && (is_full || count == self.missing.0) {
                 break;
             }
-            let revision = self.delivery.picked[after.0].changes.revision;
             let former = match self.delivery.previous {
-                true => published.snapshot.previous(revision, event)?,
+                true => source.previous(revision, &event)?,
                 false => None,
             };
             let field = field_len(
@@ -128,7 +142,7 @@ impl Encoding {
         else {
             return Ok(None);
         };
-        if lacking == 0 && lacking_bytes > 0 {
+        if lacking == 0 && lacking_bytes > 0 || events.is_empty() && self.has_rest() {
             return Ok(None);
         }
         (self.next, self.missing) = (next, (lacking, lacking_bytes));
@@ -138,16 +152,39 @@ impl Encoding {
             let fields = WatchResponse { events, fragment, ..self.envelope.clone() };
             Piece { begins: Some(fields.encoded_len() + lacking_bytes), fields }
         };
-        let has_rest = self.rest().next().is_some();
-        Ok(Some((piece, has_rest.then_some(self))))
+        Ok(Some((piece, self.has_rest().then_some(self))))
     }
 
-    /// The events that are not encoded yet, each with the position after it.
-    fn rest(&self) -> impl Iterator<Item = ((usize, usize), &KeyEvent)> {
+    fn has_rest(&self) -> bool {
+        let stored = self.delivery.stored.as_ref();
+        stored.is_some_and(|stored| stored.reaches(self.next.1)) || self.picked().next().is_some()
+    }
+
+    /// Reads the remaining events that are in the engine.
+    fn stored<'a>(
+        &'a self,
+        source: &'a Snapshot,
+    ) -> impl Iterator<Item = Result<Pending<'a>, Fault>> {
+        self.delivery.stored.iter().flat_map(move |stored| {
+            stored.read(source, self.next.1).map(move |read| {
+                let (after, mut event) = read?;
+                if self.delivery.previous {
+                    source.resolve_previous(stored.revision, &mut event)?;
+                }
+                Ok(((0, after), stored.revision, Cow::Owned(event)))
+            })
+        })
+    }
+
+    /// The remaining events that are in memory.
+    fn picked(&self) -> impl Iterator<Item = Pending<'_>> {
         let (current, done) = self.next;
         self.delivery.picked.iter().enumerate().skip(current).flat_map(move |(at, picked)| {
             let first = if at == current { done } else { 0 };
-            picked.events_from(first).zip(first + 1..).map(move |(event, next)| ((at, next), event))
+            let (revision, events) = (picked.changes.revision, picked.events_from(first));
+            events
+                .zip(first + 1..)
+                .map(move |(event, next)| ((at, next), revision, Cow::Borrowed(event)))
         })
     }
 }

@@ -66,3 +66,13 @@ async fn a_status_ends_the_messages() {
     assert_eq!((status.code(), status.message()), (Code::NotFound, "why"));
     assert!(messages.next().await.is_none());
 }
+
+#[tokio::test]
+async fn a_watch_message_that_is_too_long_is_refused_before_it_is_collected() {
+    let prefix = crate::unary::prefixed(WATCH_MESSAGE_BYTES_MAX + 1, 0).expect("gRPC allows it");
+    let body = Body::other(([("content-type", crate::unary::GRPC)], arriving(&prefix, 2)));
+    let mut messages = Messages::of(Method::WatchWatch, body);
+    let status = messages.next().await.and_then(Result::err).expect("it is refused");
+    assert_eq!(status.code(), Code::ResourceExhausted);
+    assert!(messages.next().await.is_none());
+}

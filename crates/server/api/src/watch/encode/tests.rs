@@ -13,6 +13,8 @@ use watch::{Body, Delivery, Picked, Refusal, Response, WatchId};
 
 use super::{Encoding, Limits, Piece};
 
+mod stored;
+
 /// The state of an empty store.
 fn nothing() -> Arc<Published> {
     machine().published().clone()
@@ -47,11 +49,15 @@ fn encoding(body: Body) -> Encoding {
 
 /// The messages that a client decodes from a response. They do not depend on the size of pieces.
 fn read(body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
+    read_in(&nothing(), body, fragment_bytes_max)
+}
+
+fn read_in(published: &Published, body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
     let [whole, in_pieces] = [usize::MAX, 1].map(|piece_bytes| {
-        let (limits, published) = (Limits { fragment_bytes_max, piece_bytes }, nothing());
+        let limits = Limits { fragment_bytes_max, piece_bytes };
         let (mut messages, mut rest) = (Vec::new(), Some(encoding(body.clone())));
         while let Some(encoding) = rest {
-            let encoded = encoding.piece(limits, &published).expect("memory has no faults");
+            let encoded = encoding.piece(limits, published).expect("memory has no faults");
             let (fields, begins);
             (Piece { fields, begins }, rest) = encoded.expect("nothing is compacted");
             assert!(fields.events.len() <= piece_bytes);
@@ -82,7 +88,7 @@ fn event(kind: EventKind, value: &[u8]) -> Event {
 fn events(events: Vec<Event>, previous: bool, fragment: bool) -> Body {
     let changes = Arc::new(Changes { revision: Revision(9), events });
     let picked = vec![Picked { changes, places: None }];
-    Body::Events(Delivery { picked, previous, fragment })
+    Body::Events(Delivery { picked, stored: None, previous, fragment })
 }
 
 #[test]

@@ -1,0 +1,133 @@
+//! Events that stay in the engine until they are sent.
+//!
+//! One revision can be as large as the keyspace. A watcher then receives only the positions of its
+//! events, and its stream reads them while the client accepts them.
+
+use alloc::collections::VecDeque;
+use alloc::sync::{Arc, Weak};
+use core::iter;
+use core::time::Duration;
+
+use mvcc::{Event, Fault, Interval, RevisionKey, Snapshot, Step};
+use units::{Revision, Time};
+
+use crate::Filters;
+
+/// The memory of the events that are read at once. A single event may exceed it.
+const BATCH_BYTES: usize = 128 << 10;
+
+/// The time for which a snapshot is kept. It keeps old files of the engine on the disk, so a client
+/// that does not read must not hold it for long.
+const KEPT_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Snapshots that are kept at once. Each can keep the engine's write buffers in memory.
+const KEPT_MAX: usize = 2;
+
+/// The events of one revision for one watcher, in the engine.
+#[derive(Clone, Debug)]
+pub struct StoredEvents {
+    /// Their revision.
+    pub revision: Revision,
+    pub(crate) span: Span,
+    pub(crate) interval: Interval,
+    pub(crate) filters: Filters,
+    /// A snapshot that contains them even after a compaction, as long as the hub keeps it.
+    pub(crate) kept: Weak<Snapshot>,
+}
+
+/// Where a watcher's events are within their revision. Other events can be between them.
+#[derive(Clone, Copy, Debug)]
+pub struct Span {
+    pub(crate) first: u32,
+    pub(crate) last: u32,
+    pub(crate) count: usize,
+}
+
+impl StoredEvents {
+    /// The snapshot from which to read the events; `None` if they are compacted.
+    #[must_use]
+    pub fn source(&self, newest: &Snapshot) -> Option<Snapshot> {
+        let kept = self.kept.upgrade();
+        let source = kept.as_deref().unwrap_or(newest);
+        contains(source, self.revision).then(|| source.clone())
+    }
+
+    /// Whether there are events from this position in the revision on.
+    #[must_use]
+    pub fn reaches(&self, position: usize) -> bool {
+        position <= self.span.last as usize
+    }
+
+    /// Reads the events from a position on, each with the position after it. Call
+    /// [`Snapshot::resolve_previous`] for an event whose previous value is needed.
+    pub fn read(
+        &self,
+        source: &Snapshot,
+        position: usize,
+    ) -> impl Iterator<Item = Result<(usize, Event), Fault>> {
+        let (mut batch, mut next) = (VecDeque::new(), position.max(self.span.first as usize));
+        iter::from_fn(move || {
+            if batch.is_empty() && self.reaches(next) {
+                match self.read_batch(source, next) {
+                    Ok(read) => batch = read,
+                    Err(fault) => return Some(Err(fault)),
+                }
+            }
+            batch.pop_front().inspect(|(after, _)| next = *after).map(Ok)
+        })
+    }
+
+    fn read_batch(
+        &self,
+        source: &Snapshot,
+        position: usize,
+    ) -> Result<VecDeque<(usize, Event)>, Fault> {
+        let at = |sub| RevisionKey { main: self.revision, sub };
+        let first = u32::try_from(position).expect("the span reaches the position");
+        let (mut batch, mut bytes) = (VecDeque::new(), 0);
+        source.each_change(at(first)..=at(self.span.last), &mut |change| {
+            if self.interval.contains(change.key()) && self.filters.pass(change.kind()) {
+                let event = change.event();
+                bytes += event.memory();
+                batch.push_back((change.at().sub as usize + 1, event));
+            }
+            if bytes < BATCH_BYTES { Step::Next } else { Step::Stop }
+        })?;
+        Ok(batch)
+    }
+}
+
+/// Snapshots with revisions whose events were never in memory. They protect watchers that were live
+/// from a compaction that follows immediately. Watchers and responses refer to them weakly.
+#[derive(Debug, Default)]
+pub(crate) struct KeptSnapshots(VecDeque<(Time, Arc<Snapshot>)>);
+
+impl KeptSnapshots {
+    pub(crate) fn keep(&mut self, now: Time, snapshot: Snapshot) -> Weak<Snapshot> {
+        self.release_unused();
+        if self.0.len() == KEPT_MAX {
+            self.0.pop_front();
+        }
+        let snapshot = Arc::new(snapshot);
+        let weak = Arc::downgrade(&snapshot);
+        self.0.push_back((now + KEPT_TIME_MAX, snapshot));
+        weak
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.0.front().map(|(until, _)| *until)
+    }
+
+    pub(crate) fn release_expired(&mut self, now: Time) {
+        self.0.retain(|(until, _)| *until > now);
+    }
+
+    pub(crate) fn release_unused(&mut self) {
+        self.0.retain(|(_, snapshot)| Arc::weak_count(snapshot) > 0);
+    }
+}
+
+/// Whether the changes of a revision can be read from the snapshot.
+pub(crate) fn contains(snapshot: &Snapshot, revision: Revision) -> bool {
+    (snapshot.compacted()..=snapshot.revision()).contains(&revision)
+}

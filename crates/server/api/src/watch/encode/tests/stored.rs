@@ -1,0 +1,126 @@
+//! Revisions whose events are read from the engine while they are sent.
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
+};
+use state::{Applied, Budget, Command, Machine};
+use units::{Entry, EntryKind, Revision, Term, Time};
+use watch::{Body, Config, Create, Effect, Event, Filters, Hub, ReadRequest, StreamId, WatchId};
+
+use super::{Limits, encoding, machine, read_in};
+
+const STREAM: StreamId = StreamId(1);
+
+fn put(key: &str, value: &str) -> Request {
+    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
+}
+
+fn apply(machine: &mut Machine, command: &Command) -> Applied {
+    let (index, data) = (machine.published().applied.index.next(), state::encode(command));
+    let entry = Entry { kind: EntryKind::Normal, term: Term(1), index, data };
+    machine.apply(Time::ZERO, &[entry]).expect("memory has no faults")
+}
+
+fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> Applied {
+    let success = requests.map(|request| RequestOp { request: Some(request) }).collect();
+    let txn = Some(TxnRequest { success, ..TxnRequest::default() });
+    apply(machine, &Command { txn, ..Command::default() })
+}
+
+/// The deliveries of revision 3 for several watchers. It rewrites and deletes keys of `value_bytes`
+/// bytes. `adapt` can change the hub's reads.
+fn deliveries(
+    (batch_bytes_max, value_bytes): (NonZeroUsize, usize),
+    adapt: fn(ReadRequest) -> ReadRequest,
+) -> (Machine, Hub, Vec<Body>) {
+    let mut machine = machine().with_batch_bytes_max(batch_bytes_max);
+    let value = "v".repeat(value_bytes);
+    txn(&mut machine, (0..10).map(|number| put(&format!("k{number}"), &value)));
+    let config = Config { ring_bytes_max: 0, progress_every: Duration::from_secs(600), seed: 1 };
+    let mut hub = Hub::new(config, Revision(2), Revision(-1));
+    hub.handle(Time::ZERO, Event::Open { stream: STREAM });
+    for (key, range_end, deletes, fragment) in [
+        ("k", "l", false, false),
+        ("k", "l", true, true),
+        ("k3", "", false, false),
+        ("k33", "", false, false),
+    ] {
+        let (key, range_end, filters) =
+            (key.into(), range_end.into(), Filters { puts: false, deletes });
+        let (id, start, previous, progress) = (WatchId(0), Revision(0), true, false);
+        let create = Create { id, key, range_end, start, filters, previous, progress, fragment };
+        hub.handle(Time::ZERO, Event::Create { stream: STREAM, create });
+    }
+    let (key, range_end) = ("k2".into(), "k5".into());
+    let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false });
+    let puts = (0..10).map(|number| put(&format!("k{number}"), &value));
+    let applied = txn(&mut machine, puts.chain([delete, put("k3", "again"), put("kk", "new")]));
+    let snapshot = &applied.published.snapshot;
+    hub.handle(
+        Time::ZERO,
+        match applied.unlisted {
+            Some(unlisted) => Event::Unlisted { unlisted, snapshot: snapshot.clone() },
+            None => Event::Changed { changes: applied.events },
+        },
+    );
+    let mut bodies = Vec::new();
+    loop {
+        let has_worked = hub.catch_up();
+        match hub.poll() {
+            Some(Effect::Deliver { response, .. }) if response.events() > 0 => {
+                bodies.push(response.body);
+            }
+            Some(Effect::Read(request)) => {
+                let token = request.token;
+                let outcome = adapt(request).read(snapshot).expect("memory has no faults");
+                hub.handle(Time::ZERO, Event::ReadDone { token, outcome });
+            }
+            None if !has_worked => return (machine, hub, bodies),
+            Some(Effect::Deliver { .. }) | None => {}
+        }
+    }
+}
+
+fn small_limit(request: ReadRequest) -> ReadRequest {
+    ReadRequest { revision_bytes_max: 1, ..request }
+}
+
+#[test]
+fn the_events_of_a_large_revision_take_no_memory_until_they_are_sent() {
+    let (machine, _hub, bodies) = deliveries((NonZeroUsize::MIN, 500_000), |request| request);
+    let sizes = bodies.iter().map(|body| match body {
+        Body::Events(delivery) => (delivery.count(), delivery.bytes()),
+        other => unreachable!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(sizes), [(15, 0), (12, 0), (3, 0)]);
+    let messages = read_in(machine.published(), bodies[0].clone(), usize::MAX);
+    assert_eq!((messages.len(), messages[0].events.len()), (1, 15));
+}
+
+#[test]
+fn stored_events_are_encoded_like_those_in_memory_even_after_a_compaction() {
+    let messages = |machine: &Machine, bodies: &[Body]| {
+        Vec::from_iter(bodies.iter().map(|body| read_in(machine.published(), body.clone(), 300)))
+    };
+    let (machine, _hub, bodies) = deliveries((NonZeroUsize::MAX, 20), small_limit);
+    let expected = messages(&machine, &bodies);
+    assert!(expected.len() == 3 && expected[1].len() > 1);
+    let (mut machine, mut hub, bodies) = deliveries((NonZeroUsize::MIN, 20), small_limit);
+    txn(&mut machine, [put("k0", "later")].into_iter());
+    let compaction = Some(CompactionRequest { revision: 4, physical: false });
+    apply(&mut machine, &Command { compaction, ..Command::default() });
+    let budget = Budget { versions_max: 100, bytes_max: usize::MAX };
+    while machine.compaction_step(budget).expect("memory has no faults").is_some() {}
+    assert_eq!(messages(&machine, &bodies), expected);
+
+    // Without the hub's snapshot the events are gone, so the stream must end.
+    hub.handle_timeout(hub.deadline().expect("the snapshot is kept"));
+    let limits = Limits { fragment_bytes_max: usize::MAX, piece_bytes: 1 };
+    let piece = encoding(bodies[0].clone()).piece(limits, machine.published());
+    assert!(piece.expect("memory has no faults").is_none());
+}
