@@ -117,6 +117,17 @@ fn a_backup_of_etcd_that_is_copied_over_the_directory_serves_again() {
 }
 
 #[test]
+fn the_summary_of_a_conversion_has_labels() {
+    let mut host = Host::new(&[]);
+    continue_with_etcdd(&mut host, &mut Keys::new());
+    let (from, to) = (flag("data-dir", &host.root), flag("output-dir", &host.path("new")));
+    let summary = Programs::ours().run(&["convert", &from, &to]);
+    let labels = summary.lines().filter_map(|line| Some(line.split_once(": ")?.0));
+    let expected = ["hash", "revision", "compact revision", "records", "raft log entries"];
+    assert!(labels.eq(expected), "{summary}");
+}
+
+#[test]
 fn the_former_files_are_named_and_one_command_removes_them() {
     let ours = Programs::ours();
     let (mut host, keys) = after_etcd("3.7", &[]);
