@@ -13,6 +13,9 @@ use crate::{Error, Progress, Step};
 /// Bytes between two reports of progress.
 const CHUNK_BYTES: u64 = 8 << 20;
 
+/// The folder in a mount point that only the administrator can read.
+const LOST_AND_FOUND: &str = "lost+found";
+
 /// The locked files of a raft log and an engine. Each file has every kind of lock that the parts
 /// use. This detects a server that has the directory open, and keeps others from opening it.
 pub(crate) struct Source {
@@ -58,8 +61,8 @@ impl Source {
 
     /// Copies the log's directory, and the engine's if there is a second target.
     pub(crate) fn copy(&self, targets: &[PathBuf], tell: Tell<'_>) -> Result<(), Error> {
-        for target in targets {
-            fs::create_dir(target).map_err(|error| refused("making", target, &error))?;
+        for (root, target) in self.roots.iter().zip(targets) {
+            copy_folders(root, target).map_err(|error| refused("making", target, &error))?;
         }
         let files = || self.files.iter().filter(|held| held.root < targets.len());
         let mut total = 0;
@@ -81,10 +84,19 @@ impl Source {
     }
 }
 
-fn copy(mut file: &File, target: &Path, tell: &mut dyn FnMut(u64)) -> io::Result<()> {
-    if let Some(parent) = target.parent() {
-        fs::create_dir_all(parent)?;
+/// Creates the folders of a directory in a new one. An engine needs its empty folders, too.
+fn copy_folders(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() && entry.file_name() != LOST_AND_FOUND {
+            copy_folders(&entry.path(), &to.join(entry.file_name()))?;
+        }
     }
+    Ok(())
+}
+
+fn copy(mut file: &File, target: &Path, tell: &mut dyn FnMut(u64)) -> io::Result<()> {
     let mut into = File::create_new(target)?;
     file.seek(SeekFrom::Start(0))?;
     loop {
@@ -108,9 +120,10 @@ fn names(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>, Error> {
                 let entry = entry.map_err(|error| failed(&error))?;
                 let path = directory.join(entry.file_name());
                 let kind = entry.file_type().map_err(|error| failed(&error))?;
-                if path == Path::new("lost+found") {
-                    // The root is a mount point, and only the administrator can read this folder.
-                } else if kind.is_dir() {
+                if entry.file_name() == LOST_AND_FOUND {
+                    continue;
+                }
+                if kind.is_dir() {
                     below.push(path);
                 } else if kind.is_file() {
                     names.push((nth, path));
