@@ -20,6 +20,8 @@
 //! | `lock` | held by the engine that has the directory open |
 //! | `tree-N` | files and their list; [`replace`](backend::Backend::replace) makes the next |
 //!
+//! An obsolete file is replaced with an empty one, and its name is removed later (`vacated.rs`).
+//!
 //! # What it is good for
 //!
 //! Members, including large ones. A put is an insertion into memory. Files are written sequentially

@@ -102,7 +102,7 @@ impl DataDir {
     }
 
     /// Creates the missing directories in which these parts store their data, and notes the names
-    /// of the parts.
+    /// of the parts. A new directory also gets its [placeholder](Self::write_placeholder).
     ///
     /// # Errors
     ///
@@ -111,9 +111,9 @@ impl DataDir {
     pub fn make(&self, chosen: &Chosen) -> Result<(), Error> {
         make(&self.root, "cannot access data directory")?;
         make(&self.member, "cannot access member directory")?;
-        // An older version that has written the directory must be able to open it again.
+        // An existing directory waits for the cluster's level, so that older versions can return.
         if Names::read(&self.member)?.is_none() {
-            // A directory with nothing but the placeholder counts as a failed restore.
+            // This folder comes first, because a lone placeholder counts as a failed restore.
             make(&self.spool, "cannot access the directory for snapshots")?;
             self.write_placeholder()?;
         }

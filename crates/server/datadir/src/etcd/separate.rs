@@ -51,8 +51,8 @@ pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
     )))
 }
 
-/// Checks that a separate directory is not used with another log than its own. The directory of
-/// `--wal-dir` still has etcd's log, which has the same ids but lacks all later entries.
+/// Checks that a separate directory is used with its own log. `--wal-dir` still names etcd's log,
+/// which has the same ids but lacks all later entries.
 pub(crate) fn check_log(member: &Path, own: &Path, chosen: &Path) -> Result<(), Error> {
     let is_other = own.canonicalize().is_ok_and(|own| chosen.canonicalize().ok() != Some(own));
     if !is_other || !member.join(ORIGIN).exists() {
