@@ -186,16 +186,23 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
     }
 }
 
+/// The values of 1 MiB that one revision changes, and the streams that ask for it without reading.
+const UNREAD_VALUES: usize = 40;
+const UNREAD_STREAMS: u32 = 12;
+
+fn member_with_large_values() -> (Cluster, Link) {
+    let cluster = Cluster::start_with(1, &FLAGS);
+    let link = Link::to(&cluster.members[0]);
+    link.put_large_values(UNREAD_VALUES);
+    (cluster, link)
+}
+
 #[test]
 fn previous_values_that_are_never_read() {
     if !is_limited() {
         return;
     }
-    const VALUES: usize = 40;
-    const STREAMS: u32 = 12;
-    let mut cluster = Cluster::start_with(1, &FLAGS);
-    let link = Link::to(&cluster.members[0]);
-    link.put_large_values(VALUES);
+    let (mut cluster, link) = member_with_large_values();
     let deleted = link.txn([deletion()]).expect("the member serves");
     let start_revision = deleted.header.expect("there is one").revision;
     let before = reset_peak(&mut cluster.members[0]);
@@ -203,8 +210,8 @@ fn previous_values_that_are_never_read() {
     let create =
         WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
     let mut unread = Frames::connect(&cluster.members[0].client_url);
-    let first = unread.open("/etcdserverpb.Watch/Watch", STREAMS);
-    for number in 0..STREAMS {
+    let first = unread.open("/etcdserverpb.Watch/Watch", UNREAD_STREAMS);
+    for number in 0..UNREAD_STREAMS {
         unread.send(first + 2 * number, &prefixed(&creation(create.clone()).encode_to_vec()));
     }
     unread.settle();
@@ -213,7 +220,8 @@ fn previous_values_that_are_never_read() {
         let response = link.next(&mut link.watch(create.clone()));
         let values = response.events.iter().filter_map(|event| event.prev_kv.as_ref());
         assert!(
-            values.map(|previous| previous.value.len()).eq([MIB; VALUES]) && !response.fragment
+            values.map(|previous| previous.value.len()).eq([MIB; UNREAD_VALUES])
+                && !response.fragment
         );
     }
     let bytes_max = CACHE_BYTES + UNSENT_BYTES_MAX;
@@ -225,24 +233,20 @@ fn rewritten_values_that_are_never_read() {
     if !is_limited() {
         return;
     }
-    const VALUES: usize = 40;
-    const STREAMS: u32 = 12;
-    let mut cluster = Cluster::start_with(1, &FLAGS);
-    let link = Link::to(&cluster.members[0]);
-    link.put_large_values(VALUES);
+    let (mut cluster, link) = member_with_large_values();
     let (key, range_end) = ("/k/".into(), "/k0".into());
     let all = WatchCreateRequest { key, range_end, ..Default::default() };
     let mut live = link.watch(all.clone());
     let kept = |number| Request::RequestPut(PutRequest { ignore_value: true, ..put(number) });
-    let rewritten = link.txn((0..VALUES).map(kept)).expect("the member serves");
+    let rewritten = link.txn((0..UNREAD_VALUES).map(kept)).expect("the member serves");
     let start_revision = rewritten.header.expect("there is one").revision;
     let values = link.next(&mut live).events.into_iter().filter_map(|event| event.kv);
-    assert!(values.map(|kv| kv.value.len()).eq([MIB; VALUES]));
+    assert!(values.map(|kv| kv.value.len()).eq([MIB; UNREAD_VALUES]));
     let before = reset_peak(&mut cluster.members[0]);
     let create = creation(WatchCreateRequest { start_revision, ..all }).encode_to_vec();
     let mut unread = Frames::connect(&cluster.members[0].client_url);
-    let first = unread.open("/etcdserverpb.Watch/Watch", STREAMS);
-    for number in 0..STREAMS {
+    let first = unread.open("/etcdserverpb.Watch/Watch", UNREAD_STREAMS);
+    for number in 0..UNREAD_STREAMS {
         unread.send(first + 2 * number, &prefixed(&create));
         unread.settle();
         // This waits for a read of the revision, so that the streams do not all share one.
