@@ -19,6 +19,9 @@ const fn pure(folder: &'static str, foreign: &'static [&'static str]) -> Pure {
     Pure { folder, foreign }
 }
 
+/// The external crate that every deterministic crate may use. It only derives traits.
+const DERIVES: &str = "thiserror";
+
 const PURE: &[Pure] = &[
     pure("crates/backend/contract", &["bytes"]),
     pure("crates/consensus/contract", &["bytes"]),
@@ -83,6 +86,7 @@ fn check_package(package: &Package, pure: &Pure) -> Vec<Complaint> {
     let forbidden = package.dependencies.iter().filter(|dependency| {
         dependency.kind == DependencyKind::Normal
             && !dependency.ours
+            && dependency.name != DERIVES
             && !pure.foreign.contains(&dependency.name.as_str())
     });
     let complaint = |name| format!("must not use {name}: PURE does not list it for this crate");
