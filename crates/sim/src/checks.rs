@@ -1,15 +1,15 @@
 //! The invariants of a simulation, checked after every event.
 //!
 //! These modules know the whole cluster, and their data survives restarts of members. [`consensus`]
-//! checks leaders and commits, [`answers`] the results of commands and reads, [`held`] the durable
-//! data of a member, [`history`] that answers respect real time, [`leases`] that no lease expires
-//! early, [`order`] that an order explains what clients saw, without any other knowledge,
+//! checks leaders and commits, [`answers`] the results of commands and reads, [`durable`] the
+//! durable data of a member, [`history`] that answers respect real time, [`leases`] that no lease
+//! expires early, [`order`] that an order explains what clients saw, without any other knowledge,
 //! [`retention`] that automatic compaction keeps enough history, and [`watching`] what watchers
 //! receive.
 
 pub(crate) mod answers;
 pub(crate) mod consensus;
-pub(crate) mod held;
+pub(crate) mod durable;
 pub(crate) mod history;
 pub(crate) mod leases;
 pub(crate) mod order;
@@ -24,7 +24,7 @@ use units::{EntryKind, Index, NodeId, Revision, Term};
 
 use crate::model::Model;
 use crate::tally::Tally;
-use crate::world::Judge;
+use crate::world::Oracles;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,17 +89,17 @@ pub(crate) struct Checks {
     /// How often each situation occurred.
     pub(crate) tally: Tally,
     /// Whether comparisons with the model are off, so that only other checks can find a violation.
-    pub(crate) is_blind: bool,
+    pub(crate) ignores_model: bool,
 }
 
 impl Checks {
-    pub(crate) fn new(judge: Judge) -> Self {
-        Self { is_blind: judge == Judge::OrderAlone, ..Self::default() }
+    pub(crate) fn new(judge: Oracles) -> Self {
+        Self { ignores_model: judge == Oracles::OrderAlone, ..Self::default() }
     }
 
     /// Passes on the result of a comparison with the model, unless these are off.
     pub(crate) fn by_model(&self, said: Result<(), Violation>) -> Result<(), Violation> {
-        if self.is_blind { Ok(()) } else { said }
+        if self.ignores_model { Ok(()) } else { said }
     }
 }
 

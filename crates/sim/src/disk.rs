@@ -9,9 +9,9 @@ use raftlog_wal::Wal;
 use raftlog_wal::files::{Befallen, Call, Files, SimulatedDisk};
 
 use crate::checks::Violation;
-use crate::ending::{Ending, fault};
 use crate::engine::{Engine, Rot};
 use crate::random::Random;
+use crate::stop::{MemberStop, fault};
 use crate::tally::Tally;
 
 /// The log's directory.
@@ -38,7 +38,7 @@ pub(crate) struct Disk {
     faulty: bool,
     /// Whether a start found damage in the log. That start may have truncated the log, so that the
     /// damage cannot be found again.
-    condemned: bool,
+    has_damaged_log: bool,
     full: bool,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct LogDisk {
 
 impl LogDisk {
     /// Opens the log, or creates it.
-    pub(crate) fn open(&self, identity: Identity) -> Result<Opened, Ending> {
+    pub(crate) fn open(&self, identity: Identity) -> Result<Opened, MemberStop> {
         let files = Arc::new(self.files.clone()) as Arc<dyn Files>;
         let directory = Path::new(DIRECTORY);
         fault(if fault(Wal::exists(&files, directory))? {
@@ -88,11 +88,11 @@ impl Disk {
     pub(crate) fn new(segment_bytes: u64, mut random: Random) -> Self {
         let log = LogDisk { files: SimulatedDisk::new(random.next()), segment_bytes };
         let (engine, rot) = (MemDisk::new(), Rot::default());
-        Self { random, log, engine, rot, faulty: false, condemned: false, full: false }
+        Self { random, log, engine, rot, faulty: false, has_damaged_log: false, full: false }
     }
 
     /// Opens the log, or creates it.
-    pub(crate) fn open_log(&self, identity: Identity) -> Result<Opened, Ending> {
+    pub(crate) fn open_log(&self, identity: Identity) -> Result<Opened, MemberStop> {
         self.log.open(identity)
     }
 
@@ -102,7 +102,7 @@ impl Disk {
         Some(LogDisk { files, segment_bytes: self.log.segment_bytes })
     }
 
-    pub(crate) fn open_engine(&self) -> Result<Engine, Ending> {
+    pub(crate) fn open_engine(&self) -> Result<Engine, MemberStop> {
         Engine::open(&self.engine, self.rot.clone())
     }
 
@@ -137,14 +137,14 @@ impl Disk {
 
     /// Whether a member that a fault has stopped is lost, because the damage is still on its disks.
     pub(crate) fn is_noticeably_damaged(&self) -> bool {
-        self.condemned || self.log.files.is_damaged() || self.rot.was_met()
+        self.has_damaged_log || self.log.files.is_damaged() || self.rot.was_met()
     }
 
     /// Whether there is damage, or a pending fault that will cause some, even if no read has found
     /// it.
     pub(crate) fn is_damaged(&self) -> bool {
         let log = self.log.files.is_damaged() || self.log.files.misdirects();
-        self.condemned || log || self.rot.is_there()
+        self.has_damaged_log || log || self.rot.is_there()
     }
 
     /// Removes the remaining damage of the log. Call this after a start has read the whole log and
@@ -157,8 +157,8 @@ impl Disk {
     }
 
     /// Records that a start failed because of damage in the log.
-    pub(crate) fn condemn(&mut self) {
-        self.condemned = true;
+    pub(crate) fn mark_log_damaged(&mut self) {
+        self.has_damaged_log = true;
     }
 
     /// Removes the engine's damage. Call this after the whole engine was read without a fault,
@@ -250,7 +250,7 @@ impl Disk {
     }
 
     /// The violation that a disk has failed although no fault was injected.
-    pub(crate) fn surprise(why: &str) -> Violation {
+    pub(crate) fn unexpected_fault(why: &str) -> Violation {
         Violation(format!("a disk failed although no fault was injected: {why}"))
     }
 

@@ -14,7 +14,7 @@ use backend::{
 use bytes::Bytes;
 use state::TABLES;
 
-use crate::ending::{Ending, fault};
+use crate::stop::{MemberStop, fault};
 
 /// When one record is damaged, about one in this many others is damaged, too.
 const RECORDS: u64 = 50;
@@ -73,7 +73,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    pub(crate) fn open(disk: &MemDisk, rot: Rot) -> Result<Self, Ending> {
+    pub(crate) fn open(disk: &MemDisk, rot: Rot) -> Result<Self, MemberStop> {
         Ok(Self { memory: fault(MemBackend::open(disk))?, rot })
     }
 
@@ -96,7 +96,7 @@ impl Engine {
     /// # Errors
     ///
     /// If a record is damaged.
-    pub(crate) fn scrub(&self) -> Result<(), Ending> {
+    pub(crate) fn scrub(&self) -> Result<(), MemberStop> {
         let view = self.view();
         TABLES.iter().try_for_each(|table| fault(walk(&*view, *table, &mut |_| {})))
     }

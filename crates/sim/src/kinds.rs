@@ -16,7 +16,7 @@ use std::fmt;
 
 /// A kind of fault or operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum FaultKind {
     /// A new member joins as a voter.
     AddMember,
     /// A new member joins as a learner.
@@ -91,7 +91,7 @@ pub enum Kind {
     WriteError,
 }
 
-impl Kind {
+impl FaultKind {
     /// All kinds.
     pub const ALL: [Self; 36] = [
         Self::AddMember,
@@ -133,7 +133,7 @@ impl Kind {
     ];
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for FaultKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -141,18 +141,18 @@ impl fmt::Display for Kind {
 
 /// A set of kinds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Kinds(u64);
+pub struct FaultKinds(u64);
 
-impl Kinds {
+impl FaultKinds {
     /// This set with one more kind.
     #[must_use]
-    pub const fn with(self, kind: Kind) -> Self {
+    pub const fn with(self, kind: FaultKind) -> Self {
         Self(self.0 | 1 << kind as u32)
     }
 
     /// Whether the set contains the kind.
     #[must_use]
-    pub const fn has(self, kind: Kind) -> bool {
+    pub const fn has(self, kind: FaultKind) -> bool {
         self.0 & 1 << kind as u32 != 0
     }
 }

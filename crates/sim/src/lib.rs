@@ -43,7 +43,6 @@
 mod checks;
 mod clock;
 mod disk;
-mod ending;
 mod engine;
 mod kinds;
 mod machine;
@@ -54,6 +53,7 @@ mod network;
 mod parameters;
 mod part;
 mod random;
+mod stop;
 #[cfg(test)]
 mod stories;
 mod tally;
@@ -61,7 +61,7 @@ mod workload;
 mod world;
 
 pub use checks::Violation;
-pub use kinds::{Kind, Kinds};
-pub use part::Part;
+pub use kinds::{FaultKind, FaultKinds};
+pub use part::ConsensusPart;
 pub use tally::Tally;
-pub use world::{Failure, Judge, Options, Report, run};
+pub use world::{Failure, Options, Oracles, Report, run};

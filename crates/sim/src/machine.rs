@@ -16,12 +16,12 @@ use state::{Export, Level, Published, Refusal, TABLES};
 use units::{Index, LeaseId, NodeId, Revision};
 use watch::{Body, Picked, ReadOutcome, ReadRequest, Response};
 
-use crate::checks::history::Told;
+use crate::checks::history::ReadPoint;
 use crate::disk::Disk;
-use crate::ending::{Ending, fault};
 use crate::engine::Engine;
 use crate::model::{At, TTL_MIN_S};
 use crate::parameters::Parameters;
+use crate::stop::{MemberStop, fault};
 use crate::tally::Trace;
 use crate::workload::{Answer, Query};
 
@@ -45,7 +45,7 @@ impl Machine {
         (id, level): (NodeId, Level),
         disk: &Disk,
         parameters: &Parameters,
-    ) -> Result<(Self, state::Machine), Ending> {
+    ) -> Result<(Self, state::Machine), MemberStop> {
         let engine = Arc::new(disk.open_engine()?);
         let config = state::Config { level, ..config(id, parameters) };
         // Members differ in this limit, which must have no effect on their state. With the small
@@ -90,8 +90,8 @@ impl Machine {
     }
 
     /// The applied index and the revision, for comparison with what clients have seen.
-    pub(crate) fn told(&self) -> Told {
-        Told { index: self.index(), revision: self.revision() }
+    pub(crate) fn read_point(&self) -> ReadPoint {
+        ReadPoint { index: self.index(), revision: self.revision() }
     }
 
     /// Answers a query from what is published, if the caller has permission for it. `api` combines
@@ -100,7 +100,7 @@ impl Machine {
         &self,
         query: &Query,
         caller: Caller<'_>,
-    ) -> Result<Result<Answer, Refusal>, Ending> {
+    ) -> Result<Result<Answer, Refusal>, MemberStop> {
         let published = &*self.published();
         let permitted = match query {
             Query::Range(request) => permit::range(published, caller, request),
@@ -123,7 +123,7 @@ impl Machine {
         &self,
         caller: Caller<'_>,
         lease: i64,
-    ) -> Result<Result<(), Refusal>, Ending> {
+    ) -> Result<Result<(), Refusal>, MemberStop> {
         let (published, mut permits) = (self.published(), self.permits.borrow_mut());
         let place = (caller.user.to_owned(), lease);
         if permits.get(&place).is_some_and(|permit| permit.holds(&published, caller)) {
@@ -137,7 +137,7 @@ impl Machine {
 
     /// Syncs the engine. Returns the index up to which it is durable, or `None` if the disk is
     /// full.
-    pub(crate) fn sync(&self) -> Result<Option<Index>, Ending> {
+    pub(crate) fn sync(&self) -> Result<Option<Index>, MemberStop> {
         match self.engine.sync() {
             Ok(()) => Ok(Some(self.index())),
             // The log keeps the entries until there is space.
@@ -152,19 +152,19 @@ impl Machine {
     }
 
     /// Reads the whole engine, to find damage.
-    pub(crate) fn scrub(&self) -> Result<(), Ending> {
+    pub(crate) fn scrub(&self) -> Result<(), MemberStop> {
         self.engine.scrub()
     }
 
     /// Replaces the engine's content with a received snapshot, and opens the state machine again.
-    pub(crate) fn replace(&self, records: &Records) -> Result<state::Machine, Ending> {
+    pub(crate) fn replace(&self, records: &Records) -> Result<state::Machine, MemberStop> {
         self.engine.replace(&mut Sent(records.iter()))?;
         let machine = state::Machine::open(self.engine.clone(), self.config)?;
         Ok(machine.with_batch_bytes_max(self.batch_bytes_max))
     }
 
     /// Reads old changes for a watcher. `host` does this on another thread.
-    pub(crate) fn changes(&self, request: &ReadRequest) -> Result<ReadOutcome, Ending> {
+    pub(crate) fn changes(&self, request: &ReadRequest) -> Result<ReadOutcome, MemberStop> {
         // With these small limits, watchers that are behind need several reads, and a revision
         // with a few events stays in the engine.
         let request =
@@ -196,13 +196,13 @@ impl Machine {
         &self,
         revision: Revision,
         event: &mvcc::Event,
-    ) -> Result<Option<Bytes>, Ending> {
+    ) -> Result<Option<Bytes>, MemberStop> {
         fault(self.published().snapshot.previous(revision, event))
     }
 }
 
 /// The changes of a group. Those that are not in memory are read from the engine.
-pub(crate) fn all_events(applied: &state::Applied) -> Result<Vec<Arc<mvcc::Changes>>, Ending> {
+pub(crate) fn all_events(applied: &state::Applied) -> Result<Vec<Arc<mvcc::Changes>>, MemberStop> {
     let mut events = applied.events.clone();
     if let Some(mvcc::Unlisted { revision, lowest, highest }) = &applied.unlisted {
         let wants = &mut |_, key: &[u8]| (&lowest[..]..=&highest[..]).contains(&key);
@@ -231,7 +231,7 @@ pub(crate) fn size(published: &Published) -> Option<(Revision, u64)> {
 }
 
 /// All records of an export.
-pub(crate) fn gather(export: &mut Export) -> Result<Records, Ending> {
+pub(crate) fn gather(export: &mut Export) -> Result<Records, MemberStop> {
     let mut records = Vec::new();
     while let Some(record) = backend::Records::next(export)? {
         records.push(record);
@@ -242,7 +242,7 @@ pub(crate) fn gather(export: &mut Export) -> Result<Records, Ending> {
 /// A hash of everything that members must agree on: the keys at the newest, a recent and the oldest
 /// readable revision, and all tables that do not contain keys. The progress of a compaction is not
 /// included, because it differs between members.
-pub(crate) fn fingerprint(published: &Published) -> Result<u64, Ending> {
+pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
     let reader = published.snapshot.reader();
     let (newest, oldest) = (reader.newest(), reader.compacted().max(Revision(1)));
     let mut trace = Trace::new();
@@ -262,7 +262,7 @@ pub(crate) fn fingerprint(published: &Published) -> Result<u64, Ending> {
     Ok(trace.hash())
 }
 
-fn add_table(trace: &mut Trace, view: &dyn View, table: Table) -> Result<(), Ending> {
+fn add_table(trace: &mut Trace, view: &dyn View, table: Table) -> Result<(), MemberStop> {
     let all = (Bound::Unbounded, Bound::Unbounded);
     fault(view.scan(table, all, Direction::Ascending, Projection::Records, &mut |key, value| {
         trace.add(&[table.id]);

@@ -1,7 +1,7 @@
 //! One member: the real node, log and state machine, on simulated disks.
 
 pub(crate) mod facts;
-mod noted;
+mod recording;
 pub(crate) mod running;
 
 use bytes::Bytes;
@@ -12,17 +12,17 @@ use state::{Command, Completion, Level};
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use watch::{ReadRequest, Response, StreamId};
 
-use crate::checks::held::Held;
-use crate::checks::history::Told;
-use crate::checks::leases::Lives;
-use crate::checks::retention::Past;
+use crate::checks::durable::DurableData;
+use crate::checks::history::ReadPoint;
+use crate::checks::leases::LeaseDeadlines;
+use crate::checks::retention::RevisionTimes;
 use crate::checks::{Checks, Violation};
 use crate::clock::Clock;
 use crate::disk::{Disk, LogDisk};
-use crate::ending::{Ending, fault};
 use crate::machine::{Machine, Records};
 use crate::parameters::Parameters;
 use crate::random::Random;
+use crate::stop::{MemberStop, fault};
 
 use facts::Fact;
 use running::{Running, Worker};
@@ -49,40 +49,40 @@ pub(crate) struct Member {
     /// cluster must work without it.
     pub(crate) lost: bool,
     /// The next start loses power after this many calls to the log's disk.
-    pub(crate) trips: Option<u64>,
+    pub(crate) power_off_in_start: Option<u64>,
     /// How many of its next syncs are stalled.
     pub(crate) stalls: u64,
     /// The data that its disks must still contain.
-    pub(crate) held: Held,
+    pub(crate) durable: DurableData,
     /// The snapshot that is being installed. This is persisted before the installation begins.
     pub(crate) installing: Option<Index>,
     /// The earliest expiry of each lease, while the member leads.
-    pub(crate) lives: Lives,
+    pub(crate) lives: LeaseDeadlines,
     /// When it reached its revisions, since it started.
-    pub(crate) past: Past,
+    pub(crate) past: RevisionTimes,
 }
 
 /// What a member has done and what it requests, or why it has ended.
-pub(crate) struct Step {
+pub(crate) struct MemberOutput {
     pub(crate) facts: Vec<Fact>,
-    pub(crate) wishes: Result<Vec<Wish>, Ending>,
+    pub(crate) effects: Result<Vec<MemberEffect>, MemberStop>,
 }
 
-impl Step {
+impl MemberOutput {
     /// A step in which the member has done nothing that is checked.
-    pub(crate) fn wishing(wishes: Result<Vec<Wish>, Ending>) -> Self {
-        Self { facts: Vec::new(), wishes }
+    pub(crate) fn with_effects(effects: Result<Vec<MemberEffect>, MemberStop>) -> Self {
+        Self { facts: Vec::new(), effects }
     }
 }
 
 /// A request of a member to the simulation.
-pub(crate) enum Wish {
+pub(crate) enum MemberEffect {
     /// Commands were applied, and their results can be read.
     Completed(Vec<Completion>),
     /// Propose a command. If a term is given, only as its leader.
     Propose { command: Box<Command>, by_leader_of: Option<Term> },
     /// Answer a read from the member's state, which was here when the read was released.
-    ReadDone(node::Ticket, Told),
+    ReadDone(node::Ticket, ReadPoint),
     /// Read old changes for watchers.
     ReadChanges(ReadRequest),
     /// Read old entries from the log.
@@ -120,12 +120,12 @@ impl Member {
             paused: None,
             removed: false,
             lost: false,
-            trips: None,
+            power_off_in_start: None,
             stalls: 0,
-            held: Held::default(),
+            durable: DurableData::default(),
             installing: None,
-            lives: Lives::default(),
-            past: Past::default(),
+            lives: LeaseDeadlines::default(),
+            past: RevisionTimes::default(),
         }
     }
 
@@ -136,7 +136,7 @@ impl Member {
         founders: &[NodeId],
         commands: &[Command],
         checks: &mut Checks,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), MemberStop> {
         let mut opened = self.disk.open_log(self.identity())?;
         let members: Vec<state::Member> = founders.iter().map(|id| described(*id)).collect();
         let (mut entries, term) = (state::bootstrap(&members), Term(1));
@@ -148,8 +148,8 @@ impl Member {
         let state = HardState { term, vote: None, commit };
         fault(opened.log.append(&entries, Some(state)))?;
         fault(opened.log.sync())?;
-        self.held.given(&entries, Some(state));
-        self.held.synced();
+        self.durable.given(&entries, Some(state));
+        self.durable.synced();
         checks.founded(&entries);
         Ok(())
     }
@@ -161,7 +161,7 @@ impl Member {
         now: Time,
         (seed, parameters): (u64, &Parameters),
         checks: &mut Checks,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), MemberStop> {
         assert!(self.running.is_none(), "the member is running already");
         self.incarnation += 1;
         // This copy is made before the log is opened, because opening a damaged log can truncate
@@ -170,16 +170,18 @@ impl Member {
         let machine = Machine::open((self.id, self.level), &self.disk, parameters)?;
         let applied = machine.0.applied();
         let opened = self.disk.open_log(self.identity());
-        let read = opened.map_err(Unread::Ending).and_then(|opened| {
+        let read = opened.map_err(StartError::Stop).and_then(|opened| {
             let entries = entries(&*opened.log.reader())?;
             entries.iter().try_for_each(|entry| checks.found(entry))?;
-            Ok((self.recall(&opened, &entries, &applied)?, opened))
+            Ok((self.check_recovered(&opened, &entries, &applied)?, opened))
         });
-        let ((held, start), mut opened) = match read {
+        let ((durable, start), mut opened) = match read {
             Ok(read) => read,
-            Err(unread) => return Err(self.excuse(unread, undamaged, &applied, checks)),
+            Err(error) => {
+                return Err(self.explain_unreadable_log(error, undamaged, &applied, checks));
+            }
         };
-        self.held = held;
+        self.durable = durable;
         if opened.repaired.is_some() {
             checks.tally.note("torn log repaired");
         }
@@ -188,7 +190,7 @@ impl Member {
             None => {
                 checks.tally.note("installation finished by a start");
                 let start = pipeline::reconcile(&mut opened, &applied, self.installing)?;
-                self.held.installed(applied.position.index);
+                self.durable.installed(applied.position.index);
                 start.map_err(|misfit| cannot_start(self.id, &misfit))?
             }
         };
@@ -207,26 +209,26 @@ impl Member {
     /// data that must be durable from now on, and the state from which consensus starts. This state
     /// is `None` if a crash interrupted the installation of a snapshot after the engine's step and
     /// before the log's.
-    fn recall(
+    fn check_recovered(
         &self,
         opened: &Opened,
         entries: &[Entry],
         applied: &Marker,
-    ) -> Result<(Held, Option<consensus::Start>), Unread> {
+    ) -> Result<(DurableData, Option<consensus::Start>), StartError> {
         let terms = entries.iter().map(|entry| (entry.index, entry.term)).collect();
         let head = opened.marker.position.index;
-        let mut held = self.held.clone();
+        let mut durable = self.durable.clone();
         if self.installing == Some(head) {
             // The log has installed the snapshot, but the crash came before the member reported
             // that.
-            held.installed(head);
+            durable.installed(head);
         }
-        held.found(self.id, (terms, head), opened.hard_state).map_err(Unread::Forgotten)?;
+        durable.found(self.id, (terms, head), opened.hard_state).map_err(StartError::Forgotten)?;
         let index = applied.position.index;
         match consensus::Start::of(opened, applied) {
-            Ok(start) => Ok((held, Some(start))),
-            Err(Misfit::EngineAhead) if self.installing == Some(index) => Ok((held, None)),
-            Err(misfit) => Err(Unread::Forgotten(cannot_start(self.id, &misfit))),
+            Ok(start) => Ok((durable, Some(start))),
+            Err(Misfit::EngineAhead) if self.installing == Some(index) => Ok((durable, None)),
+            Err(misfit) => Err(StartError::Forgotten(cannot_start(self.id, &misfit))),
         }
     }
 
@@ -234,42 +236,42 @@ impl Member {
     /// may end as after a crash, and the log alone does not show the difference. So an operator
     /// must detect such a disk by other means. But the same log without the damage must be
     /// complete.
-    fn excuse(
+    fn explain_unreadable_log(
         &mut self,
-        unread: Unread,
+        error: StartError,
         undamaged: Option<LogDisk>,
         applied: &Marker,
         checks: &mut Checks,
-    ) -> Ending {
-        let (why, ending) = match unread {
-            Unread::Ending(Ending::Fault(why)) => (why.clone(), Ending::Fault(why)),
-            Unread::Ending(violation) => return violation,
-            Unread::Forgotten(what) => (what.to_string(), what.into()),
+    ) -> MemberStop {
+        let (why, stop) = match error {
+            StartError::Stop(MemberStop::Fault(why)) => (why.clone(), MemberStop::Fault(why)),
+            StartError::Stop(violation) => return violation,
+            StartError::Forgotten(what) => (what.to_string(), what.into()),
         };
-        let Some(undamaged) = undamaged else { return ending };
-        self.disk.condemn();
-        let whole = undamaged.open(self.identity()).map_err(Unread::Ending).and_then(|opened| {
+        let Some(undamaged) = undamaged else { return stop };
+        self.disk.mark_log_damaged();
+        let whole = undamaged.open(self.identity()).map_err(StartError::Stop).and_then(|opened| {
             let entries = entries(&*opened.log.reader())?;
-            self.recall(&opened, &entries, applied)
+            self.check_recovered(&opened, &entries, applied)
         });
         if let Err(also) = whole {
             return Violation(format!("{why}; without the damage: {also:?}")).into();
         }
-        if let Ending::Violation(_) = ending {
+        if let MemberStop::Violation(_) = stop {
             checks.tally.note("misdirected write taken for a crash");
         }
-        Ending::Fault(why)
+        MemberStop::Fault(why)
     }
 
     /// The member loses power. A random selection of its unsynced data survives.
     pub(crate) fn crash(&mut self) {
-        self.vanish();
+        self.end_abruptly();
         self.disk.crash();
     }
 
     /// The member's process dies. The data that it wrote stays in the page cache.
     pub(crate) fn kill(&mut self) {
-        self.vanish();
+        self.end_abruptly();
         self.disk.kill();
     }
 
@@ -280,14 +282,14 @@ impl Member {
     }
 
     /// Ends the member in the middle of its work. It cannot write anything more.
-    fn vanish(&mut self) {
+    fn end_abruptly(&mut self) {
         self.disk.cut_power();
         (self.running, self.paused) = (None, None);
     }
 
     /// Whether the entry would survive a power failure of this member.
     pub(crate) fn holds_durably(&self, position: Position) -> bool {
-        self.held.holds(position)
+        self.durable.holds(position)
     }
 
     /// When the member must run next, in simulation time.
@@ -300,8 +302,8 @@ impl Member {
     pub(crate) fn with(
         &mut self,
         now: Time,
-        act: impl FnOnce(&mut Running) -> Result<(), Ending>,
-    ) -> Step {
+        act: impl FnOnce(&mut Running) -> Result<(), MemberStop>,
+    ) -> MemberOutput {
         let running = self.running.as_mut().expect("the caller has checked that the member runs");
         running.at(self.clock.says(now), act)
     }
@@ -313,22 +315,22 @@ impl Member {
 
 /// Why a member cannot start from its log.
 #[derive(Debug)]
-enum Unread {
+enum StartError {
     /// The log cannot be read, or contains an entry that no leader created.
-    Ending(Ending),
+    Stop(MemberStop),
     /// Data that was durable is missing.
     Forgotten(Violation),
 }
 
-impl From<Ending> for Unread {
-    fn from(ending: Ending) -> Self {
-        Self::Ending(ending)
+impl From<MemberStop> for StartError {
+    fn from(stop: MemberStop) -> Self {
+        Self::Stop(stop)
     }
 }
 
-impl From<Violation> for Unread {
+impl From<Violation> for StartError {
     fn from(violation: Violation) -> Self {
-        Self::Ending(violation.into())
+        Self::Stop(violation.into())
     }
 }
 
@@ -337,7 +339,7 @@ fn cannot_start(id: NodeId, misfit: &Misfit) -> Violation {
 }
 
 /// All entries of a log.
-fn entries(reader: &dyn LogReader) -> Result<Vec<Entry>, Ending> {
+fn entries(reader: &dyn LogReader) -> Result<Vec<Entry>, MemberStop> {
     let (first, last) = reader.bounds();
     if first > last { Ok(Vec::new()) } else { fault(reader.read(first, last, usize::MAX)) }
 }

@@ -12,12 +12,12 @@ use units::NodeId;
 use crate::checks::Violation;
 use crate::clock::TRUE_RATE;
 use crate::disk::Disk;
-use crate::kinds::Kind;
+use crate::kinds::FaultKind;
 use crate::member::Member;
 use crate::member::running::Running;
-use crate::world::{Coming, World};
+use crate::world::{World, WorldEvent};
 
-pub(crate) use damage::Operation;
+pub(crate) use damage::Replacement;
 
 const fn millis(low: u64, high: u64) -> std::ops::RangeInclusive<Duration> {
     Duration::from_millis(low)..=Duration::from_millis(high)
@@ -25,12 +25,12 @@ const fn millis(low: u64, high: u64) -> std::ops::RangeInclusive<Duration> {
 
 impl World {
     /// Injects a fault, repairs the network, or requests a membership change.
-    pub(crate) fn trouble(&mut self) -> Result<(), Violation> {
+    pub(crate) fn inject_fault(&mut self) -> Result<(), Violation> {
         let ids = self.ids();
-        if !self.troubled || ids.is_empty() {
+        if !self.injects_faults || ids.is_empty() {
             return Ok(());
         }
-        self.next_trouble();
+        self.schedule_fault();
         let kind = *self.nemesis.pick(&self.parameters.kinds);
         // Faults of the leader have the largest effect, so it is chosen more often.
         let prefers = self.nemesis.permille(300);
@@ -39,67 +39,77 @@ impl World {
         if self.without.has(kind) {
             return Ok(());
         }
-        self.story.tell(self.now, || format!("{kind} at {one}"));
-        if self.strike(kind, one, &ids)? {
+        self.log.add(self.now, || format!("{kind} at {one}"));
+        if self.inject(kind, one, &ids)? {
             self.count_fault(kind);
         }
         Ok(())
     }
 
     /// Injects a fault. Returns whether it happened, because some faults are not always possible.
-    fn strike(&mut self, kind: Kind, one: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
+    fn inject(&mut self, kind: FaultKind, one: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
         let runs = self.running(one).is_some();
         match kind {
-            Kind::AddMember | Kind::AddLearner | Kind::Promote | Kind::Remove => {
+            FaultKind::AddMember
+            | FaultKind::AddLearner
+            | FaultKind::Promote
+            | FaultKind::Remove => {
                 return self.change(kind, one);
             }
-            Kind::ClientDies => return self.client_dies(),
-            Kind::Crash if runs => self.crash(one)?,
-            Kind::Kill if runs => self.kill(one)?,
-            Kind::CrashAll => return self.crash_all(ids),
-            Kind::CrashInRecovery if runs => self.crash_in_recovery(one)?,
-            Kind::Drift | Kind::Freeze | Kind::Jump => self.disturb_clock(kind, one),
-            Kind::EngineError if runs => self.disk(one).fail_engine(),
-            Kind::FullDisk if runs => return self.fill_disk(one),
-            Kind::IsolateLeader => {
+            FaultKind::ClientDies => return self.client_dies(),
+            FaultKind::Crash if runs => self.crash(one)?,
+            FaultKind::Kill if runs => self.kill(one)?,
+            FaultKind::CrashAll => return self.crash_all(ids),
+            FaultKind::CrashInRecovery if runs => self.crash_in_recovery(one)?,
+            FaultKind::Drift | FaultKind::Freeze | FaultKind::Jump => self.disturb_clock(kind, one),
+            FaultKind::EngineError if runs => self.disk(one).fail_engine(),
+            FaultKind::FullDisk if runs => return self.fill_disk(one),
+            FaultKind::IsolateLeader => {
                 let Some(leader) = self.leader(ids) else { return Ok(false) };
                 self.network.isolate(leader, ids);
                 // A leader whose clock stands still does not notice that it has lost its quorum.
-                if self.parameters.kinds.contains(&Kind::Freeze) && !self.without.has(Kind::Freeze)
+                if self.parameters.kinds.contains(&FaultKind::Freeze)
+                    && !self.without.has(FaultKind::Freeze)
                 {
-                    self.disturb_clock(Kind::Freeze, leader);
-                    self.count_fault(Kind::Freeze);
+                    self.disturb_clock(FaultKind::Freeze, leader);
+                    self.count_fault(FaultKind::Freeze);
                 }
             }
-            Kind::Mend => return Ok(self.network.mend()),
-            Kind::MendOne => return Ok(self.network.mend_one(&mut self.nemesis)),
-            Kind::MoveLeader if runs => {
+            FaultKind::Mend => return Ok(self.network.mend()),
+            FaultKind::MendOne => return Ok(self.network.mend_one(&mut self.nemesis)),
+            FaultKind::MoveLeader if runs => {
                 let (ticket, to) = (self.clients.ticket(), *self.nemesis.pick(ids));
-                self.tell(one, Event::Transfer { ticket, to })?;
+                self.send_to_node(one, Event::Transfer { ticket, to })?;
             }
-            Kind::Partition => return Ok(self.network.partition(ids, &mut self.nemesis)),
-            Kind::PauseLong if runs => return Ok(self.pause(one, millis(1_500, 8_000))),
-            Kind::PauseShort if runs => return Ok(self.pause(one, millis(20, 900))),
-            Kind::PowerOff if runs => {
+            FaultKind::Partition => return Ok(self.network.partition(ids, &mut self.nemesis)),
+            FaultKind::PauseLong if runs => return Ok(self.pause(one, millis(1_500, 8_000))),
+            FaultKind::PauseShort if runs => return Ok(self.pause(one, millis(20, 900))),
+            FaultKind::PowerOff if runs => {
                 let calls = self.nemesis.within(0..=6);
                 self.disk(one).power_off_after(calls);
             }
-            Kind::ReadError if runs => self.disk(one).fail_next(Call::Read),
-            Kind::GarbageTail | Kind::Misdirect | Kind::RotEngine | Kind::RotLog | Kind::Wipe => {
+            FaultKind::ReadError if runs => self.disk(one).fail_next(Call::Read),
+            FaultKind::GarbageTail
+            | FaultKind::Misdirect
+            | FaultKind::RotEngine
+            | FaultKind::RotLog
+            | FaultKind::Wipe => {
                 return self.damage(kind, one);
             }
-            Kind::ResetLink | Kind::SlowLink => return Ok(self.disturb_link(kind, one, ids)),
-            Kind::RotSnapshot => return self.rot_snapshots(ids),
-            Kind::StalledSync if runs => {
+            FaultKind::ResetLink | FaultKind::SlowLink => {
+                return Ok(self.disturb_link(kind, one, ids));
+            }
+            FaultKind::RotSnapshot => return self.rot_snapshots(ids),
+            FaultKind::StalledSync if runs => {
                 // Each stalled sync is counted when it happens.
                 let syncs = self.nemesis.within(1..=4);
                 self.members.get_mut(&one).expect("the member exists").stalls = syncs;
                 return Ok(false);
             }
-            Kind::Stop if runs => return self.stop_in_order(one, ids),
-            Kind::Storm => return Ok(self.storm(ids)),
-            Kind::SyncError if runs => self.disk(one).fail_next(Call::Sync),
-            Kind::WriteError if runs => {
+            FaultKind::Stop if runs => return self.stop_cleanly(one, ids),
+            FaultKind::Storm => return Ok(self.storm(ids)),
+            FaultKind::SyncError if runs => self.disk(one).fail_next(Call::Sync),
+            FaultKind::WriteError if runs => {
                 let call = *self.nemesis.pick(&[Call::Write, Call::Name]);
                 self.disk(one).fail_next(call);
             }
@@ -115,10 +125,10 @@ impl World {
         ids.iter().copied().find(leads)
     }
 
-    pub(crate) fn next_trouble(&mut self) {
+    pub(crate) fn schedule_fault(&mut self) {
         if !self.parameters.kinds.is_empty() {
-            let pause = self.nemesis.duration(&self.parameters.trouble);
-            self.after(pause, Coming::Trouble);
+            let pause = self.nemesis.duration(&self.parameters.fault_every);
+            self.after(pause, WorldEvent::Fault);
         }
     }
 
@@ -135,7 +145,7 @@ impl World {
     /// Cuts the power of a member, and again during its next start.
     fn crash_in_recovery(&mut self, id: NodeId) -> Result<(), Violation> {
         let calls = self.nemesis.within(0..=10);
-        self.members.get_mut(&id).expect("the member exists").trips = Some(calls);
+        self.members.get_mut(&id).expect("the member exists").power_off_in_start = Some(calls);
         self.crash(id)
     }
 
@@ -144,9 +154,9 @@ impl World {
         let running: Vec<NodeId> = ids.iter().filter_map(|id| self.running(*id)).collect();
         for id in &running {
             let delay = self.nemesis.duration(&millis(0, 400));
-            self.after(delay, Coming::Crashes { node: *id });
+            self.after(delay, WorldEvent::Crash { node: *id });
             let back = delay + self.nemesis.duration(&millis(1, 100));
-            self.after(back, Coming::Restart { node: *id });
+            self.after(back, WorldEvent::Restart { node: *id });
         }
         !running.is_empty()
     }
@@ -162,7 +172,7 @@ impl World {
         pauses
     }
 
-    fn disturb_clock(&mut self, kind: Kind, id: NodeId) {
+    fn disturb_clock(&mut self, kind: FaultKind, id: NodeId) {
         let rate = *self.nemesis.pick(&[500, 950, TRUE_RATE, 1_050, 2_000]);
         let span = self.nemesis.duration(&millis(10, 10_000));
         let forward = self.nemesis.permille(500);
@@ -170,8 +180,8 @@ impl World {
         let member = self.members.get_mut(&id).expect("the member exists");
         let Member { clock, lives, past, .. } = member;
         match kind {
-            Kind::Drift => clock.run(now, rate),
-            Kind::Freeze => clock.run(now, 0),
+            FaultKind::Drift => clock.run(now, rate),
+            FaultKind::Freeze => clock.run(now, 0),
             _ if forward => clock.forward(now, span),
             _ => {
                 clock.back(now, span);
@@ -183,36 +193,36 @@ impl World {
 
     /// Makes a link slow, or loses everything in flight between two members and informs the
     /// senders. Returns whether there was anything to lose.
-    fn disturb_link(&mut self, kind: Kind, one: NodeId, ids: &[NodeId]) -> bool {
+    fn disturb_link(&mut self, kind: FaultKind, one: NodeId, ids: &[NodeId]) -> bool {
         let other = *self.nemesis.pick(ids);
         if other == one {
             return false;
         }
-        if kind == Kind::SlowLink {
+        if kind == FaultKind::SlowLink {
             self.network.slow_down((one, other), &mut self.nemesis);
             return true;
         }
         let ends = [(one, other), (other, one)];
-        let lost = self.withdraw(|coming| match coming {
-            Coming::Arrives { from, to, .. } => ends.contains(&(*from, *to)),
-            Coming::SnapshotArrives { from, to, heard, .. } => {
+        let lost = self.withdraw(|event| match event {
+            WorldEvent::Frame { from, to, .. } => ends.contains(&(*from, *to)),
+            WorldEvent::SnapshotArrives { from, to, heard, .. } => {
                 *heard && ends.contains(&(from.0, *to))
             }
             _ => false,
         });
         let (mut told, any) = (Vec::new(), !lost.is_empty());
-        for coming in lost {
-            match coming {
-                Coming::Arrives { from, to, .. } => {
+        for event in lost {
+            match event {
+                WorldEvent::Frame { from, to, .. } => {
                     self.network.disturb("frame lost by a reset");
                     if !told.contains(&from) {
                         told.push(from);
-                        self.after(Duration::ZERO, Coming::Lost { from, to });
+                        self.after(Duration::ZERO, WorldEvent::Lost { from, to });
                     }
                 }
-                Coming::SnapshotArrives { from, to, .. } => {
+                WorldEvent::SnapshotArrives { from, to, .. } => {
                     self.note("snapshot lost by a reset");
-                    self.after(Duration::ZERO, Coming::SnapshotLost { from: from.0, to });
+                    self.after(Duration::ZERO, WorldEvent::SnapshotLost { from: from.0, to });
                 }
                 _ => unreachable!("only frames and snapshots were withdrawn"),
             }
@@ -225,7 +235,7 @@ impl World {
         let mut any = false;
         for id in ids {
             let mut rots = false;
-            self.happens_to(*id, |running, _| {
+            self.with_member(*id, |running, _| {
                 rots = running.rot_snapshot();
                 Ok(())
             })?;
@@ -239,15 +249,15 @@ impl World {
 
     /// Shuts a member down cleanly. A leader first transfers its leadership. The fault is counted
     /// when the member has stopped.
-    fn stop_in_order(&mut self, id: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
+    fn stop_cleanly(&mut self, id: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
         let running = self.members[&id].running.as_ref();
         if running.is_some_and(Running::leads) {
             let (ticket, to) = (self.clients.ticket(), *self.nemesis.pick(ids));
-            self.tell(id, Event::Transfer { ticket, to })?;
+            self.send_to_node(id, Event::Transfer { ticket, to })?;
         }
         let (delay, incarnation) =
             (self.nemesis.duration(&millis(0, 1_000)), self.members[&id].incarnation);
-        self.after(delay, Coming::Stops { node: id, incarnation });
+        self.after(delay, WorldEvent::Stops { node: id, incarnation });
         Ok(false)
     }
 
@@ -258,8 +268,8 @@ impl World {
         }
         self.disk(id).fill();
         let span = self.nemesis.duration(&millis(500, 10_000));
-        self.after(span, Coming::Room { node: id });
-        self.tell(id, Event::Intake(Intake::Closed))?;
+        self.after(span, WorldEvent::FreeSpace { node: id });
+        self.send_to_node(id, Event::Intake(Intake::Closed))?;
         Ok(true)
     }
 

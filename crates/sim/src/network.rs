@@ -107,7 +107,7 @@ impl Network {
     }
 
     /// Records when a frame will arrive, and counts it if it overtakes an earlier one.
-    pub(crate) fn brings(&mut self, from: NodeId, to: NodeId, at: Time) {
+    pub(crate) fn record_arrival(&mut self, from: NodeId, to: NodeId, at: Time) {
         let last = self.last.entry((from, to)).or_default();
         if at < *last {
             self.tally.note("frame overtakes another");
@@ -131,7 +131,7 @@ impl Network {
     }
 
     /// Whether a snapshot arrives although its sender saw the connection break.
-    pub(crate) fn brings_late(&mut self) -> bool {
+    pub(crate) fn delivers_late(&mut self) -> bool {
         self.random.permille(500)
     }
 
@@ -197,7 +197,7 @@ impl Network {
     }
 
     /// Whether the sender of a lost frame learns of the loss.
-    pub(crate) fn tells_of_loss(&mut self) -> bool {
+    pub(crate) fn reports_loss(&mut self) -> bool {
         self.random.permille(300)
     }
 

@@ -8,15 +8,15 @@ use consensus::ReadPolicy;
 use pipeline::Inline;
 use state::Retention;
 
-use crate::kinds::Kind;
-use crate::part::Part;
+use crate::kinds::FaultKind;
+use crate::part::ConsensusPart;
 use crate::random::Random;
 
 /// How often each fault happens, and how large and slow things are.
 #[derive(Clone, Debug)]
 pub(crate) struct Parameters {
     /// The consensus implementation. It is an option of the run and not drawn.
-    pub(crate) part: Part,
+    pub(crate) part: ConsensusPart,
     /// Voters at the start.
     pub(crate) members: usize,
     /// Clients, each with one request at a time.
@@ -50,9 +50,9 @@ pub(crate) struct Parameters {
     /// The time between two syncs of the engine.
     pub(crate) engine_sync: RangeInclusive<Duration>,
     /// The time between two faults.
-    pub(crate) trouble: RangeInclusive<Duration>,
+    pub(crate) fault_every: RangeInclusive<Duration>,
     /// The faults of this run, or none. Faults that are more frequent are listed more than once.
-    pub(crate) kinds: Vec<Kind>,
+    pub(crate) kinds: Vec<FaultKind>,
     /// Of the members that a disk fault stops, how many lose power. The processes of the others
     /// die.
     pub(crate) power_off_permille: u64,
@@ -103,25 +103,57 @@ const fn millis(low: u64, high: u64) -> RangeInclusive<Duration> {
 }
 
 /// Faults that are enabled together, and in how many of a thousand runs with faults they are.
-const GROUPS: [(u64, &[Kind]); 13] = [
-    (600, &[Kind::Crash, Kind::Crash, Kind::Kill, Kind::CrashAll, Kind::Storm, Kind::PowerOff]),
-    (250, &[Kind::Stop]),
-    (300, &[Kind::CrashInRecovery, Kind::PowerOff, Kind::Crash]),
-    (400, &[Kind::Partition, Kind::Partition, Kind::Mend, Kind::MendOne, Kind::MendOne]),
-    (250, &[Kind::IsolateLeader, Kind::IsolateLeader, Kind::MendOne, Kind::MendOne]),
-    (250, &[Kind::SlowLink, Kind::ResetLink, Kind::ResetLink, Kind::MendOne]),
-    (300, &[Kind::PauseShort, Kind::PauseLong]),
+const GROUPS: [(u64, &[FaultKind]); 13] = [
+    (
+        600,
+        &[
+            FaultKind::Crash,
+            FaultKind::Crash,
+            FaultKind::Kill,
+            FaultKind::CrashAll,
+            FaultKind::Storm,
+            FaultKind::PowerOff,
+        ],
+    ),
+    (250, &[FaultKind::Stop]),
+    (300, &[FaultKind::CrashInRecovery, FaultKind::PowerOff, FaultKind::Crash]),
+    (
+        400,
+        &[
+            FaultKind::Partition,
+            FaultKind::Partition,
+            FaultKind::Mend,
+            FaultKind::MendOne,
+            FaultKind::MendOne,
+        ],
+    ),
+    (
+        250,
+        &[
+            FaultKind::IsolateLeader,
+            FaultKind::IsolateLeader,
+            FaultKind::MendOne,
+            FaultKind::MendOne,
+        ],
+    ),
+    (250, &[FaultKind::SlowLink, FaultKind::ResetLink, FaultKind::ResetLink, FaultKind::MendOne]),
+    (300, &[FaultKind::PauseShort, FaultKind::PauseLong]),
     (250, DISKS),
-    (250, &[Kind::StalledSync, Kind::StalledSync]),
-    (150, &[Kind::FullDisk]),
-    (500, &[Kind::MoveLeader]),
-    (300, &[Kind::ClientDies]),
-    (200, &[Kind::Drift, Kind::Freeze, Kind::Jump]),
+    (250, &[FaultKind::StalledSync, FaultKind::StalledSync]),
+    (150, &[FaultKind::FullDisk]),
+    (500, &[FaultKind::MoveLeader]),
+    (300, &[FaultKind::ClientDies]),
+    (200, &[FaultKind::Drift, FaultKind::Freeze, FaultKind::Jump]),
 ];
 
 /// Disks that return errors.
-const DISKS: &[Kind] =
-    &[Kind::EngineError, Kind::ReadError, Kind::RotSnapshot, Kind::SyncError, Kind::WriteError];
+const DISKS: &[FaultKind] = &[
+    FaultKind::EngineError,
+    FaultKind::ReadError,
+    FaultKind::RotSnapshot,
+    FaultKind::SyncError,
+    FaultKind::WriteError,
+];
 
 /// How much history a run keeps. A run takes about 25 s of simulated time.
 const RETENTIONS: [Retention; 3] = [
@@ -131,24 +163,36 @@ const RETENTIONS: [Retention; 3] = [
 ];
 
 /// Membership changes by an operator.
-const MEMBERSHIP: &[Kind] =
-    &[Kind::AddMember, Kind::AddLearner, Kind::Promote, Kind::Promote, Kind::Remove];
+const MEMBERSHIP: &[FaultKind] = &[
+    FaultKind::AddMember,
+    FaultKind::AddLearner,
+    FaultKind::Promote,
+    FaultKind::Promote,
+    FaultKind::Remove,
+];
 
 /// Damage, after which the operator replaces members. A run has either this or `MEMBERSHIP`,
 /// because with both the simulation could not tell which quorum holds a good copy.
-pub(crate) const DAMAGE: &[Kind] =
-    &[Kind::GarbageTail, Kind::Misdirect, Kind::RotEngine, Kind::RotLog, Kind::Wipe];
+pub(crate) const DAMAGE: &[FaultKind] = &[
+    FaultKind::GarbageTail,
+    FaultKind::Misdirect,
+    FaultKind::RotEngine,
+    FaultKind::RotLog,
+    FaultKind::Wipe,
+];
 
 impl Parameters {
     pub(crate) fn draw(random: &mut Random) -> Self {
         let kinds = Self::draw_kinds(random);
-        let untrue = |kind: &Kind| matches!(kind, Kind::Drift | Kind::Freeze | Kind::Jump);
+        let untrue = |kind: &FaultKind| {
+            matches!(kind, FaultKind::Drift | FaultKind::Freeze | FaultKind::Jump)
+        };
         let true_clocks = !kinds.iter().any(untrue);
         // Reads that rely on the leader's lease are only linearizable if all clocks run at the same
         // rate.
         let by_lease = true_clocks && random.permille(250);
         Self {
-            part: Part::default(),
+            part: ConsensusPart::default(),
             members: *random.pick(&[1, 2, 3, 3, 3, 3, 3, 5, 5, 7]),
             clients: random.below(7) + 2,
             readers: random.permille(400),
@@ -164,7 +208,7 @@ impl Parameters {
             inline: Inline { apply: random.permille(500), keep: random.permille(500) },
             busy_permille: *random.pick(&[0, 100, 500, 1_000]),
             engine_sync: random.pick(&[millis(10, 200), millis(500, 5_000)]).clone(),
-            trouble: random
+            fault_every: random
                 .pick(&[millis(50, 400), millis(100, 1_000), millis(500, 5_000)])
                 .clone(),
             kinds,
@@ -187,7 +231,7 @@ impl Parameters {
     }
 
     /// Some runs have no faults, and most have a few kinds.
-    fn draw_kinds(random: &mut Random) -> Vec<Kind> {
+    fn draw_kinds(random: &mut Random) -> Vec<FaultKind> {
         let mut kinds = Vec::new();
         if random.permille(120) {
             return kinds;

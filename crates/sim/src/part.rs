@@ -7,7 +7,7 @@ use units::Time;
 
 /// The part for the contract `consensus` that the members of a world use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Part {
+pub enum ConsensusPart {
     /// This project's own implementation.
     #[default]
     Raft,
@@ -17,7 +17,7 @@ pub enum Part {
     Either,
 }
 
-impl Part {
+impl ConsensusPart {
     /// All choices.
     pub const ALL: [Self; 3] = [Self::Raft, Self::Raftrs, Self::Either];
 

@@ -21,9 +21,9 @@ use watch::{Create, Filters, WatchId};
 
 use crate::checks::Violation;
 use crate::parameters::{NetworkParameters, Parameters};
-use crate::part::Part;
-use crate::workload::Wanted;
-use crate::world::{Coming, Options, World};
+use crate::part::ConsensusPart;
+use crate::workload::ClientRequest;
+use crate::world::{Options, World, WorldEvent};
 
 /// How long a scenario waits for a condition, in simulated time.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 /// behind, and watchers read from the engine.
 fn calm(members: usize) -> Parameters {
     Parameters {
-        part: Part::Raft,
+        part: ConsensusPart::Raft,
         members,
         clients: 1,
         readers: false,
@@ -66,7 +66,7 @@ fn calm(members: usize) -> Parameters {
         inline: Inline { apply: true, keep: true },
         busy_permille: 0,
         engine_sync: exactly(50 * MILLISECOND),
-        trouble: exactly(MILLISECOND),
+        fault_every: exactly(MILLISECOND),
         kinds: Vec::new(),
         power_off_permille: 0,
         // A member that is down restarts when the scenario says so.
@@ -93,13 +93,13 @@ impl Story {
     }
 
     /// The same with this consensus implementation.
-    fn by(part: Part, members: usize) -> Self {
+    fn by(part: ConsensusPart, members: usize) -> Self {
         Self::like(Parameters { part, ..calm(members) })
     }
 
     fn like(parameters: Parameters) -> Self {
         let mut world = World::of(parameters, 0, &Options { story: true, ..Options::of(0) });
-        (world.troubled, world.quiet) = (false, true);
+        (world.injects_faults, world.quiet) = (false, true);
         let mut story = Self(world);
         story.sound(|world| world.begin());
         story.until("a member leads", |world| leader(world).is_some());
@@ -117,7 +117,7 @@ impl Story {
 
     #[track_caller]
     fn fails(&mut self, why: &str) -> ! {
-        let story = std::mem::take(&mut self.0.story).into_lines();
+        let story = std::mem::take(&mut self.0.log).into_lines();
         panic!("{}\n{why}", story.join("\n"))
     }
 
@@ -165,7 +165,7 @@ impl Story {
     /// Sends a command to a member, and does not wait for the answer.
     #[track_caller]
     fn asks(&mut self, id: u64, command: Command) {
-        let wanted = Wanted::Write(Box::new(command));
+        let wanted = ClientRequest::Write(Box::new(command));
         self.sound(|world| world.request(0, NodeId(id), wanted));
     }
 
@@ -203,10 +203,10 @@ impl Story {
     #[track_caller]
     fn hash(&mut self, id: u64) {
         self.sound(|world| {
-            world.happens_to(NodeId(id), |running, checks| {
+            world.with_member(NodeId(id), |running, checks| {
                 let published = running.machine.published();
                 let hashed = state::read::hash_kv(&published, Revision(0));
-                let hashed = crate::ending::fault(hashed)?.expect("the newest can be hashed");
+                let hashed = crate::stop::fault(hashed)?.expect("the newest can be hashed");
                 Ok(checks.hash(NodeId(id), &hashed)?)
             })
         });
@@ -232,7 +232,7 @@ impl Story {
             world.make_watcher(stream, node, create)
         });
         self.passes(Duration::from_secs(1));
-        self.sound(World::all_is_heard);
+        self.sound(World::check_watchers_complete);
     }
 
     /// Cuts the power of a member.
@@ -269,7 +269,7 @@ impl Story {
     }
 
     /// Pauses the member for this long.
-    fn stands_still(&mut self, id: u64, span: Duration) {
+    fn pause(&mut self, id: u64, span: Duration) {
         let until = self.0.now + span;
         self.0.members.get_mut(&NodeId(id)).expect("the member exists").paused = Some(until);
     }
@@ -278,7 +278,7 @@ impl Story {
     #[track_caller]
     fn heals(&mut self) {
         self.0.quiet = false;
-        self.0.after(Duration::ZERO, Coming::Client { client: 0 });
+        self.0.after(Duration::ZERO, WorldEvent::Client { client: 0 });
         self.sound(World::heal);
     }
 

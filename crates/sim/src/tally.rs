@@ -57,14 +57,14 @@ impl Trace {
 
 /// The log of a run, if it was requested.
 #[derive(Debug, Default)]
-pub(crate) struct Story(Option<Vec<String>>);
+pub(crate) struct RunLog(Option<Vec<String>>);
 
-impl Story {
+impl RunLog {
     pub(crate) fn new(wanted: bool) -> Self {
         Self(wanted.then(Vec::new))
     }
 
-    pub(crate) fn tell(&mut self, now: Time, words: impl FnOnce() -> String) {
+    pub(crate) fn add(&mut self, now: Time, words: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.0 {
             lines.push(format!("{:>11.6} {}", now.0.as_secs_f64(), words()));
         }

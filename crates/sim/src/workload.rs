@@ -18,7 +18,7 @@ use state::Command;
 use state::auth::Caller;
 use units::{NodeId, Time};
 
-use crate::checks::history::{History, Told};
+use crate::checks::history::{History, ReadPoint};
 use crate::checks::order::Calls;
 use crate::random::Random;
 
@@ -27,7 +27,7 @@ pub(crate) use watching::{Streams, WatchClient};
 
 /// A client's request.
 #[derive(Clone, Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum ClientRequest {
     /// Renew a lease.
     KeepAlive(i64),
     /// Hash the keyspace up to a revision.
@@ -47,7 +47,7 @@ pub(crate) enum Query {
     Txn(TxnRequest),
 }
 
-impl Wanted {
+impl ClientRequest {
     /// Whether members must agree before the request is answered.
     fn needs_agreement(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Write(_))
@@ -124,7 +124,7 @@ pub(crate) struct Clients {
 pub(crate) struct Session {
     pub(crate) random: Random,
     /// The last request, if it got no answer and is to be repeated.
-    again: Option<Wanted>,
+    again: Option<ClientRequest>,
     /// The user as which the client has logged in, and the revision of users and roles at that
     /// time.
     login: Option<Caller<'static>>,
@@ -135,8 +135,8 @@ struct Waiting {
     client: usize,
     node: NodeId,
     /// The latest position that any client had seen when this request was sent.
-    floor: Told,
-    wanted: Wanted,
+    floor: ReadPoint,
+    wanted: ClientRequest,
     since: Time,
 }
 

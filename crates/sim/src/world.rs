@@ -1,9 +1,9 @@
 //! A simulated cluster: its members, network, clients and future events.
 
-mod granting;
-mod happening;
+mod checking;
+mod dispatch;
+mod effects;
 mod healing;
-mod judging;
 mod levels;
 mod run;
 
@@ -17,23 +17,23 @@ use units::{ConfState, Index, NodeId, Time};
 use watch::{ReadRequest, StreamId};
 
 use crate::checks::{Checks, Violation};
-use crate::kinds::{Kind, Kinds};
+use crate::kinds::{FaultKind, FaultKinds};
 use crate::machine::Records;
 use crate::member::running::Worker;
-use crate::member::{Member, Step};
-use crate::nemesis::Operation;
+use crate::member::{Member, MemberOutput};
+use crate::nemesis::Replacement;
 use crate::network::Network;
 use crate::parameters::Parameters;
 use crate::random::Random;
-use crate::tally::Story;
+use crate::tally::RunLog;
 use crate::tally::Trace;
 use crate::workload::{Clients, Streams, WatchClient};
 
-pub use run::{Failure, Judge, Options, Report, run};
+pub use run::{Failure, Options, Oracles, Report, run};
 
 /// A future event.
-pub(crate) enum Coming {
-    Arrives {
+pub(crate) enum WorldEvent {
+    Frame {
         from: NodeId,
         to: NodeId,
         frame: Bytes,
@@ -42,10 +42,10 @@ pub(crate) enum Coming {
         client: usize,
     },
     /// A member loses power.
-    Crashes {
+    Crash {
         node: NodeId,
     },
-    GivesUp {
+    ClientTimeout {
         ticket: Ticket,
     },
     /// The leader compares the versions of the members' programs.
@@ -55,10 +55,10 @@ pub(crate) enum Coming {
         node: NodeId,
         ticket: Ticket,
     },
-    Mine {
+    Member {
         node: NodeId,
         incarnation: u64,
-        what: Mine,
+        what: MemberEvent,
     },
     /// A member learns that a frame to a peer was lost.
     Lost {
@@ -66,7 +66,7 @@ pub(crate) enum Coming {
         to: NodeId,
     },
     /// A member's disk has free space again.
-    Room {
+    FreeSpace {
         node: NodeId,
     },
     /// The operator looks for lost members and replaces them.
@@ -91,19 +91,19 @@ pub(crate) enum Coming {
         node: NodeId,
         incarnation: u64,
     },
-    Takes {
+    ReadResponse {
         stream: StreamId,
     },
-    Trouble,
-    Watches {
+    Fault,
+    WatchClient {
         client: usize,
     },
 }
 
 /// A future event of one member. It is dropped if the member restarts before.
-pub(crate) enum Mine {
+pub(crate) enum MemberEvent {
     EngineSync,
-    Hears(Box<Event>),
+    Node(Box<Event>),
     ReadChanges(ReadRequest),
     ReadLog {
         first: Index,
@@ -125,9 +125,9 @@ pub(crate) struct World {
     /// The random numbers that decide which faults happen.
     pub(crate) nemesis: Random,
     /// Faults that are skipped when they are drawn.
-    pub(crate) without: Kinds,
+    pub(crate) without: FaultKinds,
     pub(crate) now: Time,
-    coming: BTreeMap<(Time, u64), Coming>,
+    queue: BTreeMap<(Time, u64), WorldEvent>,
     counter: u64,
     pub(crate) members: BTreeMap<NodeId, Member>,
     /// The configuration at the highest index that any member has applied.
@@ -139,15 +139,15 @@ pub(crate) struct World {
     pub(crate) watch_clients: Vec<WatchClient>,
     pub(crate) streams: Streams,
     pub(crate) checks: Checks,
-    pub(crate) operation: Option<Operation>,
+    pub(crate) operation: Option<Replacement>,
     /// Whether faults are injected.
-    pub(crate) troubled: bool,
+    pub(crate) injects_faults: bool,
     /// Whether clients send no further requests.
     pub(crate) quiet: bool,
-    pub(crate) story: Story,
+    pub(crate) log: RunLog,
     trace: Trace,
     pub(crate) events: u64,
-    pub(crate) faults: BTreeMap<Kind, u64>,
+    pub(crate) faults: BTreeMap<FaultKind, u64>,
 }
 
 impl World {
@@ -167,7 +167,7 @@ impl World {
             nemesis: root.stream("nemesis", 0),
             without: options.without,
             now: Time::ZERO,
-            coming: BTreeMap::new(),
+            queue: BTreeMap::new(),
             counter: 0,
             members: BTreeMap::new(),
             configuration: (Index(0), founders),
@@ -178,9 +178,9 @@ impl World {
             streams: Streams::default(),
             checks: Checks::new(options.judge),
             operation: None,
-            troubled: true,
+            injects_faults: true,
             quiet: false,
-            story: Story::new(options.story),
+            log: RunLog::new(options.story),
             trace: Trace::new(),
             events: 0,
             faults: BTreeMap::new(),
@@ -191,36 +191,36 @@ impl World {
 
     pub(crate) fn begin(&mut self) -> Result<(), Violation> {
         let (founders, commands) = (self.configuration.1.voters.clone(), self.former_commands());
-        self.story.tell(self.now, || format!("{:?}", self.parameters));
+        self.log.add(self.now, || format!("{:?}", self.parameters));
         for id in &founders {
             self.make(*id);
             self.draw_program(*id);
             let member = self.members.get_mut(id).expect("the member was just created");
             let founded = member.found(&founders, &commands, &mut self.checks);
-            self.settle(*id, Step::wishing(founded.map(|()| Vec::new())))?;
+            self.finish_step(*id, MemberOutput::with_effects(founded.map(|()| Vec::new())))?;
             self.start(*id)?;
         }
         for client in 0..self.clients_on {
-            self.after(Duration::from_millis(client as u64), Coming::Client { client });
+            self.after(Duration::from_millis(client as u64), WorldEvent::Client { client });
         }
         for client in 0..self.watch_clients.len() {
-            self.after(Duration::from_millis(client as u64), Coming::Watches { client });
+            self.after(Duration::from_millis(client as u64), WorldEvent::WatchClient { client });
         }
         if self.parameters.mixed {
-            self.after(levels::ASK_EVERY, Coming::Levels);
+            self.after(levels::ASK_EVERY, WorldEvent::Levels);
         }
-        self.next_trouble();
+        self.schedule_fault();
         Ok(())
     }
 
     /// Counts a fault.
-    pub(crate) fn count_fault(&mut self, kind: Kind) {
+    pub(crate) fn count_fault(&mut self, kind: FaultKind) {
         *self.faults.entry(kind).or_default() += 1;
     }
 
     /// Removes and returns all future events that match.
-    pub(crate) fn withdraw(&mut self, chosen: impl Fn(&Coming) -> bool) -> Vec<Coming> {
-        self.coming.extract_if(.., |_, coming| chosen(coming)).map(|(_, coming)| coming).collect()
+    pub(crate) fn withdraw(&mut self, chosen: impl Fn(&WorldEvent) -> bool) -> Vec<WorldEvent> {
+        self.queue.extract_if(.., |_, event| chosen(event)).map(|(_, event)| event).collect()
     }
 
     pub(crate) fn note(&mut self, what: &'static str) {
@@ -237,7 +237,7 @@ impl World {
     }
 
     /// An ID that no member has had.
-    pub(crate) fn fresh_name(&self) -> NodeId {
+    pub(crate) fn unused_id(&self) -> NodeId {
         NodeId(self.members.len() as u64 + 1)
     }
 
@@ -262,19 +262,19 @@ impl World {
         Some(self.members.get(&id)?.running.as_ref()?.machine.index())
     }
 
-    pub(crate) fn after(&mut self, delay: Duration, coming: Coming) {
-        self.at(self.now + delay, coming);
+    pub(crate) fn after(&mut self, delay: Duration, event: WorldEvent) {
+        self.at(self.now + delay, event);
     }
 
-    pub(crate) fn at(&mut self, at: Time, coming: Coming) {
+    pub(crate) fn at(&mut self, at: Time, event: WorldEvent) {
         // Events of the same moment happen in the order in which they were added.
         self.counter += 1;
-        self.coming.insert((at, self.counter), coming);
+        self.queue.insert((at, self.counter), event);
     }
 
-    pub(crate) fn soon(&mut self, id: NodeId, range: RangeInclusive<Duration>, what: Mine) {
+    pub(crate) fn soon(&mut self, id: NodeId, range: RangeInclusive<Duration>, what: MemberEvent) {
         let member = self.members.get_mut(&id).expect("members are never deleted");
         let (delay, incarnation) = (member.random.duration(&range), member.incarnation);
-        self.after(delay, Coming::Mine { node: id, incarnation, what });
+        self.after(delay, WorldEvent::Member { node: id, incarnation, what });
     }
 }

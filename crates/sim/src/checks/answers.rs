@@ -52,7 +52,7 @@ impl Checks {
         self.compared += 1;
         let at = self.model.at(index);
         ensure!(
-            self.is_blind || at == Some(shown),
+            self.ignores_model || at == Some(shown),
             "{node} shows {shown:?} after {index}, not {at:?}"
         );
         Ok(())
@@ -68,7 +68,7 @@ impl Checks {
         self.compared += 1;
         let users = self.model.users_at(index);
         ensure!(
-            self.is_blind || users.are_those_of(auth),
+            self.ignores_model || users.are_those_of(auth),
             "{node} has the users {auth:?} after {index}, not {users:?}"
         );
         Ok(())
@@ -89,8 +89,8 @@ impl Checks {
             ensure!(changes.revision == revision, "{} follows {before}", changes.revision);
             let expected = self.model.keyspace.changes(revision.0).iter().map(|one| &one.event);
             let told = changes.events.iter().map(|event| &event.encoded);
-            let is_told = self.is_blind || told.eq(expected);
-            ensure!(is_told, "revision {revision} differs from that of the model");
+            let receive_response = self.ignores_model || told.eq(expected);
+            ensure!(receive_response, "revision {revision} differs from that of the model");
         }
         ensure!(revision == after, "the store is at {after}, but its changes end at {revision}");
         Ok(())
@@ -113,7 +113,7 @@ impl Checks {
             return Ok(());
         };
         ensure!(
-            self.is_blind || request == expected_request && result == expected,
+            self.ignores_model || request == expected_request && result == expected,
             "{node} answers {request} at {index} with {result:?}, not {expected:?}"
         );
         Ok(())
@@ -126,7 +126,7 @@ impl Checks {
         read: Read<'_>,
         found: &Result<Answer, Refusal>,
     ) -> Result<(), Violation> {
-        if self.is_blind {
+        if self.ignores_model {
             return Ok(());
         }
         self.compared += 1;
@@ -156,7 +156,7 @@ impl Checks {
     ) -> Result<(), Violation> {
         self.compared += 1;
         let is_open = |users: &Users| !users.is_enabled;
-        if self.is_blind || self.model.users_since(since).any(is_open) {
+        if self.ignores_model || self.model.users_since(since).any(is_open) {
             return Ok(());
         }
         let keys = answer.keys();
@@ -181,7 +181,7 @@ impl Checks {
         self.compared += 1;
         let expected = self.model.permits(caller, &[Use::Lease(lease)], index);
         ensure!(
-            self.is_blind || *permitted == expected,
+            self.ignores_model || *permitted == expected,
             "{node} answers whether {caller:?} may renew {lease} with {permitted:?}, not \
              {expected:?}"
         );

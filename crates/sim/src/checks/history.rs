@@ -10,7 +10,7 @@ use super::{Violation, ensure};
 
 /// A position in that order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ReadPoint {
     pub(crate) index: Index,
     pub(crate) revision: Revision,
 }
@@ -18,19 +18,19 @@ pub(crate) struct Told {
 /// The latest position that any client has seen.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    newest: Told,
+    newest: ReadPoint,
 }
 
 impl History {
     /// The latest position that any client has seen. All requests that are sent from now on must
     /// include it.
-    pub(crate) fn floor(&self) -> Told {
+    pub(crate) fn floor(&self) -> ReadPoint {
         self.newest
     }
 
     /// Checks the answer to a write that was sent when `floor` was the latest position. The write
     /// must come after it.
-    pub(crate) fn wrote(&mut self, floor: Told, at: Told) -> Result<(), Violation> {
+    pub(crate) fn wrote(&mut self, floor: ReadPoint, at: ReadPoint) -> Result<(), Violation> {
         ensure!(at.index > floor.index, "a write is at {at:?}, although {floor:?} was seen");
         ensure!(at.revision >= floor.revision, "a write is at {at:?}, although {floor:?} was seen");
         self.tell(at);
@@ -38,14 +38,14 @@ impl History {
     }
 
     /// Checks the answer to a read that was sent when `floor` was the latest position.
-    pub(crate) fn read(&mut self, floor: Told, at: Told) -> Result<(), Violation> {
+    pub(crate) fn read(&mut self, floor: ReadPoint, at: ReadPoint) -> Result<(), Violation> {
         ensure!(at.index >= floor.index, "a read is at {at:?}, although {floor:?} was seen");
         ensure!(at.revision >= floor.revision, "a read is at {at:?}, although {floor:?} was seen");
         self.tell(at);
         Ok(())
     }
 
-    fn tell(&mut self, at: Told) {
+    fn tell(&mut self, at: ReadPoint) {
         self.newest.index = self.newest.index.max(at.index);
         self.newest.revision = self.newest.revision.max(at.revision);
     }

@@ -9,11 +9,11 @@ use super::{Violation, ensure};
 
 /// The earliest time at which a leader may expire each lease; empty on other members.
 #[derive(Debug, Default)]
-pub(crate) struct Lives {
+pub(crate) struct LeaseDeadlines {
     until: BTreeMap<i64, Time>,
 }
 
-impl Lives {
+impl LeaseDeadlines {
     /// The lease must last at least this long from now on.
     pub(crate) fn renewed(&mut self, now: Time, lease: i64, ttl_s: i64) {
         let ttl = Duration::from_secs(ttl_s.unsigned_abs());

@@ -63,7 +63,7 @@ enum Guesses {
 
 /// A step in an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+enum MemberOutput {
     /// A call that has returned.
     Known(usize),
     /// A call of unknown outcome.
@@ -95,7 +95,7 @@ struct Beginning {
     ahead: BTreeSet<usize>,
     /// The calls of unknown outcome that are in it.
     happened: BTreeSet<usize>,
-    last: Option<Step>,
+    last: Option<MemberOutput>,
     state: State,
 }
 
@@ -109,7 +109,7 @@ enum Attempt {
 
 /// The beginnings that were tried. The key is everything that affects how they can continue. The
 /// values are the calls of unknown outcome that each of them has used.
-type Tried = BTreeMap<(usize, BTreeSet<usize>, Option<Step>, State), Vec<BTreeSet<usize>>>;
+type Tried = BTreeMap<(usize, BTreeSet<usize>, Option<MemberOutput>, State), Vec<BTreeSet<usize>>>;
 
 impl<'a> History<'a> {
     fn of(calls: &'a [Call]) -> Self {
@@ -148,7 +148,7 @@ impl<'a> History<'a> {
                     }
                     work += 1;
                     furthest = furthest.max(begun.at);
-                    let after = self.after(&begun, Step::Known(next));
+                    let after = self.after(&begun, MemberOutput::Known(next));
                     // The last attempt is tried first. Other steps are computed only if the next
                     // call leads nowhere.
                     attempts.push(Attempt::Else(begun));
@@ -181,14 +181,14 @@ impl<'a> History<'a> {
         if before > 0 && !object::may_show(&begun.state, &self.calls[next], left) {
             return Vec::new();
         }
-        let known = known.map(|one| Step::Known(*one));
-        let unknown = unknown.map(|one| Step::Unknown(*one));
-        let ends = begun.state.leases().map(Step::Ends);
+        let known = known.map(|one| MemberOutput::Known(*one));
+        let unknown = unknown.map(|one| MemberOutput::Unknown(*one));
+        let ends = begun.state.leases().map(MemberOutput::Ends);
         let mut others = Vec::new();
         for step in known.chain(unknown).chain(ends) {
             for after in self.after(begun, step) {
                 let unexplained = self.unexplained(next, &after.state);
-                let explains = matches!(step, Step::Known(_)) || unexplained < before;
+                let explains = matches!(step, MemberOutput::Known(_)) || unexplained < before;
                 if explains || guesses == Guesses::Anywhere {
                     others.push((Reverse(unexplained), after));
                 }
@@ -203,27 +203,32 @@ impl<'a> History<'a> {
 
     /// The beginning with another step: one result for each possible state, and none if the step is
     /// impossible.
-    fn after(&self, begun: &Beginning, step: Step) -> Vec<Beginning> {
+    fn after(&self, begun: &Beginning, step: MemberOutput) -> Vec<Beginning> {
         // Steps that do not affect each other are tried in one order only, calls that have returned
         // first.
         if begun.last.is_some_and(|last| step < last && !self.meet(last, step)) {
             return Vec::new();
         }
         let states = match step {
-            Step::Known(one) => begun.state.after(&self.calls[one].asked, &self.calls[one].seen),
-            Step::Unknown(one) => begun.state.after(&self.calls[one].asked, &Seen::Nothing),
-            Step::Ends(lease) => begun.state.after(&Operation::Revoke(lease), &Seen::Nothing),
+            MemberOutput::Known(one) => {
+                begun.state.after(&self.calls[one].asked, &self.calls[one].seen)
+            }
+            MemberOutput::Unknown(one) => begun.state.after(&self.calls[one].asked, &Seen::Nothing),
+            MemberOutput::Ends(lease) => {
+                begun.state.after(&Operation::Revoke(lease), &Seen::Nothing)
+            }
         };
         // A step that changes nothing is needed only if a client saw its answer.
-        let matters = |state: &State| matches!(step, Step::Known(_)) || *state != begun.state;
+        let matters =
+            |state: &State| matches!(step, MemberOutput::Known(_)) || *state != begun.state;
         let states = states.unwrap_or_default().into_iter().filter(matters);
         let begin = |state| {
             let mut after = Beginning { state, last: Some(step), ..begun.clone() };
             match step {
-                Step::Known(one) if self.returned[begun.at] == one => after.at += 1,
-                Step::Known(one) => drop(after.ahead.insert(one)),
-                Step::Unknown(one) => drop(after.happened.insert(one)),
-                Step::Ends(_) => {}
+                MemberOutput::Known(one) if self.returned[begun.at] == one => after.at += 1,
+                MemberOutput::Known(one) => drop(after.ahead.insert(one)),
+                MemberOutput::Unknown(one) => drop(after.happened.insert(one)),
+                MemberOutput::Ends(_) => {}
             }
             after
         };
@@ -231,7 +236,7 @@ impl<'a> History<'a> {
     }
 
     /// Whether the order of the two steps matters.
-    fn meet(&self, one: Step, other: Step) -> bool {
+    fn meet(&self, one: MemberOutput, other: MemberOutput) -> bool {
         match (self.touched(one), self.touched(other)) {
             (Some(one), Some(other)) => one.meets(other),
             _ => true,
@@ -239,10 +244,10 @@ impl<'a> History<'a> {
     }
 
     /// The keys and leases that a step uses, or `None` if it may use all of them.
-    fn touched(&self, step: Step) -> Option<&object::Touches> {
+    fn touched(&self, step: MemberOutput) -> Option<&object::Touches> {
         match step {
-            Step::Known(one) | Step::Unknown(one) => Some(&self.touches[one]),
-            Step::Ends(_) => None,
+            MemberOutput::Known(one) | MemberOutput::Unknown(one) => Some(&self.touches[one]),
+            MemberOutput::Ends(_) => None,
         }
     }
 
@@ -257,7 +262,7 @@ impl<'a> History<'a> {
 fn was_tried(tried: &mut Tried, begun: &Beginning) -> bool {
     let Beginning { at, ahead, happened, last, state } = begun;
     // The last step restricts the next one only if it is a call of unknown outcome.
-    let last = last.filter(|last| !matches!(last, Step::Known(_)));
+    let last = last.filter(|last| !matches!(last, MemberOutput::Known(_)));
     let alike = tried.entry((*at, ahead.clone(), last, state.clone())).or_default();
     if alike.iter().any(|used| used.is_subset(happened)) {
         return true;

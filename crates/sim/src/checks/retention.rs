@@ -9,9 +9,9 @@ use super::{Violation, ensure};
 
 /// When each revision could first be read on a running member, by the member's clock.
 #[derive(Debug, Default)]
-pub(crate) struct Past(Vec<(Time, Revision)>);
+pub(crate) struct RevisionTimes(Vec<(Time, Revision)>);
 
-impl Past {
+impl RevisionTimes {
     /// The member starts with this revision.
     pub(crate) fn begins(&mut self, now: Time, revision: Revision) {
         self.0 = vec![(now, revision)];

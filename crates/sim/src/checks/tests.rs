@@ -14,10 +14,10 @@ use state::{Command, Common, Level, Refusal, Retention, Version};
 use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Revision, Term, Time};
 
 use super::Checks;
-use super::held::Held;
-use super::history::{History, Told};
-use super::leases::Lives;
-use super::retention::Past;
+use super::durable::DurableData;
+use super::history::{History, ReadPoint};
+use super::leases::LeaseDeadlines;
+use super::retention::RevisionTimes;
 use crate::workload::{Answer, setup};
 
 fn entry(term: u64, index: u64, data: &'static str) -> Entry {
@@ -42,8 +42,8 @@ fn two_leaders_of_a_term_are_seen() {
 fn a_leader_without_what_was_committed_is_seen() {
     let mut checks = Checks::default();
     checks.founded(&[entry(1, 1, "a"), entry(1, 2, "b")]);
-    checks.is_complete(NodeId(1), Term(2), |held| held == position(1, 2)).unwrap();
-    checks.is_complete(NodeId(1), Term(2), |held| held == position(1, 1)).unwrap_err();
+    checks.is_complete(NodeId(1), Term(2), |durable| durable == position(1, 2)).unwrap();
+    checks.is_complete(NodeId(1), Term(2), |durable| durable == position(1, 1)).unwrap_err();
 }
 
 #[test]
@@ -86,10 +86,10 @@ fn a_commit_without_a_quorum_is_seen() {
     let mut checks = Checks::default();
     made(&mut checks, &entry(2, 1, "a"));
     let leader = (NodeId(1), Term(2));
-    checks.decides(leader, Index(1), |held| held != position(2, 1)).unwrap_err();
+    checks.decides(leader, Index(1), |durable| durable != position(2, 1)).unwrap_err();
     let later = (NodeId(1), Term(3));
-    checks.decides(later, Index(1), |held| held == position(2, 1)).unwrap_err();
-    checks.decides(leader, Index(1), |held| held == position(2, 1)).unwrap();
+    checks.decides(later, Index(1), |durable| durable == position(2, 1)).unwrap_err();
+    checks.decides(leader, Index(1), |durable| durable == position(2, 1)).unwrap();
     assert_eq!(checks.decided(), position(2, 1));
 }
 
@@ -130,12 +130,12 @@ fn revisions_left_out_or_made_up_are_seen() {
 #[test]
 fn what_a_disk_has_lost_is_seen() {
     let found = |entries: &[(u64, u64)], found: HardState| {
-        let mut held = Held::default();
-        held.given(&[entry(1, 1, "a"), entry(1, 2, "b")], Some(state(1)));
-        held.synced();
-        held.given(&[entry(2, 2, "c")], None);
+        let mut durable = DurableData::default();
+        durable.given(&[entry(1, 1, "a"), entry(1, 2, "b")], Some(state(1)));
+        durable.synced();
+        durable.given(&[entry(2, 2, "c")], None);
         let terms = entries.iter().map(|(index, term)| (Index(*index), Term(*term))).collect();
-        held.found(NodeId(1), (terms, Index(0)), found)
+        durable.found(NodeId(1), (terms, Index(0)), found)
     };
     found(&[(1, 1), (2, 1)], state(1)).unwrap();
     found(&[(1, 1), (2, 2)], state(2)).unwrap();
@@ -151,7 +151,7 @@ fn state(term: u64) -> HardState {
 
 #[test]
 fn answers_from_the_past_are_seen() {
-    let at = |index, revision| Told { index: Index(index), revision: Revision(revision) };
+    let at = |index, revision| ReadPoint { index: Index(index), revision: Revision(revision) };
     let mut history = History::default();
     history.wrote(history.floor(), at(5, 3)).unwrap();
     let floor = history.floor();
@@ -164,7 +164,7 @@ fn answers_from_the_past_are_seen() {
 #[test]
 fn leases_that_end_early_are_seen() {
     let at = |seconds| Time(Duration::from_secs(seconds));
-    let mut lives = Lives::default();
+    let mut lives = LeaseDeadlines::default();
     lives.renewed(at(1), 7, 3);
     lives.expired(NodeId(1), at(3), 7).unwrap_err();
     lives.expired(NodeId(1), at(4), 7).unwrap();
@@ -176,11 +176,11 @@ fn leases_that_end_early_are_seen() {
 #[test]
 fn compactions_of_history_that_must_be_kept_are_seen() {
     let at = |seconds| Time(Duration::from_secs(seconds));
-    let mut past = Past::default();
+    let mut past = RevisionTimes::default();
     past.begins(at(10), Revision(1));
     past.reaches(at(20), Revision(5));
     past.reaches(at(30), Revision(9));
-    let compacts = |past: &Past, now, to, retention| {
+    let compacts = |past: &RevisionTimes, now, to, retention| {
         past.compacts(NodeId(1), (at(now), Revision(to)), retention)
     };
     let period = Retention::Period(Duration::from_secs(10));

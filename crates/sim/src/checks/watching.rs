@@ -81,8 +81,8 @@ impl Watched {
                 self.has_ended = true;
                 self.next = Some(revision.0);
             }
-            Body::Events(delivery) => self.hear_events(source, delivery, revision)?,
-            Body::Progress => self.heard_up_to(source, revision)?,
+            Body::Events(delivery) => self.check_events(source, delivery, revision)?,
+            Body::Progress => self.check_complete_up_to(source, revision)?,
             Body::Refused(refusal) => {
                 return Err(Violation(format!("{:?} was refused: {refusal:?}", self.create)));
             }
@@ -91,7 +91,7 @@ impl Watched {
     }
 
     /// Checks that no event up to and including this revision is missing.
-    pub(crate) fn heard_up_to(
+    pub(crate) fn check_complete_up_to(
         &mut self,
         source: Source<'_>,
         revision: i64,
@@ -130,7 +130,7 @@ impl Watched {
         Ok(())
     }
 
-    fn hear_events(
+    fn check_events(
         &mut self,
         source: Source<'_>,
         delivery: &Delivery,
@@ -142,7 +142,7 @@ impl Watched {
             let next = self.next.unwrap_or(i64::MAX);
             ensure!(revision >= next, "a watcher receives {revision}, but expects {next}");
             ensure!(revision <= newest, "a watcher receives {revision} at {newest}");
-            self.heard_up_to(source, revision - 1)?;
+            self.check_complete_up_to(source, revision - 1)?;
             let told: Vec<&Bytes> = picked.events().map(|event| &event.encoded).collect();
             let expected: Vec<&Happened> = self.matching(source, revision).collect();
             ensure!(

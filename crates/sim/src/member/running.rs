@@ -20,13 +20,13 @@ use units::{Index, LeaseId, NodeId, Revision, Term, Time};
 use watch::Hub;
 
 use super::facts::{Applied, Fact, Facts};
-use super::noted::{NotedConsensus, NotedLog};
-use super::{Step, Wish};
+use super::recording::{RecordingConsensus, RecordingLog};
+use super::{MemberEffect, MemberOutput};
 use crate::checks::Violation;
-use crate::ending::{Ending, fault};
 use crate::machine::{Machine, Records, all_events};
 use crate::parameters::Parameters;
 use crate::random::Random;
+use crate::stop::{MemberStop, fault};
 
 /// Small steps, so that crashes can interrupt a compaction.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 3, bytes_max: 1 << 10 };
@@ -40,24 +40,24 @@ const MANY_REQUESTS: usize = 1_000;
 /// A member that runs.
 pub(crate) struct Running {
     pub(crate) machine: Machine,
-    orderer: Desk<Orderer>,
-    log_writer: Desk<LogWriter>,
-    applier: Desk<Applier>,
+    orderer: ThreadQueue<Orderer>,
+    log_writer: ThreadQueue<LogWriter>,
+    applier: ThreadQueue<Applier>,
     /// The log's owner during a sync, and the events that it reports after the sync.
     syncing: Option<(LogWriter, Vec<Event>)>,
     reader: Arc<dyn LogReader>,
     inline: Inline,
     busy_permille: u64,
     pub(super) facts: Facts,
-    outside: RefCell<Outside>,
+    outside: RefCell<Surroundings>,
 }
 
 /// The simulated environment of the member.
-struct Outside {
+struct Surroundings {
     /// The time of the member's own clock.
     now: Time,
     random: Random,
-    wishes: Vec<Wish>,
+    effects: Vec<MemberEffect>,
     /// Threads that were woken and have not run yet.
     woken: BTreeSet<Worker>,
     /// Until this time, the state machine's thread does no background work.
@@ -93,9 +93,9 @@ pub(super) struct Options<'a> {
 }
 
 /// The work queue of a simulated thread.
-pub(crate) struct Desk<O: Owner>(RefCell<WorkQueue<O>>);
+pub(crate) struct ThreadQueue<O: Owner>(RefCell<WorkQueue<O>>);
 
-impl<O: Owner> Desk<O> {
+impl<O: Owner> ThreadQueue<O> {
     fn new(owner: O) -> Self {
         Self(RefCell::new(WorkQueue::new(owner)))
     }
@@ -124,7 +124,7 @@ impl<O: Owner> Desk<O> {
     }
 }
 
-impl<O: Owner> Queue<O> for Desk<O> {
+impl<O: Owner> Queue<O> for ThreadQueue<O> {
     fn push_all(&self, work: &mut Vec<O::Work>) {
         self.0.borrow_mut().push_all(work.drain(..));
     }
@@ -152,7 +152,7 @@ impl Running {
         let ((id, incarnation), parameters) = (options.name, options.parameters);
         let mut random = Random::new(options.seed).stream("node", id.0 << 16 | incarnation);
         let (seed, facts) = (random.next(), Facts::default());
-        let consensus = NotedConsensus {
+        let consensus = RecordingConsensus {
             machine: parameters.part.make(now, consensus_config(id, seed, parameters), start),
             facts: facts.clone(),
             last: opened.last.index,
@@ -173,11 +173,11 @@ impl Running {
         };
         let hub = Hub::new(watching, machine.revision(), Revision(machine.at().compacted));
         let (reader, log) = (opened.log.reader(), opened.log);
-        let log = NotedLog { log, facts: facts.clone() };
-        let outside = Outside {
+        let log = RecordingLog { log, facts: facts.clone() };
+        let outside = Surroundings {
             now,
             random,
-            wishes: Vec::new(),
+            effects: Vec::new(),
             woken: BTreeSet::new(),
             rests_until: now,
             leads: None,
@@ -190,9 +190,9 @@ impl Running {
         let orderer = Orderer::new(Node::new(config, begin, Box::new(consensus)));
         Self {
             machine,
-            orderer: Desk::new(orderer.gathering_after(Duration::ZERO)),
-            log_writer: Desk::new(LogWriter::new(Box::new(log))),
-            applier: Desk::new(Applier::new(state, hub, COMPACTION_BUDGET)),
+            orderer: ThreadQueue::new(orderer.gathering_after(Duration::ZERO)),
+            log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
+            applier: ThreadQueue::new(Applier::new(state, hub, COMPACTION_BUDGET)),
             syncing: None,
             reader,
             inline: parameters.inline,
@@ -219,15 +219,15 @@ impl Running {
     pub(super) fn at(
         &mut self,
         now: Time,
-        act: impl FnOnce(&mut Self) -> Result<(), Ending>,
-    ) -> Step {
+        act: impl FnOnce(&mut Self) -> Result<(), MemberStop>,
+    ) -> MemberOutput {
         self.outside().now = now;
         let done = act(self);
         if done.is_ok() {
             self.wake_threads();
         }
-        let wishes = std::mem::take(&mut self.outside().wishes);
-        Step { facts: self.facts.take(), wishes: done.map(|()| wishes) }
+        let effects = std::mem::take(&mut self.outside().effects);
+        MemberOutput { facts: self.facts.take(), effects: done.map(|()| effects) }
     }
 
     /// Wakes the threads that have work, and compares the node's configuration with the published
@@ -242,7 +242,7 @@ impl Running {
         let mut outside = self.outside();
         for (worker, _) in waiting.into_iter().filter(|(_, is_waiting)| *is_waiting) {
             if outside.woken.insert(worker) {
-                outside.wishes.push(Wish::Run(worker));
+                outside.effects.push(MemberEffect::Run(worker));
             }
         }
         // In the other cases, the node may not have received the newest configuration yet.
@@ -279,7 +279,7 @@ impl Running {
     }
 
     /// Runs the threads whose timers are due.
-    pub(crate) fn wake(&mut self) -> Result<(), Ending> {
+    pub(crate) fn wake(&mut self) -> Result<(), MemberStop> {
         let now = self.now();
         if self.orderer.deadline().is_some_and(|at| at <= now) {
             self.run(Worker::Orderer)?;
@@ -291,7 +291,7 @@ impl Running {
     }
 
     /// Runs one of the member's threads.
-    pub(crate) fn run(&mut self, worker: Worker) -> Result<(), Ending> {
+    pub(crate) fn run(&mut self, worker: Worker) -> Result<(), MemberStop> {
         self.outside().woken.remove(&worker);
         let now = self.now();
         match worker {
@@ -311,7 +311,7 @@ impl Running {
                 if writer.needs_sync() {
                     self.syncing = Some((writer, events));
                     // A sync takes simulated time, so that the member can crash before it ends.
-                    self.wish(Wish::Sync);
+                    self.request(MemberEffect::Sync);
                 } else {
                     report_written(self, events)?;
                     self.log_writer.put_back(writer);
@@ -327,7 +327,7 @@ impl Running {
     }
 
     /// Finishes the sync of the log.
-    pub(crate) fn synced(&mut self) -> Result<(), Ending> {
+    pub(crate) fn synced(&mut self) -> Result<(), MemberStop> {
         let (mut writer, mut events) = self.syncing.take().expect("a sync has begun");
         events.extend(fault(writer.sync())?);
         report_written(self, events)?;
@@ -336,7 +336,7 @@ impl Running {
     }
 
     /// Passes an event to the node.
-    pub(crate) fn hear(&mut self, event: Event) -> Result<(), Ending> {
+    pub(crate) fn handle(&mut self, event: Event) -> Result<(), MemberStop> {
         if let Some(work) = bring(self, OrderWork::Event(event))? {
             self.orderer.push(work);
         }
@@ -347,28 +347,28 @@ impl Running {
     pub(crate) fn read_log(
         &mut self,
         (first, last, bytes_max): (Index, Index, usize),
-    ) -> Result<(), Ending> {
+    ) -> Result<(), MemberStop> {
         let entries = match self.reader.read(first, last, bytes_max) {
             Ok(entries) => entries,
             // The log was trimmed or truncated in the meantime.
             Err(ReadError::Trimmed { .. } | ReadError::Missing { .. }) => Vec::new(),
             Err(ReadError::Fault(error)) => return fault(Err(error)),
         };
-        self.hear(Event::EntriesRead { first, entries })
+        self.handle(Event::EntriesRead { first, entries })
     }
 
     /// Syncs the engine and reports the durable index.
-    pub(crate) fn sync_engine(&mut self) -> Result<(), Ending> {
+    pub(crate) fn sync_engine(&mut self) -> Result<(), MemberStop> {
         let Some(index) = self.machine.sync()? else { return Ok(()) };
         self.facts.note(Fact::Covered(index));
-        self.hear(Event::Durable { index })
+        self.handle(Event::Durable { index })
     }
 
     /// Stores a received snapshot and reports it to the node.
     pub(crate) fn receive_snapshot(
         &mut self,
         (from, header, records): (NodeId, Bytes, Records),
-    ) -> Result<(), Ending> {
+    ) -> Result<(), MemberStop> {
         let spool = {
             let mut outside = self.outside();
             let spool = SpoolTicket(outside.next_spool);
@@ -376,7 +376,7 @@ impl Running {
             outside.spooled.insert(spool, records);
             spool
         };
-        self.hear(Event::SnapshotReceived { from, header, spool })
+        self.handle(Event::SnapshotReceived { from, header, spool })
     }
 
     /// Renews a lease for a client.
@@ -391,14 +391,14 @@ impl Running {
     }
 
     /// Whether watchers may still receive responses.
-    pub(crate) fn is_telling(&self) -> bool {
+    pub(crate) fn has_watch_responses(&self) -> bool {
         let queue = self.applier.0.borrow();
         queue.has_work() || queue.owner().is_some_and(Applier::is_behind)
     }
 
     /// Shuts the member down cleanly: finishes the work that waits, and syncs the log and the
     /// engine.
-    pub(crate) fn stop(&mut self) -> Result<(), Ending> {
+    pub(crate) fn stop(&mut self) -> Result<(), MemberStop> {
         self.run(Worker::Orderer)?;
         self.orderer.0.borrow_mut().close();
         if let Some((mut writer, _)) = self.syncing.take() {
@@ -427,12 +427,12 @@ impl Running {
         !spooled.is_empty()
     }
 
-    fn outside(&self) -> RefMut<'_, Outside> {
+    fn outside(&self) -> RefMut<'_, Surroundings> {
         self.outside.borrow_mut()
     }
 
-    fn wish(&self, wish: Wish) {
-        self.outside().wishes.push(wish);
+    fn request(&self, effect: MemberEffect) {
+        self.outside().effects.push(effect);
     }
 
     fn renewed(&self, ticket: Ticket, renewal: Renewal) {
@@ -446,28 +446,28 @@ impl Running {
                 // A member that has lost its leadership meanwhile proposes nothing.
                 if let by_leader_of @ Some(_) = self.leads_term() {
                     let command = Box::new(state::Machine::clear_checkpoint(LeaseId(lease)));
-                    self.wish(Wish::Propose { command, by_leader_of });
+                    self.request(MemberEffect::Propose { command, by_leader_of });
                 }
             }
             Renewal::Expired | Renewal::NotPrimary | Renewal::Unknown => {}
         }
-        self.wish(Wish::Renewed(ticket));
+        self.request(MemberEffect::Renewed(ticket));
     }
 }
 
 impl Environment for Running {
-    type Ending = Ending;
-    type Queue<O: Owner> = Desk<O>;
+    type Ending = MemberStop;
+    type Queue<O: Owner> = ThreadQueue<O>;
 
-    fn orderer(&self) -> &Desk<Orderer> {
+    fn orderer(&self) -> &ThreadQueue<Orderer> {
         &self.orderer
     }
 
-    fn log_writer(&self) -> &Desk<LogWriter> {
+    fn log_writer(&self) -> &ThreadQueue<LogWriter> {
         &self.log_writer
     }
 
-    fn applier(&self) -> &Desk<Applier> {
+    fn applier(&self) -> &ThreadQueue<Applier> {
         &self.applier
     }
 
@@ -483,12 +483,14 @@ impl Environment for Running {
         if self.outside().random.permille(self.busy_permille) { MANY_REQUESTS } else { 0 }
     }
 
-    fn perform(&self, effect: Effect<'_>) -> Result<(), Ending> {
+    fn perform(&self, effect: Effect<'_>) -> Result<(), MemberStop> {
         let now = self.now();
         match effect {
             Effect::Answer { ticket, answer } => match answer {
-                Answer::Readable => self.wish(Wish::ReadDone(ticket, self.machine.told())),
-                Answer::Rejected(_) => self.wish(Wish::Refused(ticket)),
+                Answer::Readable => {
+                    self.request(MemberEffect::ReadDone(ticket, self.machine.read_point()))
+                }
+                Answer::Rejected(_) => self.request(MemberEffect::Refused(ticket)),
                 Answer::Renewal(renewal) => self.renewed(ticket, renewal),
                 answer => unreachable!("no request leads to {answer:?}"),
             },
@@ -505,9 +507,11 @@ impl Environment for Running {
                     let words = format!("{} is answered when {readable} can be read", one.index);
                     self.facts.note(Fact::Violates(Violation(words)));
                 }
-                self.wish(Wish::Completed(completions));
+                self.request(MemberEffect::Completed(completions));
             }
-            Effect::Deliver { stream, response } => self.wish(Wish::Tell { stream, response }),
+            Effect::Deliver { stream, response } => {
+                self.request(MemberEffect::Tell { stream, response })
+            }
             Effect::DiscardSnapshot { spool } => drop(self.outside().spooled.remove(&spool)),
             Effect::Leadership(leadership) => {
                 let leads = leadership.role == Role::Leader;
@@ -525,21 +529,23 @@ impl Environment for Running {
                 if let Some(compaction) = &command.compaction {
                     self.facts.note(Fact::Compacts { now, to: Revision(compaction.revision) });
                 }
-                self.wish(Wish::Propose { command, by_leader_of });
+                self.request(MemberEffect::Propose { command, by_leader_of });
             }
             Effect::Publish(published) => {
                 self.machine.publish(published);
                 self.facts.note(Fact::Published(Arc::clone(published)));
             }
-            Effect::ReadChanges(request) => self.wish(Wish::ReadChanges(request)),
+            Effect::ReadChanges(request) => self.request(MemberEffect::ReadChanges(request)),
             Effect::ReadLog { first, last, bytes_max } => {
-                self.wish(Wish::ReadLog { first, last, bytes_max });
+                self.request(MemberEffect::ReadLog { first, last, bytes_max });
             }
-            Effect::Removed => self.wish(Wish::Stop),
-            Effect::Send { to, lane, frame } => self.wish(Wish::Send { to, lane, frame }),
+            Effect::Removed => self.request(MemberEffect::Stop),
+            Effect::Send { to, lane, frame } => {
+                self.request(MemberEffect::Send { to, lane, frame })
+            }
             Effect::SendSnapshot { to, header, mut records } => {
                 let records = crate::machine::gather(&mut records)?;
-                self.wish(Wish::SendSnapshot { to, header, records });
+                self.request(MemberEffect::SendSnapshot { to, header, records });
             }
             Effect::SnapshotInstalled { .. } => {
                 self.outside().installs = false;
@@ -557,7 +563,7 @@ impl Environment for Running {
         Ok(())
     }
 
-    fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<state::Machine, Ending> {
+    fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<state::Machine, MemberStop> {
         let index = marker.position.index;
         let (records, is_rotten) = {
             let mut outside = self.outside();
@@ -566,7 +572,9 @@ impl Environment for Running {
         };
         if is_rotten {
             self.facts.note(Fact::Note("rot of a snapshot found"));
-            return Err(Ending::Fault("the checksum of a received snapshot does not match".into()));
+            return Err(MemberStop::Fault(
+                "the checksum of a received snapshot does not match".into(),
+            ));
         }
         self.facts.note(Fact::InstallBegins(index));
         let machine =

@@ -30,7 +30,7 @@ pub(super) fn read(
     plan.check(at, None)?;
     let mut responses = Vec::new();
     for step in plan.steps {
-        if let Step::Do(Request::RequestRange(request)) = step {
+        if let MemberOutput::Do(Request::RequestRange(request)) = step {
             responses.push(answer(Response::ResponseRange(range(keyspace, request, at)?)));
         }
     }
@@ -40,10 +40,10 @@ pub(super) fn read(
 /// The operations that a transaction will execute. All comparisons use the state before it.
 struct Plan<'a> {
     succeeded: bool,
-    steps: Vec<Step<'a>>,
+    steps: Vec<MemberOutput<'a>>,
 }
 
-enum Step<'a> {
+enum MemberOutput<'a> {
     Do(&'a Request),
     Nested(Plan<'a>),
 }
@@ -53,8 +53,8 @@ impl<'a> Plan<'a> {
         let succeeded = txn.compare.iter().all(|one| holds(keyspace, one, at));
         let branch = if succeeded { &txn.success } else { &txn.failure };
         let step = |op: &'a RequestOp| match op.request.as_ref() {
-            Some(Request::RequestTxn(txn)) => Step::Nested(Self::of(keyspace, txn, at)),
-            Some(request) => Step::Do(request),
+            Some(Request::RequestTxn(txn)) => MemberOutput::Nested(Self::of(keyspace, txn, at)),
+            Some(request) => MemberOutput::Do(request),
             None => unreachable!("clients send no empty operations"),
         };
         Self { succeeded, steps: branch.iter().map(step).collect() }
@@ -63,9 +63,9 @@ impl<'a> Plan<'a> {
     fn check(&self, at: At, model: Option<&Model>) -> Result<(), Refusal> {
         for step in &self.steps {
             match (step, model) {
-                (Step::Nested(plan), _) => plan.check(at, model)?,
-                (Step::Do(Request::RequestRange(range)), _) => check_range(range, at)?,
-                (Step::Do(Request::RequestPut(put)), Some(model)) => {
+                (MemberOutput::Nested(plan), _) => plan.check(at, model)?,
+                (MemberOutput::Do(Request::RequestRange(range)), _) => check_range(range, at)?,
+                (MemberOutput::Do(Request::RequestPut(put)), Some(model)) => {
                     model.check_lease(put)?;
                     model.check_kept(put)?;
                 }
@@ -79,17 +79,19 @@ impl<'a> Plan<'a> {
         let mut responses = Vec::new();
         for step in &self.steps {
             responses.push(answer(match step {
-                Step::Nested(plan) => Response::ResponseTxn(plan.run(model, at)),
-                Step::Do(Request::RequestPut(put)) => Response::ResponsePut(model.put(put)),
-                Step::Do(Request::RequestDeleteRange(delete)) => {
+                MemberOutput::Nested(plan) => Response::ResponseTxn(plan.run(model, at)),
+                MemberOutput::Do(Request::RequestPut(put)) => Response::ResponsePut(model.put(put)),
+                MemberOutput::Do(Request::RequestDeleteRange(delete)) => {
                     Response::ResponseDeleteRange(model.delete_range(delete))
                 }
-                Step::Do(Request::RequestRange(request)) => {
+                MemberOutput::Do(Request::RequestRange(request)) => {
                     let now = At { newest: model.keyspace.newest(), ..at };
                     let found = range(&model.keyspace, request, now);
                     Response::ResponseRange(found.expect("the revision was checked"))
                 }
-                Step::Do(Request::RequestTxn(_)) => unreachable!("nested transactions are plans"),
+                MemberOutput::Do(Request::RequestTxn(_)) => {
+                    unreachable!("nested transactions are plans")
+                }
             }));
         }
         // As in etcd, only the outermost answer has a revision. `write` sets it.

@@ -6,9 +6,9 @@ use state::MemberChange;
 use units::NodeId;
 
 use crate::checks::Violation;
-use crate::kinds::Kind;
+use crate::kinds::FaultKind;
 use crate::member::described;
-use crate::world::{Coming, World};
+use crate::world::{World, WorldEvent};
 
 /// How often the operator looks after a damaged member.
 const LOOKS: std::ops::RangeInclusive<Duration> =
@@ -26,8 +26,8 @@ const VOTERS_MIN: usize = 3;
 
 /// A member whose disk is damaged, and the new member that replaces it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Operation {
-    kind: Kind,
+pub(crate) struct Replacement {
+    kind: FaultKind,
     damaged: NodeId,
     fresh: Option<NodeId>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Operation {
 impl World {
     /// Damages or removes a disk. Only one disk is damaged at a time, so that a quorum holds a good
     /// copy of everything committed. Returns whether it happened.
-    pub(super) fn damage(&mut self, kind: Kind, id: NodeId) -> Result<bool, Violation> {
+    pub(super) fn damage(&mut self, kind: FaultKind, id: NodeId) -> Result<bool, Violation> {
         let voters = self.newest().voters;
         let knows = |id: &NodeId| {
             let running = self.members[id].running.as_ref();
@@ -47,19 +47,19 @@ impl World {
         }
         let member = self.members.get_mut(&id).expect("voters exist");
         let done = match kind {
-            Kind::GarbageTail if member.running.is_some() => {
+            FaultKind::GarbageTail if member.running.is_some() => {
                 self.crash(id)?;
                 let member = self.members.get_mut(&id).expect("voters exist");
                 member.disk.garble_tail()
             }
-            Kind::GarbageTail => false,
-            Kind::Misdirect if member.running.is_some() => {
+            FaultKind::GarbageTail => false,
+            FaultKind::Misdirect if member.running.is_some() => {
                 member.disk.misdirect();
                 true
             }
-            Kind::Misdirect => false,
-            Kind::RotLog => member.disk.rot_log(),
-            Kind::RotEngine => {
+            FaultKind::Misdirect => false,
+            FaultKind::RotLog => member.disk.rot_log(),
+            FaultKind::RotEngine => {
                 let nth = self.nemesis.below(usize::MAX);
                 member.running.as_ref().is_some_and(|running| running.machine.rot(nth))
             }
@@ -71,18 +71,18 @@ impl World {
         if !done {
             return Ok(false);
         }
-        self.operation = Some(Operation { kind, damaged: id, fresh: None });
+        self.operation = Some(Replacement { kind, damaged: id, fresh: None });
         self.next_look();
         if self.members[&id].lost {
             self.crash(id)?;
         }
-        if kind == Kind::Misdirect {
+        if kind == FaultKind::Misdirect {
             // The member restarts soon, so that it reads its log again. The disk counts the
             // misdirected write.
             let delay = self.nemesis.duration(&READ_AGAIN);
-            self.after(delay, Coming::Crashes { node: id });
+            self.after(delay, WorldEvent::Crash { node: id });
         }
-        Ok(kind != Kind::Misdirect)
+        Ok(kind != FaultKind::Misdirect)
     }
 
     /// Call this after a member has started. Damage in its log was then truncated, or is where no
@@ -92,17 +92,17 @@ impl World {
         if member.disk.forget_log_damage() {
             let kind = self.operation.map(|operation| operation.kind);
             self.note(match kind {
-                Some(Kind::GarbageTail) => "garbage cut off",
-                Some(Kind::Misdirect) => "misdirected write that does no harm",
+                Some(FaultKind::GarbageTail) => "garbage cut off",
+                Some(FaultKind::Misdirect) => "misdirected write that does no harm",
                 _ => "rot of a log that does no harm",
             });
         }
-        self.may_be_whole(id);
+        self.end_replacement_if_intact(id);
     }
 
     /// Ends the operation if none of the member's data is damaged any more.
-    fn may_be_whole(&mut self, id: NodeId) {
-        let is_it = |operation: &mut Operation| operation.damaged == id;
+    fn end_replacement_if_intact(&mut self, id: NodeId) {
+        let is_it = |operation: &mut Replacement| operation.damaged == id;
         let member = &self.members[&id];
         if !member.lost && !member.disk.is_damaged() && self.operation.take_if(is_it).is_some() {
             self.note("damage gone");
@@ -112,30 +112,30 @@ impl World {
     /// The name under which a member is counted that damage has stopped.
     pub(crate) fn found_damage(&self) -> &'static str {
         match self.operation.map(|operation| operation.kind) {
-            Some(Kind::Misdirect) => "misdirected write found",
+            Some(FaultKind::Misdirect) => "misdirected write found",
             _ => "rot found",
         }
     }
 
     /// Looks after a member whose damage was not found yet. Now and then its whole engine is read.
-    fn look_after(&mut self, id: NodeId) -> Result<(), Violation> {
+    fn watch_damage(&mut self, id: NodeId) -> Result<(), Violation> {
         if self.nemesis.permille(SCRUBS_PERMILLE) && self.running(id).is_some() {
-            self.happens_to(id, |running, _| running.machine.scrub())?;
+            self.with_member(id, |running, _| running.machine.scrub())?;
             if self.running(id).is_some() {
                 self.members.get_mut(&id).expect("the member exists").disk.forget_rot();
             }
         }
-        self.may_be_whole(id);
+        self.end_replacement_if_intact(id);
         Ok(())
     }
 
     /// The operator removes a lost member from the cluster, and then adds a new one.
     pub(crate) fn operate(&mut self) -> Result<(), Violation> {
-        let Some(operation) = self.operation.filter(|_| self.troubled) else { return Ok(()) };
+        let Some(operation) = self.operation.filter(|_| self.injects_faults) else { return Ok(()) };
         self.next_look();
         let damaged = operation.damaged;
         if !self.members[&damaged].lost {
-            return self.look_after(damaged);
+            return self.watch_damage(damaged);
         }
         let conf_state = self.newest();
         let running: Vec<NodeId> =
@@ -150,9 +150,9 @@ impl World {
         self.members.get_mut(&damaged).expect("the member exists").removed = true;
         match operation.fresh {
             None => {
-                let id = self.fresh_name();
+                let id = self.unused_id();
                 self.make(id);
-                self.operation = Some(Operation { fresh: Some(id), ..operation });
+                self.operation = Some(Replacement { fresh: Some(id), ..operation });
                 self.start(id)
             }
             Some(id) if conf_state.contains(id) => {
@@ -166,6 +166,6 @@ impl World {
 
     fn next_look(&mut self) {
         let pause = self.nemesis.duration(&LOOKS);
-        self.after(pause, Coming::Operator);
+        self.after(pause, WorldEvent::Operator);
     }
 }

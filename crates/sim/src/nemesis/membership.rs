@@ -5,7 +5,7 @@ use state::MemberChange;
 use units::NodeId;
 
 use crate::checks::Violation;
-use crate::kinds::Kind;
+use crate::kinds::FaultKind;
 use crate::member::described;
 use crate::world::World;
 
@@ -14,23 +14,23 @@ const MEMBERS_MAX: usize = 7;
 
 impl World {
     /// Requests a membership change from this member. Returns whether such a change is possible.
-    pub(super) fn change(&mut self, kind: Kind, by: NodeId) -> Result<bool, Violation> {
+    pub(super) fn change(&mut self, kind: FaultKind, by: NodeId) -> Result<bool, Violation> {
         let Some(running) = self.members[&by].running.as_ref() else { return Ok(false) };
         let conf_state = running.machine.applied().conf_state;
         let members: Vec<NodeId> =
             conf_state.voters.iter().chain(&conf_state.learners).copied().collect();
         let change = match kind {
-            Kind::AddMember | Kind::AddLearner if self.ids().len() < MEMBERS_MAX => {
-                let id = self.fresh_name();
+            FaultKind::AddMember | FaultKind::AddLearner if self.ids().len() < MEMBERS_MAX => {
+                let id = self.unused_id();
                 self.make(id);
                 self.start(id)?;
-                let is_learner = kind == Kind::AddLearner;
+                let is_learner = kind == FaultKind::AddLearner;
                 MemberChange::Add(state::Member { is_learner, ..described(id) })
             }
-            Kind::Promote if !conf_state.learners.is_empty() => {
+            FaultKind::Promote if !conf_state.learners.is_empty() => {
                 MemberChange::Promote { id: *self.nemesis.pick(&conf_state.learners) }
             }
-            Kind::Remove if members.len() > 1 => {
+            FaultKind::Remove if members.len() > 1 => {
                 MemberChange::Remove { id: *self.nemesis.pick(&members) }
             }
             _ => return Ok(false),
@@ -44,9 +44,9 @@ impl World {
         by: NodeId,
         change: &MemberChange,
     ) -> Result<(), Violation> {
-        self.story.tell(self.now, || format!("{by} is asked for {change:?}"));
+        self.log.add(self.now, || format!("{by} is asked for {change:?}"));
         let ticket = self.clients.ticket();
         let change = change.to_conf_change(ticket.0);
-        self.tell(by, Event::ProposeChange { ticket, change })
+        self.send_to_node(by, Event::ProposeChange { ticket, change })
     }
 }

@@ -9,7 +9,7 @@ use units::NodeId;
 
 use super::{Story, calm, exactly, put};
 use crate::parameters::Parameters;
-use crate::world::Coming;
+use crate::world::WorldEvent;
 
 fn grant() -> Command {
     let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 2 });
@@ -23,12 +23,12 @@ fn grant() -> Command {
 fn what_waits_for_a_pause_to_end_does_not_undo_the_healing() {
     let mut story = Story::of(1);
     let (node, pause) = (NodeId(1), Duration::from_millis(500));
-    story.stands_still(1, pause);
+    story.pause(1, pause);
     let end = story.0.now + pause;
     // Another event happens at that moment, and comes first.
-    story.0.at(end, Coming::Trouble);
+    story.0.at(end, WorldEvent::Fault);
     story.0.members.get_mut(&node).expect("the member exists").disk.fill();
-    story.sound(|world| world.tell(node, Event::Intake(Intake::Closed)));
+    story.sound(|world| world.send_to_node(node, Event::Intake(Intake::Closed)));
     story.until("the pause ends", |world| world.now == end);
     story.heals();
     story.0.quiet = true;

@@ -6,7 +6,7 @@ use units::NodeId;
 
 use super::{Story, calm, exactly, put};
 use crate::parameters::Parameters;
-use crate::part::Part;
+use crate::part::ConsensusPart;
 
 /// The voters at the highest index that any member has applied.
 fn voters(story: &Story) -> &[NodeId] {
@@ -19,12 +19,12 @@ fn voters(story: &Story) -> &[NodeId] {
 /// that it is the only one.
 #[test]
 fn the_last_voter_learns_that_it_is() {
-    for part in Part::ALL {
+    for part in ConsensusPart::ALL {
         the_last_voter_learns(part);
     }
 }
 
-fn the_last_voter_learns(part: Part) {
+fn the_last_voter_learns(part: ConsensusPart) {
     let mut story = Story::by(part, 2);
     let leader = story.leader();
     let other = 3 - leader;
@@ -48,12 +48,12 @@ fn the_last_voter_learns(part: Part) {
 /// of the removed voter for ever.
 #[test]
 fn no_member_leaves_before_the_leader_has_persisted_the_commit() {
-    for part in Part::ALL {
+    for part in ConsensusPart::ALL {
         no_member_leaves_too_soon(part);
     }
 }
 
-fn no_member_leaves_too_soon(part: Part) {
+fn no_member_leaves_too_soon(part: ConsensusPart) {
     let mut story = Story::by(part, 2);
     let leader = story.leader();
     let other = 3 - leader;
@@ -77,12 +77,12 @@ fn no_member_leaves_too_soon(part: Part) {
 /// leader.
 #[test]
 fn three_become_one_by_the_word_of_one_that_is_behind() {
-    for part in Part::ALL {
+    for part in ConsensusPart::ALL {
         three_become_one(part);
     }
 }
 
-fn three_become_one(part: Part) {
+fn three_become_one(part: ConsensusPart) {
     let mut story = Story::by(part, 3);
     let leader = story.leader();
     let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -100,7 +100,7 @@ fn three_become_one(part: Part) {
 /// a member that was disconnected and needs a snapshot. Then one of them leads.
 #[test]
 fn a_leader_that_leaves_feeds_who_lags() {
-    for part in Part::ALL {
+    for part in ConsensusPart::ALL {
         let mut story = Story::by(part, 3);
         let leader = story.leader();
         let away = leader % 3 + 1;
@@ -126,20 +126,20 @@ fn a_leader_that_leaves_feeds_who_lags() {
 /// nevertheless. So the simulator must not rely on a leader's effects to learn of its commits.
 #[test]
 fn what_a_leader_commits_with_its_last_breath_counts() {
-    for part in Part::ALL {
+    for part in ConsensusPart::ALL {
         let engine_sync = exactly(Duration::from_secs(1_000));
         let mut story = Story::like(Parameters { part, engine_sync, ..calm(3) });
         let leader = story.leader();
         story.put("a", "what all know");
         let before = story.0.checks.decided();
         story.syncs_take_long(leader);
-        story.stands_still(leader % 3 + 1, Duration::from_secs(11));
+        story.pause(leader % 3 + 1, Duration::from_secs(11));
         story.asks(leader, put("a", "what one acknowledges"));
         story.passes(Duration::from_millis(20));
-        story.stands_still((leader + 1) % 3 + 1, Duration::from_secs(10));
+        story.pause((leader + 1) % 3 + 1, Duration::from_secs(10));
         // A leader checks once in each election timeout which members have sent messages.
         story.passes(Duration::from_secs(1));
-        story.stands_still(leader, Duration::from_millis(8_900));
+        story.pause(leader, Duration::from_millis(8_900));
         assert_eq!(story.0.checks.decided(), before, "its sync is under way");
         story.until("it is committed", |world| world.checks.decided() > before);
         assert_eq!(super::leader(&story.0), None);

@@ -9,7 +9,7 @@ use proto::etcdserverpb::{
 };
 use state::Command;
 
-use super::{Query, Wanted};
+use super::{ClientRequest, Query};
 use crate::model::Users;
 use crate::random::Random;
 
@@ -22,7 +22,7 @@ const OPERATIONS_MAX: usize = 128;
 const DEPTH_MAX: usize = 2;
 
 /// Generates the requests of one client.
-pub(super) struct Mind<'a> {
+pub(super) struct RequestGenerator<'a> {
     pub(super) random: &'a mut Random,
     pub(super) keys: usize,
     /// The latest revision that any client has seen.
@@ -33,19 +33,19 @@ pub(super) struct Mind<'a> {
     pub(super) is_administrator: bool,
 }
 
-impl Mind<'_> {
+impl RequestGenerator<'_> {
     /// The next request.
-    pub(super) fn wants(&mut self) -> Wanted {
+    pub(super) fn wants(&mut self) -> ClientRequest {
         if let Some(command) = self.about_users() {
-            return Wanted::Write(Box::new(command));
+            return ClientRequest::Write(Box::new(command));
         }
         match self.random.below(100) {
-            0..88 if self.only_reads => Wanted::Read(self.query()),
-            0..60 => Wanted::Write(Box::new(self.command())),
-            60..78 => Wanted::Read(self.query()),
-            78..88 => Wanted::ReadOld(self.query()),
-            88..97 => Wanted::KeepAlive(self.lease()),
-            _ => Wanted::Hash(if self.random.permille(500) { 0 } else { self.past() }),
+            0..88 if self.only_reads => ClientRequest::Read(self.query()),
+            0..60 => ClientRequest::Write(Box::new(self.command())),
+            60..78 => ClientRequest::Read(self.query()),
+            78..88 => ClientRequest::ReadOld(self.query()),
+            88..97 => ClientRequest::KeepAlive(self.lease()),
+            _ => ClientRequest::Hash(if self.random.permille(500) { 0 } else { self.past() }),
         }
     }
 
@@ -73,7 +73,8 @@ impl Mind<'_> {
 
     fn query(&mut self) -> Query {
         if self.random.permille(200) {
-            let range = |mind: &mut Self| operation(Operation::RequestRange(mind.range()));
+            let range =
+                |generator: &mut Self| operation(Operation::RequestRange(generator.range()));
             let (success, failure) = (vec![range(self), range(self)], vec![range(self)]);
             return Query::Txn(TxnRequest { compare: vec![self.compare()], success, failure });
         }

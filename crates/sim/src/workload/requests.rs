@@ -8,14 +8,14 @@ use state::Completion;
 use state::auth::Caller;
 use units::{Index, NodeId, Revision};
 
-use super::commands::Mind;
+use super::commands::RequestGenerator;
 use super::users::ADMINISTRATOR;
-use super::{Query, Waiting, Wanted};
+use super::{ClientRequest, Query, Waiting};
 use crate::checks::Violation;
 use crate::checks::answers::Read;
-use crate::checks::history::Told;
+use crate::checks::history::ReadPoint;
 use crate::checks::order::Seen;
-use crate::world::{Coming, World};
+use crate::world::{World, WorldEvent};
 
 impl World {
     /// A client sends its next request, or repeats one that got no answer.
@@ -43,8 +43,9 @@ impl World {
         let can_change = !is_administrator || self.checks.model.supports_users();
         let changes_users = self.parameters.users && !only_reads && can_change;
         let users = changes_users.then(|| self.checks.model.users());
-        let mut mind = Mind { random, keys, revision, only_reads, users, is_administrator };
-        let wanted = again.unwrap_or_else(|| mind.wants());
+        let mut generator =
+            RequestGenerator { random, keys, revision, only_reads, users, is_administrator };
+        let wanted = again.unwrap_or_else(|| generator.wants());
         self.request(client, node, wanted)
     }
 
@@ -53,16 +54,15 @@ impl World {
         &mut self,
         client: usize,
         node: NodeId,
-        wanted: Wanted,
+        wanted: ClientRequest,
     ) -> Result<(), Violation> {
         let floor = self.clients.history.floor();
         let ticket = self.clients.ticket();
         let waiting = Waiting { client, node, floor, wanted: wanted.clone(), since: self.now };
         self.clients.waiting.insert(ticket, waiting);
         self.clients.calls.called(ticket, &wanted);
-        self.story
-            .tell(self.now, || format!("client {client} asks {node} as {ticket:?}: {wanted:?}"));
-        self.after(self.parameters.patience, Coming::GivesUp { ticket });
+        self.log.add(self.now, || format!("client {client} asks {node} as {ticket:?}: {wanted:?}"));
+        self.after(self.parameters.patience, WorldEvent::ClientTimeout { ticket });
         self.bring(ticket, (client, node), wanted)
     }
 
@@ -70,15 +70,15 @@ impl World {
         &mut self,
         ticket: Ticket,
         (client, node): (usize, NodeId),
-        wanted: Wanted,
+        wanted: ClientRequest,
     ) -> Result<(), Violation> {
         match wanted {
             // A member proposes a command only if it knows that all members support it.
-            Wanted::Write(command) if state::needed_by(&command) > self.level_at(node) => {
+            ClientRequest::Write(command) if state::needed_by(&command) > self.level_at(node) => {
                 self.note("command above the level refused");
                 self.is_refused(ticket)
             }
-            Wanted::Write(mut command) => {
+            ClientRequest::Write(mut command) => {
                 let Caller { user, revision } = self.identify(client, node);
                 command.header = Some(RequestHeader {
                     id: ticket.0,
@@ -87,13 +87,16 @@ impl World {
                 });
                 let command = state::encode(&command);
                 let urgency = Urgency::Ordinary;
-                self.tell(node, Event::Propose { ticket, command, urgency, by_leader_of: None })
+                self.send_to_node(
+                    node,
+                    Event::Propose { ticket, command, urgency, by_leader_of: None },
+                )
             }
-            Wanted::Read(_) => self.tell(node, Event::Read { ticket }),
+            ClientRequest::Read(_) => self.send_to_node(node, Event::Read { ticket }),
             // These requests need no agreement. A paused member answers them after its pause.
-            Wanted::Hash(_) | Wanted::KeepAlive(_) | Wanted::ReadOld(_) => {
+            ClientRequest::Hash(_) | ClientRequest::KeepAlive(_) | ClientRequest::ReadOld(_) => {
                 let delay = self.network.delay();
-                self.after(delay, Coming::Local { node, ticket });
+                self.after(delay, WorldEvent::Local { node, ticket });
                 Ok(())
             }
         }
@@ -108,23 +111,23 @@ impl World {
         let (client, floor, wanted) = (waiting.client, waiting.floor, waiting.wanted.clone());
         let caller = self.identify(client, node);
         match wanted {
-            Wanted::KeepAlive(lease) => return self.renew(ticket, node, (caller, lease)),
-            Wanted::Hash(revision) => {
-                self.happens_to(node, |running, checks| {
+            ClientRequest::KeepAlive(lease) => return self.renew(ticket, node, (caller, lease)),
+            ClientRequest::Hash(revision) => {
+                self.with_member(node, |running, checks| {
                     let published = running.machine.published();
                     let hashed = state::read::hash_kv(&published, Revision(revision));
-                    if let Ok(hashed) = crate::ending::fault(hashed)? {
+                    if let Ok(hashed) = crate::stop::fault(hashed)? {
                         checks.hash(node, &hashed)?;
                     }
                     Ok(())
                 })?;
             }
-            Wanted::Read(query) => {
+            ClientRequest::Read(query) => {
                 self.look((ticket, caller), node, &query, Some(floor.index))?;
             }
             // The answer may be as old as the member's state, and so may the permission.
-            Wanted::ReadOld(query) => self.look((ticket, caller), node, &query, None)?,
-            Wanted::Write(_) => unreachable!("a write is answered when it is applied"),
+            ClientRequest::ReadOld(query) => self.look((ticket, caller), node, &query, None)?,
+            ClientRequest::Write(_) => unreachable!("a write is answered when it is applied"),
         }
         self.is_answered(ticket)
     }
@@ -139,7 +142,7 @@ impl World {
         since: Option<Index>,
     ) -> Result<(), Violation> {
         let mut seen = None;
-        self.happens_to(node, |running, checks| {
+        self.with_member(node, |running, checks| {
             let found = running.machine.read(query, caller)?;
             let (index, at) = (running.machine.index(), running.machine.at());
             checks.read(node, Read { query, caller, index, at }, &found)?;
@@ -167,7 +170,7 @@ impl World {
         (caller, lease): (Caller<'_>, i64),
     ) -> Result<(), Violation> {
         let mut refusal = None;
-        self.happens_to(node, |running, checks| {
+        self.with_member(node, |running, checks| {
             let permitted = running.machine.may_renew(caller, lease)?;
             checks.renewal(node, (caller, lease), (running.machine.index(), &permitted))?;
             match permitted {
@@ -192,7 +195,7 @@ impl World {
             return Ok(());
         };
         let at = self.checks.model.at(completion.index).expect("the model has applied the entry");
-        let told = Told { index: completion.index, revision: Revision(at.newest) };
+        let told = ReadPoint { index: completion.index, revision: Revision(at.newest) };
         let in_time = self.clients.history.wrote(waiting.floor, told);
         self.checks.by_model(in_time)?;
         self.clients.calls.returned(ticket, Seen::of_write(&completion.result));
@@ -207,12 +210,12 @@ impl World {
         &mut self,
         node: NodeId,
         ticket: Ticket,
-        released: Told,
+        released: ReadPoint,
     ) -> Result<(), Violation> {
         let Some(waiting) = self.clients.waiting.get(&ticket) else { return Ok(()) };
         let Some(running) = self.members[&node].running.as_ref() else { return Ok(()) };
         // The state must have been new enough when the read was released, not only when it is read.
-        for told in [released, running.machine.told()] {
+        for told in [released, running.machine.read_point()] {
             let in_time = self.clients.history.read(waiting.floor, told);
             self.checks.by_model(in_time)?;
         }
@@ -221,7 +224,7 @@ impl World {
 
     /// A request was rejected and will never be executed.
     pub(crate) fn is_refused(&mut self, ticket: Ticket) -> Result<(), Violation> {
-        self.clients.calls.turned_down(ticket);
+        self.clients.calls.rejected(ticket);
         match self.clients.waiting.remove(&ticket) {
             Some(waiting) => self.next_request(waiting.client),
             None => Ok(()),
@@ -239,15 +242,15 @@ impl World {
         if session.random.permille(500) {
             session.again = Some(wanted);
         }
-        self.tell(node, Event::Withdraw { ticket })?;
+        self.send_to_node(node, Event::Withdraw { ticket })?;
         self.next_request(client)
     }
 
     /// Clients that wait for a member that has ended notice that after a short time.
-    pub(crate) fn hang_up(&mut self, node: NodeId) {
+    pub(crate) fn disconnect_clients(&mut self, node: NodeId) {
         for ticket in self.clients.waiting_for(node) {
             let delay = self.network.delay();
-            self.after(delay, Coming::GivesUp { ticket });
+            self.after(delay, WorldEvent::ClientTimeout { ticket });
         }
     }
 
@@ -256,7 +259,7 @@ impl World {
         let pause = self.clients.sessions[client].random.duration(&think);
         // A client that finds no running member tries again after this pause, so some time must
         // pass.
-        self.after(pause.max(Duration::from_micros(1)), Coming::Client { client });
+        self.after(pause.max(Duration::from_micros(1)), WorldEvent::Client { client });
         Ok(())
     }
 
@@ -266,7 +269,7 @@ impl World {
         self.clients.agreed += u64::from(waiting.wanted.needs_agreement());
         self.checks.tally.note(waiting.wanted.name());
         let waited = self.now.since(waiting.since);
-        self.story.tell(self.now, || format!("{ticket:?} is answered after {waited:?}"));
+        self.log.add(self.now, || format!("{ticket:?} is answered after {waited:?}"));
         self.next_request(waiting.client)
     }
 }

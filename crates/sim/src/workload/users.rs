@@ -17,7 +17,7 @@ use state::{Command, Refusal};
 use units::NodeId;
 
 use super::Session;
-use super::commands::Mind;
+use super::commands::RequestGenerator;
 use crate::model::Users;
 use crate::world::World;
 
@@ -61,7 +61,7 @@ pub(crate) fn setup() -> Vec<Command> {
     first.chain(users).chain(roles).chain(members).map(by_root).collect()
 }
 
-impl Mind<'_> {
+impl RequestGenerator<'_> {
     /// A login or a change of users or roles, if the client wants one.
     pub(super) fn about_users(&mut self) -> Option<Command> {
         let users = self.users?;

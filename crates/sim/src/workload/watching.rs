@@ -12,7 +12,7 @@ use watch::{Body, Create, Filters, Response, StreamId, WatchId};
 use crate::checks::watching::{Source, Watched};
 use crate::checks::{Violation, ensure};
 use crate::random::Random;
-use crate::world::{Coming, Mine, World};
+use crate::world::{MemberEvent, World, WorldEvent};
 
 /// The maximum number of watchers of a client.
 const WATCHERS_MAX: usize = 4;
@@ -55,7 +55,7 @@ impl WatchClient {
     }
 
     /// A watcher that starts in the past, at the next revision, or at a later one.
-    fn imagine(&mut self, keys: usize, revision: i64) -> Create {
+    fn draw_watcher(&mut self, keys: usize, revision: i64) -> Create {
         let random = &mut self.random;
         let nth = random.below(keys);
         let key: Bytes = format!("k{nth:02}").into();
@@ -98,24 +98,23 @@ impl World {
         let watcher = &mut self.watch_clients[client];
         let pause = watcher.random.duration(&EVERY);
         let (stream, way) = (watcher.stream, watcher.random.below(12));
-        self.after(pause, Coming::Watches { client });
+        self.after(pause, WorldEvent::WatchClient { client });
         let Some(id) = stream else { return self.open_stream(client) };
         let open = &self.streams.open[&id];
         let (node, watching) = (open.node, open.watchers.len());
         let names: Vec<WatchId> = open.watchers.keys().copied().collect();
         let watcher = &mut self.watch_clients[client];
         match way {
-            // In a healed world, clients keep their watchers, so that `all_is_heard` can check
-            // them.
-            _ if !self.troubled => Ok(()),
-            0 => self.close_stream(id, End::Wanted),
-            1 | 2 => self.tell_hub(node, watch::Event::Progress { stream: id }),
+            // In a healed world, clients keep their watchers, so that the last check covers them.
+            _ if !self.injects_faults => Ok(()),
+            0 => self.close_stream(id, End::Closed),
+            1 | 2 => self.send_to_hub(node, watch::Event::Progress { stream: id }),
             3 | 4 if !names.is_empty() => {
                 let name = *watcher.random.pick(&names);
-                self.tell_hub(node, watch::Event::Cancel { stream: id, id: name })
+                self.send_to_hub(node, watch::Event::Cancel { stream: id, id: name })
             }
             5..=9 if watching < WATCHERS_MAX => {
-                let create = watcher.imagine(keys, revision);
+                let create = watcher.draw_watcher(keys, revision);
                 self.make_watcher(id, node, create)
             }
             _ => Ok(()),
@@ -136,7 +135,7 @@ impl World {
         let orphans = std::mem::take(&mut watcher.orphans);
         let stream = Stream { client, node, queue: VecDeque::new(), watchers: BTreeMap::new() };
         self.streams.open.insert(id, stream);
-        self.tell_hub(node, watch::Event::Open { stream: id })?;
+        self.send_to_hub(node, watch::Event::Open { stream: id })?;
         for mut create in orphans {
             self.note("watch resumed elsewhere");
             create.id = self.watch_clients[client].name();
@@ -168,12 +167,16 @@ impl World {
         if let Some(open) = self.streams.of(stream) {
             open.watchers.insert(create.id, Watched::new(create.clone()));
         }
-        self.tell_hub(node, watch::Event::Create { stream, create })
+        self.send_to_hub(node, watch::Event::Create { stream, create })
     }
 
     /// A stream receives a response.
-    pub(crate) fn is_told(&mut self, id: StreamId, response: Response) -> Result<(), Violation> {
-        self.story.tell(self.now, || format!("{id:?} receives {response:?}"));
+    pub(crate) fn receive_response(
+        &mut self,
+        id: StreamId,
+        response: Response,
+    ) -> Result<(), Violation> {
+        self.log.add(self.now, || format!("{id:?} receives {response:?}"));
         let Some(stream) = self.streams.of(id) else { return Ok(()) };
         let running = self.members[&stream.node].running.as_ref();
         let running = running.expect("streams end with their member");
@@ -190,7 +193,7 @@ impl World {
         });
         if response.id == WatchId(-1) && matches!(response.body, Body::Progress) {
             for watched in stream.watchers.values_mut().filter(|watched| watched.lives()) {
-                let heard = watched.heard_up_to(source, response.revision.0);
+                let heard = watched.check_complete_up_to(source, response.revision.0);
                 self.checks.by_model(heard)?;
             }
         } else {
@@ -201,7 +204,7 @@ impl World {
                 Ok(Some(whole)) => whole,
                 Ok(None) => return Err(Violation(format!("{response:?} is already compacted"))),
                 // The client never receives this response, and continues with a new stream.
-                Err(_) => return self.close_stream(id, End::Wanted),
+                Err(_) => return self.close_stream(id, End::Closed),
             };
             let heard = watched.hear(source, &whole);
             self.checks.by_model(heard)?;
@@ -219,15 +222,19 @@ impl World {
         let Some(response) = stream.queue.pop_front() else { return Ok(()) };
         let (node, cost) = (stream.node, response.cost());
         let more = !stream.queue.is_empty();
-        self.look_back(id, &response)?;
+        self.check_previous_values(id, &response)?;
         if more {
             self.next_take(id);
         }
-        self.tell_hub(node, watch::Event::Taken { stream: id, cost })
+        self.send_to_hub(node, watch::Event::Taken { stream: id, cost })
     }
 
     /// Checks the values before the changes, if the watcher requested them.
-    fn look_back(&mut self, id: StreamId, response: &Response) -> Result<(), Violation> {
+    fn check_previous_values(
+        &mut self,
+        id: StreamId,
+        response: &Response,
+    ) -> Result<(), Violation> {
         let Some(stream) = self.streams.open.get_mut(&id) else { return Ok(()) };
         let Some(watched) = stream.watchers.get(&response.id).cloned() else { return Ok(()) };
         let node = stream.node;
@@ -238,7 +245,7 @@ impl World {
         if !delivery.previous {
             return Ok(());
         }
-        self.happens_to(node, |running, checks| {
+        self.with_member(node, |running, checks| {
             let Some(Response { body: Body::Events(delivery), .. }) =
                 running.machine.with_events(response)?
             else {
@@ -272,14 +279,14 @@ impl World {
         let going_on = stream.watchers.into_values().filter(|watched| !watched.has_ended());
         client.orphans = going_on.map(|watched| watched.resumed()).collect();
         match end {
-            End::Wanted => self.tell_hub(stream.node, watch::Event::Close { stream: id }),
+            End::Closed => self.send_to_hub(stream.node, watch::Event::Close { stream: id }),
             End::Lost => Ok(()),
         }
     }
 
     /// Checks at the end of a run that all watchers have received everything that their member
     /// knows.
-    pub(crate) fn all_is_heard(&mut self) -> Result<(), Violation> {
+    pub(crate) fn check_watchers_complete(&mut self) -> Result<(), Violation> {
         let ids: Vec<StreamId> = self.streams.open.keys().copied().collect();
         for id in ids {
             let node = self.streams.open[&id].node;
@@ -289,7 +296,7 @@ impl World {
             let source = Source { keyspace: &self.checks.model.keyspace, compacted };
             let stream = self.streams.of(id).expect("the stream is open");
             for watched in stream.watchers.values_mut().filter(|watched| watched.lives()) {
-                let heard = watched.heard_up_to(source, revision);
+                let heard = watched.check_complete_up_to(source, revision);
                 self.checks.by_model(heard)?;
             }
         }
@@ -297,23 +304,23 @@ impl World {
     }
 
     /// From now on, all clients read responses immediately.
-    pub(crate) fn all_take(&mut self) {
+    pub(crate) fn read_responses_at_once(&mut self) {
         for client in &mut self.watch_clients {
             client.pace = Duration::ZERO..=Duration::from_millis(1);
         }
     }
 
-    fn tell_hub(&mut self, node: NodeId, event: watch::Event) -> Result<(), Violation> {
-        self.story.tell(self.now, || format!("the watch hub of {node} receives {event:?}"));
+    fn send_to_hub(&mut self, node: NodeId, event: watch::Event) -> Result<(), Violation> {
+        self.log.add(self.now, || format!("the watch hub of {node} receives {event:?}"));
         if self.running(node).is_none() {
             return Ok(());
         }
         if let Some(until) = self.paused(node) {
-            let (incarnation, what) = (self.members[&node].incarnation, Mine::Watch(event));
-            self.at(until, Coming::Mine { node, incarnation, what });
+            let (incarnation, what) = (self.members[&node].incarnation, MemberEvent::Watch(event));
+            self.at(until, WorldEvent::Member { node, incarnation, what });
             return Ok(());
         }
-        self.happens_to(node, |running, _| {
+        self.with_member(node, |running, _| {
             running.watch(event);
             Ok(())
         })
@@ -325,7 +332,7 @@ impl World {
         let client = *client;
         let watcher = &mut self.watch_clients[client];
         let pause = watcher.random.duration(&watcher.pace);
-        self.after(pause, Coming::Takes { stream });
+        self.after(pause, WorldEvent::ReadResponse { stream });
     }
 }
 
@@ -333,5 +340,5 @@ impl World {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     Lost,
-    Wanted,
+    Closed,
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use node::{Event, Intake};
 use units::NodeId;
 
-use super::{Coming, Mine, World};
+use super::{MemberEvent, World, WorldEvent};
 use crate::checks::{Violation, ensure};
-use crate::kinds::Kind;
+use crate::kinds::FaultKind;
 use crate::member::Member;
 use crate::member::running::Running;
 use crate::parameters::DAMAGE;
@@ -30,19 +30,19 @@ impl World {
     pub(crate) fn heal(&mut self) -> Result<(), Violation> {
         // Events that are due come first. A pause may end at this moment, and an event that was
         // waiting for its end could undo the healing, for example by reporting a full disk.
-        while self.coming.first_key_value().is_some_and(|((at, _), _)| *at <= self.now) {
+        while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= self.now) {
             self.step()?;
         }
-        self.story.tell(self.now, || "all is healed".into());
-        self.troubled = false;
+        self.log.add(self.now, || "all is healed".into());
+        self.injects_faults = false;
         self.network.calm();
-        self.all_take();
-        self.some_stay_away()?;
+        self.read_responses_at_once();
+        self.keep_minority_down()?;
         for id in self.ids() {
             let now = self.now;
             let member = self.members.get_mut(&id).expect("the member exists");
             member.clock.mend(now);
-            (member.trips, member.stalls) = (None, 0);
+            (member.power_off_in_start, member.stalls) = (None, 0);
             self.make_room(id)?;
             self.start(id)?;
         }
@@ -56,8 +56,12 @@ impl World {
             // requests, so that the outstanding work ends.
             let served = self.clients.agreed > agreed;
             self.quiet = served;
-            if served && self.all_have(owed) && self.leases_have_ended() && !self.is_telling() {
-                return self.all_is_heard();
+            if served
+                && self.all_have(owed)
+                && self.leases_have_ended()
+                && !self.has_watch_responses()
+            {
+                return self.check_watchers_complete();
             }
             if self.checks.decided() > progress.0 {
                 progress = (self.checks.decided(), self.now);
@@ -70,7 +74,7 @@ impl World {
                  {}, watch events left: {}",
                 self.all_have(owed),
                 self.leases_have_ended(),
-                self.is_telling()
+                self.has_watch_responses()
             );
         }
     }
@@ -78,9 +82,14 @@ impl World {
     /// Keeps a minority of the voters down, so that the majority must work without them. This is
     /// skipped if the voters may still change, because the remaining ones might not be a majority
     /// then.
-    fn some_stay_away(&mut self) -> Result<(), Violation> {
-        let may_change = |kind: &Kind| {
-            let changes = [Kind::AddMember, Kind::AddLearner, Kind::Promote, Kind::Remove];
+    fn keep_minority_down(&mut self) -> Result<(), Violation> {
+        let may_change = |kind: &FaultKind| {
+            let changes = [
+                FaultKind::AddMember,
+                FaultKind::AddLearner,
+                FaultKind::Promote,
+                FaultKind::Remove,
+            ];
             changes.contains(kind) || DAMAGE.contains(kind)
         };
         let settled = !self.parameters.kinds.iter().any(may_change);
@@ -91,7 +100,7 @@ impl World {
         for _ in 0..(voters.len() - 1) / 2 {
             let id = voters.swap_remove(self.nemesis.below(voters.len()));
             self.note("member that stays away");
-            self.story.tell(self.now, || format!("{id} stays away"));
+            self.log.add(self.now, || format!("{id} stays away"));
             self.members.get_mut(&id).expect("voters exist").lost = true;
             if self.running(id).is_some() {
                 self.crash(id)?;
@@ -107,7 +116,7 @@ impl World {
             return Ok(());
         }
         member.disk.make_room();
-        self.tell(id, Event::Intake(Intake::Open))
+        self.send_to_node(id, Event::Intake(Intake::Open))
     }
 
     /// Whether all voters that may restart have applied up to `owed`, and no configuration change
@@ -128,17 +137,18 @@ impl World {
     }
 
     /// Whether a watcher may still receive responses.
-    fn is_telling(&self) -> bool {
-        let has_more = |coming: &Coming| match coming {
-            Coming::Takes { .. } => true,
-            Coming::Mine { node, incarnation, what } => {
-                matches!(what, Mine::ReadChanges(_) | Mine::Watch(_))
+    fn has_watch_responses(&self) -> bool {
+        let has_more = |event: &WorldEvent| match event {
+            WorldEvent::ReadResponse { .. } => true,
+            WorldEvent::Member { node, incarnation, what } => {
+                matches!(what, MemberEvent::ReadChanges(_) | MemberEvent::Watch(_))
                     && self.members[node].incarnation == *incarnation
             }
             _ => false,
         };
-        let tells = |member: &Member| member.running.as_ref().is_some_and(Running::is_telling);
+        let tells =
+            |member: &Member| member.running.as_ref().is_some_and(Running::has_watch_responses);
         !self.watch_clients.is_empty()
-            && (self.members.values().any(tells) || self.coming.values().any(has_more))
+            && (self.members.values().any(tells) || self.queue.values().any(has_more))
     }
 }

@@ -10,9 +10,9 @@ use proto::etcdserverpb::{AuthDisableRequest, DowngradeVersionTestRequest};
 use state::{Command, Common, Level, Version};
 use units::NodeId;
 
-use super::{Coming, World};
+use super::{World, WorldEvent};
 use crate::checks::Violation;
-use crate::member::{Step, Wish};
+use crate::member::{MemberEffect, MemberOutput};
 use crate::workload::setup;
 
 /// How often leaders ask the members for their versions and levels.
@@ -51,23 +51,23 @@ impl World {
         if is_replaced {
             member.level = Level::NEWEST;
             self.note("program replaced");
-            self.story.tell(self.now, || format!("{id} has a newer program"));
+            self.log.add(self.now, || format!("{id} has a newer program"));
         }
     }
 
     /// Each leader asks all members for their levels, and proposes what follows from the answers.
     pub(super) fn compare_levels(&mut self) -> Result<(), Violation> {
         for id in self.ids() {
-            if let Some((wish, what)) = self.conclude(id) {
+            if let Some((effect, what)) = self.conclude(id) {
                 self.note(what);
-                self.settle(id, Step::wishing(Ok(vec![wish])))?;
+                self.finish_step(id, MemberOutput::with_effects(Ok(vec![effect])))?;
             }
         }
-        self.after(ASK_EVERY, Coming::Levels);
+        self.after(ASK_EVERY, WorldEvent::Levels);
         Ok(())
     }
 
-    fn conclude(&self, id: NodeId) -> Option<(Wish, &'static str)> {
+    fn conclude(&self, id: NodeId) -> Option<(MemberEffect, &'static str)> {
         let running = self.members[&id].running.as_ref().filter(|running| running.leads())?;
         if self.paused(id).is_some() {
             return None;
@@ -85,7 +85,7 @@ impl World {
             None => return None,
         };
         let (command, by_leader_of) = (Box::new(command), running.leads_term());
-        Some((Wish::Propose { command, by_leader_of }, what))
+        Some((MemberEffect::Propose { command, by_leader_of }, what))
     }
 
     /// What a member answers; `None` if it does not answer.

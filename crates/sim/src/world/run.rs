@@ -9,30 +9,30 @@ use units::Time;
 use super::World;
 use crate::checks::Violation;
 use crate::checks::order::{self, Verdict};
-use crate::kinds::{Kind, Kinds};
-use crate::part::Part;
+use crate::kinds::{FaultKind, FaultKinds};
+use crate::part::ConsensusPart;
 use crate::tally::Tally;
 
 /// The options of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The consensus implementation of the members.
-    pub part: Part,
+    pub part: ConsensusPart,
     /// The number of events before the world is healed.
     pub events: u64,
     /// Faults that are not injected.
-    pub without: Kinds,
+    pub without: FaultKinds,
     /// The maximum number of clients.
     pub clients_max: usize,
     /// Whether to write a log of the run.
     pub story: bool,
     /// Which checks examine the answers to clients.
-    pub judge: Judge,
+    pub judge: Oracles,
 }
 
 /// Which checks examine the answers to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Judge {
+pub enum Oracles {
     /// The comparison with the model and the search for an order, independently of each other.
     Both,
     /// Only the search for an order, which does not use the model. This tests the search itself.
@@ -43,8 +43,8 @@ impl Options {
     /// All faults, clients and checks, for this many events.
     #[must_use]
     pub fn of(events: u64) -> Self {
-        let (without, clients_max, story) = (Kinds::default(), usize::MAX, false);
-        let (part, judge) = (Part::default(), Judge::Both);
+        let (without, clients_max, story) = (FaultKinds::default(), usize::MAX, false);
+        let (part, judge) = (ConsensusPart::default(), Oracles::Both);
         Self { part, events, without, clients_max, story, judge }
     }
 }
@@ -55,7 +55,7 @@ pub struct Report {
     /// The number of events.
     pub events: u64,
     /// The faults, and how often each happened.
-    pub faults: BTreeMap<Kind, u64>,
+    pub faults: BTreeMap<FaultKind, u64>,
     /// How many frames were lost, duplicated or delayed.
     pub disturbed: u64,
     /// How often other situations occurred.
@@ -110,7 +110,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
             Violation(format!("panic: {}", words.unwrap_or_default()))
         }
     };
-    let story = std::mem::take(&mut world.story).into_lines();
+    let story = std::mem::take(&mut world.log).into_lines();
     Err(Box::new(Failure { violation, events: world.events, story }))
 }
 
@@ -123,7 +123,7 @@ struct Explained {
 impl World {
     /// Searches for an order of the clients' calls that explains their answers.
     fn explain(&self) -> Result<Explained, Violation> {
-        let calls = self.clients.calls.of_note();
+        let calls = self.clients.calls.relevant();
         match order::search(&calls) {
             Verdict::Explained => Ok(Explained { calls: calls.len() as u64, too_hard: false }),
             Verdict::Never { call } => {
@@ -141,7 +141,7 @@ impl World {
         for member in self.members.values() {
             member.disk.tell(&mut tally);
             if member.disk.misdirected() > 0 {
-                *faults.entry(Kind::Misdirect).or_default() += member.disk.misdirected();
+                *faults.entry(FaultKind::Misdirect).or_default() += member.disk.misdirected();
             }
         }
         Report {

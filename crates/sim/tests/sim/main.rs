@@ -1,6 +1,6 @@
 //! Seeds that every change must pass. `cargo xtask sim` runs many more.
 
-use sim::{Options, Part, run};
+use sim::{ConsensusPart, Options, run};
 
 /// The number of events of a run: a few seconds of a cluster with faults.
 const EVENTS: u64 = 2_000;
@@ -9,7 +9,7 @@ const EVENTS: u64 = 2_000;
 /// here.
 const OF_LEAVING: [u64; 1] = [2_105];
 
-fn are_sound(seeds: impl IntoIterator<Item = u64>, part: Part) {
+fn are_sound(seeds: impl IntoIterator<Item = u64>, part: ConsensusPart) {
     for seed in seeds {
         if let Err(failure) = run(seed, &Options { part, ..Options::of(EVENTS) }) {
             panic!("seed {seed}, after {} events: {}", failure.events, failure.violation);
@@ -19,22 +19,22 @@ fn are_sound(seeds: impl IntoIterator<Item = u64>, part: Part) {
 
 #[test]
 fn many_worlds_are_sound() {
-    are_sound(1..=150, Part::Raft);
+    are_sound(1..=150, ConsensusPart::Raft);
 }
 
 #[test]
 fn worlds_of_another_consensus_are_sound() {
-    are_sound((1..=50).chain(OF_LEAVING), Part::Raftrs);
+    are_sound((1..=50).chain(OF_LEAVING), ConsensusPart::Raftrs);
 }
 
 #[test]
 fn worlds_of_either_consensus_are_sound() {
-    are_sound((1..=50).chain(OF_LEAVING), Part::Either);
+    are_sound((1..=50).chain(OF_LEAVING), ConsensusPart::Either);
 }
 
 #[test]
 fn a_seed_always_gives_the_same_world() {
-    for (seed, part) in (1_000_001..=1_000_012).zip(Part::ALL.into_iter().cycle()) {
+    for (seed, part) in (1_000_001..=1_000_012).zip(ConsensusPart::ALL.into_iter().cycle()) {
         let options = Options { part, ..Options::of(EVENTS) };
         assert_eq!(run(seed, &options), run(seed, &options), "seed {seed} of {}", part.name());
     }

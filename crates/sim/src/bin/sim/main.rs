@@ -9,7 +9,7 @@ use std::env;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use sim::{Judge, Kind, Options, Part, run};
+use sim::{ConsensusPart, FaultKind, Options, Oracles, run};
 use soak::{Soak, Until};
 
 const USAGE: &str = "usage:
@@ -87,13 +87,14 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
             "--clients" => asked.options.clients_max = arguments.next()?.parse().ok()?,
             "--consensus" => {
                 let name = arguments.next()?;
-                asked.options.part = Part::ALL.into_iter().find(|part| part.name() == name)?;
+                asked.options.part =
+                    ConsensusPart::ALL.into_iter().find(|part| part.name() == name)?;
             }
-            "--order-alone" => asked.options.judge = Judge::OrderAlone,
+            "--order-alone" => asked.options.judge = Oracles::OrderAlone,
             "--plant" => planted::plant(arguments.next()?)?,
             "--without" => {
                 for name in arguments.next()?.split(',') {
-                    let kind = Kind::ALL.iter().find(|kind| kind.to_string() == name)?;
+                    let kind = FaultKind::ALL.iter().find(|kind| kind.to_string() == name)?;
                     asked.options.without = asked.options.without.with(*kind);
                 }
             }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 #[cfg(feature = "planted")]
-use sim::{Judge, Violation};
+use sim::{Oracles, Violation};
 #[cfg(feature = "planted")]
 use units::planted::Bug;
 
@@ -34,10 +34,10 @@ pub(crate) fn plant(name: &str) -> Option<()> {
 pub(crate) fn run() -> ExitCode {
     let (begun, all) = (crate::soak::cpu_time(), Bug::ALL.iter().map(|(bug, _)| *bug));
     println!("{:22} {:>6} {:>8}  violation", "bug", "seeds", "CPU s");
-    let missed = all.filter(|bug| !is_found(*bug, Judge::Both)).count();
+    let missed = all.filter(|bug| !is_found(*bug, Oracles::Both)).count();
     println!("{} of {} found", Bug::ALL.len() - missed, Bug::ALL.len());
     println!("with the search for an order as the only check:");
-    let unseen = SEEN_BY_CLIENTS.iter().filter(|bug| !is_found(**bug, Judge::OrderAlone)).count();
+    let unseen = SEEN_BY_CLIENTS.iter().filter(|bug| !is_found(**bug, Oracles::OrderAlone)).count();
     println!("{} of {} found", SEEN_BY_CLIENTS.len() - unseen, SEEN_BY_CLIENTS.len());
     if let (Some(begun), Some(end)) = (begun, crate::soak::cpu_time()) {
         println!("all in {:.0} CPU s", end.saturating_sub(begun).as_secs_f64());
@@ -52,7 +52,7 @@ const SEEN_BY_CLIENTS: [Bug; 4] =
 
 /// Prints how soon the bug is found. Returns whether it was found.
 #[cfg(feature = "planted")]
-fn is_found(bug: Bug, judge: Judge) -> bool {
+fn is_found(bug: Bug, judge: Oracles) -> bool {
     let name = format!("{bug:?}");
     match look_for(bug, judge) {
         Some(Found { seeds, cpu, words }) => {
@@ -80,14 +80,14 @@ struct Found {
 
 /// Runs on one thread and from seed 1 on, so that the results are those of one core.
 #[cfg(feature = "planted")]
-fn look_for(bug: Bug, judge: Judge) -> Option<Found> {
+fn look_for(bug: Bug, judge: Oracles) -> Option<Found> {
     let begun = crate::soak::cpu_time()?;
     units::planted::plant(Some(bug));
     let mut found = None;
     for seed in 1..=SEEDS_MAX {
         let failure = sim::run(seed, &sim::Options { judge, ..sim::Options::of(crate::EVENTS) });
         // If the search is tested alone, violations that other checks find do not count.
-        let counts = |it: &Violation| judge == Judge::Both || it.is_of_order();
+        let counts = |it: &Violation| judge == Oracles::Both || it.is_of_order();
         let failure = failure.err().filter(|failure| counts(&failure.violation));
         let cpu = crate::soak::cpu_time()?.saturating_sub(begun);
         if let Some(failure) = failure {

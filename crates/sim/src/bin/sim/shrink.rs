@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use sim::{Failure, Kind, Options, run};
+use sim::{Failure, FaultKind, Options, run};
 
 /// The maximum number of clients of a world.
 const CLIENTS_MAX: usize = 8;
@@ -22,7 +22,7 @@ pub(crate) fn run_shrunk(seed: u64, options: Options) -> Option<(Options, Box<Fa
                 (best, failure) = (smaller, found);
             }
         }
-        for kind in Kind::ALL {
+        for kind in FaultKind::ALL {
             if best.without.has(kind) {
                 continue;
             }
@@ -68,8 +68,11 @@ pub(crate) fn run_and_tell(seed: u64, options: Options) -> ExitCode {
         println!("{line}");
     }
     println!("seed {seed}, after {} events: {}", failure.events, failure.violation);
-    let without: Vec<String> =
-        Kind::ALL.iter().filter(|it| best.without.has(**it)).map(ToString::to_string).collect();
+    let without: Vec<String> = FaultKind::ALL
+        .iter()
+        .filter(|it| best.without.has(**it))
+        .map(ToString::to_string)
+        .collect();
     print!("repeat with: --seed {seed} --events {} --clients {}", best.events, best.clients_max);
     println!(" --without {}", without.join(","));
     ExitCode::FAILURE

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use sim::{Failure, Kind, Options, Report, Tally, Violation, run};
+use sim::{Failure, FaultKind, Options, Report, Tally, Violation, run};
 
 use crate::ledger;
 
@@ -38,7 +38,7 @@ pub(crate) struct Soak {
 pub(crate) struct Total {
     pub(crate) seeds: u64,
     pub(crate) events: u64,
-    pub(crate) faults: BTreeMap<Kind, u64>,
+    pub(crate) faults: BTreeMap<FaultKind, u64>,
     /// How many frames were lost, duplicated or delayed.
     pub(crate) disturbed: u64,
     pub(crate) tally: Tally,

@@ -8,7 +8,7 @@ use proto::spliced::Response;
 use state::{Command, Outcome, Refusal};
 
 use super::object::{Operation, Seen};
-use crate::workload::{Answer, Query, Wanted};
+use crate::workload::{Answer, ClientRequest, Query};
 
 /// The maximum number of calls in a history. Later calls are left out. Calls that return later have
 /// an unknown outcome. The calls before can be explained without them.
@@ -35,7 +35,7 @@ pub(crate) struct Calls {
 
 impl Calls {
     /// Records that a client sends a request.
-    pub(crate) fn called(&mut self, ticket: Ticket, wanted: &Wanted) {
+    pub(crate) fn called(&mut self, ticket: Ticket, wanted: &ClientRequest) {
         self.is_over |= self.all.len() == CALLS_MAX;
         let Some(asked) = asked(wanted).filter(|_| !self.is_over) else { return };
         self.open.insert(ticket, self.all.len());
@@ -52,7 +52,7 @@ impl Calls {
     }
 
     /// Records that a request was rejected, so that it will never be executed.
-    pub(crate) fn turned_down(&mut self, ticket: Ticket) {
+    pub(crate) fn rejected(&mut self, ticket: Ticket) {
         self.returned(ticket, Seen::Never);
     }
 
@@ -63,13 +63,13 @@ impl Calls {
 
     /// The calls that say something about the keyspace: all except rejected requests, and reads
     /// without an answer.
-    pub(crate) fn of_note(&self) -> Vec<Call> {
-        let of_note = |call: &&Call| match call.seen {
+    pub(crate) fn relevant(&self) -> Vec<Call> {
+        let relevant = |call: &&Call| match call.seen {
             Seen::Never => false,
             Seen::Nothing => call.asked.writes(),
             Seen::Answer(_) | Seen::Done | Seen::Refused(_) => true,
         };
-        self.all.iter().filter(of_note).cloned().collect()
+        self.all.iter().filter(relevant).cloned().collect()
     }
 
     fn tick(&mut self) -> u64 {
@@ -79,14 +79,16 @@ impl Calls {
 }
 
 /// The request, or `None` if it says nothing about the current keyspace.
-fn asked(wanted: &Wanted) -> Option<Operation> {
+fn asked(wanted: &ClientRequest) -> Option<Operation> {
     match wanted {
-        Wanted::Read(Query::Range(range)) => {
+        ClientRequest::Read(Query::Range(range)) => {
             Some(Operation::Keys(Request::RequestRange(range.clone())))
         }
-        Wanted::Read(Query::Txn(txn)) => Some(Operation::Keys(Request::RequestTxn(txn.clone()))),
-        Wanted::Hash(_) | Wanted::KeepAlive(_) | Wanted::ReadOld(_) => None,
-        Wanted::Write(command) => written(command),
+        ClientRequest::Read(Query::Txn(txn)) => {
+            Some(Operation::Keys(Request::RequestTxn(txn.clone())))
+        }
+        ClientRequest::Hash(_) | ClientRequest::KeepAlive(_) | ClientRequest::ReadOld(_) => None,
+        ClientRequest::Write(command) => written(command),
     }
 }
 

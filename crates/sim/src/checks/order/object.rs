@@ -52,12 +52,12 @@ pub(crate) enum Seen {
 /// The value and the lease of each key, and the leases that exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct State {
-    keys: BTreeMap<Bytes, Held>,
+    keys: BTreeMap<Bytes, DurableData>,
     leases: BTreeSet<i64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Held {
+struct DurableData {
     value: Bytes,
     lease: i64,
 }
@@ -146,7 +146,7 @@ impl State {
                 Err(Not::Refused(Refusal::LeaseNotFound))
             }
             Operation::Revoke(lease) => {
-                self.keys.retain(|_, held| held.lease != *lease);
+                self.keys.retain(|_, durable| durable.lease != *lease);
                 Ok(())
             }
             Operation::Grant(_) => Ok(()),
@@ -196,12 +196,14 @@ impl State {
         (asked, shown): (&TxnRequest, Option<&TxnResponse>),
         ways: &mut Ways,
     ) -> Result<(), Not> {
-        let held = all(asked.compare.iter().map(|compare| before.holds(compare)));
-        let succeeded = match (held, shown) {
-            (Some(held), Some(shown)) if held != shown.succeeded => return Err(Not::Shown(1)),
+        let durable = all(asked.compare.iter().map(|compare| before.holds(compare)));
+        let succeeded = match (durable, shown) {
+            (Some(durable), Some(shown)) if durable != shown.succeeded => {
+                return Err(Not::Shown(1));
+            }
             // The state has no revisions, so only the answer can decide comparisons with them.
             (_, Some(shown)) => shown.succeeded,
-            (Some(held), None) => held,
+            (Some(durable), None) => durable,
             (None, None) => ways.take(),
         };
         let branch = if succeeded { &asked.success } else { &asked.failure };
@@ -243,7 +245,7 @@ impl State {
         let former = former.unwrap_or_default();
         let value = if asked.ignore_value { former.value } else { asked.value.clone() };
         let lease = if asked.ignore_lease { former.lease } else { asked.lease };
-        self.keys.insert(asked.key.clone(), Held { value, lease });
+        self.keys.insert(asked.key.clone(), DurableData { value, lease });
         Ok(())
     }
 
@@ -299,13 +301,14 @@ impl State {
     }
 
     fn holds_record(&self, record: &KeyValue) -> bool {
-        let held = self.keys.get(&record.key);
-        held.is_some_and(|held| held.value == record.value && held.lease == record.lease)
+        let durable = self.keys.get(&record.key);
+        durable
+            .is_some_and(|durable| durable.value == record.value && durable.lease == record.lease)
     }
 
     /// Whether a comparison succeeds; `None` if that depends on revisions or versions.
     fn holds(&self, compare: &Compare) -> Option<bool> {
-        let mut found = self.within(&compare.key, &compare.range_end).map(|(_, held)| held);
+        let mut found = self.within(&compare.key, &compare.range_end).map(|(_, durable)| durable);
         let Some(first) = found.next() else {
             return match compare.target_union.as_ref()? {
                 TargetUnion::Value(_) => Some(false),
@@ -315,10 +318,10 @@ impl State {
                 | TargetUnion::Lease(asked) => Some(passes(compare, 0.cmp(asked))),
             };
         };
-        all(std::iter::once(first).chain(found).map(|held| held.passes(compare)))
+        all(std::iter::once(first).chain(found).map(|durable| durable.passes(compare)))
     }
 
-    fn within(&self, key: &Bytes, end: &Bytes) -> impl Iterator<Item = (&Bytes, &Held)> {
+    fn within(&self, key: &Bytes, end: &Bytes) -> impl Iterator<Item = (&Bytes, &DurableData)> {
         let bounds = match &end[..] {
             [] => (Bound::Included(key), Bound::Included(key)),
             [0] => (Bound::Included(key), Bound::Unbounded),
@@ -330,7 +333,7 @@ impl State {
     }
 }
 
-impl Held {
+impl DurableData {
     fn passes(&self, compare: &Compare) -> Option<bool> {
         Some(passes(
             compare,
@@ -409,9 +412,9 @@ where
         state.shows(asked, record) || left().any(|one| one.may_put(&record.key, value))
     };
     let is_whole = !is_filtered(asked) && records.len() <= limit(asked) && !shown.more;
-    let can_go = |(key, held): (&Bytes, &Held)| {
+    let can_go = |(key, durable): (&Bytes, &DurableData)| {
         let is_shown = records.iter().any(|record| record.key == *key);
-        is_shown || held.lease != 0 || left().any(|one| one.may_delete(key))
+        is_shown || durable.lease != 0 || left().any(|one| one.may_delete(key))
             // A put may attach the key to a lease that ends.
             || left().any(|one| one.may_put(key, None))
     };

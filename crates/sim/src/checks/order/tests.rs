@@ -240,21 +240,21 @@ fn leases_live_until_they_end() {
         let granted = Drawn::default().call((1, 2), Operation::Grant(7), Seen::Done);
         granted.call((3, 4), leased("a", "1", 7), Seen::Answer(stored()))
     };
-    let held = KeyValue { key: bytes("a"), value: bytes("1"), lease: 7, ..KeyValue::default() };
-    let held = RangeResponse {
-        kvs: [held.encode_to_vec()].into_iter().collect(),
+    let durable = KeyValue { key: bytes("a"), value: bytes("1"), lease: 7, ..KeyValue::default() };
+    let durable = RangeResponse {
+        kvs: [durable.encode_to_vec()].into_iter().collect(),
         count: 1,
         ..RangeResponse::default()
     };
-    let held = || Seen::Answer(Response::ResponseRange(held.clone()));
-    begun().call((5, 6), range("a", ""), held()).explained();
+    let durable = || Seen::Answer(Response::ResponseRange(durable.clone()));
+    begun().call((5, 6), range("a", ""), durable()).explained();
     // A lease may end at any time. Its keys are deleted with it and do not return.
     begun().get((5, 6), "a", None).explained();
-    begun().get((5, 6), "a", None).call((7, 8), range("a", ""), held()).unexplained(3);
+    begun().get((5, 6), "a", None).call((7, 8), range("a", ""), durable()).unexplained(3);
     begun().call((5, 6), Operation::Grant(7), Seen::Refused(Refusal::LeaseExists)).explained();
     begun().call((5, 6), Operation::Grant(7), Seen::Done).get((7, 8), "a", None).explained();
     let again = begun().call((5, 6), Operation::Grant(7), Seen::Done);
-    again.call((7, 8), range("a", ""), held()).unexplained(3);
+    again.call((7, 8), range("a", ""), durable()).unexplained(3);
     let refused = Seen::Refused(Refusal::LeaseNotFound);
     Drawn::default().call((1, 2), leased("a", "1", 7), refused).explained();
     Drawn::default().call((1, 2), leased("a", "1", 7), Seen::Answer(stored())).unexplained(0);

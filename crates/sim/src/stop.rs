@@ -4,7 +4,7 @@ use crate::checks::Violation;
 
 /// Why a member stops.
 #[derive(Debug)]
-pub(crate) enum Ending {
+pub(crate) enum MemberStop {
     /// Its disk has failed or is damaged, so the member must stop.
     Fault(String),
     /// The cluster uses a command that the member's program does not support.
@@ -13,13 +13,13 @@ pub(crate) enum Ending {
     Violation(Violation),
 }
 
-impl From<Violation> for Ending {
+impl From<Violation> for MemberStop {
     fn from(violation: Violation) -> Self {
         Self::Violation(violation)
     }
 }
 
-impl From<state::Halt> for Ending {
+impl From<state::Halt> for MemberStop {
     fn from(halt: state::Halt) -> Self {
         match halt {
             state::Halt::Fault(fault) => Self::Fault(fault.to_string()),
@@ -28,19 +28,19 @@ impl From<state::Halt> for Ending {
     }
 }
 
-impl From<backend::Fault> for Ending {
+impl From<backend::Fault> for MemberStop {
     fn from(fault: backend::Fault) -> Self {
         Self::Fault(fault.to_string())
     }
 }
 
-impl From<raftlog::Fault> for Ending {
+impl From<raftlog::Fault> for MemberStop {
     fn from(fault: raftlog::Fault) -> Self {
         Self::Fault(fault.to_string())
     }
 }
 
 /// Converts a fault of a log or an engine. Such a fault stops the member.
-pub(crate) fn fault<T, F: std::fmt::Display>(result: Result<T, F>) -> Result<T, Ending> {
-    result.map_err(|fault| Ending::Fault(fault.to_string()))
+pub(crate) fn fault<T, F: std::fmt::Display>(result: Result<T, F>) -> Result<T, MemberStop> {
+    result.map_err(|fault| MemberStop::Fault(fault.to_string()))
 }

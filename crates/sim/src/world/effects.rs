@@ -6,13 +6,13 @@ use std::time::Duration;
 use node::{Event, Intake, Urgency};
 use units::{ConfState, NodeId};
 
-use super::{Coming, Mine, World};
+use super::{MemberEvent, World, WorldEvent};
 use crate::checks::Violation;
 use crate::disk::Disk;
-use crate::ending::Ending;
-use crate::kinds::Kind;
+use crate::kinds::FaultKind;
 use crate::member::running::{Running, Worker};
-use crate::member::{Step, Wish};
+use crate::member::{MemberEffect, MemberOutput};
+use crate::stop::MemberStop;
 
 /// The duration of a stalled sync. It can exceed an election timeout and the time that a client
 /// waits.
@@ -20,88 +20,88 @@ const STALL: RangeInclusive<Duration> = Duration::from_millis(300)..=Duration::f
 
 impl World {
     /// Checks what a member has done, and carries out its requests or handles its end.
-    pub(crate) fn settle(&mut self, id: NodeId, step: Step) -> Result<(), Violation> {
-        let Step { facts, mut wishes } = step;
+    pub(crate) fn finish_step(&mut self, id: NodeId, step: MemberOutput) -> Result<(), Violation> {
+        let MemberOutput { facts, mut effects } = step;
         for fact in facts {
-            match self.judge(id, fact) {
+            match self.check(id, fact) {
                 Ok(()) => {}
-                Err(Ending::Violation(violation)) => return Err(violation),
+                Err(MemberStop::Violation(violation)) => return Err(violation),
                 // The check has read the engine and found damage, as any other reader would.
-                Err(ending) => wishes = wishes.and(Err(ending)),
+                Err(stop) => effects = effects.and(Err(stop)),
             }
         }
-        match wishes {
-            Ok(wishes) => wishes.into_iter().try_for_each(|wish| self.grant(id, wish)),
-            Err(Ending::Fault(why)) => self.ends(id, &why),
-            Err(Ending::TooOld) => self.is_too_old(id),
-            Err(Ending::Violation(violation)) => Err(violation),
+        match effects {
+            Ok(effects) => effects.into_iter().try_for_each(|effect| self.carry_out(id, effect)),
+            Err(MemberStop::Fault(why)) => self.ends(id, &why),
+            Err(MemberStop::TooOld) => self.is_too_old(id),
+            Err(MemberStop::Violation(violation)) => Err(violation),
         }
     }
 
-    fn grant(&mut self, id: NodeId, wish: Wish) -> Result<(), Violation> {
-        match wish {
-            Wish::Completed(completions) => {
+    fn carry_out(&mut self, id: NodeId, effect: MemberEffect) -> Result<(), Violation> {
+        match effect {
+            MemberEffect::Completed(completions) => {
                 completions.iter().try_for_each(|completion| self.was_applied(id, completion))?;
             }
-            Wish::Propose { mut command, by_leader_of } => {
+            MemberEffect::Propose { mut command, by_leader_of } => {
                 let ticket = self.clients.ticket();
                 // The header may name a user already. `host` adds the ID in the same way.
                 command.header.get_or_insert_default().id = ticket.0;
                 let command = state::encode(&command);
                 let urgency = Urgency::Urgent;
-                self.tell(id, Event::Propose { ticket, command, urgency, by_leader_of })?;
+                self.send_to_node(id, Event::Propose { ticket, command, urgency, by_leader_of })?;
             }
-            Wish::ReadDone(ticket, told) => self.may_read(id, ticket, told)?,
-            Wish::ReadChanges(request) => {
+            MemberEffect::ReadDone(ticket, told) => self.may_read(id, ticket, told)?,
+            MemberEffect::ReadChanges(request) => {
                 let range = Duration::from_millis(0)..=Duration::from_millis(100);
-                self.soon(id, range, Mine::ReadChanges(request));
+                self.soon(id, range, MemberEvent::ReadChanges(request));
             }
-            Wish::ReadLog { first, last, bytes_max } => {
-                let what = Mine::ReadLog { first, last, bytes_max };
+            MemberEffect::ReadLog { first, last, bytes_max } => {
+                let what = MemberEvent::ReadLog { first, last, bytes_max };
                 self.soon(id, self.parameters.read.clone(), what);
             }
-            Wish::Refused(ticket) => self.is_refused(ticket)?,
-            Wish::Renewed(ticket) => self.is_answered(ticket)?,
-            Wish::Run(worker) => {
+            MemberEffect::Refused(ticket) => self.is_refused(ticket)?,
+            MemberEffect::Renewed(ticket) => self.is_answered(ticket)?,
+            MemberEffect::Run(worker) => {
                 let range = match worker {
                     Worker::Applier => self.parameters.apply.clone(),
                     Worker::Installer => self.parameters.install.clone(),
                     Worker::LogWriter | Worker::Orderer => self.parameters.wake.clone(),
                 };
-                self.soon(id, range, Mine::Runs(worker));
+                self.soon(id, range, MemberEvent::Runs(worker));
             }
-            Wish::Send { to, lane, frame } => {
+            MemberEffect::Send { to, lane, frame } => {
                 let delays = self.network.carry(self.now, (id, to), lane);
-                if delays.is_empty() && self.network.tells_of_loss() {
+                if delays.is_empty() && self.network.reports_loss() {
                     let delay = self.network.delay();
-                    self.after(delay, Coming::Lost { from: id, to });
+                    self.after(delay, WorldEvent::Lost { from: id, to });
                 }
                 for delay in delays {
                     let frame = frame.clone();
-                    self.network.brings(id, to, self.now + delay);
-                    self.after(delay, Coming::Arrives { from: id, to, frame });
+                    self.network.record_arrival(id, to, self.now + delay);
+                    self.after(delay, WorldEvent::Frame { from: id, to, frame });
                 }
             }
-            Wish::SendSnapshot { to, header, records } => {
+            MemberEffect::SendSnapshot { to, header, records } => {
                 let delay = self.network.delay() * 3;
                 let from = (id, self.members[&id].incarnation);
                 let heard = !self.network.cuts_off();
                 self.note(if heard { "snapshot sent" } else { "snapshot cut off" });
-                if heard || self.network.brings_late() {
+                if heard || self.network.delivers_late() {
                     let late = if heard { delay } else { delay + self.network.late() };
-                    let coming = Coming::SnapshotArrives { from, to, heard, header, records };
-                    self.after(late, coming);
+                    let event = WorldEvent::SnapshotArrives { from, to, heard, header, records };
+                    self.after(late, event);
                 }
                 if !heard {
-                    self.after(delay, Coming::SnapshotLost { from: id, to });
+                    self.after(delay, WorldEvent::SnapshotLost { from: id, to });
                 }
             }
-            Wish::Stop => self.soon(id, self.parameters.sync.clone(), Mine::Stops),
-            Wish::Sync => {
+            MemberEffect::Stop => self.soon(id, self.parameters.sync.clone(), MemberEvent::Stops),
+            MemberEffect::Sync => {
                 let range = self.stalls(id).unwrap_or(self.parameters.sync.clone());
-                self.soon(id, range, Mine::Synced);
+                self.soon(id, range, MemberEvent::Synced);
             }
-            Wish::Tell { stream, response } => self.is_told(stream, response)?,
+            MemberEffect::Tell { stream, response } => self.receive_response(stream, response)?,
         }
         Ok(())
     }
@@ -111,9 +111,9 @@ impl World {
         let member = self.members.get_mut(&id).expect("the member exists");
         member.stalls = member.stalls.checked_sub(1)?;
         let leads = member.running.as_ref().is_some_and(Running::leads);
-        self.count_fault(Kind::StalledSync);
+        self.count_fault(FaultKind::StalledSync);
         self.note(if leads { "stalled sync of a leader" } else { "stalled sync" });
-        self.story.tell(self.now, || format!("a sync of {id} is stalled"));
+        self.log.add(self.now, || format!("a sync of {id} is stalled"));
         Some(STALL)
     }
 
@@ -124,21 +124,25 @@ impl World {
         }
         self.replace_program(id);
         let member = self.members.get_mut(&id).expect("the member exists");
-        let trips = member.trips.take();
-        if let Some(calls) = trips {
+        let power_off_in_start = member.power_off_in_start.take();
+        if let Some(calls) = power_off_in_start {
             member.disk.power_off_after(calls);
         }
-        self.story.tell(self.now, || format!("{id} starts"));
+        self.log.add(self.now, || format!("{id} starts"));
         let started = member.start(self.now, (self.seed, &self.parameters), &mut self.checks);
         let full = member.disk.is_full();
-        self.settle(id, Step::wishing(started.map(|()| Vec::new())))?;
+        self.finish_step(id, MemberOutput::with_effects(started.map(|()| Vec::new())))?;
         if self.running(id).is_none() {
-            self.note(if trips.is_some() { "crash in recovery" } else { "start that fails" });
+            self.note(if power_off_in_start.is_some() {
+                "crash in recovery"
+            } else {
+                "start that fails"
+            });
             return Ok(());
         }
         self.has_read_its_log(id);
         // A node that starts does not know whether the disk is full.
-        self.tell(id, Event::Intake(if full { Intake::Closed } else { Intake::Open }))?;
+        self.send_to_node(id, Event::Intake(if full { Intake::Closed } else { Intake::Open }))?;
         self.next_engine_sync(id);
         Ok(())
     }
@@ -148,19 +152,19 @@ impl World {
     fn ends(&mut self, id: NodeId, why: &str) -> Result<(), Violation> {
         let member = self.members.get_mut(&id).expect("the member exists");
         if !member.disk.may_fail() {
-            return Err(Disk::surprise(why));
+            return Err(Disk::unexpected_fault(why));
         }
         member.lost = member.disk.is_noticeably_damaged();
         let (lost, power) =
             (member.lost, member.random.permille(self.parameters.power_off_permille));
         self.note(if lost { self.found_damage() } else { "end by a disk's fault" });
-        self.story.tell(self.now, || format!("{id} ends, power off: {power}: {why}"));
+        self.log.add(self.now, || format!("{id} ends, power off: {power}: {why}"));
         if power { self.crash(id) } else { self.kill(id) }
     }
 
     /// Cuts the power of a member. It restarts after a while.
     pub(crate) fn crash(&mut self, id: NodeId) -> Result<(), Violation> {
-        self.story.tell(self.now, || format!("{id} loses power"));
+        self.log.add(self.now, || format!("{id} loses power"));
         let member = self.members.get_mut(&id).expect("the member exists");
         member.crash();
         self.has_ended(id)
@@ -168,7 +172,7 @@ impl World {
 
     /// Kills a member's process. It restarts after a while.
     pub(crate) fn kill(&mut self, id: NodeId) -> Result<(), Violation> {
-        self.story.tell(self.now, || format!("{id} dies"));
+        self.log.add(self.now, || format!("{id} dies"));
         let member = self.members.get_mut(&id).expect("the member exists");
         member.kill();
         self.has_ended(id)
@@ -176,12 +180,12 @@ impl World {
 
     /// Shuts a member down cleanly: it finishes its work, and its disks hold everything durably.
     pub(crate) fn stop(&mut self, id: NodeId) -> Result<(), Violation> {
-        self.happens_to(id, |running, _| running.stop())?;
+        self.with_member(id, |running, _| running.stop())?;
         if self.running(id).is_none() {
             return Ok(());
         }
-        self.count_fault(Kind::Stop);
-        self.story.tell(self.now, || format!("{id} has stopped"));
+        self.count_fault(FaultKind::Stop);
+        self.log.add(self.now, || format!("{id} has stopped"));
         self.members.get_mut(&id).expect("the member exists").close();
         self.has_ended(id)
     }
@@ -190,9 +194,9 @@ impl World {
         let member = self.members.get_mut(&id).expect("the member exists");
         member.stalls = 0;
         let away = member.random.duration(&self.parameters.away);
-        self.hang_up(id);
+        self.disconnect_clients(id);
         self.streams_end(id)?;
-        self.after(away, Coming::Restart { node: id });
+        self.after(away, WorldEvent::Restart { node: id });
         Ok(())
     }
 
@@ -206,7 +210,7 @@ impl World {
             self.members[id].lost || self.applied(*id).is_some_and(|applied| applied >= index)
         };
         if !stay.iter().all(knows) {
-            self.soon(id, Duration::from_secs(1)..=Duration::from_secs(2), Mine::Stops);
+            self.soon(id, Duration::from_secs(1)..=Duration::from_secs(2), MemberEvent::Stops);
             return Ok(());
         }
         self.members.get_mut(&id).expect("the member exists").removed = true;
@@ -214,7 +218,7 @@ impl World {
     }
 
     pub(crate) fn next_engine_sync(&mut self, id: NodeId) {
-        self.soon(id, self.parameters.engine_sync.clone(), Mine::EngineSync);
+        self.soon(id, self.parameters.engine_sync.clone(), MemberEvent::EngineSync);
     }
 }
 

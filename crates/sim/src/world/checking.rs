@@ -3,25 +3,25 @@
 use units::{NodeId, Position, Time};
 
 use super::World;
-use super::granting::{change, quorum};
+use super::effects::{change, quorum};
 use crate::checks::{Checks, Violation};
-use crate::ending::Ending;
 use crate::machine::{at, fingerprint, size};
 use crate::member::Member;
 use crate::member::facts::{Applied, Fact};
+use crate::stop::MemberStop;
 
 impl World {
     /// Checks one action of a member.
-    pub(super) fn judge(&mut self, id: NodeId, fact: Fact) -> Result<(), Ending> {
+    pub(super) fn check(&mut self, id: NodeId, fact: Fact) -> Result<(), MemberStop> {
         let Self { checks, members, parameters, now, .. } = self;
         let member = members.get_mut(&id).expect("the member exists");
         match fact {
-            Fact::Applied(applied) => self.judge_applied(id, &applied)?,
+            Fact::Applied(applied) => self.check_applied(id, &applied)?,
             Fact::Committed { index, term, conf_state } => {
                 let holds = |id: &NodeId, position: Position| {
                     self.members.get(id).is_some_and(|member| member.holds_durably(position))
                 };
-                self.story.tell(self.now, || format!("{id} commits {index} in term {term}"));
+                self.log.add(self.now, || format!("{id} commits {index} in term {term}"));
                 self.checks.decides((id, term), index, |position| {
                     quorum(&conf_state, |voter| holds(voter, position))
                 })?;
@@ -30,14 +30,14 @@ impl World {
                 let retention = parameters.retention.expect("this run compacts automatically");
                 member.past.compacts(id, (now, to), retention)?;
                 checks.tally.note("automatic compaction");
-                self.story.tell(self.now, || format!("{id} proposes to compact to {to}"));
+                self.log.add(self.now, || format!("{id} proposes to compact to {to}"));
             }
-            Fact::Covered(index) => member.held.covers(index),
+            Fact::Covered(index) => member.durable.covers(index),
             Fact::Follows => member.lives.demoted(),
             Fact::InstallBegins(index) => {
                 member.installing = Some(index);
                 checks.tally.note("snapshot installed");
-                self.story.tell(self.now, || format!("{id} installs a snapshot of {index}"));
+                self.log.add(self.now, || format!("{id} installs a snapshot of {index}"));
             }
             Fact::InstallEnds => member.installing = None,
             Fact::LeaseExpired { now, lease } => {
@@ -47,11 +47,11 @@ impl World {
             Fact::LeaseRenewed { now, lease, ttl_s } => member.lives.renewed(now, lease, ttl_s),
             Fact::Leads(term) => {
                 checks.leads(id, term)?;
-                checks.is_complete(id, term, |position| member.held.holds(position))?;
+                checks.is_complete(id, term, |position| member.durable.holds(position))?;
                 checks.tally.note("election");
-                self.story.tell(self.now, || format!("{id} leads term {term}"));
+                self.log.add(self.now, || format!("{id} leads term {term}"));
             }
-            Fact::LogInstalled(index) => member.held.installed(index),
+            Fact::LogInstalled(index) => member.durable.installed(index),
             Fact::LogTrimmed => checks.tally.note("log trimmed"),
             Fact::Made(entries) => {
                 entries.iter().try_for_each(|entry| checks.made(id, entry))?;
@@ -68,21 +68,21 @@ impl World {
                 }
             }
             Fact::Ready(now) => leads_from(now, member, checks),
-            Fact::Synced => member.held.synced(),
+            Fact::Synced => member.durable.synced(),
             Fact::Violates(violation) => return Err(violation.into()),
             Fact::Written { mut previous, entries, hard_state } => {
                 for entry in &entries {
                     checks.written(previous, entry)?;
                     previous = Some(entry.term);
                 }
-                member.held.given(&entries, hard_state);
+                member.durable.given(&entries, hard_state);
             }
         }
         Ok(())
     }
 
     /// Checks applied entries. Their results must be those of the model.
-    fn judge_applied(&mut self, id: NodeId, applied: &Applied) -> Result<(), Violation> {
+    fn check_applied(&mut self, id: NodeId, applied: &Applied) -> Result<(), Violation> {
         let Self { checks, members, .. } = self;
         let Applied { now, entries, events, before, completions, published } = applied;
         entries.iter().try_for_each(|entry| checks.handed_out(entry))?;
@@ -98,7 +98,7 @@ impl World {
         if index > self.configuration.0 {
             if **conf_state != self.configuration.1 {
                 self.checks.tally.note(change(&self.configuration.1, conf_state));
-                self.story.tell(self.now, || format!("at {index}: {conf_state:?}"));
+                self.log.add(self.now, || format!("at {index}: {conf_state:?}"));
             }
             self.configuration = (index, (**conf_state).clone());
         }

@@ -14,7 +14,7 @@ use super::facts::{Fact, Facts};
 use crate::checks::Violation;
 
 /// Records the entries that consensus appends, and what it commits as the leader.
-pub(super) struct NotedConsensus {
+pub(super) struct RecordingConsensus {
     pub(super) machine: Box<dyn Consensus>,
     pub(super) facts: Facts,
     /// The last entry that it has appended.
@@ -26,7 +26,7 @@ pub(super) struct NotedConsensus {
     pub(super) committed: Index,
 }
 
-impl NotedConsensus {
+impl RecordingConsensus {
     /// Records a new leadership and new commits. This runs after each call and does not wait for
     /// effects, because the next event can end the leadership before the machine is polled.
     fn look(&mut self) {
@@ -67,7 +67,7 @@ impl NotedConsensus {
     }
 }
 
-impl Consensus for NotedConsensus {
+impl Consensus for RecordingConsensus {
     fn step(&mut self, now: Time, message: Message) {
         self.machine.step(now, message);
         self.look();
@@ -156,12 +156,12 @@ impl Consensus for NotedConsensus {
 }
 
 /// Records what is written to the log, and when it is durable.
-pub(super) struct NotedLog {
+pub(super) struct RecordingLog {
     pub(super) log: Box<dyn RaftLog>,
     pub(super) facts: Facts,
 }
 
-impl NotedLog {
+impl RecordingLog {
     /// The term of the entry before this index, if it can still be read.
     fn term_before(&self, index: Index) -> Option<Term> {
         let previous = index.previous();
@@ -177,7 +177,7 @@ impl NotedLog {
     }
 }
 
-impl RaftLog for NotedLog {
+impl RaftLog for RecordingLog {
     fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) -> Result<(), Fault> {
         let previous = entries.first().and_then(|first| self.term_before(first.index));
         self.log.append(entries, hard_state)?;

@@ -8,7 +8,7 @@ use super::{Violation, ensure};
 
 /// The data that is durable according to the log and the engine.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct DurableData {
     /// The terms of the log's durable entries.
     entries: BTreeMap<Index, Term>,
     /// The index up to which the engine or an installed snapshot durably holds the results.
@@ -20,7 +20,7 @@ pub(crate) struct Held {
     given_state: Option<HardState>,
 }
 
-impl Held {
+impl DurableData {
     /// Whether the entry would survive a power failure.
     pub(crate) fn holds(&self, position: Position) -> bool {
         self.covered >= position.index || self.entries.get(&position.index) == Some(&position.term)
