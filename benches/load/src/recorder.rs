@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_that_fails_says_so_and_has_no_numbers() {
+    fn a_failed_load_is_reported_without_samples() {
         let mut recorder = Recorder::new(Report::default(), None, Duration::from_secs(60));
         recorder.begin_turn(0, 1, "a, 1 member".to_owned());
         let mut outcome = Outcome::default();

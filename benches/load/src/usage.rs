@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reaches_the_disk() {
+    fn written_bytes_are_counted() {
         let dir = tempfile::TempDir::new().expect("a temporary folder");
         let written = || disk_written(dir.path()).expect("the folder exists");
         // There are no statistics if temporary files are in memory.

@@ -120,7 +120,7 @@ impl Drop for Program {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_program_is_a_server_of_these_parts() {
+async fn the_program_serves_with_these_parts_and_no_others() {
     let _turn = TURN.lock().await;
     let seat = Seat::new("alone");
     let flags = seat.flags(&format!("alone={}", seat.peers));
@@ -152,7 +152,7 @@ async fn start(seats: &[Seat], cluster: &str) -> Vec<Member> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_of_other_parts_are_members() {
+async fn a_cluster_of_these_parts_keeps_its_data_across_a_restart() {
     let _turn = TURN.lock().await;
     let seats = ["a", "b", "c"].map(Seat::new);
     let listing = |seat: &Seat| format!("{}={}", seat.name, seat.peers);

@@ -117,7 +117,7 @@ fn a_leader_that_differs_is_named_by_the_first_check_and_repaired_under_load() {
 }
 
 #[test]
-fn an_alarm_without_a_member_gives_way_once_there_is_a_majority() {
+fn an_alarm_without_a_member_is_replaced_once_there_is_a_majority() {
     let mut cluster = restored([1, 0, 0], &[CHECK]);
     cluster.start_these(&[0, 1]);
     wait_for_alarms(&cluster, "alarm:CORRUPT");

@@ -123,7 +123,7 @@ fn a_production_cluster_serves_clients_with_certificates() {
 }
 
 #[test]
-fn so_does_one_whose_members_speak_quic() {
+fn a_production_cluster_over_quic_serves_clients_with_certificates() {
     let Some(server) = Server::with_parts(&["--peer-transport=quic"]) else {
         println!("not tested: no server has the QUIC transport");
         return;
@@ -167,7 +167,7 @@ fn serve_clients_with_certificates(certificates: &Certificates, mut cluster: Clu
 }
 
 #[test]
-fn who_does_not_fit_is_refused_and_logged_with_the_reason() {
+fn a_client_with_an_invalid_certificate_is_rejected_and_logged() {
     let certificates = Certificates::new();
     let list = certificates.path("revoked.crl");
     fs::write(&list, certificates.authority.revoke(&[])).expect("the file can be written");
@@ -261,7 +261,7 @@ fn connections_with_other_protocols_delay_no_client() {
 const ALLOWED: &str = "--peer-cert-allowed-cn=m0,m1,m2";
 
 #[test]
-fn a_peer_that_does_not_fit_stays_outside() {
+fn a_peer_with_a_wrong_name_is_rejected() {
     let certificates = Certificates::new();
     let cluster = prepare(&certificates, 3, &[ALLOWED]);
     let line = keep_outside(&certificates, cluster);
@@ -270,7 +270,7 @@ fn a_peer_that_does_not_fit_stays_outside() {
 }
 
 #[test]
-fn nor_does_it_come_in_over_quic() {
+fn a_peer_with_a_wrong_name_is_rejected_over_quic() {
     let Some(server) = Server::with_parts(&["--peer-transport=quic"]) else {
         println!("not tested: no server has the QUIC transport");
         return;

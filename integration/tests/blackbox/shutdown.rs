@@ -9,7 +9,7 @@ use integration::{Cluster, Consistency, Load, PATIENCE, Server, eventually};
 use rustix::process::Signal;
 
 #[test]
-fn one_member_ends_well_when_it_is_asked_to() {
+fn a_member_exits_cleanly_on_a_signal() {
     let mut cluster = Cluster::start(1);
     for signal in [Signal::TERM, Signal::INT] {
         let mut client = cluster.client();

@@ -17,7 +17,7 @@ fn run(flags: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn help_and_version_are_told() {
+fn help_and_version_are_printed() {
     let (code, text) = run(&["--version"]);
     assert_eq!(code, Some(0), "{text}");
     let lines: Vec<&str> = text.lines().collect();
@@ -214,7 +214,7 @@ fn foreign_data_dirs_are_refused() {
 /// The first record of the log contains the ids of the cluster and the member. Flags cannot change
 /// them.
 #[test]
-fn what_a_data_dir_says_outweighs_the_flags() {
+fn the_initial_flags_apply_only_to_the_first_start() {
     let mut cluster = Cluster::start(1);
     cluster.client().put("key", "value").expect("put");
     let id = cluster.member_id(0);

@@ -36,7 +36,7 @@ fn every_cell_has_a_file_of_its_own() {
 }
 
 #[test]
-fn a_look_takes_minutes() {
+fn the_short_matrix_is_estimated_at_under_half_an_hour() {
     let look = Matrix::new(Extent::Look, &[]).estimate();
     assert!(look < Duration::from_secs(30 * 60));
     assert!(Matrix::new(Extent::LookAndManyKeys, &[]).estimate() > look);

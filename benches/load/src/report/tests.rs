@@ -65,7 +65,7 @@ fn targets_stand_beside_what_was_reached() {
 }
 
 #[test]
-fn what_compares_a_server_with_itself_is_not_compared_again() {
+fn a_ratio_of_one_server_is_not_compared_with_the_reference() {
     let (load, to_calm) = ("1000 puts a second during compaction", Measure::P99ToCalm);
     let report = report(&["a", "b"], &[(0, 1, load, to_calm, 3.0), (1, 1, load, to_calm, 1.2)]);
     let text = report.markdown();

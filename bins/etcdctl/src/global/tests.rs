@@ -15,7 +15,7 @@ fn read(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Fail
 }
 
 #[test]
-fn without_anything_there_are_etcds_defaults() {
+fn the_defaults_are_those_of_etcd() {
     let settings = read(&[], &[]).unwrap();
     assert_eq!(settings.endpoints, ["127.0.0.1:2379"]);
     assert_eq!(settings.command_timeout, Duration::from_secs(5));
@@ -27,7 +27,7 @@ fn without_anything_there_are_etcds_defaults() {
 }
 
 #[test]
-fn a_variable_says_what_no_flag_says() {
+fn a_variable_sets_a_flag_that_is_not_given() {
     let variables = [
         ("ETCDCTL_ENDPOINTS", "a,b"),
         ("ETCDCTL_COMMAND_TIMEOUT", "1m"),

@@ -563,7 +563,7 @@ fn protobuf_is_the_message() {
 }
 
 #[test]
-fn what_a_format_does_not_know_is_refused() {
+fn an_output_format_that_a_command_does_not_support_is_refused() {
     let refused = |format, answer| {
         let failure = Printer { format, hex: false }.page(answer).unwrap_err();
         assert_eq!(failure.exit, Exit::BadFeature);

@@ -52,7 +52,7 @@ fn learner_comes_and_goes(side: &Side) {
 }
 
 #[test]
-fn mistakes_about_members() {
+fn invalid_arguments_about_members_fail_as_in_etcd() {
     let pair = Pair::start();
     for arguments in [
         &["member", "add"][..],

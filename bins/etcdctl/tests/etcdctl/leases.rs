@@ -42,7 +42,7 @@ fn leases() {
 }
 
 #[test]
-fn mistakes() {
+fn invalid_arguments_fail_as_in_etcd() {
     let pair = Pair::start();
     for arguments in [
         &["lease", "grant"][..],
@@ -69,7 +69,7 @@ fn mistakes() {
 
 /// `lease keep-alive` renews a lease until it is revoked.
 #[test]
-fn keeping_alive() {
+fn keep_alive_renews_a_lease_until_it_is_revoked() {
     let mut pair = Pair::start();
     pair.grant("3");
     let running = pair.start_both(&["lease", "keep-alive", "LEASE"]);

@@ -68,7 +68,7 @@ fn a_leader_is_observed_until_it_resigns() {
 }
 
 #[test]
-fn mistakes() {
+fn invalid_arguments_fail_as_in_etcd() {
     let pair = Pair::start();
     for arguments in [
         &["lock"][..],

@@ -81,7 +81,7 @@ fn certificates_are_shown_and_asked_for() {
 }
 
 #[test]
-fn who_does_not_fit_is_told_why() {
+fn a_failed_handshake_is_reported_with_its_reason() {
     let world = World::new();
     let https = format!("https://{}", world.member.endpoint);
     let unknown = "x509: certificate signed by unknown authority";

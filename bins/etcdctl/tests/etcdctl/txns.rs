@@ -37,7 +37,7 @@ fn transactions() {
 }
 
 #[test]
-fn mistakes() {
+fn invalid_arguments_fail_as_in_etcd() {
     let pair = Pair::start();
     for input in [
         "",

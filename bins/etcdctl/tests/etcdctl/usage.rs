@@ -66,7 +66,7 @@ fn logged(err: &str) -> Vec<String> {
 }
 
 #[test]
-fn variables_say_what_no_flag_says() {
+fn variables_set_flags_that_are_not_given() {
     let pair = Pair::start();
     for (variables, arguments, code) in [
         (&[][..], &["put", "k", "v"][..], 0),
@@ -95,7 +95,7 @@ fn variables_say_what_no_flag_says() {
 }
 
 #[test]
-fn help_is_there() {
+fn help_is_printed() {
     for arguments in [&[][..], &["help"], &["--help"], &["-h"], &["lease", "bogus"], &["member"]] {
         assert!(out(arguments).contains("Usage:\n  etcdctl "), "{arguments:?}");
     }

@@ -111,7 +111,7 @@ fn authentication() {
 }
 
 #[test]
-fn mistakes() {
+fn invalid_arguments_fail_as_in_etcd() {
     let pair = Pair::start();
     for arguments in [
         &["auth", "enable", "x"][..],

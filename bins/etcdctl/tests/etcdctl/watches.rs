@@ -105,7 +105,7 @@ fn lines() {
 }
 
 #[test]
-fn mistakes() {
+fn invalid_arguments_fail_as_in_etcd() {
     let pair = filled();
     pair.same(&["compaction", "4"]);
     for arguments in [

@@ -20,7 +20,7 @@ fn ours(arguments: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn it_says_what_it_is() {
+fn version_and_help_are_printed() {
     let expected = "etcdutl version: 3.7.1\nAPI version: 3.7\n";
     assert_eq!(ours(&["version"]), (Some(0), expected.to_owned(), String::new()));
     for arguments in [&["--help"][..], &["help"], &[]] {
@@ -41,7 +41,7 @@ fn an_unknown_command_fails() {
 }
 
 #[test]
-fn what_is_asked_wrongly_is_told_and_nothing_is_made() {
+fn invalid_arguments_are_reported_and_create_no_output() {
     let folder = TempDir::new().expect("a temporary folder can be created");
     let (source, output) = (folder.path().join("source"), folder.path().join("output"));
     let data_dir = format!("--data-dir={}", source.display());
@@ -66,7 +66,7 @@ fn what_is_asked_wrongly_is_told_and_nothing_is_made() {
 }
 
 #[test]
-fn a_shell_completes_it() {
+fn commands_and_flags_are_completed_in_a_shell() {
     let complete = |words: &str| {
         let script = format!(
             "source <('{ETCDUTL}' completion bash); COMP_WORDS=(etcdutl {words}); \

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_sees_what_was() {
+    fn a_view_sees_the_values_from_before_later_writes() {
         let mut history = History::since(4);
         change(&mut history, "a", None);
         let early = history.open_view();

@@ -19,7 +19,7 @@ fn the_end_of_a_prefix_is_the_first_key_behind_it() {
 }
 
 #[test]
-fn what_comes_in_order_by_itself_is_not_asked_for_in_order() {
+fn ascending_order_by_key_is_not_requested() {
     let order = |get: Get| (get.0.sort_target, get.0.sort_order);
     let all = || Get::new(Keys::all());
     assert_eq!(order(all().sorted(SortBy::Key, Order::Ascending)), (0, 0));

@@ -253,7 +253,7 @@ fn checkpoints_come_in_bounded_commands() {
 }
 
 #[test]
-fn who_leads_next_checkpoints_what_the_last_one_did() {
+fn a_new_leader_continues_the_checkpoints_of_the_last_one() {
     let mut lessor = checkpointing();
     lessor.grant(at(0), LeaseId(1), 1_000).unwrap();
     lessor.demote();

@@ -1,5 +1,4 @@
-//! Tests of the whole crate, with the in-memory engine. Their names contain the numbers of the
-//! statements about etcd that they check.
+//! Tests of the whole crate, with the in-memory engine.
 
 mod alarms;
 mod answers;

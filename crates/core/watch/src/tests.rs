@@ -201,7 +201,7 @@ impl World {
 }
 
 #[test]
-fn a_watcher_from_now_hears_what_comes_next() {
+fn a_watcher_without_a_start_revision_receives_later_changes() {
     let mut world = World::new();
     world.put("a");
     world.create(create("a", "", 0));
@@ -211,7 +211,7 @@ fn a_watcher_from_now_hears_what_comes_next() {
 }
 
 #[test]
-fn a_watcher_from_the_past_hears_it_and_then_goes_on_live() {
+fn a_watcher_from_the_past_receives_the_history_and_then_live_changes() {
     let mut world = World::new();
     world.put("a");
     world.put("b");
@@ -224,7 +224,7 @@ fn a_watcher_from_the_past_hears_it_and_then_goes_on_live() {
 }
 
 #[test]
-fn a_watcher_from_the_future_hears_nothing_before_it() {
+fn a_watcher_from_the_future_receives_no_earlier_changes() {
     let mut world = World::new();
     world.create(create("a", "", 4));
     world.put("a");
@@ -274,7 +274,7 @@ fn ranges_end_where_they_say() {
 }
 
 #[test]
-fn what_cannot_be_watched_is_refused_and_the_stream_goes_on() {
+fn an_invalid_watcher_is_refused_and_the_stream_continues() {
     let mut world = World::new();
     world.create(create("a", "", -1));
     world.create(create("b", "a", 0));
@@ -310,7 +310,7 @@ fn chosen_ids_skip_those_in_use_and_canceled_ones_are_free_again() {
 }
 
 #[test]
-fn a_canceled_watcher_hears_nothing_more() {
+fn a_canceled_watcher_receives_no_more_events() {
     let mut world = World::new();
     world.create(create("a", "", 0));
     world.create(create("a", "", 0));
@@ -370,7 +370,7 @@ fn a_start_below_the_compaction_is_created_and_then_ended() {
 }
 
 #[test]
-fn a_stuck_stream_costs_its_bound_and_then_hears_everything() {
+fn a_stuck_stream_has_a_bounded_queue_and_misses_no_event() {
     let mut world = World::with_ring(0);
     world.create(create("a", "", 0));
     for _ in 0..5_000 {
@@ -447,7 +447,7 @@ fn progress_on_demand_is_for_the_whole_stream_and_after_its_events() {
 }
 
 #[test]
-fn progress_now_and_then_is_for_who_wants_it_and_heard_nothing() {
+fn periodic_progress_goes_to_idle_watchers_that_asked_for_it() {
     let mut world = World::new();
     world.create(Create { progress: true, ..create("a", "", 0) });
     world.create(Create { progress: true, ..create("b", "", 0) });
@@ -470,7 +470,7 @@ fn progress_now_and_then_is_for_who_wants_it_and_heard_nothing() {
 }
 
 #[test]
-fn a_snapshot_sends_everybody_to_the_engine_for_what_they_missed() {
+fn after_a_snapshot_watchers_read_missed_changes_from_the_engine() {
     let mut world = World::new();
     world.create(create("a", "", 0));
     world.create(create("a", "", 9));
@@ -518,7 +518,7 @@ fn a_closed_stream_leaves_nothing_behind() {
 /// Random watchers, writes and pauses: every watcher receives the events that a simple search of
 /// the history finds.
 #[test]
-fn random_watchers_hear_exactly_their_history() {
+fn random_watchers_receive_exactly_their_history() {
     for seed in 1..=60 {
         let mut random = Random(seed);
         let mut world = World::with_ring([0, 2_000, 1 << 20][random.below(3)]);

@@ -25,7 +25,7 @@ fn strings_are_quoted_as_by_go() {
 }
 
 #[test]
-fn what_is_quoted_is_unquoted_again() {
+fn unquoting_reverses_quoting() {
     let all: Vec<u8> = (0..=255).collect();
     for value in [&b""[..], b"k1", &all, "é\u{e0001}\"`'".as_bytes()] {
         let quoted = quote(value);

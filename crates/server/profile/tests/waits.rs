@@ -23,7 +23,7 @@ fn profile_with(shown: Waits, expected: &str) -> String {
 }
 
 #[test]
-fn waits_for_locks_are_told_from_others() {
+fn waits_for_locks_are_distinguished_from_other_waits() {
     static LOCK: Mutex<()> = Mutex::new(());
     let _held = LOCK.lock();
     let (_sender, receiver) = mpsc::channel::<()>();

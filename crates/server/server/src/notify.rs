@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_told() {
+    fn readiness_is_sent_to_a_socket_with_a_path() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let path = folder.path().join("notify");
         let socket = path.to_str().expect("it is text");

@@ -48,7 +48,7 @@ mod tests {
     use crate::{create, open, options};
 
     #[test]
-    fn who_comes_second_is_told_so() {
+    fn a_second_open_reports_the_lock() {
         let holder = tempfile::tempdir().expect("there is room for a directory");
         let database = create(holder.path(), options()).expect("there is room");
         let refused = open(holder.path(), &options()).expect_err("it is in use");
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_damage() {
+    fn a_missing_database_is_reported_as_corruption() {
         let holder = tempfile::tempdir().expect("there is room for a directory");
         let database: Result<DB, Fault> = open(holder.path(), &options());
         let refused = database.expect_err("the directory is empty");

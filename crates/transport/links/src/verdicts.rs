@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_is_told_once() {
+    fn each_change_is_reported_once() {
         let mut verdicts = Verdicts::default();
         let foreign = Err(Refusal::AnotherCluster);
         assert!(!verdicts.is_news(&caller(1, 2), Ok(())), "it was never refused");

@@ -22,7 +22,7 @@ fn written(directory: &Path) {
 }
 
 #[test]
-fn what_a_start_shows_is_durable_and_what_is_torn_is_cut_off() {
+fn a_start_syncs_whole_records_and_cuts_off_torn_ones() {
     for tail in [&b""[..], &[0; 64], b"garbage", &[0, 0, 0, 9, 1, 2, 3, 4, 5]] {
         let folder = TempDir::new().expect("a temporary directory");
         let directory = folder.path();
@@ -42,7 +42,7 @@ fn what_a_start_shows_is_durable_and_what_is_torn_is_cut_off() {
 }
 
 #[test]
-fn damage_before_the_mark_is_told_and_behind_it_cut_off() {
+fn damage_is_reported_before_the_mark_and_cut_off_behind_it() {
     let folder = TempDir::new().expect("a temporary directory");
     let directory = folder.path();
     written(directory);

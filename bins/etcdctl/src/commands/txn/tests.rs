@@ -52,7 +52,7 @@ fn comparisons_are_understood() {
 }
 
 #[test]
-fn what_is_no_comparison_is_refused_as_by_etcd() {
+fn invalid_comparisons_are_refused_as_by_etcd() {
     for (line, why) in [
         ("foo", "malformed comparison: foo"),
         (r#"foo("a") = "b""#, r#"malformed comparison: foo("a") = "b" (unknown target foo)"#),

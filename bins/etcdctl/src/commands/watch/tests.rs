@@ -95,7 +95,7 @@ fn lines_are_watches_or_ask_for_progress() {
 }
 
 #[test]
-fn lines_that_mean_nothing_are_told_so() {
+fn invalid_lines_are_reported_with_a_reason() {
     for (text, why) in [
         ("", "Invalid command:  (watch and progress supported)"),
         ("   ", "Invalid command:     (watch and progress supported)"),

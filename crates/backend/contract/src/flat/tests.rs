@@ -29,7 +29,7 @@ fn a_table_without_bounds_is_all_of_it_and_no_more() {
 }
 
 #[test]
-fn what_is_empty_is_none() {
+fn empty_bounds_select_no_range() {
     let flat = Flat::behind(b"r");
     let empty: [Bounds<'_>; 3] = [
         (Bound::Included(b"b"), Bound::Excluded(b"a")),
@@ -75,7 +75,7 @@ impl Records for Source {
 }
 
 #[test]
-fn a_source_is_to_ascend() {
+fn records_that_do_not_ascend_are_a_fault() {
     let mut source = Source(alloc::vec!["a", "b", "b"]);
     let mut records = Flat::behind(b"r").ascending(&mut source);
     for key in ["r\0a", "r\0b"] {

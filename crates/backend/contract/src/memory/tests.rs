@@ -32,7 +32,7 @@ fn holds(engine: &MemBackend, number: u32) -> bool {
 }
 
 #[test]
-fn a_crash_loses_as_much_as_it_is_told_to() {
+fn a_crash_keeps_the_given_number_of_unsynced_batches() {
     let disk = MemDisk::new();
     let engine = open(&disk);
     for number in 0..10 {

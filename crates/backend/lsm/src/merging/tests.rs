@@ -116,7 +116,7 @@ fn a_merge_that_uses_up_the_room_leaves_everything_as_it_was() {
 }
 
 #[test]
-fn a_merge_that_was_in_vain_is_begun_again_when_there_is_more_room() {
+fn a_merge_without_space_is_retried_when_space_is_free() {
     let disk = Disk::new();
     disk.will_find(&[5, 0]);
     assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom));

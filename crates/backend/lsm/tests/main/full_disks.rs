@@ -44,7 +44,7 @@ fn many_attempts_on_a_full_disk_make_no_more_files() {
 }
 
 #[test]
-fn what_finds_no_room_stays_in_memory_until_there_is_some() {
+fn writes_stay_in_memory_while_the_disk_is_full() {
     let Some(disk) = Disk::mount() else { return };
     let engine = disk.open(&open);
     put(&*engine, 0..1000);

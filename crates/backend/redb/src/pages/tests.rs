@@ -64,7 +64,7 @@ fn header(pages: &Pages) -> [u8; 5] {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn written_data_is_read_back() {
     let pages = filled().open().expect("it is whole");
     assert_eq!(pages.len().expect("it is known"), 5 * PAGE_BYTES as u64);
     assert_eq!(header(&pages), *b"first");
@@ -100,7 +100,7 @@ fn a_page_in_the_place_of_another_is_damage() {
 }
 
 #[test]
-fn a_header_that_is_half_written_is_as_good_as_not() {
+fn a_torn_header_is_ignored() {
     let memory = filled();
     let before = memory.bytes().clone();
     let pages = memory.open().expect("it is whole");

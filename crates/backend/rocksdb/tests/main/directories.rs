@@ -43,7 +43,7 @@ fn journaled() -> (TempDir, PathBuf, PathBuf) {
 }
 
 #[test]
-fn what_is_gone_is_damage() {
+fn a_removed_file_is_reported_as_corruption() {
     for name in ["CURRENT", "MANIFEST", ".sst", ".log"] {
         let (_holder, directory, files) = journaled();
         let mut gone = 0;

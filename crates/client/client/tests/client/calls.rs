@@ -129,7 +129,7 @@ async fn a_refusal_is_final() {
 }
 
 #[tokio::test]
-async fn time_is_up_for_a_member_that_says_nothing_and_others_are_asked_next() {
+async fn after_a_timeout_the_next_call_goes_to_another_member() {
     let members = [Member::start(), Member::start()];
     members[0].will(Answer::Silence);
     let client = client_of(&[&members[0], &members[1]]);

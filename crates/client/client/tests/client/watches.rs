@@ -106,7 +106,7 @@ async fn progress_is_asked_for_when_all_watches_have_begun() {
 }
 
 #[tokio::test]
-async fn what_is_asked_for_is_sent() {
+async fn the_options_of_a_watch_are_sent() {
     let mut member = Member::start();
     let client = client_of(&[&member]).requiring_leader();
     let watch = Watch::new(Keys::prefix("a"))

@@ -64,14 +64,14 @@ fn a_beginning_is_enough_if_there_is_but_one() {
 }
 
 #[test]
-fn what_follows_an_unknown_flag_is_taken_for_its_value() {
+fn the_word_after_an_unknown_flag_is_its_value() {
     assert_eq!(found("--bogus get k1"), ": --bogus get k1");
     assert_eq!(found("-- watch wk"), ": -- watch wk");
     assert_eq!(found("lease bogus"), "lease: bogus");
 }
 
 #[test]
-fn an_unknown_command_is_told_what_it_is_near_to() {
+fn similar_commands_are_suggested_for_an_unknown_one() {
     assert_eq!(
         unknown_command(&ROOT, b"bogus"),
         "unknown command \"bogus\" for \"etcdctl\"\nRun 'etcdctl --help' for usage."

@@ -67,7 +67,7 @@ fn a_list_replaces_the_default_and_grows() {
 }
 
 #[test]
-fn what_was_set_is_known() {
+fn a_given_flag_is_distinguished_from_its_default() {
     assert!(!ok(&[]).given("write-out"));
     assert!(ok(&["-w", "simple"]).given("write-out"));
     assert_eq!(ok(&[]).value("command-timeout").to_string(), "5s");

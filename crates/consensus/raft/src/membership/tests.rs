@@ -107,7 +107,7 @@ fn neighbouring_configurations_overlap() {
 }
 
 #[test]
-fn a_joint_way_leads_where_single_steps_do() {
+fn a_joint_change_has_the_same_result_as_single_steps() {
     for old in simple_configurations() {
         for change in changes() {
             let mut by_steps = old.clone();

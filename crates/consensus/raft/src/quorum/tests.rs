@@ -16,7 +16,7 @@ fn conf(voters: &[u64], outgoing: &[u64]) -> ConfState {
 
 /// Every assignment of 0 to 2 to five members, in simple and joint configurations.
 #[test]
-fn what_is_reached_is_what_a_majority_has() {
+fn the_quorum_index_is_the_highest_that_a_majority_has() {
     let confs = [
         conf(&[1], &[]),
         conf(&[1, 2], &[]),

@@ -9,10 +9,10 @@ use super::model::{Dice, Model};
 use super::world::{SMALL, World, delete, put};
 use crate::Interval;
 
-/// M2: the newest revision is a tombstone, and the compaction that may remove it crashes before or
+/// The newest revision is a tombstone, and the compaction that may remove it crashes before or
 /// after any of its batches.
 #[test]
-fn m2_m3_a_crash_in_a_compaction_does_not_lower_the_revision() {
+fn a_crash_in_a_compaction_does_not_lower_the_revision() {
     for survivors in 0..4 {
         let mut world = World::new();
         world.run(&[put("a", "1")]);
@@ -27,10 +27,10 @@ fn m2_m3_a_crash_in_a_compaction_does_not_lower_the_revision() {
     }
 }
 
-/// M5: after a crash between batches, the resumed compaction must not remove the tombstone that the
+/// After a crash between batches, the resumed compaction must not remove the tombstone that the
 /// first one kept.
 #[test]
-fn m5_a_resumed_compaction_keeps_the_tombstone_at_its_revision() {
+fn a_resumed_compaction_keeps_the_tombstone_at_its_revision() {
     for survivors in 0..8 {
         let mut world = World::new();
         for key in ["a", "b", "c", "d"] {

@@ -50,7 +50,7 @@ fn records_are_protobuf() {
 }
 
 #[test]
-fn what_is_not_a_record_is_found_out() {
+fn malformed_records_are_rejected() {
     for bytes in [&b""[..], b"\x0a\x05ab", b"\x10\x02", b"\x12\x01a", b"\x10\x01\x0a\x01a", b"\x0a"]
     {
         assert_eq!(Record::read(Bytes::copy_from_slice(bytes)), None);

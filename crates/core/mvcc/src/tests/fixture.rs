@@ -14,7 +14,7 @@ use crate::{Hash, HashScope};
 const STEPS: &str = include_str!("etcd-3.5.1-hashes.json");
 
 #[test]
-fn storage_8_hashes_are_those_of_a_genuine_etcd() {
+fn hashes_are_those_of_a_genuine_etcd() {
     let mut world = World::new();
     let steps: Value = serde_json::from_str(STEPS).expect("it is JSON");
     let mut hashes = 0;

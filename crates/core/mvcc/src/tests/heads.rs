@@ -102,7 +102,7 @@ fn a_put_asks_the_engine_once_for_a_key_and_no_more() {
 }
 
 #[test]
-fn what_a_compaction_buries_is_forgotten() {
+fn a_compaction_removes_deleted_keys_from_the_heads() {
     let mut world = World::new();
     world.run(&[put("a", "1")]);
     world.run(&[delete("a")]);
@@ -117,7 +117,7 @@ fn what_a_compaction_buries_is_forgotten() {
 /// Watchers receive a group's events before the group is published, so events contain the previous
 /// versions that cannot be read yet.
 #[test]
-fn what_a_key_held_earlier_in_the_group_is_told() {
+fn the_previous_value_can_come_from_the_same_group() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);
     let before = world.snapshot.clone();

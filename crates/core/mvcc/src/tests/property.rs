@@ -182,7 +182,7 @@ fn a_compaction_leaves_what_can_be_read_and_nothing_else() {
     }
 }
 
-/// The versions that statement C1 keeps. A tombstone at the compacted revision stays even if a put
+/// The versions that a compaction keeps. A tombstone at the compacted revision stays even if a put
 /// of the same revision superseded it.
 fn expected_after(model: &Model, to: i64) -> Vec<(i64, u32)> {
     let stays = |one: &&super::model::Change| {

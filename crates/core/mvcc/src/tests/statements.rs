@@ -1,4 +1,4 @@
-//! Tests of etcd's behaviour. Their names contain the numbers of the statements in its description.
+//! Tests that revisions, reads and compactions behave as in etcd.
 
 use alloc::format;
 use alloc::string::String;
@@ -20,7 +20,7 @@ fn keys(kvs: &[KeyValue]) -> Vec<String> {
 }
 
 #[test]
-fn kv_r1_a_new_store_is_at_revision_1_and_compacts_once_at_0() {
+fn a_new_store_is_at_revision_1_and_compacts_once_at_0() {
     let mut world = World::new();
     assert_eq!((world.snapshot.revision().0, world.snapshot.compacted().0), (1, -1));
     assert_eq!(world.schedule(-1), Err(Refused::Compacted));
@@ -30,7 +30,7 @@ fn kv_r1_a_new_store_is_at_revision_1_and_compacts_once_at_0() {
 }
 
 #[test]
-fn kv_r2_a_command_is_one_revision_and_its_changes_are_numbered() {
+fn a_command_is_one_revision_and_its_changes_are_numbered() {
     let mut world = World::new();
     let revision = world.run(&[put("b", "1"), put("a", "1"), put("c", "1"), delete("b")]);
     assert_eq!(revision, 2);
@@ -40,7 +40,7 @@ fn kv_r2_a_command_is_one_revision_and_its_changes_are_numbered() {
 }
 
 #[test]
-fn kv_r3_what_changes_nothing_raises_nothing() {
+fn a_command_without_changes_does_not_raise_the_revision() {
     let mut world = World::new();
     assert_eq!(world.run(&[]), 1);
     assert_eq!(world.run(&[delete("a"), Op::Delete("a".into(), vec![0])]), 1);
@@ -48,7 +48,7 @@ fn kv_r3_what_changes_nothing_raises_nothing() {
 }
 
 #[test]
-fn kv_r4_version_and_create_revision_count_a_generation() {
+fn version_and_create_revision_count_a_generation() {
     let mut world = World::new();
     let state = |world: &World| {
         let kv = world.now("k").expect("it lives");
@@ -64,7 +64,7 @@ fn kv_r4_version_and_create_revision_count_a_generation() {
 }
 
 #[test]
-fn kv_r5_an_identical_put_is_a_change() {
+fn an_identical_put_is_a_change() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);
     assert_eq!(world.run(&[put("k", "1")]), 3);
@@ -73,7 +73,7 @@ fn kv_r5_an_identical_put_is_a_change() {
 }
 
 #[test]
-fn kv_r6_a_put_replaces_the_lease_and_tells_the_former_one() {
+fn a_put_replaces_the_lease_and_returns_the_previous_one() {
     let mut world = World::new();
     world.run(&[Op::Put("k".into(), vec![], 5)]);
     let mut group = world.group();
@@ -85,7 +85,7 @@ fn kv_r6_a_put_replaces_the_lease_and_tells_the_former_one() {
 }
 
 #[test]
-fn kv_r7_a_tombstone_holds_the_key_alone() {
+fn a_tombstone_contains_only_the_key() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);
     world.run(&[delete("k")]);
@@ -95,7 +95,7 @@ fn kv_r7_a_tombstone_holds_the_key_alone() {
 }
 
 #[test]
-fn kv_r8_put_and_delete_of_a_key_in_one_revision() {
+fn a_key_can_be_put_and_deleted_in_one_revision() {
     let mut world = World::new();
     world.run(&[put("k", "before")]);
     let changes = world.apply(&[vec![put("k", "within"), delete("k")]]);
@@ -115,7 +115,7 @@ fn kv_r8_put_and_delete_of_a_key_in_one_revision() {
 }
 
 #[test]
-fn kv_r9_generations_come_and_go() {
+fn a_key_exists_only_at_the_revisions_of_its_generations() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);
     world.run(&[delete("k")]);
@@ -127,7 +127,7 @@ fn kv_r9_generations_come_and_go() {
 }
 
 #[test]
-fn kv_r10_a_version_stays_what_it_was_at_its_revision() {
+fn a_read_at_an_old_revision_returns_the_version_of_that_revision() {
     let mut world = World::new();
     for value in ["1", "2", "3", "4"] {
         world.run(&[put("k", value)]);
@@ -138,7 +138,7 @@ fn kv_r10_a_version_stays_what_it_was_at_its_revision() {
 }
 
 #[test]
-fn kv_c1_c2_a_read_at_the_compacted_revision_is_complete() {
+fn a_read_at_the_compacted_revision_is_complete() {
     let mut world = World::new();
     world.run(&[put("a", "1"), put("b", "1")]);
     world.run(&[put("a", "2")]);
@@ -156,7 +156,7 @@ fn kv_c1_c2_a_read_at_the_compacted_revision_is_complete() {
 }
 
 #[test]
-fn kv_c2_below_is_refused_from_the_scheduling_on() {
+fn reads_below_a_compaction_are_refused_once_it_is_scheduled() {
     let mut world = World::new();
     world.run(&[put("a", "1")]);
     world.run(&[put("a", "2")]);
@@ -167,7 +167,7 @@ fn kv_c2_below_is_refused_from_the_scheduling_on() {
 }
 
 #[test]
-fn kv_c3_m4_a_watch_from_the_compacted_revision_hears_of_the_delete() {
+fn a_watch_from_the_compacted_revision_receives_the_delete() {
     let mut world = World::new();
     for value in ["1", "2", "3"] {
         world.run(&[put("k", value)]);
@@ -189,7 +189,7 @@ fn kv_c3_m4_a_watch_from_the_compacted_revision_hears_of_the_delete() {
 /// If a command changes a key several times, every event has the value before the whole command.
 /// The events in memory and those read from the engine agree.
 #[test]
-fn what_a_key_held_before_a_command_that_changed_it_again_and_again() {
+fn previous_values_are_found_if_a_command_changes_a_key_many_times() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);
     let ops = [delete("k"), put("k", "2"), put("k", "3"), delete("k"), put("k", "4")];
@@ -219,7 +219,7 @@ fn each_key_of_a_revision_with_many_creations_has_its_own_previous_value() {
 }
 
 #[test]
-fn kv_c3_m4_the_delete_may_be_the_newest_change() {
+fn a_compaction_keeps_a_delete_that_is_the_newest_change() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);
     world.run(&[delete("k")]);
@@ -232,7 +232,7 @@ fn kv_c3_m4_the_delete_may_be_the_newest_change() {
 }
 
 #[test]
-fn kv_2_1_intervals() {
+fn a_key_and_a_range_end_select_one_key_an_interval_or_all_keys() {
     let mut world = World::new();
     world.run(&["a", "b", "ba", "c"].map(|key| put(key, "")));
     let found =
@@ -247,7 +247,7 @@ fn kv_2_1_intervals() {
 }
 
 #[test]
-fn kv_2_3_9_a_count_spans_many_blocks() {
+fn a_count_spans_many_blocks() {
     let mut world = World::new();
     for number in 0..500 {
         world.run(&[put(&format!("{number:03}"), "")]);
@@ -280,7 +280,7 @@ fn kv_2_3_9_a_count_spans_many_blocks() {
 }
 
 #[test]
-fn kv_2_4_k1_keys_alone_come_without_value_and_lease() {
+fn keys_only_omits_the_value_and_the_lease() {
     let mut world = World::new();
     let large = "v".repeat(5000);
     world.run(&[Op::Put("a".into(), b"small".to_vec(), 9)]);
@@ -306,7 +306,7 @@ fn kv_2_4_k1_keys_alone_come_without_value_and_lease() {
 }
 
 #[test]
-fn kv_5_d1_deletes_in_the_order_of_keys_and_tells_what_was_there() {
+fn keys_are_deleted_in_order_and_their_previous_values_are_returned() {
     let mut world = World::new();
     world.run(&[put("c", "3"), put("a", "1"), put("b", &"2".repeat(3000))]);
     let mut group = world.group();
@@ -323,7 +323,7 @@ fn kv_5_d1_deletes_in_the_order_of_keys_and_tells_what_was_there() {
 }
 
 #[test]
-fn kv_6_2_4_a_command_reads_its_own_writes_and_the_past() {
+fn a_command_reads_its_own_writes_and_older_revisions() {
     let mut world = World::new();
     world.run(&[put("a", "1")]);
     let mut group = world.group();
@@ -344,7 +344,7 @@ fn kv_6_2_4_a_command_reads_its_own_writes_and_the_past() {
 }
 
 #[test]
-fn storage_8_the_hash_of_an_empty_store() {
+fn an_empty_store_has_the_hash_of_etcd() {
     let world = World::new();
     let hash = world.snapshot.reader().hash(HashScope::Revision(Revision(0)));
     let expected = Hash { hash: 1_084_519_789, compacted: Revision(-1), revision: Revision(1) };
@@ -352,7 +352,7 @@ fn storage_8_the_hash_of_an_empty_store() {
 }
 
 #[test]
-fn storage_8_the_hash_of_what_is_before_all_revisions() {
+fn a_revision_before_the_first_has_the_hash_of_etcd() {
     let mut world = World::new();
     world.run(&[put("a", "1")]);
     let hash = world.snapshot.reader().hash(HashScope::Revision(Revision(-5)));
@@ -361,7 +361,7 @@ fn storage_8_the_hash_of_what_is_before_all_revisions() {
 }
 
 #[test]
-fn storage_8_a_hash_of_what_is_not_there_is_refused() {
+fn a_hash_of_an_unavailable_revision_is_refused() {
     let mut world = World::new();
     world.run(&[put("a", "1")]);
     world.run(&[put("a", "2")]);

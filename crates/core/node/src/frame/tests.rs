@@ -119,7 +119,7 @@ fn a_frame_is_a_version_and_what_etcd_would_send() {
 
 /// A leader that accepts no commands says so in each of its messages. Other messages do not change.
 #[test]
-fn a_leader_tells_whether_it_takes_commands() {
+fn a_frame_carries_whether_the_leader_accepts_proposals() {
     for message in messages() {
         let frame = encode(&message, Intake::Closed);
         let told = told(&message, Intake::Closed);
@@ -165,7 +165,7 @@ fn another_version_is_refused() {
 }
 
 #[test]
-fn what_no_member_sends_is_refused() {
+fn frames_that_no_member_sends_are_refused() {
     let kind = |kind: MessageType| raftpb::Message {
         r#type: Some(kind as i32),
         to: Some(TO.0),

@@ -377,7 +377,7 @@ fn any_member_writes_and_reads() {
 }
 
 #[test]
-fn what_waits_for_a_leader_is_done_when_there_is_one() {
+fn a_proposal_waits_until_a_leader_is_elected() {
     let mut world = World::new(raft, 3);
     let leader = world.elect();
     let stays = world.other_than(leader);
@@ -481,7 +481,7 @@ fn members_without_room_elect_a_leader_and_read() {
 }
 
 #[test]
-fn what_one_took_in_before_it_was_closed_does_not_keep_others_from_reading() {
+fn an_entry_that_closed_members_do_not_accept_blocks_no_reads() {
     let mut world = World::new(raft, 3);
     let former = world.elect();
     let (one, other) = (world.other_than(former), world.third(former));

@@ -53,7 +53,7 @@ fn names(events: &[Event]) -> Vec<String> {
 }
 
 #[test]
-fn what_came_together_is_durable_together() {
+fn writes_that_wait_together_share_one_sync() {
     let disk = Disk::new();
     let mut writer = writer(&disk);
     let work = (1..=3).map(|number| append(number, number, true));
@@ -78,7 +78,7 @@ fn a_write_that_needs_no_sync_is_persisted_with_the_next_one() {
 }
 
 #[test]
-fn trims_and_installs_are_told_in_their_order() {
+fn trims_and_installs_are_reported_in_order() {
     let disk = Disk::new();
     let mut writer = writer(&disk);
     let work = [

@@ -22,7 +22,7 @@ fn on(member_id: u64, kind: AlarmType) -> AlarmMember {
 }
 
 #[test]
-fn ops_6_alarms_are_a_set() {
+fn alarms_are_a_set() {
     use AlarmAction::{Activate, Deactivate, Get};
     use AlarmType::{Corrupt, None, Nospace};
     let mut world = World::new();
@@ -45,14 +45,14 @@ fn ops_6_alarms_are_a_set() {
 }
 
 #[test]
-fn m13_an_unknown_action_is_refused() {
+fn an_unknown_action_is_refused() {
     let request = AlarmRequest { action: 7, ..AlarmRequest::default() };
     let command = Command { alarm: Some(request), ..Command::default() };
     assert_eq!(World::new().run(command), Err(Refusal::AlarmAction));
 }
 
 #[test]
-fn ops_6_a_kind_without_a_name_is_one() {
+fn an_alarm_of_an_unknown_type_is_stored_like_any_other() {
     let mut world = World::new();
     let mut ask = |action: AlarmAction| {
         let request = AlarmRequest { action: action.into(), member_id: 1, alarm: 9 };
@@ -79,24 +79,24 @@ fn dear() -> TxnRequest {
 }
 
 #[test]
-fn ops_6_no_space_refuses_what_takes_space() {
+fn the_alarm_nospace_refuses_commands_that_take_space() {
     let mut world = World::new();
     world.grant(1, 10).expect("it is new");
     world.put_leased("k", 1).expect("the lease is there");
     alarm(&mut world, AlarmAction::Activate, 2, AlarmType::Nospace);
     assert_eq!(world.put_request(put("k", "")), Err(Refusal::NoSpace));
     assert_eq!(world.grant(2, 10), Err(Refusal::NoSpace));
-    assert_eq!(world.txn(dear()), Err(Refusal::NoSpace), "M14: nested puts count");
+    assert_eq!(world.txn(dear()), Err(Refusal::NoSpace), "nested puts count");
     assert!(world.txn(all([op(delete("x", ""))])).is_ok());
     assert!(world.delete(delete("x", "")).is_ok());
     assert!(world.compact(1).is_ok());
     assert_eq!(world.revoke(1), Ok(3));
     let reads = all([op(range("k", ""))]);
-    assert!(read::txn(world.published(), &reads).expect("no faults").is_ok(), "M15");
+    assert!(read::txn(world.published(), &reads).expect("no faults").is_ok(), "reads work");
 }
 
 #[test]
-fn ops_6_corrupt_refuses_all_commands_about_keys() {
+fn the_alarm_corrupt_refuses_all_commands_about_keys() {
     let mut world = World::new();
     world.grant(1, 10).expect("it is new");
     alarm(&mut world, AlarmAction::Activate, 2, AlarmType::Nospace);
@@ -115,7 +115,7 @@ fn ops_6_corrupt_refuses_all_commands_about_keys() {
 }
 
 #[test]
-fn storage_9_what_does_not_fit_stands_and_raises_the_alarm() {
+fn a_command_over_the_quota_is_applied_and_raises_the_alarm() {
     // An empty state counts 4096 bytes, and each of these puts counts 258.
     let mut world = World::with(Config { quota_bytes: Some(4096 + 300), ..CONFIG });
     let put = |key| Command { put: Some(put(key, "v")), ..Command::default() };
@@ -141,7 +141,7 @@ fn storage_9_what_does_not_fit_stands_and_raises_the_alarm() {
 }
 
 #[test]
-fn storage_9_costs() {
+fn commands_cost_as_much_of_the_quota_as_in_etcd() {
     let command = |txn| Command { txn: Some(txn), ..Command::default() };
     assert_eq!(crate::cost(&Command { put: Some(put("ab", "cde")), ..Command::default() }), 261);
     assert_eq!(crate::cost(&command(dear())), 258);

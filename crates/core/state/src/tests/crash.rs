@@ -90,7 +90,7 @@ fn apply(world: &mut World, entries: &[Entry], group: usize) {
 }
 
 #[test]
-fn d1_d3_a_crash_at_every_batch_boundary_neither_skips_nor_repeats() {
+fn a_crash_at_every_batch_boundary_neither_skips_nor_repeats() {
     let expected = {
         let mut world = World::new();
         let entries = log(&mut world);

@@ -12,7 +12,7 @@ use crate::check::{self, Invalid};
 use crate::{Command, Level, Outcome, Refusal, needed_by};
 
 #[test]
-fn kv_4_p1_what_is_wrong_with_a_put() {
+fn invalid_put_requests_are_refused() {
     assert_eq!(check::put(&put("", "v")), Err(Invalid::EmptyKey));
     let keeps_value = |value: &str| PutRequest { ignore_value: true, ..put("k", value) };
     assert_eq!(check::put(&keeps_value("v")), Err(Invalid::ValueProvided));
@@ -23,7 +23,7 @@ fn kv_4_p1_what_is_wrong_with_a_put() {
 }
 
 #[test]
-fn kv_4_p3_the_lease_is_looked_at_before_the_key() {
+fn a_put_checks_the_lease_before_the_key() {
     let mut world = World::new();
     let request = PutRequest { ignore_value: true, lease: 5, ..put("k", "") };
     assert_eq!(world.put_request(request.clone()), Err(Refusal::LeaseNotFound));
@@ -36,7 +36,7 @@ fn kv_4_p3_the_lease_is_looked_at_before_the_key() {
 }
 
 #[test]
-fn kv_4_p4_a_put_may_keep_the_value_or_the_lease() {
+fn a_put_may_keep_the_value_or_the_lease() {
     let mut world = World::new();
     world.grant(5, 10).expect("it is new");
     let large = "v".repeat(4000);
@@ -53,7 +53,7 @@ fn kv_4_p4_a_put_may_keep_the_value_or_the_lease() {
 }
 
 #[test]
-fn kv_4_p5_a_put_tells_what_was_there() {
+fn a_put_returns_the_previous_value() {
     let mut world = World::new();
     let asks = |value: &str| PutRequest { prev_kv: true, ..put("k", value) };
     assert_eq!(world.put_request(asks("1")).expect("it is put").prev_kv, None);
@@ -68,7 +68,7 @@ fn kv_4_p5_a_put_tells_what_was_there() {
 }
 
 #[test]
-fn kv_5_d1_d2_a_deletion_counts_and_tells() {
+fn a_deletion_returns_the_count_and_the_previous_values() {
     let mut world = World::new();
     world.put("b", "1");
     world.put("a", "2");
@@ -87,7 +87,7 @@ fn kv_5_d1_d2_a_deletion_counts_and_tells() {
 }
 
 #[test]
-fn kv_7_compactions_are_refused_or_scheduled_and_finish_in_the_background() {
+fn compactions_are_refused_or_scheduled_and_finish_in_the_background() {
     let mut world = World::new();
     for value in ["1", "2", "3"] {
         world.put("k", value);
@@ -108,7 +108,7 @@ fn kv_7_compactions_are_refused_or_scheduled_and_finish_in_the_background() {
 }
 
 #[test]
-fn m1_a_transaction_that_reads_what_is_compacted_writes_nothing() {
+fn a_transaction_that_reads_what_is_compacted_writes_nothing() {
     let mut world = World::new();
     for value in ["1", "2", "3"] {
         world.put("k", value);
@@ -161,7 +161,7 @@ fn a_group_is_one_batch_and_each_command_sees_those_before_it() {
 }
 
 #[test]
-fn what_is_not_understood_is_refused() {
+fn unsupported_commands_are_refused() {
     let mut world = World::new();
     let auth = Command { auth_enable: Some(Default::default()), ..Command::default() };
     assert_eq!(world.run(auth), Err(Refusal::Unsupported));
@@ -179,7 +179,7 @@ fn what_is_not_understood_is_refused() {
 /// Requests other than puts may contain keys that are longer than any stored key. They are compared
 /// like any other key.
 #[test]
-fn what_is_asked_for_may_be_longer_than_any_key() {
+fn the_bounds_of_a_range_may_be_longer_than_any_key() {
     let mut world = World::new();
     let endless = "m".repeat(70_000);
     for key in ["a", "m", "n"] {

@@ -26,7 +26,7 @@ fn checkpoint(id: i64, remaining_ttl: i64) -> Command {
 }
 
 #[test]
-fn lease_2_grants_and_refusals() {
+fn a_grant_is_refused_for_a_used_id_or_too_long_a_ttl() {
     let mut world = World::new();
     assert_eq!(world.grant(-3, 10), Ok(10));
     assert_eq!(world.grant(-3, 10), Err(Refusal::LeaseExists));
@@ -39,7 +39,7 @@ fn lease_2_grants_and_refusals() {
 }
 
 #[test]
-fn lease_3_a_revoke_deletes_in_the_order_of_keys_in_one_revision() {
+fn a_revoke_deletes_in_the_order_of_keys_in_one_revision() {
     let mut world = World::new();
     assert_eq!(world.revoke(5), Err(Refusal::LeaseNotFound));
     world.grant(5, 10).expect("it is new");
@@ -59,7 +59,7 @@ fn lease_3_a_revoke_deletes_in_the_order_of_keys_in_one_revision() {
 }
 
 #[test]
-fn lease_4_a_key_hangs_on_one_lease_at_most() {
+fn a_key_is_attached_to_at_most_one_lease() {
     let mut world = World::new();
     world.grant(1, 10).expect("it is new");
     world.grant(2, 10).expect("it is new");
@@ -75,7 +75,7 @@ fn lease_4_a_key_hangs_on_one_lease_at_most() {
 }
 
 #[test]
-fn lease_4_every_write_of_a_key_updates_its_lease() {
+fn every_write_of_a_key_updates_its_lease() {
     let mut world = World::new();
     world.grant(1, 10).expect("it is new");
     let leased = |key: &str| PutRequest { lease: 1, ..put(key, "") };
@@ -89,7 +89,7 @@ fn lease_4_every_write_of_a_key_updates_its_lease() {
 }
 
 #[test]
-fn l6_leases_of_every_sign_survive_a_restart() {
+fn leases_of_every_sign_survive_a_restart() {
     let mut world = World::new();
     let ids = [-5, i64::MIN, i64::MAX, -1, 1];
     for id in ids {
@@ -108,7 +108,7 @@ fn l6_leases_of_every_sign_survive_a_restart() {
 }
 
 #[test]
-fn lease_7_what_expires_is_proposed_and_stays_until_it_is_applied() {
+fn an_expired_lease_stays_until_its_revocation_is_applied() {
     let mut world = World::new();
     world.grant(1, 5).expect("it is new");
     world.put_leased("k", 1).expect("the lease is there");
@@ -127,7 +127,7 @@ fn lease_7_what_expires_is_proposed_and_stays_until_it_is_applied() {
 }
 
 #[test]
-fn lease_8_p2_p4_p5_promotion_gives_the_whole_ttl_and_an_election_on_top() {
+fn a_new_leader_gives_leases_their_ttl_plus_an_election_timeout() {
     let mut world = World::new();
     world.grant(1, 20).expect("it is new");
     world.machine.promote(at(100));
@@ -147,7 +147,7 @@ fn lease_8_p2_p4_p5_promotion_gives_the_whole_ttl_and_an_election_on_top() {
 }
 
 #[test]
-fn lease_9_checkpoints_are_stored_where_all_members_store_them() {
+fn checkpoints_are_stored_where_all_members_store_them() {
     for (version, store_checkpoints, remaining) in
         [("3.5.0", false, 61), ("3.5.0", true, 31), ("3.6.0", false, 31), ("3.7.0", false, 31)]
     {
@@ -169,7 +169,7 @@ fn lease_9_checkpoints_are_stored_where_all_members_store_them() {
 }
 
 #[test]
-fn lease_5_k6_a_renewal_forgets_what_was_left_first() {
+fn a_renewal_first_clears_the_checkpoint() {
     let mut world = World::new();
     world.grant(1, 60).expect("it is new");
     world.run(checkpoint(1, 30)).expect("it is noted");

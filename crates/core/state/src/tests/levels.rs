@@ -39,7 +39,7 @@ fn a_command_is_used_from_its_level_on() {
 }
 
 #[test]
-fn a_program_that_is_too_old_stops_and_says_so() {
+fn a_program_that_is_too_old_stops_with_the_reason() {
     let older = Config { level: Level::FIRST, ..CONFIG };
     let mut world = World::with(older);
     world.put("a", "1");

@@ -39,7 +39,7 @@ fn roles(world: &World) -> (Vec<u64>, Vec<u64>) {
 }
 
 #[test]
-fn raft_12_what_is_refused_at_apply() {
+fn invalid_changes_of_members_are_refused_when_they_are_applied() {
     let mut world = World::new();
     assert_eq!(world.change(&add(1, "a")), Ok(()));
     assert_eq!(world.change(&add(1, "z")), Err(Refusal::MemberExists));
@@ -65,7 +65,7 @@ fn raft_12_what_is_refused_at_apply() {
 }
 
 #[test]
-fn raft_7_the_last_voter_cannot_leave() {
+fn the_last_voter_cannot_leave() {
     let mut world = World::new();
     world.change(&add(1, "a")).expect("it is new");
     world.change(&learner(2, "b")).expect("it is new");
@@ -75,7 +75,7 @@ fn raft_7_the_last_voter_cannot_leave() {
 }
 
 #[test]
-fn r9_an_update_leaves_a_learner_a_learner() {
+fn an_update_leaves_a_learner_a_learner() {
     let mut world = World::new();
     world.change(&add(1, "a")).expect("it is new");
     world.change(&learner(2, "b")).expect("it is new");
@@ -87,7 +87,7 @@ fn r9_an_update_leaves_a_learner_a_learner() {
 }
 
 #[test]
-fn d15_d16_refused_and_empty_entries_move_the_applied_position_too() {
+fn refused_and_empty_entries_move_the_applied_position_too() {
     let mut world = World::new();
     world.change(&add(1, "a")).expect("it is new");
     world.change(&add(1, "a")).expect_err("it is there");
@@ -182,7 +182,7 @@ fn contexts_that_go_writes_are_read() {
 }
 
 #[test]
-fn ops_2_a_new_cluster_begins_with_its_members() {
+fn a_new_cluster_begins_with_its_members() {
     let founding = [member(9, "http://c"), member(3, "http://a"), member(5, "http://b")];
     let entries = bootstrap(&founding);
     let nodes: Vec<_> = entries

@@ -29,7 +29,7 @@ fn sorted(target: SortTarget, order: SortOrder, limit: i64) -> RangeRequest {
 }
 
 #[test]
-fn kv_2_2_what_is_wrong_with_a_range() {
+fn invalid_range_requests_are_refused() {
     assert_eq!(check::range(&range("", "z")), Err(Invalid::EmptyKey));
     let order = RangeRequest { sort_order: 3, ..range("a", "") };
     assert_eq!(check::range(&order), Err(Invalid::SortOption));
@@ -40,7 +40,7 @@ fn kv_2_2_what_is_wrong_with_a_range() {
 }
 
 #[test]
-fn kv_2_2_negative_numbers_mean_the_newest_and_no_limit() {
+fn negative_numbers_mean_the_newest_revision_and_no_limit() {
     let world = world();
     let all = world.range(&range("a", "z"));
     for (revision, limit) in [(-5, 0), (0, -1), (-1, -9)] {
@@ -50,7 +50,7 @@ fn kv_2_2_negative_numbers_mean_the_newest_and_no_limit() {
 }
 
 #[test]
-fn kv_2_3_1_revisions_are_checked_before_anything_is_counted() {
+fn revisions_are_checked_before_anything_is_counted() {
     let mut world = world();
     world.compact(4).expect("it can be");
     for count_only in [false, true] {
@@ -62,7 +62,7 @@ fn kv_2_3_1_revisions_are_checked_before_anything_is_counted() {
 }
 
 #[test]
-fn kv_2_3_2_a_count_ignores_everything_else() {
+fn a_count_ignores_the_other_options_of_a_range() {
     let world = world();
     let request = RangeRequest {
         count_only: true,
@@ -76,7 +76,7 @@ fn kv_2_3_2_a_count_ignores_everything_else() {
 }
 
 #[test]
-fn kv_2_3_4_filters_are_inclusive_and_leave_the_count_alone() {
+fn filters_are_inclusive_and_do_not_change_the_count() {
     let world = world();
     let found = |request: RangeRequest| {
         let response = world.range(&request).expect("it can be read");
@@ -95,7 +95,7 @@ fn kv_2_3_4_filters_are_inclusive_and_leave_the_count_alone() {
 }
 
 #[test]
-fn kv_2_3_5_sorts_and_its_trap() {
+fn ranges_are_sorted_and_limited_as_by_etcd() {
     let world = world();
     let found = |target, order, limit| {
         let response = world.range(&sorted(target, order, limit)).expect("it can be read");
@@ -118,7 +118,7 @@ fn kv_2_3_5_sorts_and_its_trap() {
 }
 
 #[test]
-fn kv_2_3_7_more_says_that_something_was_cut() {
+fn more_is_set_if_the_limit_leaves_out_keys() {
     let world = world();
     let limited = |limit| {
         let request = RangeRequest { limit, ..range("a", "z") };
@@ -131,7 +131,7 @@ fn kv_2_3_7_more_says_that_something_was_cut() {
 }
 
 #[test]
-fn kv_2_3_10_the_header_has_the_current_revision() {
+fn the_header_has_the_current_revision() {
     let world = world();
     let request = RangeRequest { revision: 3, ..range("a", "z") };
     let response = world.range(&request).expect("it can be read");
@@ -140,7 +140,7 @@ fn kv_2_3_10_the_header_has_the_current_revision() {
 }
 
 #[test]
-fn kv_2_4_k1_keys_only_has_no_lease_unless_sorted_by_value() {
+fn keys_only_has_no_lease_unless_sorted_by_value() {
     let mut world = World::new();
     world.grant(5, 10).expect("it is new");
     let large = "v".repeat(4000);
@@ -180,7 +180,7 @@ fn a_page_counts_what_is_behind_it_at_its_own_revision() {
 }
 
 #[test]
-fn storage_8_hash_kv_answers_what_it_hashed() {
+fn hash_kv_returns_the_revision_that_it_hashed() {
     let world = World::new();
     let hash = read::hash_kv(world.published(), units::Revision(0)).expect("no faults");
     let hash = hash.expect("the newest is there");

@@ -31,7 +31,7 @@ fn chunks(world: &mut World, request: RangeRequest, bytes: usize) -> Vec<RangeRe
 }
 
 #[test]
-fn kv_3_chunks_put_together_are_the_answer() {
+fn the_joined_chunks_equal_the_answer_of_a_range() {
     for (limit, revision) in [(0, 0), (5, 0), (10, 0), (11, 0), (60, 0), (100, 0), (0, 90)] {
         for (start, end) in [("00", "\0"), ("05", "95"), ("50", "50"), ("10", "")] {
             let mut world = world();
@@ -50,7 +50,7 @@ fn kv_3_chunks_put_together_are_the_answer() {
 }
 
 #[test]
-fn kv_3_a_sort_target_without_an_order_sorts_the_whole_range() {
+fn a_sort_target_without_an_order_sorts_the_whole_range() {
     use SortTarget::{Create, Mod, Value, Version};
     for (target, limit) in [(Mod, 0), (Create, 0), (Version, 0), (Value, 0), (Mod, 30), (Mod, 100)]
     {
@@ -68,7 +68,7 @@ fn kv_3_a_sort_target_without_an_order_sorts_the_whole_range() {
 }
 
 #[test]
-fn kv_3_chunks_grow_while_they_are_small_and_shrink_when_they_are_large() {
+fn chunks_grow_while_they_are_small_and_shrink_when_they_are_large() {
     let mut world = world();
     let sizes = |world: &mut World, bytes| {
         let chunks = chunks(world, range("00", "\0"), bytes);
@@ -80,7 +80,7 @@ fn kv_3_chunks_grow_while_they_are_small_and_shrink_when_they_are_large() {
 }
 
 #[test]
-fn kv_3_a_count_is_one_message() {
+fn a_count_is_one_message() {
     let mut world = world();
     let request = RangeRequest { count_only: true, ..range("00", "50") };
     let chunks = chunks(&mut world, request, 1 << 20);
@@ -89,7 +89,7 @@ fn kv_3_a_count_is_one_message() {
 }
 
 #[test]
-fn kv_3_what_cannot_be_streamed() {
+fn ranges_that_cannot_be_streamed_are_refused() {
     let new = |request| RangeStream::new(request, 1).map(|_| ());
     let sorted = |target: SortTarget, order: SortOrder| RangeRequest {
         sort_target: target.into(),
@@ -105,7 +105,7 @@ fn kv_3_what_cannot_be_streamed() {
 }
 
 #[test]
-fn kv_3_a_compaction_in_between_ends_it() {
+fn a_compaction_between_two_chunks_ends_the_stream() {
     let mut world = world();
     let mut stream = RangeStream::new(range("00", "\0"), 1 << 20).expect("it can be streamed");
     assert!(stream.next(world.published()).expect("no faults").is_ok());

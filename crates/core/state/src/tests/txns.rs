@@ -45,13 +45,13 @@ fn version(key: &str, version: i64) -> Compare {
 const DUPLICATE: Result<(), Invalid> = Err(Invalid::DuplicateKey);
 
 #[test]
-fn kv_6_1_put_put_same_key_is_refused() {
+fn two_puts_of_one_key_are_refused() {
     assert_eq!(check([op(put("k", "1")), op(put("k", "2"))]), DUPLICATE);
     assert_eq!(check([op(put("k", "1")), op(put("l", "2"))]), Ok(()));
 }
 
 #[test]
-fn kv_6_1_put_and_delete_covering_it_is_refused_in_either_order() {
+fn a_put_and_a_delete_that_covers_its_key_are_refused_in_either_order() {
     for gone in [delete("k", ""), delete("a", "z"), delete("k", "l")] {
         assert_eq!(check([op(put("k", "1")), op(gone.clone())]), DUPLICATE);
         assert_eq!(check([op(gone), op(put("k", "1"))]), DUPLICATE);
@@ -63,7 +63,7 @@ fn kv_6_1_put_and_delete_covering_it_is_refused_in_either_order() {
 }
 
 #[test]
-fn kv_6_1_deletes_may_overlap() {
+fn deletes_may_overlap() {
     let deletes = [delete("a", "m"), delete("c", "z"), delete("b", ""), delete("x", "b")];
     assert_eq!(check(deletes.map(op)), Ok(()));
     let around = |key: &str| {
@@ -77,14 +77,14 @@ fn kv_6_1_deletes_may_overlap() {
 }
 
 #[test]
-fn kv_6_1_only_one_branch_of_a_nested_transaction_runs() {
+fn only_one_branch_of_a_nested_transaction_runs() {
     assert_eq!(check([branches([op(put("k", "1"))], [op(put("k", "2"))])]), Ok(()));
     assert_eq!(check([branches([op(put("k", "1"))], [op(delete("k", ""))])]), Ok(()));
     assert_eq!(check([branches([op(put("k", "1")), op(delete("k", ""))], [])]), DUPLICATE);
 }
 
 #[test]
-fn kv_6_1_siblings_and_levels_are_held_against_each_other() {
+fn duplicate_keys_are_found_across_nested_transactions() {
     let nested = |key| branches([op(put(key, "1"))], []);
     assert_eq!(check([nested("k"), nested("k")]), DUPLICATE);
     assert_eq!(check([nested("k"), nested("l")]), Ok(()));
@@ -98,7 +98,7 @@ fn kv_6_1_siblings_and_levels_are_held_against_each_other() {
 }
 
 #[test]
-fn kv_6_1_too_many_operations() {
+fn too_many_operations_are_refused() {
     let puts = |count: usize| {
         let keys = (0..count).map(|number| alloc::format!("{number}"));
         keys.map(|key| op(put(&key, ""))).collect::<Vec<_>>()
@@ -112,7 +112,7 @@ fn kv_6_1_too_many_operations() {
 }
 
 #[test]
-fn kv_6_1_keys_and_operations_must_be_there() {
+fn empty_keys_and_empty_operations_are_refused() {
     assert_eq!(check([RequestOp { request: None }]), Err(Invalid::EmptyOperation));
     assert_eq!(check([op(put("", ""))]), Err(Invalid::EmptyKey));
     assert_eq!(check([op(delete("", ""))]), Err(Invalid::EmptyKey));
@@ -131,7 +131,7 @@ fn holds(world: &World, compare: Compare) -> bool {
 }
 
 #[test]
-fn kv_6_2_1_every_key_of_an_interval_must_pass() {
+fn a_comparison_must_hold_for_every_key_of_its_interval() {
     use CompareResult::{Equal, Greater, Less, NotEqual};
     use CompareTarget::{Create, Lease, Mod, Value, Version};
     let mut world = World::new();
@@ -164,7 +164,7 @@ fn kv_6_2_1_every_key_of_an_interval_must_pass() {
 }
 
 #[test]
-fn kv_6_2_2_nested_comparisons_see_the_state_before() {
+fn nested_comparisons_see_the_state_before_the_transaction() {
     let mut world = World::new();
     let nested = TxnRequest {
         compare: vec![version("k", 1)],
@@ -176,7 +176,7 @@ fn kv_6_2_2_nested_comparisons_see_the_state_before() {
 }
 
 #[test]
-fn kv_6_2_3_checks_see_the_state_before_and_fail_the_whole() {
+fn a_failed_check_of_the_initial_state_refuses_the_whole_transaction() {
     let mut world = World::new();
     let keeps = proto::etcdserverpb::PutRequest { ignore_value: true, ..put("k", "") };
     let txn = all([op(put("k", "1")), branches([op(keeps)], [])]);
@@ -191,7 +191,7 @@ fn kv_6_2_3_checks_see_the_state_before_and_fail_the_whole() {
 }
 
 #[test]
-fn m6_a_negative_revision_is_taken_literally() {
+fn a_negative_revision_is_taken_literally() {
     let mut world = World::new();
     world.put("k", "1");
     let at = |revision| all([op(put("l", "1")), op(RangeRequest { revision, ..range("k", "") })]);
@@ -206,7 +206,7 @@ fn m6_a_negative_revision_is_taken_literally() {
 }
 
 #[test]
-fn kv_6_2_4_operations_see_those_before_them() {
+fn an_operation_sees_the_changes_of_earlier_operations() {
     let mut world = World::new();
     world.put("a", "1");
     let count = |response: &Response| match response {
@@ -235,7 +235,7 @@ fn answer(response: &TxnResponse, place: usize) -> &Response {
 }
 
 #[test]
-fn kv_6_3_headers() {
+fn each_response_has_the_revision_after_its_operation() {
     let mut world = World::new();
     let revision = |header: &Option<ResponseHeader>| header.as_ref().map(|header| header.revision);
     let txn = all([
@@ -259,7 +259,7 @@ fn kv_6_3_headers() {
             Response::ResponseRange(_) => unreachable!("nothing is read"),
         })
         .collect();
-    assert_eq!(inner, [Some(1), Some(2), Some(2), Some(0)], "5 D3: operations see earlier ones");
+    assert_eq!(inner, [Some(1), Some(2), Some(2), Some(0)], "operations see earlier ones");
     // Nothing has changed, so the header has the current revision.
     let nothing = world.txn(all([op(delete("x", ""))])).expect("it is done");
     assert_eq!(revision(&nothing.header), Some(2));
@@ -267,7 +267,7 @@ fn kv_6_3_headers() {
 }
 
 #[test]
-fn kv_6_3_which_transactions_only_read() {
+fn transactions_are_classified_as_read_only_and_serializable() {
     let local = RangeRequest { serializable: true, ..range("k", "") };
     let cases = [
         (all([]), true, true),
@@ -300,7 +300,7 @@ fn a_reading_transaction_answers_the_same_with_and_without_the_log() {
 }
 
 #[test]
-fn r8_a_key_may_change_twice_in_one_revision() {
+fn a_key_may_change_twice_in_one_revision() {
     let mut world = World::new();
     world.put("k", "before");
     let hole = all([branches([op(put("k", "1"))], []), branches([op(delete("a", "z"))], [])]);

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn what_is_written_is_read() {
+fn written_data_is_read_back() {
     let written = Entry {
         kind: EntryKind::ConfChange,
         term: Term(u64::MAX),
@@ -40,7 +40,7 @@ fn keys_are_in_the_order_of_entries() {
 }
 
 #[test]
-fn what_is_cut_short_is_nothing() {
+fn truncated_values_are_rejected() {
     let whole = marker(Generation(1), &Marker::default());
     for end in 0..whole.len() {
         assert_eq!(parse_marker(&whole[..end]), None);

@@ -56,7 +56,7 @@ fn a_file_with_nothing_else_goes_at_once() {
 }
 
 #[test]
-fn before_a_key_is_none_other() {
+fn before_returns_the_preceding_key() {
     assert_eq!(before(key(1)), key(0));
     assert_eq!(before(key(0x0200)), key(0x01ff));
     assert_eq!(before(key(0x0100_0000)), key(0x00ff_ffff));

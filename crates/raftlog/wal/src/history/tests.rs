@@ -38,7 +38,7 @@ fn a_log_from_the_beginning() {
 }
 
 #[test]
-fn what_is_before_a_marker_can_be_read() {
+fn entries_before_a_marker_can_be_read() {
     let items = [marker(0, 0), entries(1, 1, 9), marker(1, 4), marker(1, 7), entries(1, 10, 12)];
     assert_eq!(log(&items, 9), Ok((7, 1, 12, vec![(1, 1)])));
 }
@@ -72,7 +72,7 @@ fn etcd_goes_on_after_a_snapshot_in_the_same_segment() {
 }
 
 #[test]
-fn what_is_missing_is_said() {
+fn an_incomplete_log_is_refused_with_the_missing_part() {
     let says = |items: &[Vec<Item>], commit, what: &str| {
         let said = log(items, commit).expect_err("something is missing");
         assert!(said.contains(what), "{said}");

@@ -53,7 +53,7 @@ fn after_a_failure_nothing_works_any_more() {
 /// the cache will not write it again, and another sync succeeds. If a start shows the data, it must
 /// have written it again, because the member may acknowledge it without another sync.
 #[test]
-fn what_a_start_shows_after_a_failed_sync_is_durable() {
+fn entries_that_are_read_after_a_failed_sync_are_durable() {
     let mut shown = 0;
     for seed in 0..100 {
         let world = World::new(seed, 4096);
@@ -78,7 +78,7 @@ fn what_a_start_shows_after_a_failed_sync_is_durable() {
 }
 
 #[test]
-fn a_start_that_cannot_read_says_so() {
+fn a_read_error_at_the_start_is_a_fault() {
     let world = World::new(1, 4096);
     drop(world.create().expect("creates"));
     world.disk.fail_next(Call::Read);

@@ -287,7 +287,7 @@ fn etcd_starts_on_our_log_of_several_segments_and_after_we_trimmed_it() {
 }
 
 #[test]
-fn etcd_wants_more_than_a_trimmed_log() {
+fn etcd_does_not_start_on_a_trimmed_log_alone() {
     let Some(place) = Place::new("3.5.1") else { return };
     let mut log = Wal::create(Place::files(), &place.wal(), IDENTITY, 1000).expect("creates").log;
     write(&mut *log, &bootstrap(&place));

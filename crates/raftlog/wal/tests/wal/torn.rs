@@ -188,7 +188,7 @@ fn every_flipped_bit_before_the_last_group_is_found() {
 }
 
 #[test]
-fn what_was_cut_off_is_kept_beside_it() {
+fn a_torn_end_is_kept_in_a_separate_file() {
     let log = written(&[&[30], &[700]], HardStates::None);
     let last = log.frame(0);
     let torn = &log.image[..last.end - 100];

@@ -123,14 +123,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_nothing() {
+    fn empty_data_has_no_bytes() {
         for data in [Data::default(), Bytes::new().into(), Vec::new().into()] {
             assert_eq!((data.remaining(), data.chunk().len(), seen(&data, 8).len()), (0, 0, 0));
         }
     }
 
     #[test]
-    fn what_has_left_is_freed() {
+    fn pieces_are_freed_when_they_are_sent() {
         let pieces = [Bytes::from(vec![1; 10]), Bytes::from(vec![2; 10])];
         let mut data = Data::from(pieces.to_vec());
         assert!(!pieces[0].is_unique());

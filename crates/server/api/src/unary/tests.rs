@@ -67,7 +67,7 @@ fn a_message_is_read_from_any_number_of_frames() {
 }
 
 #[test]
-fn what_follows_a_message_is_not_stored() {
+fn bytes_after_a_message_are_not_stored() {
     let mut message = Arriving::default();
     let whole = framed(&put());
     message.add(whole.clone().into(), BYTES_MAX).expect("it is short");
@@ -79,7 +79,7 @@ fn what_follows_a_message_is_not_stored() {
 }
 
 #[test]
-fn what_is_no_message_is_refused() {
+fn a_body_without_a_whole_message_is_refused() {
     let refused = |frame: &[u8]| read(&[frame]).expect_err("it is refused");
     let whole = framed(&put());
     assert_eq!(refused(b""), (Code::Internal, "Missing request message.".to_owned()));
@@ -183,7 +183,7 @@ impl Message for Endless {
 }
 
 #[test]
-fn what_is_longer_than_an_answer_may_be_is_refused() {
+fn an_answer_above_the_size_limit_is_refused() {
     let refused = response(&Endless).err().expect("it is too long");
     assert_eq!(refused.code(), Code::ResourceExhausted);
     let text = "grpc: trying to send message larger than max (2147483648 vs. 2147483647)";

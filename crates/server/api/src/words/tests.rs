@@ -46,7 +46,7 @@ fn unknown_methods_are_named() {
 }
 
 #[test]
-fn our_own_are_left_alone() {
+fn statuses_of_etcdd_are_not_translated() {
     for status in [
         Status::out_of_range("etcdserver: mvcc: required revision has been compacted"),
         Status::internal("x"),

@@ -65,7 +65,7 @@ async fn members_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_tells_how_it_is() {
+async fn a_member_reports_its_status() {
     let world = World::new().await;
     let mut maintenance = world.maintenance();
     let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();

@@ -25,7 +25,7 @@ fn op(op: Op) -> RequestOp {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_put_can_be_read() {
+async fn a_put_key_can_be_read() {
     let world = World::new().await;
     let mut kv = world.kv();
     let answer = kv.put(put("a", "1")).await.expect("it is put").into_inner();
@@ -151,7 +151,7 @@ async fn chunks_of_a_range_make_the_range() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_compacted_is_gone_when_that_was_waited_for() {
+async fn a_physical_compaction_has_finished_when_it_is_answered() {
     let world = World::new().await;
     let mut kv = world.kv();
     for value in ["1", "2", "3"] {

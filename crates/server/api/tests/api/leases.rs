@@ -38,7 +38,7 @@ async fn a_lease_lives_and_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_with_a_lease_is_said_in_etcds_words() {
+async fn invalid_lease_requests_get_etcds_errors() {
     let world = World::new().await;
     let mut lease = world.lease();
     let mut grant = async |id, ttl| lease.lease_grant(LeaseGrantRequest { ttl, id }).await;

@@ -69,7 +69,7 @@ async fn the_version_is_known_once_the_cluster_has_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn alarms_make_a_member_ill() {
+async fn alarms_make_a_member_unhealthy() {
     let world = World::new().await;
     let mut maintenance = world.maintenance();
     let mut raise = async |alarm| {

@@ -54,7 +54,7 @@ fn key(key: &str) -> WatchCreateRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watcher_hears_of_what_was_and_of_what_comes() {
+async fn a_watcher_receives_past_and_future_changes() {
     let world = World::new().await;
     write(&world, "a", "1").await;
     let mut stream = Stream::open(&world).await;
@@ -83,7 +83,7 @@ async fn a_watcher_hears_of_what_was_and_of_what_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_watched_is_said_on_the_stream() {
+async fn an_invalid_watcher_is_refused_on_its_stream() {
     let world = World::new().await;
     let mut stream = Stream::open(&world).await;
     let range_end = Bytes::from_static(b"a");
@@ -107,7 +107,7 @@ async fn what_cannot_be_watched_is_said_on_the_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_outlives_its_client_s_last_word_and_ends_with_the_member() {
+async fn a_stream_continues_after_the_last_request_and_ends_with_the_member() {
     let world = World::new().await;
     let mut stream = Stream::open(&world).await;
     stream.create(key("a"));
@@ -123,7 +123,7 @@ async fn a_stream_outlives_its_client_s_last_word_and_ends_with_the_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_never_ends_well_because_the_member_ends() {
+async fn a_stream_ends_with_an_error_when_the_member_stops() {
     let world = World::new().await;
     let mut stream = Stream::open(&world).await;
     stream.create(key("a"));

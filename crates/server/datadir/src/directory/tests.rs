@@ -37,7 +37,7 @@ fn a_new_directory_is_made() {
 }
 
 #[test]
-fn what_is_not_ours_is_left_alone() {
+fn a_foreign_directory_is_refused_and_not_changed() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let dir = temporary.path();
     fs::create_dir_all(dir.join("member/snap")).expect("it can be created");

@@ -5,7 +5,7 @@ use identity::AuthToken;
 use crate::path;
 
 #[test]
-fn kinds_are_told_apart() {
+fn the_type_of_tokens_is_parsed() {
     for text in ["simple", "simple,a=b", "simple,a=,=b"] {
         assert!(matches!(AuthToken::parse(text), Ok(AuthToken::Simple)), "{text}");
     }

@@ -136,7 +136,7 @@ async fn a_member_is_not_founded_twice() {
 }
 
 #[tokio::test]
-async fn a_member_joins_those_who_are_there() {
+async fn a_member_joins_an_existing_cluster() {
     let arguments =
         ["--initial-cluster-state=existing", "--initial-advertise-peer-urls=http://127.0.0.1:1"];
     let (url, stop) =

@@ -65,7 +65,7 @@ fn peers_from_dns_need_a_certificate_for_the_domain_or_of_the_own_authority() {
 }
 
 #[test]
-fn what_cannot_be_is_said_in_etcds_words() {
+fn invalid_settings_get_etcds_errors() {
     for (arguments, words) in [
         (&["--heartbeat-interval=0"][..], "--heartbeat-interval must be >0 (set to 0ms)"),
         (&["--election-timeout=0"], "--election-timeout must be >0 (set to 0ms)"),
@@ -152,7 +152,7 @@ fn odd_values_are_taken_as_etcd_takes_them() {
 }
 
 #[test]
-fn progress_is_not_told_more_often_than_by_etcd() {
+fn the_interval_of_progress_has_etcds_minimum() {
     let config = config(&["--watch-progress-notify-interval=1ms"]).expect("the flag is valid");
     assert_eq!(config.watch_progress_interval, Duration::from_millis(100));
 }

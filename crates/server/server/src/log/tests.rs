@@ -109,7 +109,7 @@ fn times_are_dates() {
 }
 
 #[test]
-fn places_are_short() {
+fn the_caller_is_a_crate_and_a_file() {
     assert_eq!(caller("crates/transport/grpc/src/link.rs", 7), "grpc/link.rs:7");
     assert_eq!(caller("crates/server/server/src/config/flags.rs", 7), "server/flags.rs:7");
     assert_eq!(caller("/home/x/h2-0.4/src/proto/streams.rs", 7), "h2-0.4/streams.rs:7");
@@ -117,7 +117,7 @@ fn places_are_short() {
 }
 
 #[test]
-fn who_builds_on_us_is_no_library() {
+fn programs_that_embed_the_server_do_not_count_as_libraries() {
     for file in [file!(), &format!("{CRATES}server/host/src/lib.rs"), "src/main.rs"] {
         assert!(is_ours(file), "{file}");
     }

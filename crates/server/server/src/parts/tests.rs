@@ -30,7 +30,7 @@ impl ConsensusPart for Pair {
 }
 
 #[test]
-fn the_first_is_taken_unless_one_is_asked_for() {
+fn the_first_part_is_the_default() {
     let parts = Parts::compiled_in();
     let chosen = |flags: &[&str]| {
         let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
@@ -43,7 +43,7 @@ fn the_first_is_taken_unless_one_is_asked_for() {
 }
 
 #[test]
-fn what_is_not_there_is_told_with_what_would_help() {
+fn the_error_for_a_missing_part_names_its_feature() {
     let mut parts = Parts::compiled_in();
     for name in ["fjall", "redb", "rocksdb", "sled", "memory"] {
         parts.engines.withdraw(name);

@@ -18,7 +18,7 @@ async fn status(url: &str, path: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn how_it_is_can_be_asked_at_addresses_of_its_own() {
+async fn health_and_metrics_are_served_at_the_metrics_urls() {
     let (seat, place) = (Seat::new("one"), Seat::new("none"));
     let flag = format!("--listen-metrics-urls={}", place.client_url);
     let member = start(seat.config(&seat.listing(), &[&flag])).await;
@@ -34,7 +34,7 @@ async fn how_it_is_can_be_asked_at_addresses_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_for_its_cluster_is_alive_and_not_ready() {
+async fn a_member_that_waits_for_its_cluster_is_live_but_not_ready() {
     let [seat, other, place] = ["one", "other", "none"].map(Seat::new);
     let cluster = format!("{},{}", seat.listing(), other.listing());
     let flag = format!("--listen-metrics-urls={}", place.client_url);
@@ -88,7 +88,7 @@ fn spoil(config: &Config, value: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_holds_something_else_than_the_others_does_not_serve() {
+async fn a_member_whose_data_differs_fails_the_initial_check() {
     let seats = ["a", "b"].map(Seat::new);
     let cluster = seats.each_ref().map(Seat::listing).join(",");
     let [a, b] = seats.each_ref().map(|seat| {

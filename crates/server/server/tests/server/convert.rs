@@ -141,7 +141,7 @@ fn lasting<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
 
 /// Converts from every engine to every engine. Every raft log is converted to every other one, too.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_part_gives_to_every_other() {
+async fn every_part_is_converted_to_every_other() {
     let parts = Parts::compiled_in();
     let (logs, engines) = (lasting(parts.logs.names()), lasting(parts.engines.names()));
     let mut turn = 0;
@@ -274,7 +274,7 @@ async fn damage_is_found_and_not_moved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_in_use_is_left_alone() {
+async fn a_directory_in_use_is_not_converted() {
     let seat = Seat::new("one");
     for parts in [("wal", "lsm"), ("sled", "redb")] {
         let data = TempDir::new().expect("there is room for a folder");
@@ -291,7 +291,7 @@ async fn what_is_in_use_is_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_done_touches_nothing() {
+async fn a_refused_conversion_changes_no_file() {
     let (seat, _) = filled("wal", "lsm").await;
     let before = files(seat.folder.path());
     let output = seat.folder.path().join("output");

@@ -7,7 +7,7 @@ use server::{Error, Member};
 use crate::seat::{Seat, get, names, put, start, within};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_keeps_what_it_was_told() {
+async fn a_member_keeps_its_data_across_a_restart() {
     let seat = Seat::new("one");
     let config = || seat.config(&seat.listing(), &[]);
     let member = start(config()).await;

@@ -43,7 +43,7 @@ async fn refused(config: Config) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_part_keeps_what_it_was_told() {
+async fn every_durable_part_keeps_its_data_across_a_restart() {
     for choice in choices(|name| name != FORGETS) {
         let seat = Seat::by("one", transport(&choice));
         let config = || seat.config(&seat.listing(), &[&choice]);
@@ -199,7 +199,7 @@ async fn status(seat: &Seat) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_in_memory_is_forgotten_and_nothing_else_is_taken_for_it() {
+async fn parts_in_memory_lose_their_data_and_refuse_that_of_other_parts() {
     let both = ["--raft-log=memory", "--backend=memory"];
     let seat = Seat::new("one");
     for _ in 0..2 {

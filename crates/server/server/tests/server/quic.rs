@@ -67,7 +67,7 @@ impl TransportPart for Deaf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_cannot_hear_its_peers_does_not_start() {
+async fn a_member_that_cannot_listen_for_peers_does_not_start() {
     let seat = Seat::by("a", "quic");
     let address = seat.peer_url.trim_start_matches("quic://");
     let taken = UdpSocket::bind(address).expect("the address is free");
@@ -116,7 +116,7 @@ async fn a_gate_lets_members_connect_from_the_address_they_advertise() {
 }
 
 #[test]
-fn what_disagrees_is_refused_in_words() {
+fn conflicting_transport_settings_are_refused_with_the_reason() {
     let quic = "quic://127.0.0.1:2380";
     assert_eq!(
         refused(quic, &["--peer-transport=grpc"]),

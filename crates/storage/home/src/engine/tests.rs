@@ -85,7 +85,7 @@ fn failing(fault: crate::Fault) -> (tempfile::TempDir, Engine<Memory>, Faults) {
 }
 
 #[test]
-fn a_copy_that_finds_no_room_at_its_end_says_so_and_changes_nothing() {
+fn a_copy_that_cannot_be_synced_reports_a_full_disk_and_changes_nothing() {
     let full = crate::Fault::Full { doing: "syncing".to_string() };
     let (_directory, engine, faults) = failing(full);
     assert_eq!(engine.defragment(), Err(Fault::Full { doing: "syncing".to_string() }));

@@ -32,7 +32,7 @@ fn mark(path: &Path, body: &str) {
 }
 
 #[test]
-fn a_content_is_what_the_marker_names() {
+fn the_marker_names_the_current_content() {
     let (_holder, path) = empty();
     assert_eq!(Home::is_furnished(&path, KIND), Ok(false), "the directory does not exist");
     assert!(!path.exists(), "the check creates nothing");
@@ -51,7 +51,7 @@ fn a_content_is_what_the_marker_names() {
 }
 
 #[test]
-fn what_was_not_completed_or_was_replaced_goes() {
+fn incomplete_and_replaced_contents_are_removed() {
     let (_holder, path) = furnished(2);
     fs::create_dir_all(path.join("content-1/deep")).expect("the directory is the test's");
     fs::create_dir_all(path.join("content-3/deep")).expect("the directory is the test's");
@@ -76,7 +76,7 @@ fn a_creation_that_was_cut_short_is_begun_again() {
 }
 
 #[test]
-fn what_is_not_ours_is_left_alone() {
+fn a_foreign_directory_is_refused_and_not_changed() {
     let (_holder, path) = furnished(1);
     for body in
         ["etcdd backend-x\nformat 2\ncontent 1\n", "etcdd backend-xy\nformat 1\ncontent 1\n", "?"]
@@ -96,7 +96,7 @@ fn what_is_not_ours_is_left_alone() {
 }
 
 #[test]
-fn one_at_a_time() {
+fn a_directory_in_use_cannot_be_opened_again() {
     let (_holder, path) = furnished(1);
     let home = open(&path);
     let refused = Home::open(&path, KIND).expect_err("it is in use");

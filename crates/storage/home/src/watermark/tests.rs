@@ -14,7 +14,7 @@ fn the_greatest_number_is_found_again() {
 }
 
 #[test]
-fn what_is_noted_is_found_by_the_next_process() {
+fn the_stored_number_survives_a_restart() {
     let holder = tempfile::tempdir().expect("there is room for a directory");
     let path = holder.path().join("synced");
     let watermark = Watermark::create(&path, 1).expect("there is room");
@@ -29,7 +29,7 @@ fn what_is_noted_is_found_by_the_next_process() {
 }
 
 #[test]
-fn a_number_that_is_half_written_is_as_good_as_not() {
+fn a_torn_number_is_ignored() {
     let holder = tempfile::tempdir().expect("there is room for a directory");
     let path = holder.path().join("synced");
     let watermark = Watermark::create(&path, 5).expect("there is room");

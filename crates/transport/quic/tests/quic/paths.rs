@@ -57,7 +57,7 @@ fn numbers(heard: &Heard, lane: Lane) -> Vec<u32> {
 }
 
 #[test]
-fn what_is_lost_on_the_way_is_sent_again_and_in_order() {
+fn frames_arrive_in_order_although_datagrams_are_lost() {
     for seed in 0..3 {
         let delay = Duration::from_millis(2);
         let pair = Pair::new(Faults { seed, lost: 10, lost_back: 10, delay });

@@ -30,7 +30,7 @@ fn cold() -> Log {
 /// A peer may have needed the same first entry, and the read for it may contain uncommitted
 /// entries.
 #[test]
-fn what_was_read_for_others_is_not_handed_out() {
+fn entries_that_are_read_beyond_the_request_are_not_applied() {
     let log = cold();
     let mut applying = Applying::new(Index(1));
     let asked = applying.next(Index(3), &log, 1 << 20);

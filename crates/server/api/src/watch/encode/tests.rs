@@ -92,7 +92,7 @@ fn events(events: Vec<Event>, previous: bool, fragment: bool) -> Body {
 }
 
 #[test]
-fn a_watcher_is_told_of_its_life() {
+fn responses_without_events_are_encoded() {
     let one = |body| read(body, usize::MAX).remove(0);
     let created = one(Body::Created);
     let header = created.header.expect("every response has one");
@@ -122,7 +122,7 @@ fn refusals_have_etcds_words() {
 }
 
 #[test]
-fn what_was_before_is_told_if_asked_for() {
+fn previous_values_are_sent_only_on_request() {
     let changed = || vec![event(EventKind::Put, b"new"), event(EventKind::Delete, b"")];
     let plain = read(events(changed(), false, false), usize::MAX).remove(0);
     assert!(plain.events.iter().all(|event| event.prev_kv.is_none()));

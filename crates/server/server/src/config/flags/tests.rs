@@ -213,7 +213,7 @@ fn flags_that_ask_for_nothing_are_accepted() {
 }
 
 #[test]
-fn the_table_is_sound() {
+fn the_table_is_sorted_and_has_valid_defaults() {
     let names: Vec<&str> = FLAGS.iter().map(|flag| flag.name).collect();
     assert!(names.is_sorted(), "flags are found by binary search");
     assert_eq!(BTreeSet::from_iter(&names).len(), names.len());

@@ -6,14 +6,14 @@ fn gates(texts: &[&str]) -> Gates {
 }
 
 #[test]
-fn what_is_new_is_off_and_what_proved_itself_is_on() {
+fn alpha_gates_are_off_and_beta_gates_are_on() {
     let gates = gates(&["", ",,"]);
     assert!(!gates.is_on("LeaseCheckpoint"));
     assert!(gates.is_on("TxnModeWriteWithSharedBuffer"));
 }
 
 #[test]
-fn what_is_said_last_of_a_gate_counts() {
+fn the_last_value_of_a_gate_counts() {
     assert!(gates(&["LeaseCheckpoint=true"]).is_on("LeaseCheckpoint"));
     assert!(gates(&[" LeaseCheckpoint = T ,AllBeta=1"]).is_on("LeaseCheckpoint"));
     assert!(!gates(&["LeaseCheckpoint=true,LeaseCheckpoint=false"]).is_on("LeaseCheckpoint"));
@@ -22,7 +22,7 @@ fn what_is_said_last_of_a_gate_counts() {
 }
 
 #[test]
-fn a_whole_stage_gives_way_to_what_is_said_of_a_gate() {
+fn the_value_of_a_gate_overrides_that_of_its_stage() {
     for texts in [
         &["AllAlpha=true,LeaseCheckpoint=false"][..],
         &["LeaseCheckpoint=false", "AllAlpha=true"],

@@ -65,7 +65,7 @@ fn a_file_limits_the_common_names_of_clients() {
 }
 
 #[test]
-fn what_cannot_be_is_said_in_etcds_words() {
+fn invalid_settings_get_etcds_errors() {
     for (flags, words) in [
         (
             &["--cert-file=a.pem"][..],
