@@ -15,8 +15,8 @@ use pipeline::{
     Owner, Queue, StateWork, WorkQueue, bring, report_written, run_applier, run_orderer,
 };
 use raftlog::{LogReader, Marker, Opened, ReadError};
-use state::Renewal;
-use units::{Index, LeaseId, NodeId, Revision, Term, Time};
+use state::{Completion, Renewal};
+use units::{Entry, Index, LeaseId, NodeId, Revision, Term, Time};
 use watch::Hub;
 
 use super::facts::{Applied, Fact, Facts};
@@ -435,6 +435,24 @@ impl Running {
         self.outside().effects.push(effect);
     }
 
+    fn applied(&self, entries: &[Entry], applied: &state::Applied) -> Result<(), MemberStop> {
+        let (events, completions) = (all_events(applied)?, applied.completions.clone());
+        let (entries, before) = (entries.to_vec(), self.machine.revision());
+        let (now, published) = (self.now(), Arc::clone(&applied.published));
+        let applied = Applied { now, entries, events, before, completions, published };
+        self.facts.note(Fact::Applied(applied));
+        Ok(())
+    }
+
+    fn completed(&self, completions: Vec<Completion>) {
+        let readable = self.machine.index();
+        if let Some(one) = completions.iter().find(|one| one.index > readable) {
+            let words = format!("{} is answered when {readable} can be read", one.index);
+            self.facts.note(Fact::Violates(Violation(words)));
+        }
+        self.request(MemberEffect::Completed(completions));
+    }
+
     fn renewed(&self, ticket: Ticket, renewal: Renewal) {
         let Some(lease) = self.outside().renewing.remove(&ticket) else { return };
         match renewal {
@@ -494,21 +512,8 @@ impl Environment for Running {
                 Answer::Renewal(renewal) => self.renewed(ticket, renewal),
                 answer => unreachable!("no request leads to {answer:?}"),
             },
-            Effect::Applied { entries, applied, .. } => {
-                let (events, completions) = (all_events(applied)?, applied.completions.clone());
-                let (entries, before) = (entries.to_vec(), self.machine.revision());
-                let published = Arc::clone(&applied.published);
-                let applied = Applied { now, entries, events, before, completions, published };
-                self.facts.note(Fact::Applied(applied));
-            }
-            Effect::Completed(completions) => {
-                let readable = self.machine.index();
-                if let Some(one) = completions.iter().find(|one| one.index > readable) {
-                    let words = format!("{} is answered when {readable} can be read", one.index);
-                    self.facts.note(Fact::Violates(Violation(words)));
-                }
-                self.request(MemberEffect::Completed(completions));
-            }
+            Effect::Applied { entries, applied, .. } => self.applied(entries, applied)?,
+            Effect::Completed(completions) => self.completed(completions),
             Effect::Deliver { stream, response } => {
                 self.request(MemberEffect::Tell { stream, response })
             }
