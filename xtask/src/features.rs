@@ -1,20 +1,19 @@
-//! `cargo xtask features`: checks that the programs compile with each part alone, without parts,
-//! and with all parts.
+//! `cargo xtask features`: checks that the programs compile with each feature alone, with the
+//! default ones, with none and with all.
 //!
-//! The default parts are checked by all other builds. This task also checks that no package of the
-//! workspace adds parts to the defaults.
+//! This task also checks that no package of the workspace adds parts to the defaults.
 
-use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
+use crate::build::{finish, top};
+
 pub(crate) const DOES: &str =
     "check that the programs compile with each part alone, with none and with all";
 
-/// The programs whose features choose parts.
-const PROGRAMS: [&str; 2] = ["etcdd", "etcdd-etcdutl"];
-/// The libraries in which these features compile the parts in.
+const PROGRAMS: [&str; 3] = ["etcdd", "etcdd-etcdutl", "etcdd-etcdctl"];
+/// The libraries in which the features of the programs compile the parts in.
 const LIBRARIES: [&str; 2] = ["etcdd-server", "etcdd-datadir"];
 
 /// The features of one check.
@@ -25,9 +24,7 @@ enum Choice<'a> {
 }
 
 pub(crate) fn run(_: &[String]) -> ExitCode {
-    let top =
-        Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is a folder of the workspace");
-    let packages = match MetadataCommand::new().current_dir(top).no_deps().exec() {
+    let packages = match MetadataCommand::new().current_dir(top()).no_deps().exec() {
         Ok(metadata) => metadata.packages,
         Err(error) => {
             eprintln!("cargo metadata failed: {error}");
@@ -47,8 +44,8 @@ pub(crate) fn run(_: &[String]) -> ExitCode {
         let features = features(&packages, program);
         let each = features.iter().map(|feature| Choice::One(feature));
         for choice in [Choice::None].into_iter().chain(each).chain([Choice::All]) {
-            if !is_clean(top, program, &choice) {
-                eprintln!("{program} with {}: clippy failed", choice.in_words());
+            if let Err(error) = clippy(program, &choice) {
+                eprintln!("{program} with {}: {error}", choice.in_words());
                 return ExitCode::FAILURE;
             }
             println!("{program} with {}: ok", choice.in_words());
@@ -71,33 +68,24 @@ fn adds_parts(package: &Package) -> bool {
     })
 }
 
-/// The features of a program that choose a single part.
+/// The features of a program that are checked alone.
 fn features<'a>(packages: &'a [Package], program: &str) -> Vec<&'a str> {
     let package = packages.iter().find(|package| *package.name == *program);
     let names = package.into_iter().flat_map(|package| package.features.keys());
-    names
-        .map(String::as_str)
-        .filter(|name| !matches!(*name, "default" | "parts" | "parts-in-rust"))
-        .collect()
+    names.map(String::as_str).filter(|name| !matches!(*name, "parts" | "parts-in-rust")).collect()
 }
 
 /// Runs clippy with these features. It also reports code that they leave unused.
-fn is_clean(top: &Path, program: &str, choice: &Choice<'_>) -> bool {
+fn clippy(program: &str, choice: &Choice<'_>) -> Result<(), String> {
     let mut command = Command::new(env!("CARGO"));
     command.args(["clippy", "--quiet", "--package", program, "--no-default-features"]);
+    command.args(["--config", ".cargo/no-cxx.toml"]);
     match choice {
         Choice::None => {}
         Choice::One(feature) => _ = command.args(["--features", feature]),
         Choice::All => _ = command.arg("--all-features"),
     }
-    command.args(["--", "-D", "warnings"]).current_dir(top);
-    match command.status() {
-        Ok(status) => status.success(),
-        Err(error) => {
-            eprintln!("cargo cannot be run: {error}");
-            false
-        }
-    }
+    finish(command.args(["--", "-D", "warnings"]))
 }
 
 impl Choice<'_> {

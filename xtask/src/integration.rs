@@ -13,12 +13,10 @@ use tempfile::TempDir;
 use crate::build::{finish, output, target, top};
 use crate::dist::Options;
 use crate::image::{REPOSITORY, image, tag};
+use crate::test::Parts;
 
 pub(crate) const DOES: &str =
     "test members in containers, with all parts; --quick: only default parts; NAME …: these tests";
-
-/// The feature that compiles in all parts that these tests need.
-const FEATURES: &str = "parts";
 
 /// The names of the tests of a quick run: the default parts with each transport, and the compose
 /// file.
@@ -48,18 +46,14 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
 
 fn suite(tests: &[&str]) -> Result<(), String> {
     finish(Command::new("integration/setup").arg("containers"))?;
-    for (package, features) in [("etcdd", FEATURES), ("etcdd-etcdctl", ""), ("etcdd-etcdutl", "")] {
-        let mut build = Command::new(env!("CARGO"));
-        finish(build.args(["build", "--package", package, "--features", features]))?;
-    }
+    finish(Parts::All.cargo("build").args(["--bins", "--test", "containers"]))?;
     let target = target()?;
     let folder = target.join("integration");
     fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let image = image(&Options::of_built(target.join("debug"), folder.clone()), REPOSITORY)?;
     let engine = Engine::find(&folder)?;
     finish(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
-    let mut suite = engine.configure(Command::new(env!("CARGO")));
-    suite.args(["test", "--package", "etcdd-integration", "--features", "containers"]);
+    let mut suite = engine.configure(Parts::All.cargo("test"));
     suite.args(["--test", "containers", "--"]);
     // The tests run one after the other, because each of them starts three members.
     suite.args(["--nocapture", "--test-threads=1"]).args(tests).env("ETCDD_IMAGE", tag()?);

@@ -10,11 +10,8 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
     let cargo = env!("CARGO");
     let mut sim = Command::new(cargo);
     sim.args(["run", "--quiet", "--release", "--package", "etcdd-sim"]);
-    // The feature `planted` compiles in bugs on purpose. Only this command ever enables it.
-    if arguments.first().is_some_and(|first| first == "planted") {
-        sim.args(["--features", "planted"]);
-    }
-    sim.arg("--").args(arguments);
+    // No bug is active unless the arguments plant it, so one build serves all commands.
+    sim.args(["--features", "planted", "--"]).args(arguments);
     match sim.status() {
         Ok(status) if status.success() => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,

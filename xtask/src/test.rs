@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Seek};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode};
-use std::thread;
+use std::{env, thread};
 
 use cargo_metadata::Message;
 
@@ -34,28 +34,26 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
 
 /// The parts that are tested.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Parts {
+pub(crate) enum Parts {
     All,
     /// All parts that need no C++ compiler.
     InRust,
 }
 
 impl Parts {
-    /// The feature of the package `etcdd-server` that compiles these parts in.
-    fn feature(self) -> &'static str {
-        match self {
-            Self::All => "parts",
-            Self::InRust => "parts-in-rust",
-        }
-    }
-
     /// A Cargo command for all packages that can be compiled with these parts.
-    fn everywhere(self, command: &str) -> Command {
+    ///
+    /// All commands name the same packages and features. Otherwise Cargo would choose other
+    /// features for the libraries, and compile them again.
+    pub(crate) fn cargo(self, command: &str) -> Command {
         let mut cargo = cargo();
         cargo.args([command, "--workspace"]);
-        if self == Self::InRust {
-            cargo.args(OF_ROCKSDB.map(|package| format!("--exclude={package}")));
-        }
+        match self {
+            Self::All => cargo.arg("--features=etcdd-server/parts,etcdd-integration/containers"),
+            Self::InRust => cargo
+                .arg("--features=etcdd-server/parts-in-rust")
+                .args(OF_ROCKSDB.map(|package| format!("--exclude={package}"))),
+        };
         cargo
     }
 }
@@ -64,11 +62,10 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
     if parts == Parts::All {
         finish(Command::new("integration/setup").arg("compilers"))?;
     }
-    let feature = format!("--features=etcdd-server/{}", parts.feature());
     // Installing often waits for downloads, so the build runs at the same time.
     let (installed, black_box) = thread::scope(|scope| {
         let installing = scope.spawn(|| finish(&mut Command::new("integration/setup")));
-        let built = build(parts, &feature);
+        let built = build(parts);
         (installing.join().expect("installing does not panic"), built)
     });
     installed?;
@@ -81,10 +78,8 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
         }
         command
     };
-    let mut others = with_scratch(parts.everywhere("test"));
-    others.arg(&feature).args(arguments);
-    let mut compile = parts.everywhere("test");
-    compile.args([&feature, "--no-run"]);
+    let mut others = with_scratch(parts.cargo("test"));
+    others.args(arguments);
     // This example is outside the workspace, so `cargo test --workspace` does not include it.
     let mut example = with_scratch(cargo());
     example.args(["test", "--locked", "--manifest-path", "integration/custom/Cargo.toml"]);
@@ -94,7 +89,7 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
     black_box.args(for_programs(arguments)).current_dir(top().join("integration"));
     let black_box = Beside::start(BLACK_BOX, black_box)?;
     // The example waits until the other tests are compiled, because Cargo compiles one at a time.
-    let others = finish(&mut compile).and_then(|()| {
+    let others = finish(parts.cargo("test").arg("--no-run")).and_then(|()| {
         let example = Beside::start("integration/custom", example)?;
         finish(&mut others).and(example.finish())
     });
@@ -103,9 +98,9 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
 
 /// Builds all programs, and the tests that start them. `cargo test` then uses the same libraries.
 /// Returns the path of the black-box tests.
-fn build(parts: Parts, feature: &str) -> Result<PathBuf, String> {
-    let mut cargo = parts.everywhere("build");
-    cargo.args(["--bins", "--test", BLACK_BOX, feature]);
+fn build(parts: Parts) -> Result<PathBuf, String> {
+    let mut cargo = parts.cargo("build");
+    cargo.args(["--bins", "--test", BLACK_BOX]);
     let messages = output(cargo.arg("--message-format=json-render-diagnostics"))?;
     let programs = Message::parse_stream(messages.as_bytes()).filter_map(|message| match message {
         Ok(Message::CompilerArtifact(built)) if built.target.name == BLACK_BOX => built.executable,
@@ -156,7 +151,12 @@ impl Beside {
 }
 
 fn cargo() -> Command {
-    Command::new(env!("CARGO"))
+    let mut cargo = Command::new(env!("CARGO"));
+    // Incremental data for all test programs takes gigabytes, and slows down the first build.
+    if env::var_os("CARGO_INCREMENTAL").is_none() {
+        cargo.env("CARGO_INCREMENTAL", "0");
+    }
+    cargo
 }
 
 #[cfg(test)]
