@@ -41,6 +41,8 @@ const PURE: &[Pure] = &[
     pure("crates/core/state", &["base64", "bytes", "prost", "serde", "serde_json"]),
     pure("crates/transport/contract", &["bytes"]),
     pure("crates/core/units", &["bytes"]),
+    // `tracing`: log lines, on which nothing depends. `crc32c`: the digest of a repair.
+    pure("crates/core/upkeep", &["bytes", "crc32c", "prost", "tracing"]),
     pure("crates/core/watch", &["bytes"]),
 ];
 

@@ -10,6 +10,7 @@ use mvcc::Budget;
 use node::{Event, Marker, SpoolTicket, Ticket, Verdict};
 use state::{Applied, Export, Machine, Published, Renewal, TokenChange};
 use units::{Entry, Index, LeaseId, NodeId, Term, Time, planted};
+use upkeep::{Mark, Output, TaskError, TaskId};
 use watch::Hub;
 
 use crate::effect::{Answer, Effect};
@@ -17,6 +18,7 @@ use crate::environment::Environment;
 use crate::order;
 use crate::pace::{Growth, Haste, Pace};
 use crate::queue::Owner;
+use crate::reported::ClusterFacts;
 
 /// The orderer's thread applies at most this many bytes of commands itself. That takes a fraction
 /// of a millisecond.
@@ -43,11 +45,15 @@ pub struct Applier {
     compaction_rest: Option<Duration>,
     /// Whether watchers have to catch up.
     is_behind: bool,
+    /// The index that upkeep waits for.
+    awaited: Option<Index>,
 }
 
 /// Work for the state machine.
 #[derive(Debug)]
 pub enum Work {
+    /// See [`upkeep::Effect::AwaitIndex`].
+    AwaitIndex(Index),
     /// Apply committed entries.
     Entries(Vec<Entry>),
     /// This member is not the leader.
@@ -78,6 +84,10 @@ pub enum Work {
     },
     /// Replace the state with the copy of [`Environment::repair`].
     Repair,
+    /// See [`upkeep::Task::Replace`].
+    Replace(TaskId),
+    /// See [`upkeep::Task::ReportState`].
+    ReportState(TaskId),
     /// Take a snapshot for a peer.
     TakeSnapshot {
         /// The peer.
@@ -130,6 +140,7 @@ impl Applier {
             compaction_pace: Pace::new(),
             compaction_rest: None,
             is_behind: true,
+            awaited: None,
         }
     }
 
@@ -225,6 +236,10 @@ impl Applier {
         let now = environment.now();
         let answer = |ticket, answer| environment.perform(Effect::Answer { ticket, answer });
         match work {
+            Work::AwaitIndex(index) => {
+                self.awaited = Some(index);
+                self.report_state(environment);
+            }
             Work::Entries(entries) => return self.apply(environment, &entries),
             Work::Follow => {
                 // This work follows every change of leadership. Only the former leader has to do
@@ -247,7 +262,19 @@ impl Applier {
                 self.renew_again(environment)?;
             }
             Work::Leases { ticket } => answer(ticket, Answer::Leases(self.machine.leases()))?,
-            Work::Repair => self.repair(environment)?,
+            Work::Repair => {
+                if let Some(machine) = environment.repair(self.machine.published())? {
+                    self.continue_with(environment, machine)?;
+                }
+            }
+            Work::Replace(id) => {
+                let result = self.replace(environment)?.map(|()| Output::Done);
+                environment.notify_upkeep(upkeep::Event::Finished { id, result });
+            }
+            Work::ReportState(id) => {
+                self.report_state(environment);
+                environment.notify_upkeep(upkeep::Event::Finished { id, result: Ok(Output::Done) });
+            }
             Work::TakeSnapshot { to } => {
                 let published = self.machine.published();
                 let (marker, records) = (marker(published), Export::new(published));
@@ -278,7 +305,7 @@ impl Applier {
     ) -> Result<Option<order::Work>, E::Ending> {
         let Some(last) = entries.last() else { return Ok(None) };
         let mut changes = Vec::new();
-        for mut rest in entries.split_inclusive(|entry| environment.ends_group(entry)) {
+        for mut rest in entries.split_inclusive(|entry| Mark::of(entry).is_some()) {
             while !rest.is_empty() {
                 changes.extend(self.apply_group(environment, &mut rest)?);
             }
@@ -295,7 +322,7 @@ impl Applier {
         environment: &E,
         rest: &mut &[Entry],
     ) -> Result<Vec<(Index, Verdict)>, E::Ending> {
-        let began = environment.now();
+        let (began, former) = (environment.now(), ClusterFacts::of(self.machine.published()));
         let applied = self.machine.apply_group(began, rest, &|id| environment.awaits_answer(id))?;
         let last = applied.published.applied.index;
         let entries;
@@ -345,6 +372,16 @@ impl Applier {
             environment.perform(Effect::Completed(completions.clone()))?;
         }
         self.publish(environment, &published)?;
+        match entries.last().and_then(Mark::of) {
+            Some(mark) => {
+                environment.notify_upkeep(upkeep::Event::Marked { mark, state: published })
+            }
+            None if former.is_outdated_by(&published) => self.report_state(environment),
+            None => {}
+        }
+        if self.awaited.is_some_and(|awaited| awaited <= last) {
+            self.report_state(environment);
+        }
         // A client that has its answer must find its write in the published state.
         environment.perform(Effect::Completed(completions))?;
         for command in proposals {
@@ -373,15 +410,28 @@ impl Applier {
         // One of the entries that the snapshot replaces may have ended a token.
         environment.perform(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish(environment, &published)?;
+        environment.notify_upkeep(upkeep::Event::Replaced(published));
         self.renew_again(environment)?;
         Ok(order::Work::Installed { marker: wanted })
     }
 
+    /// Replaces the data with the copy of a repair. After an inner error, nothing has changed.
+    fn replace<E: Environment>(
+        &mut self,
+        environment: &E,
+    ) -> Result<Result<(), TaskError>, E::Ending> {
+        match environment.replace_with_copy(&marker(self.machine.published()))? {
+            Ok(machine) => self.continue_with(environment, machine).map(Ok),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
     /// Continues with repaired data at the same applied position.
-    fn repair<E: Environment>(&mut self, environment: &E) -> Result<(), E::Ending> {
-        let Some(mut machine) = environment.repair(self.machine.published())? else {
-            return Ok(());
-        };
+    fn continue_with<E: Environment>(
+        &mut self,
+        environment: &E,
+        mut machine: Machine,
+    ) -> Result<(), E::Ending> {
         if self.machine.is_primary() {
             machine.promote(environment.now());
         }
@@ -391,7 +441,15 @@ impl Applier {
         // A token may have been granted by a wrong password.
         environment.perform(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish(environment, &published)?;
+        environment.notify_upkeep(upkeep::Event::Replaced(published));
         self.renew_again(environment)
+    }
+
+    /// Reports the published state to upkeep.
+    fn report_state<E: Environment>(&mut self, environment: &E) {
+        let published = self.machine.published();
+        self.awaited.take_if(|awaited| *awaited <= published.applied.index);
+        environment.notify_upkeep(upkeep::Event::Applied(Arc::clone(published)));
     }
 
     /// Sends events to watchers before the new state becomes visible to reads. Otherwise a client

@@ -3,6 +3,7 @@
 use node::{Marker, SpoolTicket};
 use state::{Machine, Published};
 use units::{Entry, Time};
+use upkeep::TaskError;
 
 use crate::apply::Applier;
 use crate::effect::Effect;
@@ -63,6 +64,28 @@ pub trait Environment {
     ///
     /// When the member must stop.
     fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, Self::Ending>;
+
+    /// Adds an event to the queue of [`Upkeep`](upkeep::Upkeep).
+    fn notify_upkeep(&self, _event: upkeep::Event) {}
+
+    /// Carries out an effect of upkeep, without blocking. The pipeline itself carries out
+    /// `AwaitIndex`, `HoldLog` and `ReleaseLog`, and the tasks `Replace`, `ReportState` and
+    /// `Status`.
+    fn perform_upkeep(&self, _effect: upkeep::Effect) {}
+
+    /// Lets the copy of a repair [`replay`](crate::replay) the log up to `current`, durably
+    /// replaces the engine's content with it, and opens the state machine again. After an inner
+    /// error, nothing has changed.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn replace_with_copy(
+        &self,
+        _current: &Marker,
+    ) -> Result<Result<Machine, TaskError>, Self::Ending> {
+        Ok(Err(TaskError::Mismatch))
+    }
 
     /// Whether the environment needs the state right after this entry. The entry is then the last
     /// one of its [`Effect::Applied`].

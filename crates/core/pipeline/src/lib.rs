@@ -4,15 +4,17 @@
 //!   events ──► Orderer (owns Node) ──┬─► LogWriter (owns RaftLog) ──┐
 //!                  ▲                 └─► Applier (owns Machine, Hub)┤
 //!                  └───────────────── reports ──────────────────────┘
+//!
+//!   Upkeep ◄── reports of Orderer and Applier, questions of peers, results of its tasks
 //! ```
 //!
-//! Each of the three machines has one owner and a [queue](WorkQueue) of work. The owners decide in
+//! Each of the four machines has one owner and a [queue](WorkQueue) of work. The owners decide in
 //! which order the work is done. They request everything outside the crate from the
 //! [`Environment`], as an [`Effect`]. `host` implements the environment with threads, clocks and
 //! sockets, and `sim` with a seeded simulation, so the simulator runs the code that ships.
 //!
 //! The other deterministic crates return effects from `poll`. This crate calls its environment
-//! instead, because the three owners run on different threads. Otherwise `host` and `sim` would
+//! instead, because the owners run on different threads. Otherwise `host` and `sim` would
 //! each need their own copy of the loop that connects the owners.
 //!
 //! # Invariants
@@ -45,8 +47,10 @@ mod log;
 mod order;
 mod pace;
 mod queue;
+mod reported;
 mod run;
 mod start;
+mod upkeeper;
 
 pub use apply::{Applier, Work as StateWork, marker};
 pub use effect::{Answer, Effect};
@@ -55,4 +59,5 @@ pub use log::{LogWriter, Work as LogWork};
 pub use order::{Orderer, Work as OrderWork};
 pub use queue::{Next, Owner, Queue, Rejected, WorkQueue};
 pub use run::{bring, report_written, run_applier, run_log_writer, run_orderer};
-pub use start::reconcile;
+pub use start::{fit_log, foreign_history, reconcile};
+pub use upkeeper::{replay, run_upkeep};

@@ -7,7 +7,8 @@ use core::time::Duration;
 
 use node::{Effect as NodeEffect, Event, Marker, Node, Role, Ticket};
 use state::Export;
-use units::{EntryKind, NodeId, Time, planted};
+use units::{EntryKind, Index, NodeId, Time, planted};
+use upkeep::{Output, TaskId};
 
 use crate::effect::{Answer, Effect};
 use crate::environment::{Environment, Inline};
@@ -24,17 +25,26 @@ pub struct Orderer {
     gathering: Gathering,
     /// Snapshots that are ready but not sent yet. The node limits their number.
     snapshots: BTreeMap<NodeId, Export>,
+    /// While a repair needs the log: the newest index that the engine has reported as durable. The
+    /// node does not learn it, and so does not trim the log.
+    held: Option<Index>,
 }
 
 /// Work for the node.
 pub enum Work {
     /// An event for the node.
     Event(Event),
+    /// See [`upkeep::Effect::HoldLog`].
+    HoldLog,
     /// The engine holds a snapshot durably. The log must install it next.
     Installed {
         /// Where the snapshot ends.
         marker: Marker,
     },
+    /// See [`upkeep::Effect::ReleaseLog`].
+    ReleaseLog,
+    /// See [`upkeep::Task::Status`].
+    ReportStatus(TaskId),
     /// A snapshot for a peer is ready.
     SnapshotTaken {
         /// The peer.
@@ -62,6 +72,7 @@ impl Orderer {
             state_work,
             gathering: Gathering::new(None),
             snapshots: BTreeMap::new(),
+            held: None,
         }
     }
 
@@ -108,7 +119,18 @@ impl Orderer {
 
     fn take<E: Environment>(&mut self, environment: &E, work: Work) -> Result<(), E::Ending> {
         match work {
+            Work::Event(Event::Durable { index }) if self.held.is_some() => self.held = Some(index),
             Work::Event(event) => self.handle(environment, event)?,
+            Work::HoldLog => self.held = Some(Index(0)),
+            Work::ReleaseLog => {
+                if let Some(index) = self.held.take().filter(|index| *index > Index(0)) {
+                    self.handle(environment, Event::Durable { index })?;
+                }
+            }
+            Work::ReportStatus(id) => {
+                let result = Ok(Output::Status(Box::new(self.node.status().consensus)));
+                environment.notify_upkeep(upkeep::Event::Finished { id, result });
+            }
             Work::Installed { marker } => self.log_work.push(log::Work::Install { marker }),
             Work::SnapshotTaken { to, marker, records } => {
                 self.snapshots.insert(to, records);
@@ -165,6 +187,7 @@ impl Orderer {
             }
             NodeEffect::LeaderReady { term } => {
                 self.state_work.push(apply::Work::Lead { term });
+                environment.notify_upkeep(upkeep::Event::Leading(Some(term)));
                 Effect::LeaderReady { term }
             }
             NodeEffect::Leadership(leadership) => {
@@ -173,6 +196,7 @@ impl Orderer {
                 if leadership.role != Role::Leader {
                     self.state_work.push(apply::Work::Follow);
                 }
+                environment.notify_upkeep(upkeep::Event::Leading(None));
                 Effect::Leadership(leadership)
             }
             NodeEffect::DiscardSnapshot { spool } => Effect::DiscardSnapshot { spool },

@@ -1,9 +1,12 @@
-//! Reconciles the log with the engine when a member starts.
+//! Reconciles the log with the engine when a member starts, or with the copy of a repair.
+
+use alloc::format;
+use alloc::string::String;
 
 use consensus::{Misfit, Start};
 use node::Marker;
 use raftlog::{Fault, Opened};
-use units::{HardState, Index};
+use units::{HardState, Index, Position};
 
 /// Makes the log match the engine. Returns the state from which consensus starts, or the reason why
 /// the log and the engine do not match.
@@ -33,4 +36,38 @@ pub fn reconcile(
     opened.last = engine.position;
     opened.marker = engine.clone();
     Ok(Start::of(opened, engine))
+}
+
+/// The evidence that a copy belongs to another history than this log, if it cannot contain the
+/// log's committed entries. The copy must have been taken after the log was last written.
+#[must_use]
+pub fn foreign_history(log: &Opened, copy: &Marker) -> Option<String> {
+    let commit = log.hard_state.commit;
+    let runs = log.runs.iter().filter(|run| run.first <= commit);
+    let committed = runs.map(|run| run.term).fold(log.marker.position.term, Ord::max);
+    let Position { index, term } = copy.position;
+    (index <= commit || term < committed).then(|| {
+        format!(
+            "this log has committed index {commit} of term {committed}, the cluster index {index} \
+             of term {term}"
+        )
+    })
+}
+
+/// Makes the log continue after a copy at this position, as after a snapshot from the leader. The
+/// copy must have been taken after the log was last written.
+///
+/// # Errors
+///
+/// A fault of the log.
+pub fn fit_log(opened: &mut Opened, copy: &Marker) -> Result<(), Fault> {
+    let HardState { term, commit, .. } = opened.hard_state;
+    let position = copy.position;
+    // A member's term is never below that of its last entry. It has not voted in a later term.
+    if term < position.term {
+        opened.log.append(&[], Some(HardState { term: position.term, vote: None, commit }))?;
+        opened.log.sync()?;
+    }
+    // Each entry of this log is either in the copy, or can never be committed.
+    opened.log.install(copy)
 }

@@ -1,0 +1,27 @@
+//! Decides which groups of entries upkeep is told of. To tell it of all would wake its thread for
+//! every write.
+
+use alloc::sync::Arc;
+
+use state::{Alarms, Level, Members, Published, Version};
+
+/// The part of a state whose changes upkeep acts on.
+pub(crate) struct ClusterFacts {
+    members: Arc<Members>,
+    alarms: Arc<Alarms>,
+    versions: (Option<Version>, Option<Version>, Level),
+}
+
+impl ClusterFacts {
+    pub(crate) fn of(state: &Published) -> Self {
+        let (members, alarms) = (Arc::clone(&state.members), Arc::clone(&state.alarms));
+        Self { members, alarms, versions: (state.cluster_version, state.downgrade, state.level) }
+    }
+
+    /// Whether a later state has other facts. States share what has not changed.
+    pub(crate) fn is_outdated_by(&self, state: &Published) -> bool {
+        !Arc::ptr_eq(&self.members, &state.members)
+            || !Arc::ptr_eq(&self.alarms, &state.alarms)
+            || self.versions != (state.cluster_version, state.downgrade, state.level)
+    }
+}

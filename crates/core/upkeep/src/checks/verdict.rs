@@ -1,0 +1,172 @@
+//! Decides from the hashes of members which of them differ.
+
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use state::Members;
+use tracing::warn;
+use units::NodeId;
+
+use crate::error::TaskError;
+use crate::facts::Facts;
+use crate::question::{Answer, Hashed};
+use crate::survey::Answers;
+
+/// The member in an alarm if no majority has the same data, as in etcd. It is also used if the
+/// answers depend on timing; see [`evaluate`].
+pub(super) const UNKNOWN: NodeId = NodeId(0);
+
+/// The content of each member whose hash can be compared.
+pub(super) type Contents = BTreeMap<NodeId, Content>;
+
+/// The revisions of this member at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct Moment {
+    pub(super) revision: i64,
+    compacted: i64,
+    /// See [`Facts::replacements`].
+    pub(super) replacements: u64,
+}
+
+impl Moment {
+    pub(super) fn of(facts: &Facts) -> Self {
+        let (snapshot, replacements) = (&facts.state.snapshot, facts.replacements);
+        Self { revision: snapshot.revision().0, compacted: snapshot.compacted().0, replacements }
+    }
+}
+
+/// The part of an answer that is the same on all intact members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Content {
+    pub(super) hash: u32,
+    pub(super) revision: i64,
+    pub(super) compacted: i64,
+    /// Whether the member has a revision that the same entries have not made on the leader.
+    is_ahead: bool,
+}
+
+impl Content {
+    pub(super) fn of(Hashed { hash, revision, compacted, .. }: Hashed) -> Self {
+        Self { hash, revision, compacted, is_ahead: false }
+    }
+
+    /// The content of a member that has hashed between these two moments. Returns `None` if a
+    /// compaction between them has changed the hash.
+    fn between(before: Moment, after: Moment, hashed: Hashed) -> Option<Self> {
+        let is_overtaken =
+            before.compacted < hashed.compacted && hashed.compacted <= after.compacted;
+        let is_ahead = hashed.newest > after.revision;
+        (!is_overtaken).then_some(Self { is_ahead, ..Self::of(hashed) })
+    }
+}
+
+/// The hashes among the answers to a sample of this revision. Logs the other answers.
+pub(super) fn hashes(node: NodeId, revision: i64, answers: Answers) -> Vec<(NodeId, Hashed)> {
+    let hash = |(id, answer): (NodeId, Result<Answer, TaskError>)| {
+        if let Ok(Answer::Hashed(hashed)) = answer {
+            return Some((id, hashed));
+        }
+        warn!(
+            "local-member-id" = %node,
+            "requested-revision" = revision,
+            "remote-peer-id" = %id,
+            "error" = %answer.err().unwrap_or(TaskError::UnexpectedAnswer),
+            "failed hash kv request"
+        );
+        None
+    };
+    answers.into_iter().filter_map(hash).collect()
+}
+
+/// Returns the contents of members that have hashed between two moments of the leader, and the
+/// members that differ.
+///
+/// An answer with another revision than the leader's proves a difference from the leader. But
+/// during writes it depends on the moment of the hash, so that two intact members can answer
+/// differently. Such answers therefore name no member.
+pub(super) fn evaluate(
+    before: Moment,
+    after: Moment,
+    hashes: &[(NodeId, Hashed)],
+    members: &Members,
+) -> (Contents, Vec<NodeId>) {
+    let content = |&(id, hashed): &_| Some((id, Content::between(before, after, hashed)?));
+    let contents: Contents = hashes.iter().filter_map(content).collect();
+    let named = differing(&contents, members);
+    let is_off = |content: &Content| content.is_ahead || content.revision != before.revision;
+    let is_uncertain = before.revision != after.revision && contents.values().any(is_off);
+    (contents, if is_uncertain && !named.is_empty() { vec![UNKNOWN] } else { named })
+}
+
+/// The members whose content differs from that of a majority of the voters, or [`UNKNOWN`] if
+/// contents differ and none has a majority. Learners have no vote, because a leader with wrong data
+/// can have sent that data to any number of them.
+pub(super) fn differing(contents: &Contents, members: &Members) -> Vec<NodeId> {
+    let has_majority = |one: &&Content| members.is_majority(|id| contents.get(&id) == Some(*one));
+    let majority = contents.values().find(has_majority);
+    let usual = majority.or_else(|| contents.values().next());
+    let others = contents.iter().filter(|(_, content)| Some(*content) != usual);
+    let others: Vec<NodeId> = others.map(|(id, _)| *id).collect();
+    if others.is_empty() || majority.is_some() { others } else { vec![UNKNOWN] }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTACT: Hashed = Hashed { hash: 1, revision: 10, compacted: 3, newest: 10 };
+
+    /// The members that these answers name among the voters 1, 2 and 3, and the learner 4. The
+    /// leader is at revision 10 before the hashes, and at `revision` after them.
+    fn named_until(revision: i64, hashes: &[Hashed]) -> Vec<u64> {
+        let before = Moment { revision: 10, compacted: 3, replacements: 0 };
+        let after = Moment { revision, compacted: 5, replacements: 0 };
+        let mut members = Members::default();
+        for id in 1..=4 {
+            let (peer_urls, client_urls, name) = Default::default();
+            let member = state::Member { id, is_learner: id == 4, peer_urls, client_urls, name };
+            members.current.insert(NodeId(id), member);
+        }
+        let hashes: Vec<_> = (1..).map(NodeId).zip(hashes.iter().copied()).collect();
+        evaluate(before, after, &hashes, &members).1.iter().map(|id| id.0).collect()
+    }
+
+    #[test]
+    fn the_majority_decides_which_member_is_named() {
+        for (revision, other) in [
+            (12, Hashed { hash: 2, ..INTACT }),
+            (12, Hashed { compacted: 2, ..INTACT }),
+            (12, Hashed { compacted: 6, ..INTACT }),
+            (10, Hashed { revision: 9, ..INTACT }),
+            (10, Hashed { newest: 11, ..INTACT }),
+        ] {
+            let named = |hashes: &[Hashed]| named_until(revision, hashes);
+            assert_eq!(named(&[other, INTACT, INTACT]), [1]);
+            assert_eq!(named(&[INTACT, INTACT, other]), [3]);
+            assert_eq!(named(&[INTACT, other]), [0]);
+            assert_eq!(named(&[INTACT, INTACT, other, other]), [3, 4]);
+            assert_eq!(named(&[INTACT, INTACT, INTACT, other]), [4]);
+        }
+    }
+
+    #[test]
+    fn other_revisions_during_writes_name_no_intact_member() {
+        // The leader has lost its newest write. Only the second member has hashed late enough to
+        // show it.
+        let ahead = Hashed { newest: 13, ..INTACT };
+        assert_eq!(named_until(12, &[INTACT, ahead, INTACT]), [0]);
+        // The leader has an extra write. The learner has hashed before it had the revision.
+        let (extra, early) = (Hashed { hash: 2, ..INTACT }, Hashed { revision: 9, ..INTACT });
+        assert_eq!(named_until(12, &[extra, INTACT, INTACT, early]), [0]);
+    }
+
+    #[test]
+    fn progress_and_missing_answers_are_no_difference() {
+        let (later, compacted) =
+            (Hashed { newest: 12, ..INTACT }, Hashed { hash: 2, compacted: 5, ..INTACT });
+        for hashes in [&[][..], &[INTACT], &[INTACT, later, compacted]] {
+            assert!(named_until(12, hashes).is_empty(), "{hashes:?}");
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The hash by which members compare their whole states for a repair.
+
+use alloc::format;
+use core::fmt;
+use core::ops::ControlFlow;
+
+use backend::{Direction, Fault, Projection};
+use mvcc::{Interval, Walk};
+use prost::Message;
+use state::Published;
+use state::read::hash_all;
+
+/// How many records a digest reads ahead. Even the largest ones then take less than 100 MB.
+const AHEAD: usize = 64;
+
+/// Identifies the content of a state, however an engine stores it.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Digest {
+    /// The term of the last applied entry.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// Its index.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// The newest revision.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    /// The hash of history, leases, members, alarms, users and roles.
+    #[prost(uint32, tag = "4")]
+    pub stored: u32,
+    /// The hash of all keys as a range returns them. Ranges do not read the history.
+    #[prost(uint32, tag = "5")]
+    pub served: u32,
+}
+
+impl Digest {
+    /// Reads the whole state.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn of(state: &Published) -> Result<Self, Fault> {
+        let stored = hash_all(state)?.map_err(|refusal| Fault::Corrupt {
+            file: "the keyspace".into(),
+            what: format!("its newest revision cannot be read: {refusal}"),
+        })?;
+        let (revision, mut served) = (state.snapshot.revision(), 0);
+        let walk =
+            Walk { order: Direction::Ascending, projection: Projection::Records, ahead: AHEAD };
+        state.snapshot.reader().scan(&Interval::all(), revision, walk, &mut |found| {
+            served = crc32c::crc32c_append(served, found.bytes());
+            ControlFlow::Continue(())
+        })?;
+        let (term, index) = (state.applied.term.0, state.applied.index.0);
+        Ok(Self { term, index, revision: revision.0, stored, served })
+    }
+}
+
+impl fmt::Display for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { index, revision, stored, served, .. } = self;
+        write!(f, "hash {stored:08x}{served:08x} at index {index}, revision {revision}")
+    }
+}

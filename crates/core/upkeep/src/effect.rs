@@ -1,0 +1,167 @@
+//! The effects that [`Upkeep`](crate::Upkeep) requests from its owner.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use node::{Marker, Urgency};
+use state::{Command, Fault, Published};
+use transport::Peer;
+use units::{Index, NodeId, Revision, Term};
+
+use crate::digest::Digest;
+use crate::error::RepairError;
+use crate::question::{Answer, Hashed, Question, Roster};
+
+/// Identifies a task until its result has arrived. A restarted machine uses the same ids again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TaskId(pub u64);
+
+/// Identifies a question of a peer until it is answered. The owner chooses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QuestionId(pub u64);
+
+/// Something that the owner must do, in the order of the effects.
+#[derive(Debug)]
+pub enum Effect {
+    /// Answer a peer's question.
+    Answer {
+        /// The question.
+        id: QuestionId,
+        /// The answer; `None` if the peer gets none.
+        answer: Option<Answer>,
+    },
+    /// Report [`Event::Applied`](crate::Event::Applied) once this index is applied. It replaces the
+    /// index of an earlier effect.
+    AwaitIndex(Index),
+    /// Do not trim entries that become durable in the engine from now on, until
+    /// [`ReleaseLog`](Self::ReleaseLog).
+    HoldLog,
+    /// The log may be trimmed again.
+    ReleaseLog,
+    /// Answer all operators that wait for the repair of this member.
+    Repaired {
+        /// The member.
+        member: NodeId,
+        /// The outcome of its repair.
+        outcome: Result<(), RepairError>,
+    },
+    /// Begin a task. [`Event::Finished`](crate::Event::Finished) must follow exactly once.
+    Run {
+        /// Identifies the task.
+        id: TaskId,
+        /// The task.
+        task: Task,
+    },
+    /// Connect the transport to these peers. Only [`OfflineRepair`](crate::OfflineRepair) needs it.
+    SetPeers(Vec<Peer>),
+}
+
+/// Work that takes time. Its output is [`Output::Done`], unless a variant names another one.
+#[derive(Debug)]
+pub enum Task {
+    /// Send a question to a peer, and wait for [`Output::Answer`] until the transport's timeout.
+    Ask {
+        /// The peer.
+        to: NodeId,
+        /// The question.
+        question: Question,
+    },
+    /// Compute the [`Output::Digest`] of this state at full speed, because an alarm can stop all
+    /// writes until the repair has ended.
+    Digest(Arc<Published>),
+    /// End [`ReceiveCopy`](Self::ReceiveCopy) if it runs. Close and remove the second engine.
+    DiscardCopy,
+    /// Hash the published keyspace in the background, up to this revision or up to its newest one
+    /// if that is lower. The output is [`Output::Hashed`].
+    Hash(Revision),
+    /// Wait for the [`Output::Hashed`] that the compaction to this revision has left.
+    HashOfCompaction(Revision),
+    /// Wait until the published state contains every write that is complete.
+    Linearize,
+    /// Make this learner a voter, as if an operator had requested it.
+    Promote(NodeId),
+    /// Propose a command, and wait until it is applied, or until the request timeout has passed.
+    Propose {
+        /// The command.
+        command: Box<Command>,
+        /// How many unapplied entries are acceptable.
+        urgency: Urgency,
+        /// If set, propose the command only while this member leads that term.
+        by_leader_of: Option<Term>,
+    },
+    /// Create a second engine, and store a copy in it durably. The content is that of the snapshot
+    /// with this sender and header, or comes from [`StoreChunk`](Self::StoreChunk). The output is
+    /// [`Output::Copy`].
+    ReceiveCopy {
+        /// The member that sends the copy.
+        from: NodeId,
+        /// The header of the copy.
+        header: Bytes,
+    },
+    /// With the state machine's owner: apply the log to the copy up to the applied index, and
+    /// replace the engine's content with it, atomically and durably.
+    Replace,
+    /// Apply the log to the copy, up to the published index, while the state machine continues.
+    Replay,
+    /// Report the newest state as [`Event::Applied`](crate::Event::Applied).
+    ReportState,
+    /// Send the records of a state as a snapshot, and wait until they have arrived. This fails
+    /// while another snapshot is sent to that peer.
+    SendCopy {
+        /// The peer.
+        to: NodeId,
+        /// The header of the snapshot. It is no valid frame.
+        header: Bytes,
+        /// The state.
+        state: Arc<Published>,
+    },
+    /// Get the [`Output::Status`] of consensus.
+    Status,
+    /// Pass the next bytes of content to [`ReceiveCopy`](Self::ReceiveCopy). An empty chunk ends
+    /// the content.
+    StoreChunk(Bytes),
+    /// Transfer the leadership to this voter, and wait until it leads.
+    Transfer(NodeId),
+}
+
+/// The result of a [`Task`] that has succeeded.
+#[derive(Debug)]
+pub enum Output {
+    /// A member's answer.
+    Answer(Answer),
+    /// What the second engine contains.
+    Copy(ReceivedCopy),
+    /// The digest of a state.
+    Digest(Digest),
+    /// The task has no other result.
+    Done,
+    /// The hash of a keyspace.
+    Hashed(Hashed),
+    /// The status of consensus.
+    Status(Box<consensus::Status>),
+}
+
+/// What was read back from the engine that stores a copy.
+#[derive(Clone, Debug)]
+pub struct ReceivedCopy {
+    /// Its digest.
+    pub digest: Digest,
+    /// Its voters.
+    pub voters: Vec<NodeId>,
+    /// Its last entry.
+    pub marker: Marker,
+}
+
+impl ReceivedCopy {
+    /// Reads the whole copy.
+    ///
+    /// # Errors
+    ///
+    /// A fault of its engine.
+    pub fn of(copy: &Published) -> Result<Self, Fault> {
+        let marker = Marker { position: copy.applied, conf_state: (*copy.conf_state).clone() };
+        Ok(Self { digest: Digest::of(copy)?, voters: Roster::of(&copy.members).ids(), marker })
+    }
+}

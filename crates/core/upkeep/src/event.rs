@@ -1,0 +1,59 @@
+//! The events that the owner of [`Upkeep`](crate::Upkeep) reports to it.
+
+use alloc::sync::Arc;
+
+use state::Published;
+use units::{NodeId, Revision, Term, Time};
+
+use crate::effect::{Output, QuestionId, TaskId};
+use crate::error::TaskError;
+use crate::mark::Mark;
+use crate::question::Question;
+
+/// An event. Those of the state machine must arrive in the order in which they have happened.
+#[derive(Debug)]
+pub enum Event {
+    /// This state was published. It must be reported if members, alarms, versions or the level have
+    /// changed, before the command that has changed them is answered. It must also be reported if
+    /// it has reached the index of [`Effect::AwaitIndex`](crate::Effect::AwaitIndex).
+    Applied(Arc<Published>),
+    /// A peer has asked a question. [`Effect::Answer`](crate::Effect::Answer) follows exactly once.
+    Asked {
+        /// Identifies the question until it is answered.
+        id: QuestionId,
+        /// The question.
+        question: Question,
+    },
+    /// [`Task::HashOfCompaction`](crate::Task::HashOfCompaction) knows this revision from now on.
+    CompactionHashed(Revision),
+    /// A peer has connected or disconnected.
+    Connection {
+        /// The peer.
+        peer: NodeId,
+        /// Since when it is connected; `None` if it is not.
+        since: Option<Time>,
+    },
+    /// A task has ended.
+    Finished {
+        /// The task.
+        id: TaskId,
+        /// Its result.
+        result: Result<Output, TaskError>,
+    },
+    /// With a term, this member leads it and has applied all entries of earlier terms. With `None`,
+    /// it does not.
+    Leading(Option<Term>),
+    /// A mark was applied. This replaces [`Applied`](Self::Applied).
+    Marked {
+        /// The mark.
+        mark: Mark,
+        /// The state right after it.
+        state: Arc<Published>,
+    },
+    /// An operator requests the repair of this member, which can be the local one.
+    /// [`Effect::Repaired`](crate::Effect::Repaired) follows.
+    Repair(NodeId),
+    /// A snapshot or a repair has replaced the data with this state. This replaces
+    /// [`Applied`](Self::Applied).
+    Replaced(Arc<Published>),
+}

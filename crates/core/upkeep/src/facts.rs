@@ -1,0 +1,72 @@
+//! What a member knows about itself and its cluster. Only events change it.
+
+use alloc::collections::BTreeMap;
+use core::time::Duration;
+
+use proto::etcdserverpb::AlarmType;
+use state::Published;
+use units::{NodeId, Term, Time};
+
+use crate::config::Config;
+use crate::io::Io;
+
+/// What the events have told the machines.
+pub(crate) struct Facts {
+    pub(crate) config: Config,
+    /// The newest state that was reported. It has no view, which would keep old files open.
+    pub(crate) state: Published,
+    /// The term that this member leads, once it has applied all entries of earlier terms.
+    pub(crate) leading: Option<Term>,
+    /// Since when each peer is connected.
+    pub(crate) connected: BTreeMap<NodeId, Time>,
+    /// How often the data of this member was replaced, or another one has announced its repair. A
+    /// hash from before that proves nothing.
+    pub(crate) replacements: u64,
+    /// Whether this member is being repaired.
+    pub(crate) is_in_repair: bool,
+}
+
+impl Facts {
+    /// Whether the alarm CORRUPT names this member.
+    pub(crate) fn has_alarm(&self, id: NodeId) -> bool {
+        self.state.alarms.of(AlarmType::Corrupt).iter().any(|alarm| alarm.member_id == id.0)
+    }
+
+    /// The ids of all members, including this one.
+    pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.state.members.current.keys().copied()
+    }
+
+    /// If this member leads, the other voter that has been connected for the longest time.
+    pub(crate) fn successor(&self) -> Option<NodeId> {
+        let voters = self.state.conf_state.voters.iter().filter(|id| **id != self.config.node);
+        let connected = voters.filter_map(|id| Some((self.connected.get(id)?, *id)));
+        self.leading.and(connected.min()).map(|(_, id)| id)
+    }
+}
+
+/// The pause between two rounds of one of the leader's checks.
+#[derive(Default)]
+pub(crate) struct Pause(Option<Time>);
+
+impl Pause {
+    /// Waits for the end of a pause at which this member leads, and returns its term. The pause
+    /// begins with the first call. Without a length, it never ends.
+    pub(crate) fn wait(
+        &mut self,
+        io: &mut Io,
+        facts: &Facts,
+        length: Option<Duration>,
+    ) -> Option<Term> {
+        // Time must pass between two rounds, because a round can end without an event.
+        let length = length?.max(Duration::from_millis(1));
+        loop {
+            let end = *self.0.get_or_insert(io.now + length);
+            io.wait_until(end)?;
+            self.0 = None;
+            if facts.leading.is_some() {
+                return facts.leading;
+            }
+        }
+    }
+}

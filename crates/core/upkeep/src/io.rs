@@ -1,0 +1,109 @@
+//! How the machines begin tasks, and wait for results and times.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+
+use node::Urgency;
+use state::Command;
+use units::{Index, NodeId, Term, Time};
+
+use crate::effect::{Effect, Output, Task, TaskId};
+use crate::error::TaskError;
+use crate::question::{Answer, Question};
+
+/// The effects that wait for the owner, and what the machines wait for.
+pub(crate) struct Io {
+    /// This member.
+    pub(crate) node: NodeId,
+    pub(crate) now: Time,
+    pub(crate) effects: VecDeque<Effect>,
+    /// Questions of this member to itself, which do not use the transport.
+    pub(crate) own_questions: VecDeque<(TaskId, Question)>,
+    /// The result that has just arrived. It is dropped if no machine waits for it.
+    pub(crate) finished: Option<(TaskId, Result<Output, TaskError>)>,
+    /// The earliest time that a machine waits for.
+    pub(crate) deadline: Option<Time>,
+    /// The lowest index that a machine waits for.
+    pub(crate) awaited: Option<Index>,
+    tasks: u64,
+    random: u64,
+}
+
+impl Io {
+    pub(crate) fn new(now: Time, node: NodeId, seed: u64) -> Self {
+        let (effects, own_questions) = Default::default();
+        let (finished, deadline, awaited) = (None, None, None);
+        Self {
+            node,
+            now,
+            effects,
+            own_questions,
+            finished,
+            deadline,
+            awaited,
+            tasks: 0,
+            random: seed,
+        }
+    }
+
+    /// Begins a task.
+    pub(crate) fn run(&mut self, task: Task) -> TaskId {
+        self.tasks += 1;
+        let id = TaskId(self.tasks);
+        match task {
+            Task::Ask { to, question } if to == self.node => {
+                self.own_questions.push_back((id, question));
+            }
+            task => self.effects.push_back(Effect::Run { id, task }),
+        }
+        id
+    }
+
+    /// Proposes a command that is accepted even if the state machine lags.
+    pub(crate) fn propose_urgently(&mut self, command: Command) -> TaskId {
+        let command = Box::new(command);
+        self.run(Task::Propose { command, urgency: Urgency::Urgent, by_leader_of: None })
+    }
+
+    /// Proposes a command. With a term, it is proposed only while this member leads that term.
+    pub(crate) fn propose(&mut self, command: Command, by_leader_of: Option<Term>) -> TaskId {
+        let command = Box::new(command);
+        self.run(Task::Propose { command, urgency: Urgency::Ordinary, by_leader_of })
+    }
+
+    /// Waits for the result of a task.
+    pub(crate) fn result(&mut self, task: TaskId) -> Option<Result<Output, TaskError>> {
+        self.finished.take_if(|(id, _)| *id == task).map(|(_, result)| result)
+    }
+
+    /// Waits for the answer to a [`Task::Ask`].
+    pub(crate) fn answer(&mut self, task: TaskId) -> Option<Result<Answer, TaskError>> {
+        Some(self.result(task)?.and_then(|output| match output {
+            Output::Answer(answer) => Ok(answer.into_result()?),
+            output => unreachable!("expected an answer, got {output:?}"),
+        }))
+    }
+
+    /// Waits for a time.
+    pub(crate) fn wait_until(&mut self, time: Time) -> Option<()> {
+        if time <= self.now {
+            return Some(());
+        }
+        self.deadline = Some(self.deadline.map_or(time, |deadline| deadline.min(time)));
+        None
+    }
+
+    /// Whether the `applied` index has reached `index`. If not, an event follows when it has.
+    pub(crate) fn has_reached(&mut self, applied: Index, index: Index) -> bool {
+        if applied < index {
+            self.awaited = Some(self.awaited.map_or(index, |awaited| awaited.min(index)));
+        }
+        applied >= index
+    }
+
+    /// A new id for a repair or a check. The step is the golden ratio, which spreads the high bits.
+    pub(crate) fn draw_id(&mut self) -> u64 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.random
+    }
+}

@@ -1,0 +1,70 @@
+//! What members do for their cluster besides consensus.
+//!
+//! ```text
+//!   time, applied entries, leadership ──►┌────────┐──► tasks: ask a member, propose, hash,
+//!   connections, questions of peers ────►│ Upkeep │           fetch a copy, replace the data
+//!   results of tasks ───────────────────►└────────┘──► answers to peers
+//! ```
+//!
+//! [`Upkeep`] consists of small machines, one for each duty:
+//!
+//! | module | duty |
+//! |---|---|
+//! | `versions` | publishes the member's name; keeps the cluster's version and level |
+//! | `checks` | compares the hashes of all members, and raises the alarm CORRUPT |
+//! | `promotion` | promotes learners that have caught up |
+//! | `repair` | replaces a member's data with a copy that a majority confirms |
+//!
+//! Each of them has a method `advance`, which takes one step. It returns `None` if the machine
+//! waits, so a `?` in it reads "wait for this". After each event, all machines advance until all of
+//! them wait. [`OfflineRepair`] is the machine of a member that has no usable engine.
+//!
+//! # Invariants
+//!
+//! - Only a proven difference raises the alarm CORRUPT.
+//! - A repair changes nothing before a majority of the voters has confirmed its copy. The repaired
+//!   member has no vote in that.
+//! - No answer contains keys, values or users, because a caller may be no member.
+//! - The cluster's version and level never exceed those of a member.
+//!
+//! # What it does not know
+//!
+//! Threads, clocks, sockets and files. It writes log lines, on which nothing depends.
+//!
+//! # Where to start
+//!
+//! [`Event`] and [`Task`], then `repair.rs`.
+
+#![no_std]
+
+extern crate alloc;
+
+mod checks;
+mod config;
+mod digest;
+mod effect;
+mod error;
+mod event;
+mod facts;
+mod io;
+mod machine;
+mod mark;
+mod promotion;
+pub mod question;
+mod repair;
+mod request_error;
+mod survey;
+mod versions;
+
+pub use checks::COMPACTION_HASHES_MAX;
+pub use config::{Checks, Config};
+pub use digest::Digest;
+pub use effect::{Effect, Output, QuestionId, ReceivedCopy, Task, TaskId};
+pub use error::{RepairError, TaskError};
+pub use event::Event;
+pub use machine::Upkeep;
+pub use mark::Mark;
+pub use promotion::HEALTHY_AFTER;
+pub use repair::OfflineRepair;
+pub use request_error::{Cause, RequestError};
+pub use versions::{is_published, short_version};

@@ -1,0 +1,252 @@
+//! Passes events to the machines, and questions to the one that answers them.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use core::mem;
+
+use state::Published;
+use units::{Index, Time};
+
+use crate::checks::{CompactionChecks, KeyspaceChecks, Sampling};
+use crate::config::Config;
+use crate::effect::{Effect, Output, QuestionId, TaskId};
+use crate::error::RepairError;
+use crate::event::Event;
+use crate::facts::{Facts, Pause};
+use crate::io::Io;
+use crate::mark::Mark;
+use crate::promotion::Promotion;
+use crate::question::{Answer, Question, RepairAction, RepairStep, Roster};
+use crate::repair::{KeptStates, OnlineRepair, RepairRequests};
+use crate::versions::{Agreement, Downgrade, Publication};
+
+/// The upkeep of a running member.
+pub struct Upkeep {
+    io: Io,
+    facts: Facts,
+    publication: Publication,
+    agreement: Agreement,
+    downgrade: Downgrade,
+    keyspace_checks: KeyspaceChecks,
+    compaction_checks: CompactionChecks,
+    sampling: Sampling,
+    promotion: Promotion,
+    repair_requests: RepairRequests,
+    repair: OnlineRepair,
+    kept_states: KeptStates,
+    /// The questions that cannot be answered yet. The owner limits their number.
+    open_questions: Vec<OpenQuestion>,
+    /// The answers to this member's questions to itself.
+    own_answers: VecDeque<(TaskId, Answer)>,
+    /// The index of the last [`Effect::AwaitIndex`].
+    awaited: Option<Index>,
+}
+
+struct OpenQuestion {
+    asker: Asker,
+    question: Question,
+    /// When the answer is [`Answer::Pending`], well before the question times out.
+    until: Option<Time>,
+}
+
+#[derive(Clone, Copy)]
+enum Asker {
+    Peer(QuestionId),
+    Itself(TaskId),
+}
+
+impl Upkeep {
+    /// The upkeep of a member that starts with this state.
+    #[must_use]
+    pub fn new(now: Time, config: Config, state: &Published) -> Self {
+        let mut upkeep = Self {
+            io: Io::new(now, config.node, config.seed),
+            facts: Facts {
+                config,
+                state: state.closed(),
+                leading: None,
+                connected: BTreeMap::new(),
+                replacements: 0,
+                is_in_repair: false,
+            },
+            publication: Publication::Waiting(now),
+            agreement: Agreement::default(),
+            downgrade: Downgrade::Pausing(Pause::default()),
+            keyspace_checks: KeyspaceChecks::default(),
+            compaction_checks: CompactionChecks::default(),
+            sampling: Sampling::default(),
+            promotion: Promotion::default(),
+            repair_requests: RepairRequests::default(),
+            repair: OnlineRepair::AT_START,
+            kept_states: KeptStates::default(),
+            open_questions: Vec::new(),
+            own_answers: VecDeque::new(),
+            awaited: None,
+        };
+        upkeep.io.deadline = Some(now);
+        upkeep
+    }
+
+    /// Handles an event, and everything that is due.
+    pub fn handle(&mut self, now: Time, event: Event) {
+        self.io.now = now;
+        match event {
+            Event::Applied(state) => self.facts.state = state.closed(),
+            Event::Asked { id, question } => self.open(Asker::Peer(id), question),
+            Event::CompactionHashed(revision) => self.compaction_checks.add(revision),
+            Event::Connection { peer, since: Some(since) } => {
+                self.facts.connected.insert(peer, since);
+            }
+            Event::Connection { peer, since: None } => _ = self.facts.connected.remove(&peer),
+            Event::Finished { id, result } => self.io.finished = Some((id, result)),
+            Event::Leading(term) => self.facts.leading = term,
+            Event::Marked { mark, state } => {
+                self.facts.state = state.closed();
+                match mark {
+                    Mark::Compare(repair) => self.kept_states.marked(&mut self.io, repair, &state),
+                    Mark::Repaired(_) => self.facts.replacements += 1,
+                }
+            }
+            Event::Repair(member) => self.repair_requests.request(&mut self.io, member),
+            Event::Replaced(state) => {
+                self.facts.state = state.closed();
+                self.facts.replacements += 1;
+                self.compaction_checks.clear();
+            }
+        }
+        self.handle_timeout(now);
+    }
+
+    /// Does everything that is due.
+    pub fn handle_timeout(&mut self, now: Time) {
+        self.io.now = now;
+        loop {
+            while self.advance().is_some() {}
+            self.io.finished = None;
+            if let Some((id, answer)) = self.own_answers.pop_front() {
+                self.io.finished = Some((id, Ok(Output::Answer(answer))));
+            } else if let Some((id, question)) = self.io.own_questions.pop_front() {
+                self.open(Asker::Itself(id), question);
+            } else {
+                break;
+            }
+        }
+        if mem::replace(&mut self.awaited, self.io.awaited) != self.io.awaited {
+            self.io.effects.extend(self.io.awaited.map(Effect::AwaitIndex));
+        }
+    }
+
+    /// The next effect.
+    pub fn poll(&mut self) -> Option<Effect> {
+        self.io.effects.pop_front()
+    }
+
+    /// When [`handle_timeout`](Self::handle_timeout) must be called.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Time> {
+        self.io.deadline
+    }
+
+    /// Lets one machine take a step. If all of them wait, `io` has learned what they wait for.
+    fn advance(&mut self) -> Option<()> {
+        // The answers come first, because a question can begin work that the machines continue.
+        (self.io.deadline, self.io.awaited) = (None, None);
+        self.answer_questions();
+        self.facts.is_in_repair = self.repair.outcome().is_none();
+        let (io, facts) = (&mut self.io, &self.facts);
+        (self.repair.advance(io, facts))
+            .or_else(|| self.repair_requests.advance(io, facts))
+            .or_else(|| self.kept_states.advance(io))
+            .or_else(|| self.sampling.advance(io, facts))
+            .or_else(|| self.keyspace_checks.advance(io, facts))
+            .or_else(|| self.compaction_checks.advance(io, facts))
+            .or_else(|| self.promotion.advance(io, facts, &mut self.keyspace_checks))
+            .or_else(|| self.publication.advance(io, facts))
+            .or_else(|| self.agreement.advance(io, facts))
+            .or_else(|| self.downgrade.advance(io, facts))
+    }
+
+    fn open(&mut self, asker: Asker, question: Question) {
+        let until = match question {
+            // The proposal of a mark has a timeout of its own, and its question is not repeated.
+            Question::Repair(step) if step.action() == RepairAction::Mark => None,
+            _ => Some(self.io.now + self.facts.config.request_timeout / 4),
+        };
+        self.open_questions.push(OpenQuestion { asker, question, until });
+    }
+
+    fn answer_questions(&mut self) {
+        for open in mem::take(&mut self.open_questions) {
+            let pending = |io: &mut Io| io.wait_until(open.until?).map(|()| Answer::Pending(()));
+            let answer = match self.answer(open.question) {
+                Reply::Never => None,
+                Reply::Now(answer) => Some(answer),
+                Reply::Later => match pending(&mut self.io) {
+                    None => {
+                        self.open_questions.push(open);
+                        continue;
+                    }
+                    pending => pending,
+                },
+            };
+            match open.asker {
+                Asker::Peer(id) => self.io.effects.push_back(Effect::Answer { id, answer }),
+                Asker::Itself(id) => {
+                    let answer = answer.expect("a member knows its own questions");
+                    self.own_answers.push_back((id, answer));
+                }
+            }
+        }
+    }
+
+    fn answer(&mut self, question: Question) -> Reply {
+        let supported = self.facts.config.supported;
+        let answer = match question {
+            Question::Version(()) => Some(Answer::Version(supported.version.to_string())),
+            Question::Level(()) => Some(Answer::Level(supported.level.0.into())),
+            Question::Sample(sample) => self.sampling.answer(&self.io, &self.facts, sample),
+            Question::Repair(step) => {
+                let Ok(action) = RepairAction::try_from(step.action) else { return Reply::Never };
+                let failed = |error: RepairError| Answer::RepairFailed(error.to_string());
+                self.answer_step(action, step).map(|answer| answer.unwrap_or_else(failed))
+            }
+            // These are requests of clients, which the owner answers itself.
+            Question::KeepAlive(_)
+            | Question::TimeToLive(_)
+            | Question::Promote(_)
+            | Question::Hash(_) => return Reply::Never,
+        };
+        answer.map_or(Reply::Later, Reply::Now)
+    }
+
+    /// Waits until this member has done its share of a repair.
+    fn answer_step(
+        &mut self,
+        action: RepairAction,
+        step: RepairStep,
+    ) -> Option<Result<Answer, RepairError>> {
+        let (io, facts, kept) = (&mut self.io, &self.facts, &mut self.kept_states);
+        Some(match action {
+            RepairAction::Begin => {
+                self.repair.begin(io, facts);
+                Ok(Answer::Done(()))
+            }
+            RepairAction::Outcome => self.repair.outcome()?.clone().map(Answer::Done),
+            RepairAction::Roster => Ok(Answer::Roster(Roster::of(&facts.state.members))),
+            RepairAction::Prepare => kept.prepare(io, facts, step),
+            RepairAction::Mark => kept.mark(io, step)?,
+            RepairAction::Digest => kept.digest(io, step)?,
+            RepairAction::Send => kept.send(io, step)?,
+            RepairAction::Chunk => Err(RepairError::OldProtocol),
+            RepairAction::Release => Ok(kept.release(step)),
+        })
+    }
+}
+
+/// When a question is answered.
+enum Reply {
+    Now(Answer),
+    Later,
+    Never,
+}

@@ -1,0 +1,385 @@
+//! The questions that members ask each other outside of raft, and their encoding.
+//!
+//! A message is a version byte followed by protobuf. A member gives no answer to a question that it
+//! cannot decode, so that members of different versions can be mixed.
+//!
+//! The caller may be no member, unless peers use TLS. So answers contain no keys, values or users.
+
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use prost::{Enumeration, Message, Oneof};
+use proto::etcdserverpb::HashKvResponse;
+use state::{Members, Refusal};
+use units::NodeId;
+
+use crate::digest::Digest;
+use crate::request_error::{Cause, RequestError};
+
+/// The version of the encoding.
+const VERSION: u8 = 1;
+
+/// A question to another member.
+#[derive(Clone, Copy, PartialEq, Eq, Oneof)]
+#[non_exhaustive]
+pub enum Question {
+    /// Renew the lease with this id. Only the leader can do that.
+    #[prost(int64, tag = "1")]
+    KeepAlive(i64),
+    /// The remaining time of the lease. Only the leader knows it.
+    #[prost(message, tag = "2")]
+    TimeToLive(LeaseAsked),
+    /// Make the learner with this id a voter. Only the leader knows whether the learner is ready.
+    #[prost(uint64, tag = "3")]
+    Promote(u64),
+    /// The version of etcd that the member implements.
+    #[prost(message, tag = "4")]
+    Version(()),
+    /// A hash of the member's keyspace at the revision; 0 is the newest.
+    #[prost(int64, tag = "5")]
+    Hash(i64),
+    /// The highest command level that the member knows. Programs without levels do not answer.
+    #[prost(message, tag = "6")]
+    Level(()),
+    /// A hash for a corruption check. Programs without these checks do not answer.
+    #[prost(message, tag = "7")]
+    Sample(Sample),
+    /// A step of a repair. Programs without repairs do not answer.
+    #[prost(message, tag = "8")]
+    Repair(RepairStep),
+}
+
+/// An answer to a [`Question`].
+#[derive(Clone, PartialEq, Eq, Oneof)]
+#[non_exhaustive]
+pub enum Answer {
+    /// The request failed. [`Answer::into_result`] knows the numbers.
+    #[prost(uint32, tag = "1")]
+    Refused(u32),
+    /// The lease's TTL in seconds, which begins anew; 0 if there is no such lease.
+    #[prost(int64, tag = "2")]
+    Renewed(i64),
+    /// The remaining time of the lease.
+    #[prost(message, tag = "3")]
+    Left(LeaseLeft),
+    /// The request succeeded.
+    #[prost(message, tag = "4")]
+    Done(()),
+    /// The version of etcd that the member implements.
+    #[prost(string, tag = "5")]
+    Version(String),
+    /// The hash of the keyspace.
+    #[prost(message, tag = "6")]
+    Hashed(Hashed),
+    /// The highest command level that the member knows.
+    #[prost(uint32, tag = "7")]
+    Level(u32),
+    /// The work takes longer than a question may. The member has waited for a while, so the
+    /// question can be repeated at once.
+    #[prost(message, tag = "8")]
+    Pending(()),
+    /// The voters of the cluster.
+    #[prost(message, tag = "9")]
+    Roster(Roster),
+    /// The digest of the state that is kept for a repair.
+    #[prost(message, tag = "10")]
+    Digest(Digest),
+    /// The next bytes of that state. Only versions without [`RepairAction::Send`] answer so.
+    #[prost(bytes = "bytes", tag = "11")]
+    Chunk(Bytes),
+    /// Why a step of a repair has failed.
+    #[prost(string, tag = "12")]
+    RepairFailed(String),
+}
+
+/// The arguments of [`Question::Sample`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Sample {
+    /// Identifies the check, so that a repeated question gets the result of the same computation.
+    #[prost(uint64, tag = "1")]
+    pub check: u64,
+    /// The index that the member must have applied first.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// The newest revision that the hash covers.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    /// Whether to answer with the hash that the compaction to this revision has left.
+    #[prost(bool, tag = "4")]
+    pub of_compaction: bool,
+}
+
+/// The arguments of [`Question::TimeToLive`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LeaseAsked {
+    /// The lease.
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// Whether the answer includes the lease's keys. Only older versions ask for them.
+    #[prost(bool, tag = "2")]
+    pub keys: bool,
+}
+
+/// The remaining time of a lease.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LeaseLeft {
+    /// Whether there is such a lease. If not, the other fields have no meaning.
+    #[prost(bool, tag = "1")]
+    pub known: bool,
+    /// The seconds until it expires.
+    #[prost(int64, tag = "2")]
+    pub remaining_s: i64,
+    /// The TTL with which it was granted.
+    #[prost(int64, tag = "3")]
+    pub ttl_s: i64,
+    /// Its keys, if the question has asked for them.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub keys: Vec<Bytes>,
+}
+
+/// A hash of a keyspace.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Hashed {
+    /// The hash, by etcd's rules.
+    #[prost(uint32, tag = "1")]
+    pub hash: u32,
+    /// The newest revision that the hash covers.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// The revision of the last compaction.
+    #[prost(int64, tag = "3")]
+    pub compacted: i64,
+    /// The newest revision of the member.
+    #[prost(int64, tag = "4")]
+    pub newest: i64,
+}
+
+impl From<HashKvResponse> for Hashed {
+    fn from(hashed: HashKvResponse) -> Self {
+        Self {
+            hash: hashed.hash,
+            revision: hashed.hash_revision,
+            compacted: hashed.compact_revision,
+            newest: hashed.header.map_or(0, |header| header.revision),
+        }
+    }
+}
+
+/// The arguments of [`Question::Repair`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RepairStep {
+    /// A [`RepairAction`].
+    #[prost(enumeration = "RepairAction", tag = "1")]
+    pub action: i32,
+    /// The member that is repaired.
+    #[prost(uint64, tag = "2")]
+    pub member: u64,
+    /// Identifies the attempt, so that a late message does not disturb the next one. Only the
+    /// voters and the repaired member know this number.
+    #[prost(uint64, tag = "3")]
+    pub repair: u64,
+}
+
+/// What a [`RepairStep`] asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+#[non_exhaustive]
+pub enum RepairAction {
+    /// List the voters.
+    Roster = 0,
+    /// Keep the state after the mark, once that is applied.
+    Prepare = 1,
+    /// Propose the mark.
+    Mark = 2,
+    /// Answer with the digest of the kept state.
+    Digest = 3,
+    /// Answer with the next bytes of the kept state. Only versions without `Send` do so.
+    Chunk = 4,
+    /// Drop the kept state.
+    Release = 5,
+    /// To the member that is repaired: begin, unless a repair runs.
+    Begin = 6,
+    /// To the member that is repaired: answer with the outcome.
+    Outcome = 7,
+    /// Send the kept state to the repaired member as a snapshot, and answer when it has arrived.
+    Send = 9,
+}
+
+/// The voters of a cluster, sorted by id.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Roster {
+    /// The voters.
+    #[prost(message, repeated, tag = "1")]
+    pub voters: Vec<Voter>,
+}
+
+/// A voter in a [`Roster`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Voter {
+    /// Its id.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Its peer URLs.
+    #[prost(string, repeated, tag = "2")]
+    pub urls: Vec<String>,
+}
+
+impl Roster {
+    pub(crate) fn of(members: &Members) -> Self {
+        let voters = members.current.values().filter(|member| !member.is_learner);
+        let voters = voters.map(|member| Voter { id: member.id, urls: member.peer_urls.clone() });
+        Self { voters: voters.collect() }
+    }
+
+    pub(crate) fn ids(&self) -> Vec<NodeId> {
+        self.voters.iter().map(|voter| NodeId(voter.id)).collect()
+    }
+}
+
+/// The first bytes of the header of a repair's copy. No frame begins with them.
+const COPY: &[u8] = b"\0repair";
+
+/// Whether a snapshot with this header is the copy of a repair, and not meant for the node.
+#[must_use]
+pub fn is_copy(header: &[u8]) -> bool {
+    header.starts_with(COPY)
+}
+
+/// The header of the copy for this attempt of a repair.
+pub(crate) fn copy_header(repair: u64) -> Bytes {
+    [COPY, &repair.to_be_bytes()].concat().into()
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Asked {
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    question: Option<Question>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Answered {
+    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    answer: Option<Answer>,
+}
+
+impl Question {
+    /// Encodes the message.
+    #[must_use]
+    pub fn into_wire(self) -> Bytes {
+        frame(&Asked { question: Some(self) })
+    }
+
+    /// Decodes a message; `None` if that is not possible.
+    #[must_use]
+    pub fn from_wire(bytes: &[u8]) -> Option<Self> {
+        unframe::<Asked>(bytes)?.question
+    }
+}
+
+impl Answer {
+    /// Encodes the message.
+    #[must_use]
+    pub fn into_wire(self) -> Bytes {
+        frame(&Answered { answer: Some(self) })
+    }
+
+    /// Decodes a message; `None` if that is not possible.
+    #[must_use]
+    pub fn from_wire(bytes: &[u8]) -> Option<Self> {
+        unframe::<Answered>(bytes)?.answer
+    }
+
+    /// This answer, unless it is a refusal.
+    ///
+    /// # Errors
+    ///
+    /// The reason of the refusal. An unknown reason means that the outcome is unknown.
+    pub fn into_result(self) -> Result<Self, RequestError> {
+        let Self::Refused(number) = self else { return Ok(self) };
+        let known = ERRORS.iter().find(|(one, _)| *one == number);
+        Err(known.map_or(RequestError::TimedOut(Cause::Unknown), |(_, error)| *error))
+    }
+}
+
+fn frame(message: &impl Message) -> Bytes {
+    let mut bytes = vec![VERSION];
+    message.encode(&mut bytes).expect("a vector grows");
+    bytes.into()
+}
+
+fn unframe<M: Message + Default>(bytes: &[u8]) -> Option<M> {
+    match bytes.split_first() {
+        Some((&VERSION, rest)) => M::decode(rest).ok(),
+        _ => None,
+    }
+}
+
+/// The errors that a member can answer with, and their numbers in the encoding. A member that asks
+/// cannot make use of any other error, so they all have the number 0.
+const ERRORS: [(u32, RequestError); 13] = [
+    (1, RequestError::NotPrimary),
+    (2, RequestError::NotLeader),
+    (3, RequestError::NoLeader),
+    (4, RequestError::LeaderChanged),
+    (5, RequestError::LearnerNotReady),
+    (6, RequestError::NotEnoughStarted),
+    (7, RequestError::TooManyRequests),
+    (8, RequestError::TimedOut(Cause::Applying)),
+    (9, RequestError::Refused(Refusal::MemberNotFound)),
+    (10, RequestError::Refused(Refusal::MemberNotLearner)),
+    (11, RequestError::Refused(Refusal::Compacted)),
+    (12, RequestError::Refused(Refusal::Future)),
+    (13, RequestError::Unhealthy),
+];
+
+impl From<RequestError> for Answer {
+    fn from(error: RequestError) -> Self {
+        let known = ERRORS.iter().find(|(_, one)| *one == error);
+        Self::Refused(known.map_or(0, |(number, _)| *number))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_is_that_of_the_releases() {
+        let step = RepairStep { action: RepairAction::Digest.into(), member: 2, repair: 7 };
+        for (question, bytes) in [
+            (Question::KeepAlive(5), &b"\x01\x08\x05"[..]),
+            (Question::Version(()), b"\x01\x22\x00"),
+            (Question::Repair(step), b"\x01\x42\x06\x08\x03\x10\x02\x18\x07"),
+        ] {
+            assert_eq!(question.into_wire(), bytes);
+            assert_eq!(Question::from_wire(bytes), Some(question));
+        }
+        for (answer, bytes) in [
+            (Answer::Done(()), &b"\x01\x22\x00"[..]),
+            (Answer::Pending(()), b"\x01\x42\x00"),
+            (Answer::RepairFailed("no".into()), b"\x01\x62\x02no"),
+        ] {
+            assert_eq!(answer.clone().into_wire(), bytes);
+            assert_eq!(Answer::from_wire(bytes), Some(answer));
+        }
+    }
+
+    #[test]
+    fn errors_keep_their_meaning_or_become_an_unknown_outcome() {
+        for (number, error) in ERRORS {
+            assert_eq!(Answer::from(error), Answer::Refused(number));
+            assert_eq!(Answer::Refused(number).into_result(), Err(error));
+        }
+        let unknown = RequestError::TimedOut(Cause::Unknown);
+        assert_eq!(Answer::from(RequestError::Stopped).into_result(), Err(unknown));
+    }
+
+    #[test]
+    fn unknown_messages_are_not_decoded() {
+        for bytes in [&b""[..], b"\x02", b"\x01\xff", b"\x01", b"\x01\x7a\x00"] {
+            assert_eq!(Question::from_wire(bytes), None);
+            assert_eq!(Answer::from_wire(bytes), None);
+        }
+    }
+}

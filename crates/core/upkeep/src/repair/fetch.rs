@@ -1,0 +1,231 @@
+//! Finds the state that a majority of the voters has, fetches a copy of it, and verifies that.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use node::Marker;
+use tracing::info;
+use transport::CallError;
+use units::NodeId;
+
+use super::step::{Attempt, SentStep, interpret};
+use crate::digest::Digest;
+use crate::effect::{Output, ReceivedCopy, Task, TaskId};
+use crate::error::{RepairError, TaskError};
+use crate::io::Io;
+use crate::question::{Answer, RepairAction, copy_header};
+use crate::survey::Survey;
+
+/// One attempt to get a verified copy. The caller discards the copy if the attempt fails.
+pub(crate) struct Fetch {
+    attempt: Attempt,
+    ballot: Ballot,
+    phase: Phase,
+}
+
+/// An attempt goes through these phases from top to bottom.
+enum Phase {
+    /// The other voters begin to wait for the mark.
+    Preparing(Survey),
+    /// One of them proposes it.
+    Marking(SentStep),
+    /// They are asked in turn for their digests. Those that have one are asked again, so that they
+    /// keep their states.
+    Voting(SentStep),
+    /// One member of the majority sends its state.
+    Copying(Download),
+    /// The voters drop their states. An error in any phase leads here.
+    Releasing(Result<Marker, RepairError>, Survey),
+}
+
+impl Fetch {
+    pub(super) fn begin(io: &mut Io, voters: Vec<NodeId>) -> Self {
+        let (attempt, node) = (Attempt::new(io, io.node), io.node);
+        // The data of this member has no vote.
+        let others = voters.iter().copied().filter(|id| *id != node);
+        let survey = Survey::begin(io, others, attempt.question(RepairAction::Prepare));
+        let ballot = Ballot { voters, digests: BTreeMap::new(), failures: Vec::new() };
+        Self { attempt, ballot, phase: Phase::Preparing(survey) }
+    }
+
+    /// Waits until the second engine has a verified copy. Returns its last entry.
+    pub(super) fn copy(&mut self, io: &mut Io) -> Option<Result<Marker, RepairError>> {
+        loop {
+            let (attempt, ballot) = (self.attempt, &mut self.ballot);
+            let next = match &mut self.phase {
+                Phase::Preparing(survey) => {
+                    for (id, answer) in survey.answers(io)? {
+                        ballot.note(id, interpret(id, RepairAction::Prepare, answer));
+                    }
+                    ballot.majority().map(|_| {
+                        let proposer = attempt.choose(&ballot.members());
+                        Phase::Marking(attempt.ask(io, proposer, RepairAction::Mark))
+                    })
+                }
+                Phase::Marking(step) => step.answer(io)?.map(|_| {
+                    Phase::Voting(attempt.ask(io, ballot.after(None), RepairAction::Digest))
+                }),
+                Phase::Voting(step) => {
+                    ballot.note(step.to, step.answer(io)?);
+                    ballot.majority().map(|majority| match majority {
+                        Some((digest, members)) => {
+                            Phase::Copying(Download::begin(io, attempt, digest, &members))
+                        }
+                        None => {
+                            let next = ballot.after(Some(step.to));
+                            Phase::Voting(attempt.ask(io, next, RepairAction::Digest))
+                        }
+                    })
+                }
+                Phase::Copying(download) => {
+                    let copy = download.stored(io, attempt)?;
+                    let verified = copy.and_then(|copy| download.verify(copy, &ballot.voters));
+                    Ok(self.release(io, verified))
+                }
+                Phase::Releasing(result, survey) => {
+                    // A state that is not released expires by itself.
+                    survey.answers(io)?;
+                    return Some(result.clone());
+                }
+            };
+            self.phase = next.unwrap_or_else(|error| self.release(io, Err(error)));
+        }
+    }
+
+    fn release(&self, io: &mut Io, result: Result<Marker, RepairError>) -> Phase {
+        let question = self.attempt.question(RepairAction::Release);
+        Phase::Releasing(result, Survey::begin(io, self.ballot.members(), question))
+    }
+}
+
+/// The answers of the voters.
+struct Ballot {
+    /// All voters, including the member that is repaired if it is one.
+    voters: Vec<NodeId>,
+    /// The members that take part. The value is `None` until the member has hashed its state.
+    digests: BTreeMap<NodeId, Option<Digest>>,
+    /// Why the other members do not take part.
+    failures: Vec<RepairError>,
+}
+
+impl Ballot {
+    fn note(&mut self, id: NodeId, answer: Result<Answer, RepairError>) {
+        match answer {
+            Ok(Answer::Digest(digest)) => self.digests.insert(id, Some(digest)),
+            Ok(Answer::Done(()) | Answer::Pending(())) => self.digests.insert(id, None),
+            other => {
+                let unexpected =
+                    || RepairError::Member(id, Box::new(TaskError::UnexpectedAnswer.into()));
+                self.failures.push(other.err().unwrap_or_else(unexpected));
+                self.digests.remove(&id)
+            }
+        };
+    }
+
+    /// The digest of a majority with its members; `None` if a majority is still possible.
+    fn majority(&self) -> Result<Option<(Digest, Vec<NodeId>)>, RepairError> {
+        let needed = self.voters.len() / 2 + 1;
+        let groups = self.digests.values().flatten().map(|one| (*one, self.having(Some(*one))));
+        let largest = groups.max_by_key(|(_, members)| members.len());
+        let agreeing = largest.as_ref().map_or(0, |(_, members)| members.len());
+        if agreeing + self.having(None).len() >= needed {
+            return Ok(largest.filter(|_| agreeing >= needed));
+        }
+        let digests = self.digests.iter().filter_map(|(id, one)| Some((*id, (*one)?))).collect();
+        let (voters, failures) = (self.voters.len(), self.failures.clone());
+        Err(RepairError::NoMajority { voters, digests, failures })
+    }
+
+    fn having(&self, digest: Option<Digest>) -> Vec<NodeId> {
+        self.digests.iter().filter(|(_, one)| **one == digest).map(|(id, _)| *id).collect()
+    }
+
+    fn members(&self) -> Vec<NodeId> {
+        self.digests.keys().copied().collect()
+    }
+
+    /// The member whose turn follows that of `last`.
+    fn after(&self, last: Option<NodeId>) -> NodeId {
+        let mut later = self.digests.keys().filter(|id| Some(**id) > last);
+        *later.next().or(self.digests.keys().next()).expect("a majority is still possible")
+    }
+}
+
+/// A copy on its way into the second engine.
+struct Download {
+    sender: NodeId,
+    confirmed: Digest,
+    receiving: TaskId,
+    /// The question to the sender, until it has sent everything.
+    step: Option<SentStep>,
+    /// The chunk that is stored, if the sender answers with chunks.
+    storing: Option<TaskId>,
+}
+
+impl Download {
+    fn begin(io: &mut Io, attempt: Attempt, confirmed: Digest, majority: &[NodeId]) -> Self {
+        let sender = attempt.choose(majority);
+        info!("remote-peer-id" = %sender, "content" = %confirmed, "fetching a copy for a repair");
+        let receiving = io.run(Task::ReceiveCopy { from: sender, header: copy_header(attempt.id) });
+        let step = Some(attempt.ask(io, sender, RepairAction::Send));
+        Self { sender, confirmed, receiving, step, storing: None }
+    }
+
+    /// Waits until the copy is stored.
+    fn stored(
+        &mut self,
+        io: &mut Io,
+        attempt: Attempt,
+    ) -> Option<Result<ReceivedCopy, RepairError>> {
+        match io.result(self.receiving) {
+            Some(Ok(Output::Copy(copy))) => return Some(Ok(copy)),
+            Some(Ok(output)) => unreachable!("expected a copy, got {output:?}"),
+            Some(Err(error)) => return Some(Err(error.into())),
+            None => {}
+        }
+        // If a chunk cannot be stored, `receiving` fails with the reason.
+        if self.storing.and_then(|task| io.result(task)).is_some_and(|stored| stored.is_ok()) {
+            self.step = Some(attempt.ask(io, self.sender, RepairAction::Chunk));
+        }
+        let step = self.step?;
+        let is_unknown = |error: &RepairError| {
+            step.action == RepairAction::Send
+                && *error == TaskError::Call(CallError::NoAnswer).into()
+        };
+        self.step = match step.answer(io)? {
+            Ok(Answer::Pending(())) => Some(attempt.ask(io, self.sender, step.action)),
+            // An older version does not know `Send`. It answers with the copy, chunk by chunk.
+            Err(RepairError::Member(_, error)) if is_unknown(&error) => {
+                Some(attempt.ask(io, self.sender, RepairAction::Chunk))
+            }
+            Ok(Answer::Chunk(chunk)) if !chunk.is_empty() => {
+                self.storing = Some(io.run(Task::StoreChunk(chunk)));
+                None
+            }
+            Ok(Answer::Done(()) | Answer::Chunk(_)) => {
+                io.run(Task::StoreChunk(Bytes::new()));
+                None
+            }
+            other => return Some(Err(other.err().unwrap_or_else(|| step.unexpected()))),
+        };
+        None
+    }
+
+    /// Checks that the second engine has what a majority of the right voters has confirmed.
+    fn verify(&self, copy: ReceivedCopy, voters: &[NodeId]) -> Result<Marker, RepairError> {
+        let Self { sender, confirmed, .. } = *self;
+        if copy.digest != confirmed {
+            return Err(RepairError::CopyDiffers { sender, found: copy.digest, confirmed });
+        }
+        if copy.voters != voters {
+            return Err(RepairError::OtherVoters);
+        }
+        info!("content" = %confirmed, "verified the copy for a repair");
+        Ok(copy.marker)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,155 @@
+//! Fetches a copy for a member that cannot run, because its engine is damaged or missing, or
+//! because its log lacks entries that it has acknowledged.
+//!
+//! Such a member does not know its peers, because the engine has the list of members. It waits
+//! until one of them connects, and asks that one. It takes no part in consensus meanwhile.
+//!
+//! The copy also makes up for forgotten acknowledgements and votes. Its last entry, the mark, was
+//! proposed after this member had stopped, and a majority has applied it without this member. So
+//! the copy contains every entry that was committed with this member's help. A candidate that this
+//! member has voted for lacks the mark, and neither that majority nor this member votes for it.
+
+use alloc::collections::BTreeMap;
+use alloc::string::ToString;
+use core::time::Duration;
+
+use node::Marker;
+use tracing::warn;
+use transport::Peer;
+use units::{NodeId, Time};
+
+use super::fetch::Fetch;
+use super::step::{Attempt, SentStep};
+use crate::effect::{Effect, Output, Task, TaskId};
+use crate::error::{RepairError, TaskError};
+use crate::io::Io;
+use crate::question::{Answer, Question, RepairAction, Roster};
+
+/// No attempt begins after this time. It is enough for peers that start together with this member.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The pause between attempts: about the time of an election.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The machine of a member that fetches a copy before it starts. Its only effects are
+/// [`Effect::SetPeers`], and the tasks `Ask`, `ReceiveCopy`, `StoreChunk` and `DiscardCopy`.
+pub struct OfflineRepair {
+    io: Io,
+    until: Time,
+    /// The peer that has last sent a frame or a question.
+    contact: Option<NodeId>,
+    /// The voters that the attempts have found.
+    peers: BTreeMap<u64, Peer>,
+    phase: Phase,
+}
+
+enum Phase {
+    /// The member waits until this time, and for a peer.
+    Waiting(Time),
+    AskingForVoters(SentStep),
+    Fetching(Fetch),
+    /// An attempt has failed.
+    Discarding(RepairError, TaskId),
+    Ended(Result<Marker, RepairError>),
+}
+
+impl OfflineRepair {
+    /// Begins the repair of this member. `seed` is an unpredictable number.
+    #[must_use]
+    pub fn new(now: Time, node: NodeId, seed: u64) -> Self {
+        let (io, until) = (Io::new(now, node, seed), now + PATIENCE);
+        let (peers, phase) = (BTreeMap::new(), Phase::Waiting(now));
+        let mut repair = Self { io, until, contact: None, peers, phase };
+        repair.handle_timeout(now);
+        repair
+    }
+
+    /// The answer of such a member to a question; `None` if it gives none.
+    #[must_use]
+    pub fn answer(question: Question) -> Option<Answer> {
+        let is_step = matches!(question, Question::Repair(_));
+        is_step.then(|| Answer::RepairFailed(RepairError::NoEngine.to_string()))
+    }
+
+    /// Reports that a peer has sent a frame or a question.
+    pub fn contacted(&mut self, now: Time, by: NodeId) {
+        self.contact = Some(by);
+        self.handle_timeout(now);
+    }
+
+    /// Reports the result of a task.
+    pub fn finished(&mut self, now: Time, id: TaskId, result: Result<Output, TaskError>) {
+        self.io.finished = Some((id, result));
+        self.handle_timeout(now);
+    }
+
+    /// Does everything that is due.
+    pub fn handle_timeout(&mut self, now: Time) {
+        (self.io.now, self.io.deadline) = (now, None);
+        while let Some(next) = self.next() {
+            self.phase = next
+                .unwrap_or_else(|error| Phase::Discarding(error, self.io.run(Task::DiscardCopy)));
+        }
+    }
+
+    /// The next effect.
+    pub fn poll(&mut self) -> Option<Effect> {
+        self.io.effects.pop_front()
+    }
+
+    /// When [`handle_timeout`](Self::handle_timeout) must be called.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Time> {
+        self.io.deadline
+    }
+
+    /// The last entry of the verified copy in the second engine, or the error of the last attempt.
+    /// `None` until the repair has ended.
+    #[must_use]
+    pub fn outcome(&self) -> Option<&Result<Marker, RepairError>> {
+        if let Phase::Ended(outcome) = &self.phase { Some(outcome) } else { None }
+    }
+
+    fn next(&mut self) -> Option<Result<Phase, RepairError>> {
+        let io = &mut self.io;
+        Some(match &mut self.phase {
+            Phase::Waiting(until) => Ok(match self.contact {
+                Some(contact) => {
+                    io.wait_until(*until)?;
+                    let attempt = Attempt::new(io, io.node);
+                    Phase::AskingForVoters(attempt.ask(io, contact, RepairAction::Roster))
+                }
+                None => {
+                    io.wait_until(self.until)?;
+                    Phase::Ended(Err(RepairError::NoContact))
+                }
+            }),
+            Phase::AskingForVoters(step) => match step.answer(io)? {
+                Ok(Answer::Roster(roster)) => Ok(self.fetch(roster)),
+                other => Err(other.err().unwrap_or_else(|| step.unexpected())),
+            },
+            Phase::Fetching(fetch) => fetch.copy(io)?.map(|copy| Phase::Ended(Ok(copy))),
+            Phase::Discarding(error, task) => {
+                // The next attempt removes what is left, or fails with the reason.
+                drop(io.result(*task)?);
+                if io.now >= self.until {
+                    return Some(Ok(Phase::Ended(Err(error.clone()))));
+                }
+                warn!("local-member-id" = %io.node, "error" = %error, "failed to repair");
+                Ok(Phase::Waiting(io.now + PAUSE))
+            }
+            Phase::Ended(_) => return None,
+        })
+    }
+
+    fn fetch(&mut self, roster: Roster) -> Phase {
+        let voters = roster.ids();
+        // Peers are only added. The list can come from a member that lags, and the transport would
+        // tell a peer that is left out that it was removed from the cluster.
+        for voter in roster.voters.into_iter().filter(|voter| voter.id != self.io.node.0) {
+            self.peers.insert(voter.id, Peer { id: NodeId(voter.id), urls: voter.urls });
+        }
+        self.io.effects.push_back(Effect::SetPeers(self.peers.values().cloned().collect()));
+        Phase::Fetching(Fetch::begin(&mut self.io, voters))
+    }
+}

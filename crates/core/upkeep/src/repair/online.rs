@@ -1,0 +1,133 @@
+//! Repairs a member while it runs.
+//!
+//! The copy applies this member's log until it has the member's applied index. It then replaces the
+//! engine's content atomically. The applied index stays the same, so consensus and the log are not
+//! involved, and a crash leaves either the old or the new content.
+
+use alloc::boxed::Box;
+
+use tracing::{info, warn};
+use units::{Index, Time};
+
+use super::fetch::Fetch;
+use crate::effect::{Effect, Task, TaskId};
+use crate::error::RepairError;
+use crate::facts::Facts;
+use crate::io::Io;
+use crate::mark::Mark;
+use crate::question::Roster;
+use crate::request_error::{Cause, RequestError};
+
+/// How often a repaired member proposes to clear its alarm. An election can lose a proposal.
+const ANNOUNCEMENTS_MAX: usize = 3;
+
+type Outcome = Result<(), RepairError>;
+
+/// The repair of this member. It goes through these states from top to bottom.
+pub(crate) enum OnlineRepair {
+    /// The member gets a verified copy.
+    Fetching(Box<Fetch>),
+    /// The member applies its log up to the copy's index, at most until this time.
+    Applying(Index, Time),
+    /// The copy applies most of the later entries, while the state machine continues.
+    Replaying(TaskId),
+    /// A leader hands over, because it could not renew leases while its data is replaced.
+    Transferring(TaskId),
+    /// The copy applies the last entries, and replaces the data.
+    Replacing(TaskId),
+    /// The member clears its alarm, with the number of this attempt.
+    Announcing(usize, TaskId),
+    /// That attempt has failed, and the member waits for an election.
+    Pausing(usize, Time),
+    /// The copy is removed. An error in any state leads here.
+    Discarding(Outcome, TaskId),
+    /// No repair runs. This is the outcome of the last one.
+    Idle(Outcome),
+}
+
+impl OnlineRepair {
+    /// The outcome is asked for only after a repair has begun.
+    pub(crate) const AT_START: Self = Self::Idle(Err(RepairError::Restarted));
+
+    /// Begins a repair, unless one runs.
+    pub(crate) fn begin(&mut self, io: &mut Io, facts: &Facts) {
+        if self.outcome().is_some() {
+            info!("local-member-id" = %io.node, "starting a repair");
+            // The copy needs the entries after the mark, which is proposed after this.
+            io.effects.push_back(Effect::HoldLog);
+            let voters = Roster::of(&facts.state.members).ids();
+            *self = Self::Fetching(Box::new(Fetch::begin(io, voters)));
+        }
+    }
+
+    /// The outcome of the last repair; `None` while it runs.
+    pub(crate) fn outcome(&self) -> Option<&Outcome> {
+        if let Self::Idle(outcome) = self { Some(outcome) } else { None }
+    }
+
+    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+        *self = self.next(io, facts)?.unwrap_or_else(|error| discard(io, Err(error)));
+        Some(())
+    }
+
+    fn next(&mut self, io: &mut Io, facts: &Facts) -> Option<Result<Self, RepairError>> {
+        Some(match *self {
+            Self::Fetching(ref mut fetch) => fetch.copy(io)?.map(|copy| {
+                Self::Applying(copy.position.index, io.now + facts.config.request_timeout)
+            }),
+            Self::Applying(index, _) if io.has_reached(facts.state.applied.index, index) => {
+                Ok(Self::Replaying(io.run(Task::Replay)))
+            }
+            Self::Applying(_, until) => {
+                io.wait_until(until)?;
+                Err(RequestError::TimedOut(Cause::Applying).into())
+            }
+            Self::Replaying(task) => match (io.result(task)?, facts.successor()) {
+                (Ok(_), Some(to)) => Ok(Self::Transferring(io.run(Task::Transfer(to)))),
+                (Ok(_), None) => Ok(Self::Replacing(io.run(Task::Replace))),
+                (Err(error), _) => Err(error.into()),
+            },
+            Self::Transferring(task) => {
+                if let Err(error) = io.result(task)? {
+                    warn!("error" = %error, "failed to transfer leadership; the repair continues");
+                }
+                Ok(Self::Replacing(io.run(Task::Replace)))
+            }
+            Self::Replacing(task) => io.result(task)?.map(|_| announce(io, 1)).map_err(Into::into),
+            Self::Announcing(attempt, task) => match io.result(task)? {
+                Ok(_) => Ok(discard(io, Ok(()))),
+                Err(error) if attempt == ANNOUNCEMENTS_MAX => Err(RepairError::AlarmStays(error)),
+                Err(_) => Ok(Self::Pausing(attempt, io.now + facts.config.election_timeout)),
+            },
+            Self::Pausing(attempt, until) => {
+                io.wait_until(until)?;
+                Ok(announce(io, attempt + 1))
+            }
+            Self::Discarding(ref outcome, task) => {
+                if let Err(error) = io.result(task)? {
+                    warn!(
+                        "error" = %error,
+                        "failed to remove the copy of a repair; the next start retries"
+                    );
+                }
+                match outcome {
+                    Ok(()) => info!("local-member-id" = %io.node, "repaired local member"),
+                    Err(why) => {
+                        warn!("local-member-id" = %io.node, "error" = %why, "failed to repair");
+                    }
+                }
+                io.effects.push_back(Effect::ReleaseLog);
+                Ok(Self::Idle(outcome.clone()))
+            }
+            Self::Idle(_) => return None,
+        })
+    }
+}
+
+fn announce(io: &mut Io, attempt: usize) -> OnlineRepair {
+    OnlineRepair::Announcing(attempt, io.propose_urgently(Mark::Repaired(io.node).command()))
+}
+
+fn discard(io: &mut Io, outcome: Outcome) -> OnlineRepair {
+    OnlineRepair::Discarding(outcome, io.run(Task::DiscardCopy))
+}

@@ -1,0 +1,82 @@
+//! Asks members to repair themselves, for an operator or because of the alarm CORRUPT.
+
+use alloc::collections::BTreeMap;
+use core::time::Duration;
+
+use units::{NodeId, Time};
+
+use super::step::{Attempt, SentStep};
+use crate::effect::{Effect, Task, TaskId};
+use crate::facts::Facts;
+use crate::io::Io;
+use crate::question::{Answer, RepairAction};
+
+/// The pause after an automatic attempt. It doubles with each repair that fails, because each
+/// attempt can make all voters read their data.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The repairs that this member has requested.
+#[derive(Default)]
+pub(crate) struct RepairRequests {
+    /// The step that each member was last sent: `Begin`, and then `Outcome` until it has one.
+    requests: BTreeMap<NodeId, (Attempt, SentStep)>,
+    /// The read with which this member makes sure that its alarm is current.
+    confirming: Option<TaskId>,
+    pause: Duration,
+    paused_until: Time,
+}
+
+impl RepairRequests {
+    /// Asks a member to repair itself, unless it was asked already.
+    pub(crate) fn request(&mut self, io: &mut Io, member: NodeId) {
+        self.requests.entry(member).or_insert_with(|| {
+            let attempt = Attempt::new(io, member);
+            (attempt, attempt.ask(io, member, RepairAction::Begin))
+        });
+    }
+
+    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+        self.follow_requests(io).or_else(|| self.repair_if_named(io, facts))
+    }
+
+    fn follow_requests(&mut self, io: &mut Io) -> Option<()> {
+        let mut requests = self.requests.values_mut();
+        let (answer, (attempt, step)) = requests.find_map(|one| Some((one.1.answer(io)?, one)))?;
+        let (member, outcome) = match (step.action, answer) {
+            (RepairAction::Begin, Ok(_)) | (_, Ok(Answer::Pending(()))) => {
+                *step = attempt.ask(io, step.to, RepairAction::Outcome);
+                return Some(());
+            }
+            (_, Ok(Answer::Done(()))) => (step.to, Ok(())),
+            (_, other) => (step.to, Err(other.err().unwrap_or_else(|| step.unexpected()))),
+        };
+        self.requests.remove(&member);
+        if member == io.node {
+            let doubled = (self.pause * 2).clamp(PAUSE_MIN * 2, PAUSE_MAX);
+            self.pause = if outcome.is_ok() { PAUSE_MIN } else { doubled };
+            self.paused_until = io.now + self.pause;
+        }
+        io.effects.push_back(Effect::Repaired { member, outcome });
+        Some(())
+    }
+
+    /// Requests this member's repair whenever the alarm CORRUPT names it, if that is enabled.
+    fn repair_if_named(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+        let is_named = facts.config.auto_repair && facts.has_alarm(io.node);
+        if let Some(task) = self.confirming {
+            if io.result(task)?.is_ok() && is_named {
+                self.request(io, io.node);
+            }
+            (self.confirming, self.paused_until) = (None, io.now + PAUSE_MIN);
+        } else if is_named && !self.requests.contains_key(&io.node) {
+            io.wait_until(self.paused_until)?;
+            // A member that applies old entries after a start can have an alarm that is cleared
+            // later.
+            self.confirming = Some(io.run(Task::Linearize));
+        } else {
+            return None;
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,101 @@
+//! Why a request to a member has failed. Members send these reasons to each other.
+
+use state::Refusal;
+use thiserror::Error;
+
+/// Why a request failed, or why its outcome is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum RequestError {
+    /// The member cannot become leader, because it is not a voter of the cluster.
+    #[error("the member cannot become leader: it is not a voter")]
+    BadTransferee,
+    /// Another leader was elected in the meantime. The request had no effect and can be retried.
+    #[error("another leader was elected")]
+    LeaderChanged,
+    /// The learner has too little of the leader's log to become a voter.
+    #[error("the learner is not in sync with the leader")]
+    LearnerNotReady,
+    /// No leader was known while the request waited.
+    #[error("no leader was known while the request waited")]
+    NoLeader,
+    /// This member's parts do not support the request, or older members of the cluster do not.
+    #[error("this member's parts or older members do not support this")]
+    NotCapable,
+    /// Too few members have ever started for the change to be safe.
+    #[error("too few members have started")]
+    NotEnoughStarted,
+    /// Only the leader can do this.
+    #[error("this member is not the leader")]
+    NotLeader,
+    /// This member cannot answer for the lease, because it may not be the leader any more.
+    #[error("this member may not be the leader any more")]
+    NotPrimary,
+    /// The state machine refused the command.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// This member has stopped.
+    #[error("the member has stopped")]
+    Stopped,
+    /// No answer arrived in time. A write may have been applied, or may still be applied.
+    #[error("timed out{}", .0.explanation())]
+    TimedOut(Cause),
+    /// The command is larger than a request may be.
+    #[error("the command is too large")]
+    TooLarge,
+    /// Too many requests wait already.
+    #[error("too many requests wait already")]
+    TooManyRequests,
+    /// Too few members are connected for the change to be safe.
+    #[error("too few members are connected")]
+    Unhealthy,
+}
+
+/// The probable reason why a request was not answered in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The state machine has not applied all committed entries.
+    Applying,
+    /// This member is not connected to the leader, or, if it leads, to a quorum.
+    ConnectionLost,
+    /// The leader failed while the request waited, and a new one was elected.
+    LeaderFailed,
+    /// Leadership was being transferred to another member.
+    Transfer,
+    /// The reason is not known.
+    Unknown,
+}
+
+impl Cause {
+    fn explanation(self) -> &'static str {
+        match self {
+            Self::Applying => " waiting for the state machine",
+            Self::ConnectionLost => ": a connection may have been lost",
+            Self::LeaderFailed => ": the leader may have failed",
+            Self::Transfer => " while leadership was transferred",
+            Self::Unknown => "",
+        }
+    }
+}
+
+impl From<node::Refusal> for RequestError {
+    fn from(refusal: node::Refusal) -> Self {
+        match refusal {
+            node::Refusal::BadTransferee => Self::BadTransferee,
+            node::Refusal::Behind => Self::TimedOut(Cause::Applying),
+            node::Refusal::LeaderChanged => Self::LeaderChanged,
+            node::Refusal::NoLeader => Self::NoLeader,
+            node::Refusal::NoSpace => Self::Refused(Refusal::NoSpace),
+            node::Refusal::NotLeader => Self::NotLeader,
+            // A removed member stops a moment later.
+            node::Refusal::Removed => Self::Stopped,
+            node::Refusal::TooManyRequests => Self::TooManyRequests,
+            node::Refusal::Transferring => Self::TimedOut(Cause::Transfer),
+        }
+    }
+}
+
+impl From<Refusal> for RequestError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}

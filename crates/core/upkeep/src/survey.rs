@@ -1,0 +1,57 @@
+//! Asks several members the same question at once.
+
+use alloc::collections::BTreeMap;
+use core::mem;
+use core::time::Duration;
+
+use units::{NodeId, Time};
+
+use crate::effect::{Task, TaskId};
+use crate::error::TaskError;
+use crate::io::Io;
+use crate::question::{Answer, Question};
+use crate::request_error::{Cause, RequestError};
+
+/// How long a member may answer [`Answer::Pending`]. This is enough for a hash of tens of
+/// gigabytes, and a member whose disk hangs does not prevent all later checks.
+const PATIENCE: Duration = Duration::from_secs(1_800);
+
+/// What each member has answered.
+pub(crate) type Answers = BTreeMap<NodeId, Result<Answer, TaskError>>;
+
+/// A question to several members.
+pub(crate) struct Survey {
+    question: Question,
+    until: Time,
+    asked: BTreeMap<NodeId, TaskId>,
+    answers: Answers,
+}
+
+impl Survey {
+    pub(crate) fn begin(
+        io: &mut Io,
+        members: impl IntoIterator<Item = NodeId>,
+        question: Question,
+    ) -> Self {
+        let asked = members.into_iter().map(|to| (to, io.run(Task::Ask { to, question })));
+        Self { question, asked: asked.collect(), until: io.now + PATIENCE, answers: Answers::new() }
+    }
+
+    /// Waits until each member has answered or failed.
+    pub(crate) fn answers(&mut self, io: &mut Io) -> Option<Answers> {
+        self.asked.retain(|&to, task| {
+            let answer = match io.answer(*task) {
+                None => return true,
+                Some(Ok(Answer::Pending(()))) if io.now < self.until => {
+                    *task = io.run(Task::Ask { to, question: self.question });
+                    return true;
+                }
+                Some(Ok(Answer::Pending(()))) => Err(RequestError::TimedOut(Cause::Unknown).into()),
+                Some(answer) => answer,
+            };
+            self.answers.insert(to, answer);
+            false
+        });
+        self.asked.is_empty().then(|| mem::take(&mut self.answers))
+    }
+}

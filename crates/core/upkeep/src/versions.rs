@@ -1,0 +1,215 @@
+//! Publishes this member's name and client URLs. The leader also keeps the cluster's version and
+//! command level at what all members support, and ends a downgrade.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use state::{Command, Common, Level, Published, Version, downgrade_to};
+use tracing::{info, warn};
+use units::{NodeId, Term, Time};
+
+use crate::config::Config;
+use crate::effect::TaskId;
+use crate::facts::{Facts, Pause};
+use crate::io::Io;
+use crate::question::{Answer, Question};
+use crate::survey::{Answers, Survey};
+
+/// How often the leader asks the members for their versions. etcd's value. In a new term, the first
+/// rounds follow sooner, because the members of a new cluster do not start at the same time.
+const ASK_EVERY: Duration = Duration::from_secs(4);
+
+/// How long to wait after an attempt that failed.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Whether this state contains the member with this name and these client URLs.
+#[must_use]
+pub fn is_published(state: &Published, node: NodeId, name: &str, client_urls: &[String]) -> bool {
+    let member = state.members.current.get(&node);
+    member.is_some_and(|member| member.name == name && member.client_urls == client_urls)
+}
+
+/// A cluster's version as etcd logs it.
+#[must_use]
+pub fn short_version(version: Version) -> String {
+    format!("{}.{}", version.major, version.minor)
+}
+
+/// Proposes this member's name and client URLs until they are applied.
+pub(crate) enum Publication {
+    Waiting(Time),
+    Proposing(TaskId),
+    Done,
+}
+
+impl Publication {
+    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+        let Config { node, name, client_urls, .. } = &facts.config;
+        *self = match *self {
+            Self::Done => return None,
+            // A restarted member with the same name and URLs has nothing to propose.
+            _ if is_published(&facts.state, *node, name, client_urls) => Self::Done,
+            Self::Waiting(until) => {
+                io.wait_until(until)?;
+                let mut command = Command::default();
+                let set = command.cluster_member_attr_set.get_or_insert_default();
+                set.member_id = node.0;
+                let attributes = set.member_attributes.get_or_insert_default();
+                attributes.name.clone_from(name);
+                attributes.client_urls.clone_from(client_urls);
+                Self::Proposing(io.propose(command, None))
+            }
+            Self::Proposing(task) => {
+                // The proposal has failed, or the cluster has not added this member yet.
+                drop(io.result(task)?);
+                Self::Waiting(io.now + RETRY_AFTER)
+            }
+        };
+        Some(())
+    }
+}
+
+/// While this member leads, keeps the version and the level at the newest that all members support.
+#[derive(Default)]
+pub(crate) struct Agreement {
+    /// The term of the last round.
+    term: Term,
+    /// The pause after it.
+    pause: Duration,
+    phase: AgreementPhase,
+}
+
+#[derive(Default)]
+enum AgreementPhase {
+    #[default]
+    Following,
+    AskingVersions(Survey),
+    AskingLevels(Answers, Survey),
+    /// With the version, if that is new.
+    Proposing(TaskId, Option<Version>),
+    Pausing(Time),
+}
+
+impl Agreement {
+    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+        self.phase = match &mut self.phase {
+            AgreementPhase::Following => {
+                // A leader that is not ready may not have applied the present version and level.
+                let term = facts.leading?;
+                let is_new = mem::replace(&mut self.term, term) != term;
+                self.pause = if is_new { RETRY_AFTER } else { ASK_EVERY.min(self.pause * 2) };
+                let survey = Survey::begin(io, facts.members(), Question::Version(()));
+                AgreementPhase::AskingVersions(survey)
+            }
+            AgreementPhase::AskingVersions(survey) => {
+                let versions = survey.answers(io)?;
+                // If the level cannot be raised, the levels of the members do not matter.
+                let can_raise = facts.config.supported.level > facts.state.level;
+                let asked =
+                    facts.members().filter(|id| can_raise && version(&versions, *id).is_some());
+                let survey = Survey::begin(io, asked, Question::Level(()));
+                AgreementPhase::AskingLevels(versions, survey)
+            }
+            AgreementPhase::AskingLevels(versions, survey) => {
+                let levels = survey.answers(io)?;
+                let supported = |id| {
+                    Some(Common { version: version(versions, id)?, level: level(&levels, id) })
+                };
+                // A member that was added during this round has not answered.
+                match facts.state.agreed(&facts.members().map(supported).collect::<Vec<_>>()) {
+                    Some(common) => self.propose(io, facts, common),
+                    None => AgreementPhase::Pausing(io.now + self.pause),
+                }
+            }
+            AgreementPhase::Proposing(task, new) => {
+                match (io.result(*task)?, new.map(short_version)) {
+                    (Ok(_), Some(to)) => {
+                        info!("cluster-version" = to, "cluster version is updated")
+                    }
+                    (Ok(_), None) => {}
+                    (Err(error), _) => warn!("error" = %error, "failed to update cluster version"),
+                }
+                AgreementPhase::Pausing(io.now + self.pause)
+            }
+            AgreementPhase::Pausing(until) => {
+                if facts.leading == Some(self.term) {
+                    io.wait_until(*until)?;
+                }
+                AgreementPhase::Following
+            }
+        };
+        Some(())
+    }
+
+    /// Proposes a version and a level, with etcd's log lines.
+    fn propose(&self, io: &mut Io, facts: &Facts, common: Common) -> AgreementPhase {
+        let (former, to) = (facts.state.cluster_version, short_version(common.version));
+        let new = Some(common.version).filter(|version| Some(*version) != former);
+        match former.map(short_version) {
+            None => {
+                info!("cluster-version" = to, "setting up initial cluster version using v3 API")
+            }
+            Some(from) if new.is_some() => {
+                info!("from" = from, "to" = to, "updating cluster version using v3 API");
+            }
+            Some(_) => {}
+        }
+        AgreementPhase::Proposing(io.propose(common.command(), Some(self.term)), new)
+    }
+}
+
+/// Ends the downgrade that is enabled, once all members have its target version.
+pub(crate) enum Downgrade {
+    Pausing(Pause),
+    Asking(Term, Survey),
+    Proposing(TaskId),
+}
+
+impl Downgrade {
+    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+        let is_target = |version: Version| Some(version.without_patch()) == facts.state.downgrade;
+        let next = match self {
+            Self::Pausing(pause) => {
+                let term = pause.wait(io, facts, facts.config.checks.downgrade)?;
+                is_target(facts.config.supported.version).then(|| {
+                    Self::Asking(term, Survey::begin(io, facts.members(), Question::Version(())))
+                })
+            }
+            Self::Asking(term, survey) => {
+                let versions = survey.answers(io)?;
+                facts.members().all(|id| version(&versions, id).is_some_and(is_target)).then(|| {
+                    let target = facts.config.supported.version.without_patch();
+                    info!("cluster-version" = %target, "the cluster has been downgraded");
+                    Self::Proposing(io.propose(downgrade_to(None), Some(*term)))
+                })
+            }
+            Self::Proposing(task) => {
+                if let Err(error) = io.result(*task)? {
+                    warn!("error" = %error, "failed to cancel downgrade");
+                }
+                None
+            }
+        };
+        *self = next.unwrap_or(Self::Pausing(Pause::default()));
+        Some(())
+    }
+}
+
+/// The version of etcd that a member implements; `None` if it has not answered.
+fn version(answers: &Answers, id: NodeId) -> Option<Version> {
+    match answers.get(&id)? {
+        Ok(Answer::Version(text)) => text.parse().ok(),
+        _ => None,
+    }
+}
+
+/// The highest command level that a member knows; the first one if it has not answered.
+fn level(answers: &Answers, id: NodeId) -> Level {
+    match answers.get(&id) {
+        Some(Ok(Answer::Level(level))) => Level(u16::try_from(*level).unwrap_or(u16::MAX)),
+        _ => Level::FIRST,
+    }
+}
