@@ -9,6 +9,7 @@ mod features;
 mod image;
 mod integration;
 mod scratch;
+mod semver;
 mod sim;
 mod test;
 mod tidy;
@@ -22,12 +23,13 @@ struct Task {
     run: fn(&[String]) -> ExitCode,
 }
 
-const TASKS: [Task; 8] = [
+const TASKS: [Task; 9] = [
     Task { name: "bench", does: bench::DOES, run: bench::run },
     Task { name: "dist", does: dist::DOES, run: dist::run },
     Task { name: "features", does: features::DOES, run: features::run },
     Task { name: "image", does: image::DOES, run: image::run },
     Task { name: "integration", does: integration::DOES, run: integration::run },
+    Task { name: "semver", does: semver::DOES, run: semver::run },
     Task { name: "sim", does: sim::DOES, run: sim::run },
     Task { name: "test", does: test::DOES, run: test::run },
     Task { name: "tidy", does: tidy::DOES, run: tidy::run },

@@ -1,0 +1,85 @@
+//! The facts of an API, their text form, and their comparison.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// Begins the fact that a type implements a trait. These facts share one line of the text.
+pub(super) const IMPLEMENTS: &str = "implements ";
+/// Begins the fact that each implementation of a trait must define an item. This is the only fact
+/// that is a break when it is added, and none when it is removed.
+pub(super) const REQUIRES: &str = "requires ";
+
+/// The facts about each item, by the item's path.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Listing(BTreeMap<String, BTreeSet<String>>);
+
+impl Listing {
+    /// Reads the output of `Display`. Lines that begin with `#` are comments.
+    pub(super) fn parse(text: &str) -> Self {
+        let (mut listing, mut path) = (Self::default(), "");
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            match line.strip_prefix("  ").map(|fact| (fact, fact.strip_prefix(IMPLEMENTS))) {
+                None => path = line,
+                Some((fact, None)) => listing.add(path, fact.to_owned()),
+                Some((_, Some(traits))) => traits
+                    .split(" | ")
+                    .for_each(|name| listing.add(path, format!("{IMPLEMENTS}{name}"))),
+            }
+        }
+        listing
+    }
+
+    pub(super) fn add(&mut self, path: &str, fact: String) {
+        self.0.entry(path.to_owned()).or_default().insert(fact);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn has(&self, path: &str) -> bool {
+        self.0.contains_key(path)
+    }
+
+    pub(super) fn contains(&self, path: &str, fact: &str) -> bool {
+        self.0.get(path).is_some_and(|facts| facts.contains(fact))
+    }
+
+    /// Whether an item is described under this path, which is then not just another name for it.
+    pub(super) fn describes(&self, path: &str) -> bool {
+        self.0.get(path).is_some_and(|facts| !facts.iter().any(|fact| fact.starts_with("= ")))
+    }
+
+    /// One report for each item that programs cannot use as in `old`. It shows the lost facts with
+    /// `-`, and the added ones with `+`.
+    pub(super) fn breaks(&self, old: &Self) -> Vec<String> {
+        let report = |(path, old): (&String, &BTreeSet<String>)| {
+            let Some(new) = self.0.get(path) else { return Some(format!("{path} is removed")) };
+            let lost = old.difference(new).filter(|fact| !fact.starts_with(REQUIRES));
+            let lost: String = lost.map(|fact| format!("\n  - {fact}")).collect();
+            let added: String = new.difference(old).map(|fact| format!("\n  + {fact}")).collect();
+            let requires_more = new.difference(old).any(|fact| fact.starts_with(REQUIRES));
+            (requires_more || !lost.is_empty()).then(|| format!("{path}{lost}{added}"))
+        };
+        old.0.iter().filter_map(report).collect()
+    }
+}
+
+impl fmt::Display for Listing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (path, facts) in &self.0 {
+            writeln!(f, "{path}")?;
+            let mut traits = Vec::new();
+            for fact in facts {
+                match fact.strip_prefix(IMPLEMENTS) {
+                    Some(name) => traits.push(name),
+                    None => writeln!(f, "  {fact}")?,
+                }
+            }
+            if !traits.is_empty() {
+                writeln!(f, "  {IMPLEMENTS}{}", traits.join(" | "))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! Each kind of break is found, also in a crate that is only mentioned, and other changes pass.
+
+use super::*;
+
+/// A release and a change of it. Each defines `A`, and `pub` is added after each `^`.
+const BREAKS: [(&str, &str); 20] = [
+    ("^struct A; impl A { ^fn f() {} }", "^struct A;"),
+    ("^struct A; impl A { ^fn f(_: u8) {} }", "^struct A; impl A { ^fn f(_: u16) {} }"),
+    ("^struct A; impl A { ^fn f() {} }", "^struct A; impl A { ^fn f() -> u8 { 0 } }"),
+    ("^struct A; impl A { ^const fn f() {} }", "^struct A; impl A { ^fn f() {} }"),
+    ("^struct A; impl A { ^fn f<T>() {} }", "^struct A; impl A { ^fn f<T: Send>() {} }"),
+    ("^struct A { ^a: u8 }", "^struct A { ^a: u16 }"),
+    ("^struct A { ^a: u8 }", "^struct A { ^a: u8, ^b: u8 }"),
+    ("^struct A { ^a: u8 }", "^struct A { ^a: u8, b: u8 }"),
+    ("^struct A { ^a: u8 }", "#[non_exhaustive] ^struct A { ^a: u8 }"),
+    ("^struct A(^B); ^enum B { X }", "^struct A(^B); ^enum B { X, Y }"),
+    ("^enum A { X }", "#[non_exhaustive] ^enum A { X }"),
+    ("^enum A { X(u8) }", "^enum A { X(u8, u8) }"),
+    ("^enum A { X }", "^enum B { X } ^type A = B;"),
+    ("#[derive(Clone)] ^struct A;", "^struct A;"),
+    ("^struct A(u8);", "^struct A(std::rc::Rc<u8>);"),
+    ("^type A = Box<dyn B>; ^trait B {}", "^type A = Box<dyn B>; ^trait B { fn f(&self); }"),
+    ("^struct A(^&'static dyn B); ^trait B {}", "^struct A(^&'static dyn B); ^trait B: Send {}"),
+    ("^use B as A; ^struct B(u8);", "^use C as A; ^struct C(u8);"),
+    ("^use B as A; ^struct B(u8);", "^struct A(u8); ^struct B(u8);"),
+    ("^type A = Vec<u8>;", "^type A = Vec<u16>;"),
+];
+
+const COMPATIBLE: [(&str, &str); 8] = [
+    ("^struct A<T: Send = u8>(T);", "^struct A<T = u8>(T) where T: Send;"),
+    ("^struct A; impl A { ^fn f(a: A) {} }", "^struct A; impl A { ^const fn f(b: Self) {} }"),
+    ("^struct A(u8);", "#[derive(Clone)] ^struct A(u8, u8); impl A { ^fn f() {} }"),
+    ("#[non_exhaustive] ^enum A { X }", "#[non_exhaustive] ^enum A { X, Y }"),
+    ("^struct A(^B); ^enum B { X }", "^struct A(^C); ^enum C { X } ^use C as B;"),
+    ("^enum B { X } ^type A = B;", "^enum B { X } ^use B as A;"),
+    ("^type A = Box<dyn B>; ^trait B {}", "^type A = Box<dyn B>; ^trait B { fn f(&self) {} }"),
+    ("^struct A; ^enum Unmentioned { X }", "^struct A;"),
+];
+
+/// Lists a crate `offered` that mentions the `A` of each sample, which is a module of `internal`.
+fn list(samples: Vec<&str>, released: &Listing) -> Listing {
+    let (mut internal, mut offered) = (String::new(), String::new());
+    for (number, sample) in samples.iter().enumerate() {
+        internal += &format!("pub mod m{number} {{ {} }}\n", sample.replace('^', "pub "));
+        offered += &format!("pub fn f{number}(_: internal::m{number}::A) {{}}\n");
+    }
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let run = |program: &Path, name: &str, text: &str, arguments: &[&str]| {
+        let source = folder.path().join(name).with_extension("rs");
+        fs::write(&source, text).expect("the sample is written");
+        let mut command = Command::new(program);
+        command.arg(source).args(["--edition=2024", "--crate-type=lib", "--out-dir=."]);
+        let status = command.args(arguments).current_dir(&folder).status();
+        assert!(status.expect("the compiler runs").success());
+    };
+    let rustdoc = top().join(".cargo/rustdoc-json");
+    run(Path::new("rustc"), "internal", &internal, &["--emit=metadata", "--cap-lints=allow"]);
+    run(&rustdoc, "internal", &internal, &[]);
+    run(&rustdoc, "offered", &offered, &["--extern=internal=libinternal.rmeta"]);
+    let crates = ["internal.json", "offered.json"].map(|name| read(&folder.path().join(name)));
+    let crates = crates.map(|json| json.expect("rustdoc's output"));
+    describe::describe(&Index::new(&crates, &["offered"], released)).0
+}
+
+fn breaks(changes: &[(&str, &str)]) -> Vec<String> {
+    let (old, new) = changes.iter().copied().unzip();
+    let old = list(old, &Listing::default());
+    assert_eq!(Listing::parse(&old.to_string()), old);
+    list(new, &old).breaks(&old)
+}
+
+#[test]
+fn each_break_is_found() {
+    let found = breaks(&BREAKS);
+    for (number, change) in BREAKS.iter().enumerate() {
+        let module = format!("internal::m{number}::");
+        assert!(found.iter().any(|report| report.starts_with(&module)), "{change:?}");
+    }
+}
+
+#[test]
+fn compatible_changes_pass() {
+    assert_eq!(breaks(&COMPATIBLE), [""; 0]);
+}
