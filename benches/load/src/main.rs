@@ -52,6 +52,8 @@ usage: etcdd-load versus [OPTION]…
              --only=WORD,…            only combinations with one of these words in their names
              --quick                  fewer loads, shorter, with fewer keys
              --many-keys              with --quick: also every engine with 10,000,000 keys
+             --durable                instead: every durable log with every engine and transport,
+                                      relative to the first, in durable.md; DURABLE minutes
              --output=FOLDER          folder for matrix.md, .json, .html and the combinations
        etcdd-load kubernetes [OPTION]…
            Sends the load of a Kubernetes control plane to etcdd and to genuine etcd at the same
@@ -117,6 +119,7 @@ fn usage() -> String {
         ("QUICK", minutes(Plan::quick().estimate(2))),
         ("FULL", minutes(Plan::full().estimate(2))),
         ("MATRIX", minutes(Matrix::new(Extent::Whole, &[]).estimate())),
+        ("DURABLE", minutes(Matrix::new(Extent::Durable, &[]).estimate())),
         ("LOOK", minutes(Matrix::new(Extent::Look, &[]).estimate())),
     ]
     .into_iter()
@@ -212,9 +215,11 @@ fn growth(arguments: &[String]) -> Result<ExitCode, String> {
 }
 
 fn matrix(arguments: &[String]) -> Result<ExitCode, String> {
-    let known = ["--bin", "--many-keys", "--only", "--output", "--quick"];
+    let known = ["--bin", "--durable", "--many-keys", "--only", "--output", "--quick"];
     let options = Options::parse(arguments, &known)?;
     let extent = match (options.has("--quick"), options.has("--many-keys")) {
+        (false, false) if options.has("--durable") => Extent::Durable,
+        _ if options.has("--durable") => return Err("--durable has only one size".to_owned()),
         (true, false) => Extent::Look,
         (true, true) => Extent::LookAndManyKeys,
         (false, false) => Extent::Whole,
@@ -231,7 +236,7 @@ fn matrix(arguments: &[String]) -> Result<ExitCode, String> {
     eprintln!("all combinations together take about {minutes} minutes");
     let cells = matrix.run(&server, &folder).map_err(|error| error.to_string())?;
     let clean = cells.iter().all(|cell| cell.report.failures.is_empty());
-    println!("{}", folder.join("matrix.md").display());
+    println!("{}", folder.join(matrix.table_file()).display());
     Ok(if clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

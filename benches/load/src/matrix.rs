@@ -1,5 +1,5 @@
 //! Compares combinations of parts. Most of them differ from the default combination in one part. A
-//! few others are common wishes of users.
+//! few others are common wishes of users. [`Extent::Durable`] has all durable ones instead.
 //!
 //! A *cell* is one combination with a certain number of members. Each cell is measured separately
 //! and stored in its own file. A run skips the cells whose files exist, so it continues after an
@@ -28,8 +28,8 @@ use crate::versus::{Side, compare};
 /// How many keys the cells contain that compare engines with many keys.
 const KEYS_OF_ENGINES: usize = 10_000_000;
 
-/// How many members the cells have that compare transports over a bad link.
-const FAR_MEMBERS: usize = 3;
+/// How many members the cells have that compare transports.
+const PEER_MEMBERS: usize = 3;
 
 /// The size of a run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -40,11 +40,14 @@ pub enum Extent {
     LookAndManyKeys,
     /// All loads on all combinations: some hours.
     Whole,
+    /// Puts, gets, memory and disk space of every durable log, engine and transport together.
+    Durable,
 }
 
 /// The combinations to compare, with their measurements.
 #[derive(Clone, Debug)]
 pub struct Matrix {
+    extent: Extent,
     /// The settings that the plans of all cells begin with.
     plan: Plan,
     /// Each cell: the combination, the number of members, and the measurements.
@@ -55,17 +58,29 @@ impl Matrix {
     /// Chooses the cells for an extent. If there are `words`, only cells whose names contain one of
     /// them.
     pub fn new(extent: Extent, words: &[&str]) -> Self {
-        let plan = if extent == Extent::Whole { full() } else { quick() };
+        let plan = match extent {
+            Extent::Look | Extent::LookAndManyKeys => quick(),
+            Extent::Whole => full(),
+            Extent::Durable => {
+                Plan { trials: vec![Trial::Get, Trial::Put, Trial::Million], ..quick() }
+            }
+        };
         let mut cells = Vec::new();
-        for combination in combinations() {
-            for &members in combination.members() {
-                cells.push((combination, members, plan_of(&plan, combination, members)));
+        if extent == Extent::Durable {
+            for combination in parts::durable_combinations() {
+                cells.push((combination, PEER_MEMBERS, plan_of(&plan, combination, PEER_MEMBERS)));
             }
-            if extent != Extent::Look && combination.is_about_its_engine() {
-                cells.push((combination, 1, of_many_keys(&plan, combination)));
-            }
-            if combination.is_about_its_transport() {
-                cells.push((combination, FAR_MEMBERS, in_bad_weather(&plan, combination)));
+        } else {
+            for combination in combinations() {
+                for &members in combination.members() {
+                    cells.push((combination, members, plan_of(&plan, combination, members)));
+                }
+                if extent != Extent::Look && combination.is_about_its_engine() {
+                    cells.push((combination, 1, of_many_keys(&plan, combination)));
+                }
+                if combination.is_about_its_transport() {
+                    cells.push((combination, PEER_MEMBERS, in_bad_weather(&plan, combination)));
+                }
             }
         }
         if !words.is_empty() {
@@ -75,12 +90,17 @@ impl Matrix {
                 words.iter().any(|word| name.contains(word))
             });
         }
-        Self { plan, cells }
+        Self { extent, plan, cells }
     }
 
     /// The approximate duration of all cells on two cores.
     pub fn estimate(&self) -> Duration {
         self.cells.iter().map(|(.., plan)| plan.estimate(1)).sum()
+    }
+
+    /// The name of the file with the Markdown table.
+    pub fn table_file(&self) -> &'static str {
+        if self.extent == Extent::Durable { "durable.md" } else { "matrix.md" }
     }
 
     /// Measures the cells that have no file in the folder. After each cell, writes a table, JSON
@@ -90,7 +110,8 @@ impl Matrix {
     ///
     /// If the folder cannot be read or written, or the file of a cell is malformed.
     pub fn run(&self, server: &Server, folder: &Path) -> io::Result<Vec<Cell>> {
-        let kept = folder.join("cells");
+        // Cells with the same name have fewer loads in this extent.
+        let kept = folder.join(if self.extent == Extent::Durable { "durable" } else { "cells" });
         fs::create_dir_all(&kept)?;
         let (mut done, mut pace) = (Vec::new(), Pace::default());
         for (position, (combination, members, plan)) in self.cells.iter().enumerate() {
@@ -125,8 +146,11 @@ impl Matrix {
     }
 
     fn show(&self, cells: &[Cell], folder: &Path) -> io::Result<()> {
+        if self.extent == Extent::Durable {
+            return write_whole(folder, self.table_file(), &table::by_combination(cells));
+        }
         let conditions = self.plan.report(&[]).conditions;
-        write_whole(folder, "matrix.md", &table::markdown(cells, &conditions))?;
+        write_whole(folder, self.table_file(), &table::markdown(cells, &conditions))?;
         write_whole(folder, "matrix.json", &table::json(cells, &conditions))?;
         write_whole(folder, "matrix.html", &page::html(cells, &conditions))
     }
@@ -211,7 +235,7 @@ fn in_bad_weather(plan: &Plan, combination: Combination) -> Plan {
         weather: Some(Weather::BAD),
         ..plan.clone()
     };
-    plan_of(&plan, combination, FAR_MEMBERS)
+    plan_of(&plan, combination, PEER_MEMBERS)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde_json::{Value, json};
 
-use super::parts::{Combination, combinations};
+use super::parts::{Combination, combinations, durable_combinations};
 use crate::measure::Measure;
 use crate::plan::Plan;
 use crate::report::{Report, Sample, plural};
@@ -68,6 +68,7 @@ impl Cell {
         let name = value["combination"].as_str().ok_or("the cell has no combination")?;
         let combination = combinations()
             .into_iter()
+            .chain(durable_combinations())
             .find(|combination| combination.name() == name)
             .ok_or_else(|| format!("the cell has the unknown combination {name:?}"))?;
         let members = value["members"].as_u64().ok_or("the cell has no number of members")?;

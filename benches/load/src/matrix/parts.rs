@@ -1,5 +1,7 @@
 //! Combinations of parts, with the names that the server's flags use.
 
+use std::iter::once;
+
 /// The parts of a server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Combination {
@@ -38,6 +40,20 @@ pub fn combinations() -> Vec<Combination> {
     all.extend(CONSENSUS.map(|consensus| Combination { consensus, ..USUAL }));
     all.push(Combination { log: "rocksdb", engine: "rocksdb", ..USUAL });
     all.push(Combination { log: "memory", engine: "memory", consensus: ALONE, ..USUAL });
+    all
+}
+
+/// Every durable log with every durable engine and every transport. The default combination comes
+/// first.
+pub(super) fn durable_combinations() -> Vec<Combination> {
+    let mut all = Vec::new();
+    for log in once(USUAL.log).chain(LOGS) {
+        for engine in once(USUAL.engine).chain(ENGINES) {
+            let transports = once(USUAL.transport).chain(TRANSPORTS);
+            all.extend(transports.map(|transport| Combination { log, engine, transport, ..USUAL }));
+        }
+    }
+    all.retain(|combination| !combination.forgets());
     all
 }
 

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use serde_json::json;
 
 use super::cell::Cell;
+use super::parts::Combination;
 use crate::measure::Measure;
 use crate::report::{plural, readable};
 
@@ -99,6 +100,33 @@ pub(super) fn markdown(cells: &[Cell], conditions: &str) -> String {
         writeln!(text, "\nFailed: {failure}").expect("writing to a String does not fail");
     }
     text
+}
+
+/// The columns of [`by_combination`]: heading, load and measure.
+const HEADLINES: [(&str, &str, Measure); 7] = [
+    ("puts per second", "put, 1000 clients", Measure::PerSecond),
+    ("their p99", "put, 1000 clients", Measure::P99Ms),
+    ("bytes written", "put, 1000 clients", Measure::WrittenKib),
+    ("p50 of a lone put", "put, 1 client", Measure::P50Ms),
+    ("gets per second", "linearizable get, 1000 clients", Measure::PerSecond),
+    ("memory", "100000 keys", Measure::ResidentMib),
+    ("disk space", "100000 keys", Measure::DiskMib),
+];
+
+/// A table with a row for each cell. Its numbers are divided by those of the first cell.
+pub(super) fn by_combination(cells: &[Cell]) -> String {
+    let headings = HEADLINES.map(|(heading, ..)| heading).join(" | ");
+    let rule = "---|".repeat(3 + HEADLINES.len());
+    let mut text = format!("| raft log | engine | transport | {headings} |\n|{rule}\n");
+    for cell in cells {
+        let ratios = HEADLINES.map(|(_, load, measure)| {
+            let numbers = cell.number(load, measure).zip(cells[0].number(load, measure));
+            numbers.map_or_else(|| "–".to_owned(), |(own, first)| format!("{:.2}", own / first))
+        });
+        let Combination { log, engine, transport, .. } = cell.combination;
+        text += &format!("| `{log}` | `{engine}` | `{transport}` | {} |\n", ratios.join(" | "));
+    }
+    failures(cells).fold(text, |text, failure| format!("{text}\nFailed: {failure}\n"))
 }
 
 /// The text of a table's cell: the number, and the gain over the default combination.

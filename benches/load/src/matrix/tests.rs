@@ -23,7 +23,7 @@ fn other() -> Combination {
 
 #[test]
 fn every_cell_has_a_file_of_its_own() {
-    for extent in [Extent::Look, Extent::LookAndManyKeys, Extent::Whole] {
+    for extent in [Extent::Look, Extent::LookAndManyKeys, Extent::Whole, Extent::Durable] {
         let matrix = Matrix::new(extent, &[]);
         let names: BTreeSet<String> = matrix
             .cells
@@ -42,6 +42,21 @@ fn the_short_matrix_is_estimated_at_under_half_an_hour() {
     assert!(Matrix::new(Extent::LookAndManyKeys, &[]).estimate() > look);
     assert!(Matrix::new(Extent::Whole, &[]).estimate() > Duration::from_secs(60 * 60));
     assert!(Matrix::new(Extent::Look, &["usual"]).estimate() < look);
+}
+
+#[test]
+fn every_durable_combination_has_a_row_relative_to_the_first() {
+    let matrix = Matrix::new(Extent::Durable, &[]);
+    assert_eq!(matrix.cells.len(), 3 * 5 * 2);
+    assert!(matrix.estimate() < Duration::from_secs(15 * 60));
+    let mut cells = [cell(matrix.cells[0].0, 1.0, 4.0), cell(matrix.cells[29].0, 1.0, 6.0)];
+    for cell in &mut cells {
+        cell.report.samples[1].measure = Measure::P50Ms;
+    }
+    let cells = cells.map(|cell| Cell::read(&cell.write()).expect("a written cell can be read"));
+    let text = table::by_combination(&cells);
+    assert!(text.contains("| `wal` | `lsm` | `grpc` | – | – | – | 1.00 | – |"), "{text}");
+    assert!(text.contains("| `sled` | `sled` | `quic` | – | – | – | 1.50 | – |"), "{text}");
 }
 
 #[test]
