@@ -21,6 +21,7 @@ pub(super) fn describe<'a>(index: &'a Index<'a>) -> (Listing, BTreeSet<(&'a str,
         libraries.append(&mut writer.libraries);
     }
     let (mut waiting, mut done) = (index.roots.clone(), HashSet::new());
+    let mut implementations = Vec::new();
     while let Some(definition) = waiting.pop() {
         if !done.insert(definition.key()) {
             continue;
@@ -39,6 +40,13 @@ pub(super) fn describe<'a>(index: &'a Index<'a>) -> (Listing, BTreeSet<(&'a str,
         }
         waiting.append(&mut writer.mentioned);
         libraries.append(&mut writer.libraries);
+        implementations.extend(writer.implementations.into_iter().map(|it| (name.clone(), it)));
+    }
+    // `impl From<Internal> for Offered` gives a program no `Internal`, so it does not expose it.
+    for (name, (needs, facts)) in implementations {
+        if needs.iter().all(|needed| done.contains(&needed.key())) {
+            facts.into_iter().for_each(|fact| listing.add(&name, fact));
+        }
     }
     (listing, libraries)
 }
@@ -141,28 +149,30 @@ fn trait_facts(writer: &mut Writer<'_>, found: &Trait) -> Vec<String> {
     facts
 }
 
+/// The facts about the members of an inherent `impl`. Those of a trait's go to the writer.
 fn impl_facts(writer: &mut Writer<'_>, block: &Item) -> Vec<String> {
     let ItemEnum::Impl(block) = &block.inner else { return Vec::new() };
     // An implementation for all types with a bound follows from the other facts.
     if block.blanket_impl.is_some() || block.is_negative {
         return Vec::new();
     }
-    let (target, generics) = (writer.type_(&block.for_), writer.generics(&block.generics));
-    let header = if target == "Self" { String::new() } else { format!(" for{generics} {target}") };
+    let mentioned_before = writer.mentioned.len();
+    let header = format!(" for{} {}", writer.generics(&block.generics), writer.type_(&block.for_));
+    let header = if header == " for Self" { "" } else { &header };
     let items = writer.items(&block.items).into_iter();
     let Some(implemented) = block.trait_.as_ref().map(|path| writer.path(path)) else {
         let facts = items.flat_map(|item| member_facts(writer, "", item));
-        return facts.map(|fact| fact + &header).collect();
+        return facts.map(|fact| fact + header).collect();
     };
-    if UNSTABLE_TRAITS.contains(&implemented.as_str()) {
-        return Vec::new();
+    let needs = writer.mentioned.split_off(mentioned_before);
+    if !UNSTABLE_TRAITS.contains(&implemented.as_str()) {
+        let types = items.filter(|item| matches!(item.inner, ItemEnum::AssocType { .. }));
+        let types = types.flat_map(|item| member_facts(writer, "", item));
+        let types = types.map(|fact| format!("{fact} in {implemented}{header}"));
+        let facts = types.chain([format!("{IMPLEMENTS}{implemented}{header}")]).collect();
+        writer.implementations.push((needs, facts));
     }
-    let header =
-        if target == "Self" && !generics.is_empty() { format!(" for{generics}") } else { header };
-    let types = items.filter(|item| matches!(item.inner, ItemEnum::AssocType { .. }));
-    let types = types.flat_map(|item| member_facts(writer, "", item));
-    let types = types.map(|fact| format!("{fact} in {implemented}{header}"));
-    types.chain([format!("{IMPLEMENTS}{implemented}{header}")]).collect()
+    Vec::new()
 }
 
 /// The facts about an item that contains no other items.

@@ -16,13 +16,16 @@ pub(super) struct Writer<'a> {
     /// The item that is described. It is written as `Self`.
     pub(super) subject: Definition<'a>,
     pub(super) mentioned: Vec<Definition<'a>>,
+    /// For each implementation of a trait, the items in its header, and its facts.
+    pub(super) implementations: Vec<(Vec<Definition<'a>>, Vec<String>)>,
     /// The mentioned libraries, each after the name of the subject's crate.
     pub(super) libraries: BTreeSet<(&'a str, &'a str)>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(index: &'a Index<'a>, subject: Definition<'a>) -> Self {
-        Self { index, subject, mentioned: Vec::new(), libraries: BTreeSet::new() }
+        let (mentioned, implementations, libraries) = Default::default();
+        Self { index, subject, mentioned, implementations, libraries }
     }
 
     /// The public ones among these items of the subject's crate.
