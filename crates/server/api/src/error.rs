@@ -3,7 +3,7 @@
 //! Clients recognize errors by their texts, so the texts are a contract. They equal those of
 //! `ErrGRPC…` in etcd's client library.
 
-use host::Cause;
+use host::TimeoutCause;
 use proto::Reason;
 use state::check::Invalid;
 use state::{Refusal, auth};
@@ -202,10 +202,10 @@ pub(crate) fn of_host(error: host::Error) -> Status {
         host::Error::Refused(refusal) => of_refusal(refusal),
         host::Error::Stopped => stopped(),
         host::Error::TimedOut(cause) => match cause {
-            Cause::Applying => timed_out_waiting_for_applied(),
-            Cause::ConnectionLost => timed_out_connection_lost(),
-            Cause::LeaderFailed => timed_out_leader_lost(),
-            Cause::Transfer | Cause::Unknown => timed_out(),
+            TimeoutCause::Applying => timed_out_waiting_for_applied(),
+            TimeoutCause::ConnectionLost => timed_out_connection_lost(),
+            TimeoutCause::LeaderFailed => timed_out_leader_lost(),
+            TimeoutCause::Transfer | TimeoutCause::Unknown => timed_out(),
         },
         host::Error::TooLarge => request_too_large(),
         host::Error::TooManyRequests => busy(),
@@ -248,7 +248,7 @@ pub(crate) fn in_words(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
-    use host::{Cause, Error};
+    use host::{Error, TimeoutCause};
     use tonic::Code;
 
     use super::{of_host, of_proposal, of_read};
@@ -258,10 +258,10 @@ mod tests {
         Error::LeaderChanged,
         Error::NoLeader,
         Error::Stopped,
-        Error::TimedOut(Cause::Applying),
-        Error::TimedOut(Cause::ConnectionLost),
-        Error::TimedOut(Cause::LeaderFailed),
-        Error::TimedOut(Cause::Unknown),
+        Error::TimedOut(TimeoutCause::Applying),
+        Error::TimedOut(TimeoutCause::ConnectionLost),
+        Error::TimedOut(TimeoutCause::LeaderFailed),
+        Error::TimedOut(TimeoutCause::Unknown),
         Error::TooManyRequests,
         Error::Unhealthy,
     ];

@@ -40,7 +40,7 @@ impl Service {
         }
         check::range(request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("range", request);
-        let reading = Reading::begin(self.handle.figures(), self.options.slow_read);
+        let reading = Reading::begin(self.handle.metrics(), self.options.slow_read);
         let answer = self.read_range(caller, request, bytes_max).await;
         reading.end_range(request, &answer);
         let (mut response, rest) = answer?;
@@ -145,7 +145,7 @@ impl Service {
         let _step = caller.traces.step("txn", &request);
         let kept = self.activity.keep(&request);
         let mut response = if state::is_read_only(&request) {
-            let reading = Reading::begin(self.handle.figures(), self.options.slow_read);
+            let reading = Reading::begin(self.handle.metrics(), self.options.slow_read);
             let answer = Box::pin(self.read_txn(caller, &request)).await;
             reading.end_txn(&request, &answer);
             answer?
@@ -197,7 +197,7 @@ impl Service {
         let identity = self.identify(caller).await?;
         let read = move |state: &Published, request: &RangeRequest, identity: &Identity| {
             match permit_range(state, identity, request) {
-                Ok(()) => RangeRest::begin(state, request, bytes_max, host::together),
+                Ok(()) => RangeRest::begin(state, request, bytes_max, host::join_parallel),
                 Err(refusal) => Ok(Err(refusal)),
             }
         };
@@ -212,7 +212,7 @@ impl Service {
             let read = Box::pin(self.read(move |state| read(state, &request, &identity)));
             (began, read.await)
         };
-        self.handle.figures().ranges[usize::from(answer.is_ok())].took(began.elapsed());
+        self.handle.metrics().ranges[usize::from(answer.is_ok())].took(began.elapsed());
         answer
     }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use host::Keys;
+use host::LeaseKeys;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -87,7 +87,7 @@ impl Service {
     ) -> Result<LeaseTimeToLiveResponse, Status> {
         let LeaseTimeToLiveRequest { id, keys } = request;
         let identity = self.identify(caller).await?;
-        let keys = if keys { Keys::Named } else { Keys::Omitted };
+        let keys = if keys { LeaseKeys::Named } else { LeaseKeys::Omitted };
         let found = self.handle.time_to_live(LeaseId(id), keys).await.map_err(error::of_host)?;
         let mut response = LeaseTimeToLiveResponse { id, ttl: NO_TTL, ..Default::default() };
         if let Some(found) = found {

@@ -120,7 +120,7 @@ impl Service {
         });
         // The hash does not cover revisions that are published meanwhile.
         let (hash, revision) = hashed.await?;
-        self.handle.figures().hash.took(began.elapsed());
+        self.handle.metrics().hash.took(began.elapsed());
         let header = ResponseHeader { revision, ..self.header_without_revision() };
         Ok(HashResponse { header: Some(header), hash })
     }

@@ -58,13 +58,13 @@ impl Drop for Scrape<'_> {
     }
 }
 
-/// Answers with all figures of the member, the API and the process.
+/// Answers with all metrics of the member, the API and the process.
 pub(crate) async fn metrics(State(service): State<Service>, headers: HeaderMap) -> Response {
     service.monitor.scraping.add(1);
     let scrape = Scrape(&service);
     let mut page = Page::default();
     service.handle.show(&mut page).await;
-    for (reason, count) in service.handle.figures().promotions_failed() {
+    for (reason, count) in service.handle.metrics().promotions_failed() {
         let reason = error::of_host(reason);
         let labels = [("Reason", reason.message())];
         page.add("etcd_server_learner_promote_failures", &labels, count);
@@ -107,7 +107,7 @@ fn gzip(text: &str) -> io::Result<Vec<u8>> {
     encoder.finish()
 }
 
-/// Adds the figures of the allocator, if the program has one that counts.
+/// Adds the metrics of the allocator, if the program has one that counts.
 fn add_allocations(page: &mut Page) {
     let Some(totals) = profile::heap_totals() else { return };
     page.add("go_memstats_alloc_bytes", &[], totals.live_bytes);

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use host::Figures;
+use host::Metrics;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use proto::spliced::{Response, TxnResponse};
 use state::{Kind, RangePiece, describe};
@@ -11,22 +11,22 @@ use tracing::warn;
 
 /// A read that has begun.
 pub(crate) struct Reading<'a> {
-    figures: &'a Figures,
+    metrics: &'a Metrics,
     begin: Instant,
     /// Reads that take no longer are not logged.
     expected: Duration,
 }
 
 impl<'a> Reading<'a> {
-    pub(crate) fn begin(figures: &'a Figures, expected: Duration) -> Self {
-        Self { figures, begin: Instant::now(), expected }
+    pub(crate) fn begin(metrics: &'a Metrics, expected: Duration) -> Self {
+        Self { metrics, begin: Instant::now(), expected }
     }
 
     /// Ends the read of a range.
     pub(crate) fn end_range(self, request: &RangeRequest, answer: &Result<RangePiece, Status>) {
         let took = self.begin.elapsed();
-        self.figures.requests.took(Kind::Range, answer.is_ok(), took);
-        self.figures.range_reads.add(1);
+        self.metrics.requests.took(Kind::Range, answer.is_ok(), took);
+        self.metrics.range_reads.add(1);
         self.end(took, "read-only range ", || {
             let answer = answer.as_ref().map(|(first, rest)| {
                 let records = first.kvs.len() + rest.as_ref().map_or(0, |rest| rest.records());
@@ -40,8 +40,8 @@ impl<'a> Reading<'a> {
     /// Ends the read of a transaction that consists of ranges.
     pub(crate) fn end_txn(self, request: &TxnRequest, answer: &Result<TxnResponse, Status>) {
         let ranges = answer.as_ref().map_or(0, |response| response.responses.len() as u64);
-        self.figures.range_reads.add(ranges);
-        self.figures.txn_reads.add(u64::from(ranges > 1));
+        self.metrics.range_reads.add(ranges);
+        self.metrics.txn_reads.add(u64::from(ranges > 1));
         let took = self.begin.elapsed();
         self.end(took, "read-only txn ", || {
             let answer = answer.as_ref().map(|response| {
@@ -67,7 +67,7 @@ impl<'a> Reading<'a> {
         if took <= self.expected {
             return;
         }
-        self.figures.slow_applies.add(1);
+        self.metrics.slow_applies.add(1);
         // The texts are made only here, because most reads are fast.
         let (request, answer) = words();
         warn!(

@@ -85,7 +85,7 @@ impl Service {
         };
         let began = Instant::now();
         tokio::try_join!(read, forward)?;
-        self.handle.figures().exports.took(began.elapsed());
+        self.handle.metrics().exports.took(began.elapsed());
         Ok(())
     }
 }

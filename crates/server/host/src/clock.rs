@@ -1,8 +1,8 @@
 //! The member's clock, and waits that end early when the member stops.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::{Condvar, Mutex};
 use units::Time;
 
 /// A monotonic clock that starts with the member. All copies show the same time.
@@ -33,24 +33,45 @@ pub(crate) fn unix_ms() -> u64 {
 /// The wait between two rounds of a background thread. Closing it ends the thread's loop.
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
-    closed: Mutex<bool>,
-    bell: Condvar,
+    state: Mutex<PauseState>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct PauseState {
+    is_closed: bool,
+    /// Whether [`Pause::wake`] can end the current wait.
+    has_condition: bool,
 }
 
 impl Pause {
     /// Waits for this long. Returns `false` at once if this is closed, because the member stops.
     pub(crate) fn wait(&self, span: Duration) -> bool {
-        let waited = self.bell.wait_timeout_while(self.closed(), span, |closed| !*closed);
-        !*waited.unwrap_or_else(PoisonError::into_inner).0
+        let mut state = self.state.lock();
+        self.changed.wait_while_for(&mut state, |state| !state.is_closed, span);
+        !state.is_closed
+    }
+
+    /// Like [`wait`](Self::wait), but ends early if `is_due` holds at the beginning or after a
+    /// [`wake`](Self::wake).
+    pub(crate) fn wait_until(&self, span: Duration, is_due: impl Fn() -> bool) -> bool {
+        let mut state = self.state.lock();
+        state.has_condition = true;
+        self.changed.wait_while_for(&mut state, |state| !state.is_closed && !is_due(), span);
+        state.has_condition = false;
+        !state.is_closed
+    }
+
+    /// Makes [`wait_until`](Self::wait_until) check its condition again.
+    pub(crate) fn wake(&self) {
+        if self.state.lock().has_condition {
+            self.changed.notify_all();
+        }
     }
 
     /// Ends the current wait, and all later ones.
     pub(crate) fn close(&self) {
-        *self.closed() = true;
-        self.bell.notify_all();
-    }
-
-    fn closed(&self) -> MutexGuard<'_, bool> {
-        self.closed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().is_closed = true;
+        self.changed.notify_all();
     }
 }

@@ -1,19 +1,13 @@
-//! The configuration of a member, and the parts that it uses.
+//! The configuration of a member.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use backend::Backend;
-use consensus::Consensus;
 use node::TrimPolicy;
 use pipeline::Inline;
 use state::Version;
-use tokio::runtime::Handle as Runtime;
-use transport::Transport;
-use units::Time;
 
-use crate::{Inbox, Scratch, Space};
+use crate::disks::Scratch;
 
 /// Settings of a member.
 #[derive(Clone, Debug)]
@@ -90,25 +84,3 @@ pub struct Checks {
     /// Whether a learner has caught up. It is promoted then.
     pub learners: Option<Duration>,
 }
-
-/// The parts that a member uses, and the resources that it runs on.
-pub struct Parts {
-    /// The log, opened or just created.
-    pub log: raftlog::Opened,
-    /// The engine.
-    pub backend: Arc<dyn Backend>,
-    /// Makes the consensus machine.
-    pub consensus: MakeConsensus,
-    /// The transport. It must deliver to `inbox`.
-    pub transport: Arc<dyn Transport>,
-    /// Receives what the transport delivers.
-    pub inbox: Arc<Inbox>,
-    /// The disks that hold the log, the engine and received snapshots.
-    pub space: Space,
-    /// The runtime for tasks and for blocking calls. Its timers must be enabled.
-    pub runtime: Runtime,
-}
-
-/// Creates the consensus machine from the state that the member starts with.
-pub type MakeConsensus =
-    Box<dyn FnOnce(Time, consensus::Config, consensus::Start) -> Box<dyn Consensus>>;

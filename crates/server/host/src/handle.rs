@@ -7,16 +7,16 @@ use node::Urgency;
 use raftlog::Identity;
 use state::{Command, Fault, MemberChange, Members, Outcome, Published, TimeToLive, Version};
 use tokio::sync::watch;
-use transport::Transport;
 use units::{LeaseId, NodeId, Revision};
 
-use crate::leading::Leading;
-use crate::leases::Keys;
-use crate::requests::On;
+use crate::config::Config;
+use crate::disks::{Defragmented, KeyspaceHash};
+use crate::error::{Ending, Error, StopReason, Unrepaired};
+use crate::latest::LeaderStatus;
+use crate::monitoring::Metrics;
+use crate::requests::{LeaseKeys, Proposer, WatchStream};
 use crate::running::Running;
-use crate::shared::Shared;
-use crate::streams::WatchStream;
-use crate::{Config, Defragmented, Ending, Error, Figures, Unrepaired, versions};
+use crate::upkeep::is_published;
 
 /// A running member. All clones refer to the same member. It runs until it is
 /// [stopped](Self::stop), fails, or the last clone is dropped. Dropping the last clone has the
@@ -24,61 +24,48 @@ use crate::{Config, Defragmented, Ending, Error, Figures, Unrepaired, versions};
 #[derive(Clone)]
 pub struct Handle(pub(crate) Arc<Running>);
 
-/// A hash of a member's keyspace. Equal members have equal hashes for the same revisions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hashed {
-    /// The hash.
-    pub hash: u32,
-    /// The newest revision that the hash covers.
-    pub revision: Revision,
-    /// The revision of the last compaction. The hash does not cover the versions that it dropped.
-    pub compacted: Revision,
-    /// The newest revision of the member.
-    pub newest: Revision,
-}
-
 impl Handle {
     /// The ids of this member and its cluster.
     #[must_use]
     pub fn identity(&self) -> Identity {
-        self.shared().identity
+        self.0.latest.identity
     }
 
     /// The member's configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
-        &self.shared().config
+        &self.0.config
     }
 
     /// The current leader, as far as this member knows.
     #[must_use]
-    pub fn leading(&self) -> Leading {
-        self.shared().leading()
+    pub fn leading(&self) -> LeaderStatus {
+        self.0.latest.leading()
     }
 
     /// The current leader, and all later changes.
     #[must_use]
-    pub fn watch_leading(&self) -> watch::Receiver<Leading> {
-        self.shared().leading.subscribe()
+    pub fn watch_leading(&self) -> watch::Receiver<LeaderStatus> {
+        self.0.latest.watch_leading()
     }
 
     /// The state that this member has applied. It may be behind what the cluster has committed; see
     /// [`linearize`](Self::linearize).
     #[must_use]
     pub fn published(&self) -> Arc<Published> {
-        self.shared().published()
+        self.0.latest.published()
     }
 
     /// Reads a field of the applied state. This costs less than [`published`](Self::published), but
     /// holds a lock: `field` must be short, and must not read the applied state again.
     pub fn peek<T>(&self, field: impl FnOnce(&Published) -> T) -> T {
-        field(&self.shared().published.borrow())
+        self.0.latest.peek(|published| field(published))
     }
 
     /// The state that this member has applied, and all later states.
     #[must_use]
     pub fn watch_published(&self) -> watch::Receiver<Arc<Published>> {
-        self.shared().published.subscribe()
+        self.0.latest.watch_published()
     }
 
     /// The status of the node: consensus, and what waits.
@@ -87,39 +74,44 @@ impl Handle {
     ///
     /// [`Error::Stopped`], or [`Error::TooManyRequests`].
     pub async fn status(&self) -> Result<node::Status, Error> {
-        self.shared().status().await
+        self.0.requests.status().await
     }
 
     /// The engine's sizes; zeros once the member has stopped.
     #[must_use]
     pub fn engine_stats(&self) -> backend::Stats {
-        self.shared().stores.stats()
+        self.0.stores.stats()
     }
 
-    /// What this member counts and measures. The code that serves clients adds to some figures.
+    /// What this member counts and measures. The code that serves clients adds to some metrics.
     #[must_use]
-    pub fn figures(&self) -> &Figures {
-        &self.shared().figures
+    pub fn metrics(&self) -> &Metrics {
+        &self.0.metrics
     }
 
-    /// Adds all figures of this member to the page. They can be shown at any time, also while the
+    /// Another name of [`metrics`](Self::metrics).
+    #[must_use]
+    pub fn figures(&self) -> &Metrics {
+        self.metrics()
+    }
+
+    /// Adds all metrics of this member to the page. They can be shown at any time, also while the
     /// member waits for its cluster.
     pub async fn show(&self, page: &mut Page) {
-        self.shared().show(page).await;
+        self.0.page.show(page).await;
     }
 
     /// For how long this member has been connected to the peer; `None` if it is not connected.
     #[must_use]
     pub fn connected(&self, peer: NodeId) -> Option<std::time::Duration> {
-        let transport = self.shared().peers.transport();
-        transport.and_then(|transport: Arc<dyn Transport>| transport.connected(peer))
+        self.0.peers.connected_for(peer)
     }
 
     /// Draws an id that is unique in the cluster. Requests and leases draw their ids here, so that
     /// they never share one.
     #[must_use]
     pub fn draw_id(&self) -> u64 {
-        self.shared().ids.draw()
+        self.0.ids.draw()
     }
 
     /// Proposes a command, and waits until it is applied. Sets the id in the command's header and
@@ -131,7 +123,7 @@ impl Handle {
     pub fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let is_urgent = command.lease_revoke.is_some() && self.config().urgent_revocations;
         let urgency = if is_urgent { Urgency::Urgent } else { Urgency::Ordinary };
-        self.shared().propose(command, urgency, On::Request)
+        self.0.requests.propose(command, urgency, Proposer::AnyLeader)
     }
 
     /// Proposes a change of members if it is safe, and waits until it is applied.
@@ -140,7 +132,7 @@ impl Handle {
     ///
     /// When the request is refused, or when its outcome is unknown.
     pub async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
-        self.shared().change_members(change).await
+        self.0.members.change(change).await
     }
 
     /// Waits until the [published](Self::published) state contains every write that was completed
@@ -150,7 +142,7 @@ impl Handle {
     ///
     /// When a leader and a quorum do not confirm this in time.
     pub async fn linearize(&self) -> Result<(), Error> {
-        self.shared().linearize(self.shared().request_timeout()).await
+        self.0.requests.linearize(self.config().request_timeout).await
     }
 
     /// Runs a read that may take long, on a thread for blocking calls. For short reads, see
@@ -165,11 +157,7 @@ impl Handle {
         T: Send + 'static,
         F: FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     {
-        let shared = self.shared();
-        let Ok(_place) = shared.reads.waiting.try_acquire() else {
-            return Err(Error::TooManyRequests);
-        };
-        shared.read(read).await
+        self.0.reads.read_for_client(read).await
     }
 
     /// Continues a [`read`](Self::read) that has kept its view. It is not refused, however many
@@ -182,17 +170,13 @@ impl Handle {
         &self,
         read: impl FnOnce() -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Error> {
-        self.shared().read(|_| read()).await
+        self.0.reads.read(|_| read()).await
     }
 
     /// Runs work that keeps a view of the engine. A member that stops drops the work before it
     /// closes the engine, and the result is `None` then.
     pub async fn with_view<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let _kept = self.shared().reads.views.read().await;
-        tokio::select! {
-            done = work => Some(done),
-            _ = self.ended() => None,
-        }
+        self.0.reads.with_view(work).await
     }
 
     /// Runs a read on the calling thread. It may access only a few records. The engine's caches
@@ -208,15 +192,14 @@ impl Handle {
     /// Stops the member, because a read of the published state met a fault. Returns the error for
     /// the request.
     pub fn fault(&self, fault: Fault) -> Error {
-        self.shared().end(fault.into());
-        Error::Stopped
+        self.0.shutdown.fail(fault)
     }
 
     /// The user that has logged in and received this token; `None` if the token is not valid. It
     /// stays valid for some time after each use.
     #[must_use]
     pub fn user_of(&self, token: &str) -> Option<Arc<str>> {
-        self.shared().tokens.user(token)
+        self.0.tokens.user(token)
     }
 
     /// Opens a stream of watchers.
@@ -225,7 +208,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`], or [`Error::TooManyRequests`].
     pub fn watch(&self) -> Result<WatchStream, Error> {
-        WatchStream::open(self.shared())
+        WatchStream::open(&self.0.requests)
     }
 
     /// Renews a lease, if necessary through the leader. Returns its TTL in seconds, or `None` if
@@ -235,7 +218,7 @@ impl Handle {
     ///
     /// When the leader does not answer.
     pub async fn keep_alive(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        self.shared().keep_alive(id).await
+        self.0.leases.keep_alive(id).await
     }
 
     /// The remaining time of a lease, as the leader knows it; `None` if there is no such lease.
@@ -243,8 +226,12 @@ impl Handle {
     /// # Errors
     ///
     /// When the leader does not answer.
-    pub async fn time_to_live(&self, id: LeaseId, keys: Keys) -> Result<Option<TimeToLive>, Error> {
-        self.shared().time_to_live(id, keys).await
+    pub async fn time_to_live(
+        &self,
+        id: LeaseId,
+        keys: LeaseKeys,
+    ) -> Result<Option<TimeToLive>, Error> {
+        self.0.leases.time_to_live(id, keys).await
     }
 
     /// All leases that this member knows of. On the leader, the lease that expires next comes
@@ -254,7 +241,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`], or [`Error::TooManyRequests`].
     pub async fn leases(&self) -> Result<Vec<LeaseId>, Error> {
-        self.shared().leases().await
+        self.0.leases.list().await
     }
 
     /// Transfers leadership to a voter, and waits until this member knows it as the leader.
@@ -263,10 +250,10 @@ impl Handle {
     ///
     /// [`Error::NotLeader`], [`Error::BadTransferee`], or [`Error::TimedOut`].
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
-        if !self.shared().leads() {
+        if !self.0.latest.leads() {
             return Err(Error::NotLeader);
         }
-        self.shared().transfer(to).await
+        self.0.handover.transfer(to).await
     }
 
     /// Returns the space of dropped history to the file system, and waits until that is done.
@@ -276,7 +263,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`].
     pub async fn defragment(&self) -> Result<Defragmented, Error> {
-        self.shared().defragment().await
+        self.0.defragmenter.defragment().await
     }
 
     /// Replaces the data of a running member with a copy that a majority of the voters confirms,
@@ -286,7 +273,7 @@ impl Handle {
     ///
     /// When the member does not answer, or cannot get such a copy.
     pub async fn repair(&self, member: NodeId) -> Result<(), Unrepaired> {
-        self.shared().repair(member).await
+        self.0.upkeep.repair(member).await
     }
 
     /// A hash of a member's keyspace at a revision; 0 is the member's newest revision.
@@ -294,8 +281,8 @@ impl Handle {
     /// # Errors
     ///
     /// When the member does not answer, or cannot read the revision.
-    pub async fn hash(&self, of: NodeId, revision: Revision) -> Result<Hashed, Error> {
-        self.shared().hash(of, revision).await
+    pub async fn hash(&self, of: NodeId, revision: Revision) -> Result<KeyspaceHash, Error> {
+        self.0.upkeep.hash(of, revision).await
     }
 
     /// The version of etcd that a member implements; `None` if it does not answer.
@@ -303,7 +290,7 @@ impl Handle {
         if of == self.identity().node {
             return Some(self.config().version);
         }
-        versions::version_of(self.shared(), of).await
+        self.0.peers.version_of(of).await
     }
 
     /// Waits until the cluster's list of members contains this member's name and client URLs.
@@ -314,22 +301,22 @@ impl Handle {
     /// [`Error::Stopped`].
     pub async fn ready(&self) -> Result<(), Error> {
         let mut published = self.watch_published();
-        let mut ending = self.shared().ending.subscribe();
-        // The channel of published states stays open after the member has ended, because this
-        // handle keeps its sender. The end must therefore be watched separately.
-        tokio::select! {
-            known = published.wait_for(|seen| versions::is_published(self.shared(), seen)) => {
-                known.map(|_| ()).map_err(|_| Error::Stopped)
-            }
-            _ = ending.wait_for(Option::is_some) => Err(Error::Stopped),
-        }
+        // The channel of published states stays open after the member has stopped, because this
+        // handle keeps its sender.
+        let known = async {
+            published.wait_for(|seen| is_published(&self.0.upkeep, seen)).await.ok().map(drop)
+        };
+        self.0.shutdown.unless_stopped(known).await.flatten().ok_or(Error::Stopped)
     }
 
-    /// Waits until the member has ended, and returns the reason.
+    /// Waits until the member has stopped, and returns the reason.
+    pub async fn stopped(&self) -> StopReason {
+        self.0.shutdown.stopped().await
+    }
+
+    /// Like [`stopped`](Self::stopped), with the reason as an [`Ending`].
     pub async fn ended(&self) -> Ending {
-        let mut ending = self.shared().ending.subscribe();
-        let ended = ending.wait_for(Option::is_some).await;
-        ended.ok().and_then(|ended| ended.clone()).unwrap_or(Ending::Asked)
+        self.stopped().await.into()
     }
 
     /// Stops the member. A leader first transfers leadership to another voter, if one is connected.
@@ -340,9 +327,5 @@ impl Handle {
     pub async fn stop(&self) -> Ending {
         self.0.stop().await;
         self.ended().await
-    }
-
-    fn shared(&self) -> &Arc<Shared> {
-        &self.0.shared
     }
 }

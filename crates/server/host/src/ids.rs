@@ -1,5 +1,6 @@
-//! Ids of requests, in etcd's format.
+//! Ids of requests, in etcd's format, and random numbers.
 
+use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use units::NodeId;
@@ -36,6 +37,11 @@ impl Ids {
             }
         }
     }
+}
+
+/// An unpredictable number, from the random keys of the standard library's hash maps.
+pub(crate) fn entropy() -> u64 {
+    RandomState::new().build_hasher().finish()
 }
 
 #[cfg(test)]

@@ -8,11 +8,20 @@ use bytes::Bytes;
 use consensus::Body;
 use node::{Event, Ticket, frame};
 use pipeline::OrderWork as Work;
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::Semaphore;
 use tracing::warn;
 use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSnapshot};
 use units::{EntryKind, NodeId};
 
-use crate::shared::Shared;
+use crate::disks::Spool;
+use crate::disks::space::FreeSpace;
+use crate::monitoring::Metrics;
+use crate::peers::Peers;
+use crate::queues::Queues;
+use crate::shutdown::Shutdown;
+use crate::threads::Effects;
+use crate::upkeep::Upkeep;
 
 /// Work that may wait for the node when a frame arrives. Beyond it the frame is dropped, because
 /// raft tolerates lost messages. The limit is twice that of clients' requests, so that they cannot
@@ -23,30 +32,42 @@ const WORK_MAX: usize = 32_768;
 /// of a millisecond.
 const SHORT_BYTES_MAX: usize = 64 << 10;
 
+/// Questions of other members that are answered at the same time. Further questions get no answer.
+pub(crate) const QUESTIONS_MAX: usize = 256;
+
 /// Receives what a transport delivers to a member. The transport is created before the member.
 /// Everything that it delivers before the member has started is dropped, because raft tolerates
 /// lost messages.
 #[derive(Default)]
 pub struct Inbox {
     /// A weak reference, because the member owns the transport, and the transport owns this.
-    member: OnceLock<Weak<Shared>>,
+    member: OnceLock<Weak<Recipients>>,
+}
+
+/// The jobs that take what a transport delivers.
+pub(crate) struct Recipients {
+    pub(crate) effects: Arc<Effects>,
+    pub(crate) free_space: Arc<FreeSpace>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) spool: Arc<Spool>,
+    pub(crate) upkeep: Arc<Upkeep>,
+    pub(crate) runtime: Runtime,
+    pub(crate) node: NodeId,
+    /// Permits for answering questions of other members.
+    pub(crate) questions: Arc<Semaphore>,
 }
 
 impl Inbox {
     /// Delivers everything that arrives from now on to this member.
-    pub(crate) fn open(&self, member: Weak<Shared>) {
+    pub(crate) fn open(&self, member: Weak<Recipients>) {
         assert!(self.member.set(member).is_ok(), "an inbox belongs to one member");
     }
 
-    fn member(&self) -> Option<Arc<Shared>> {
+    fn member(&self) -> Option<Arc<Recipients>> {
         self.member.get()?.upgrade()
-    }
-
-    fn event(&self, event: Event) {
-        if let Some(shared) = self.member() {
-            // If too much work waits, this is dropped like a message that the network loses.
-            drop(shared.orderer.offer(Work::Event(event), WORK_MAX));
-        }
     }
 }
 
@@ -58,31 +79,28 @@ impl fmt::Debug for Inbox {
 
 impl Sink for Inbox {
     fn frame(&self, from: NodeId, _lane: Lane, frame: Bytes) {
+        let Some(member) = self.member() else { return };
         let is_short = frame.len() <= SHORT_BYTES_MAX;
         // The node decodes each frame itself. To decode all of them here as well would double the
         // work, so this checks only frames with proposals.
-        if frame::proposes(&frame)
-            && let Some(shared) = self.member()
-            && !proposes_commands(from, shared.identity.node, &frame)
-        {
-            return shared.refuse_frame(from);
+        if frame::proposes(&frame) && !proposes_commands(from, member.node, &frame) {
+            return member.refuse_frame(from);
         }
-        let Some(shared) = self.member() else { return };
         let work = Work::Event(Event::Receive { from, frame });
         // If too much work waits, this is dropped like a message that the network loses.
         if is_short {
-            _ = shared.bring(work, WORK_MAX);
+            _ = member.effects.run_or_queue(work, WORK_MAX);
         } else {
-            drop(shared.orderer.offer(work, WORK_MAX));
+            drop(member.queues.orderer.offer(work, WORK_MAX));
         }
     }
 
     fn call(&self, _from: NodeId, request: Bytes, answer: Box<dyn Answer>) {
-        let Some(shared) = self.member() else { return };
-        let Ok(permit) = Arc::clone(&shared.questions).try_acquire_owned() else { return };
-        let runtime = shared.runtime.clone();
+        let Some(member) = self.member() else { return };
+        let Ok(permit) = Arc::clone(&member.questions).try_acquire_owned() else { return };
+        let runtime = member.runtime.clone();
         runtime.spawn(async move {
-            if let Some(said) = shared.answer_question(&request).await {
+            if let Some(said) = member.upkeep.answer_question(&request).await {
                 answer.give(said);
             }
             drop(permit);
@@ -90,8 +108,8 @@ impl Sink for Inbox {
     }
 
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {
-        if let Some(shared) = self.member() {
-            shared.calls.answer(Ticket(ticket.0), result);
+        if let Some(member) = self.member() {
+            member.peers.calls.answer(Ticket(ticket.0), result);
         }
     }
 
@@ -102,50 +120,59 @@ impl Sink for Inbox {
         source: &mut dyn Source,
     ) -> Result<(), UnreadableSnapshot> {
         let stopped = || UnreadableSnapshot("the member has not started, or has stopped".into());
-        let shared = self.member().ok_or_else(stopped)?;
-        let (began, figures) = (Instant::now(), &shared.figures);
-        figures.snapshots_received.begin(from);
-        let spool = shared.spool.receive(source, &|| shared.space.spare());
-        figures.snapshots_received.end(from, spool.is_ok());
+        let member = self.member().ok_or_else(stopped)?;
+        let (began, metrics) = (Instant::now(), &member.metrics);
+        metrics.snapshots_received.begin(from);
+        let spool = member.spool.receive(source, &|| member.free_space.spare());
+        metrics.snapshots_received.end(from, spool.is_ok());
         let spool = spool?;
-        figures.spooled.took(began.elapsed());
+        metrics.spooled.took(began.elapsed());
         // The node answers by installing or discarding the snapshot. If the member stops before
         // that, its next start removes the snapshot.
-        shared.post(Event::SnapshotReceived { from, header, spool });
+        member.queues.post(Event::SnapshotReceived { from, header, spool });
         Ok(())
     }
 
     fn snapshot_sent(&self, to: NodeId, arrived: bool) {
-        if let Some(shared) = self.member() {
-            let took = shared.figures.snapshots_sent.end(to, arrived);
+        if let Some(member) = self.member() {
+            let took = member.metrics.snapshots_sent.end(to, arrived);
             if let Some(took) = took.filter(|_| arrived) {
-                shared.figures.exports.took(took);
+                member.metrics.exports.took(took);
             }
             // This event must not be dropped, because the node sends the peer no other snapshot
             // before it knows how this one ended.
-            shared.post(Event::SnapshotSent { to, arrived });
+            member.queues.post(Event::SnapshotSent { to, arrived });
         }
     }
 
     fn unreachable(&self, peer: NodeId) {
-        self.event(Event::Unreachable { peer });
+        if let Some(member) = self.member() {
+            // If too much work waits, this is dropped like a message that the network loses.
+            drop(member.queues.orderer.offer(Work::Event(Event::Unreachable { peer }), WORK_MAX));
+        }
     }
 
     fn removed(&self, _by: NodeId) {
-        if let Some(shared) = self.member() {
-            shared.removed();
+        if let Some(member) = self.member() {
+            member.shutdown.stop_removed();
+        }
+    }
+
+    fn connection_changed(&self, _peer: NodeId) {
+        if let Some(member) = self.member() {
+            member.peers.note_connection_change();
         }
     }
 }
 
-impl Shared {
+impl Recipients {
     /// Counts a rejected frame. Only counts that are a power of two are logged, so that a broken
     /// peer cannot fill the log.
     fn refuse_frame(&self, from: NodeId) {
         let refused = self.peers.reject_frame();
         if refused.is_power_of_two() {
             warn!(
-                "local-member-id" = %self.identity.node,
+                "local-member-id" = %self.node,
                 "remote-peer-id" = %from,
                 "refused-frames" = refused,
                 "rejected proposals of a peer that cannot be decoded"

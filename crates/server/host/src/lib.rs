@@ -8,8 +8,27 @@
 //!
 //! Requests of clients and messages of peers go in. Answers come out, and views of the keyspace
 //! that any thread may read. `pipeline` decides what happens in which order, and `sim` runs the
-//! same code. This crate gives it threads with work queues (`desk`), and carries out its effects
-//! (`environment`).
+//! same code. This crate gives it threads and carries out its effects.
+//!
+//! # Modules
+//!
+//! Each job is a struct that holds the jobs that it uses. A module imports only modules in the rows
+//! below its own. Work for a higher row goes through a channel.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `start`, `handle`, `running` | create the jobs, offer them to the API, and stop them |
+//! | `inbox`, `metrics_page` | take what the transport delivers; collect the metrics |
+//! | `upkeep` | repairs, corruption checks, promotion of learners, and versions |
+//! | `requests` | proposals, reads, leases, watches, changes of members and of the leader |
+//! | `threads` | the threads, and the pipeline's effects |
+//! | `config`, `log_lines`, `tokens` | settings, etcd's log lines, and the tokens of users |
+//! | `disks` | syncs, long reads, hashes, snapshots and free space |
+//! | `shutdown` | stops the member at once |
+//! | `peers` | the transport, its connections, and questions to other members |
+//! | `queues` | the work that waits for the threads, and the callers that wait for answers |
+//! | `latest`, `monitoring` | the newest leader and state; counters and histograms |
+//! | `clock`, `error`, `ids` | time, errors, and ids of requests |
 //!
 //! # Invariants
 //!
@@ -28,67 +47,48 @@
 //!
 //! # Where to start
 //!
-//! [`start()`], then `environment`. [`Handle`] is the interface of a running member.
+//! [`Handle`] is the interface of a running member. A put goes from there through `requests` and
+//! `queues` to `threads`. [`start()`] shows how the jobs are connected.
 
-mod accounts;
-mod ask;
-mod checks;
 mod clock;
-mod compacting;
 mod config;
-mod content;
-mod corruption;
-mod defragment;
-mod desk;
-mod durable;
-mod environment;
+mod disks;
 mod error;
-mod figures;
 mod handle;
-mod hashes;
 mod ids;
 mod inbox;
-mod leading;
-mod leases;
+mod latest;
 mod log_lines;
-mod members;
-mod metered;
-mod pace;
+mod metrics_page;
+mod monitoring;
 mod peers;
-mod probing;
-mod promotion;
-mod questions;
-mod reading;
-mod recovery;
-mod repair;
+mod queues;
 mod requests;
 mod running;
-mod samples;
-mod shared;
-mod sizes;
-mod space;
-mod spool;
+mod shutdown;
 mod start;
-mod stores;
-mod streams;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod threads;
 mod tokens;
-mod versions;
-mod waiters;
+mod upkeep;
 
-pub use config::{Checks, Config, MakeConsensus, Parts};
-pub use defragment::Defragmented;
-pub use error::{Cause, Ending, Error};
-pub use figures::{ByKind, Figures};
-pub use handle::{Handle, Hashed};
+pub use config::{Checks, Config};
+pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
+pub use disks::{Defragmented, KeyspaceHash, OpenEngine, Pace, Scratch, join_parallel};
+pub use error::{Ending, Error, StopReason, TimeoutCause, Unrepaired};
+pub use handle::Handle;
 pub use inbox::Inbox;
-pub use leading::Leading;
-pub use leases::Keys;
-pub use pace::Pace;
+pub use latest::LeaderStatus;
+pub use monitoring::{DurationsByKind, Metrics};
 pub use pipeline::Inline;
-pub use reading::together;
-pub use repair::{OpenEngine, Rescue, Scratch, Unrepaired, fit_log};
-pub use space::{Disk, Look, Room, Space};
-pub use start::{found, start};
-pub use streams::WatchStream;
+pub use requests::{LeaseKeys, WatchStream};
+pub use start::{MakeConsensus, Parts, bootstrap, start};
+pub use upkeep::{Rescue, fit_log};
+
+// The names under which these items were released.
+pub use self::{
+    DiskSpace as Room, DurationsByKind as ByKind, KeyspaceHash as Hashed, LeaderStatus as Leading,
+    LeaseKeys as Keys, MeasureSpace as Look, Metrics as Figures, TimeoutCause as Cause,
+    bootstrap as found, join_parallel as together,
+};

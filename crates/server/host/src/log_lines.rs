@@ -1,29 +1,32 @@
 //! Logs, in etcd's words, what happens to the replicated state. Every member logs these lines, and
 //! scripts wait for them.
 
+pub(crate) mod accounts;
+pub(crate) mod compactions;
 pub(crate) mod members;
 pub(crate) mod refusals;
 pub(crate) mod transfers;
+
+use std::time::Duration;
 
 use go::format_size;
 use node::Marker;
 use proto::ETCD_VERSION;
 use proto::etcdserverpb::{AlarmMember, AlarmType};
-use state::{Alarms, Applied, Published, Refusal, Version};
+use state::{Alarms, Applied, Level, Published, Refusal, Version, describe};
 use tracing::{info, warn};
-use units::NodeId;
+use units::{Entry, EntryKind, NodeId};
 
-use crate::shared::Shared;
-use crate::versions::short;
+use crate::latest::Latest;
 
 /// etcd's default for `--quota-backend-bytes`.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// Logs the state with which a member starts.
-pub(crate) fn starting(shared: &Shared) {
-    let published = shared.published();
-    restored(shared, &published);
-    match shared.config.state.quota_bytes {
+pub(crate) fn starting(latest: &Latest, quota_bytes: Option<u64>) {
+    let published = latest.published();
+    restored(latest, &published);
+    match quota_bytes {
         Some(bytes) => info!(
             "quota-name" = "v3-applier",
             "quota-size-bytes" = bytes,
@@ -33,21 +36,21 @@ pub(crate) fn starting(shared: &Shared) {
         ),
         None => info!("quota-name" = "v3-applier", "disabled backend quota"),
     }
-    let (node, version) = (shared.identity.node, published.cluster_version);
+    let (node, version) = (latest.identity.node, published.cluster_version);
     info!(
         "local-member-id" = %node,
         "local-server-version" = ETCD_VERSION,
-        "cluster-id" = %shared.identity.cluster,
+        "cluster-id" = %latest.identity.cluster,
         "cluster-version" = version.map_or_else(|| "to_be_decided".to_owned(), short),
         "starting etcd server"
     );
-    let term = shared.leading().leadership.term;
+    let term = latest.leading().leadership.term;
     info!("logger" = "raft", "{node} became follower at term {term}");
 }
 
 /// Logs a state that this member has read from its engine, at a start or from a snapshot.
-fn restored(shared: &Shared, published: &Published) {
-    members::recovered(shared.identity, &published.members);
+fn restored(latest: &Latest, published: &Published) {
+    members::recovered(latest.identity, &published.members);
     if let Some(version) = published.cluster_version {
         capabilities(version);
         info!("cluster-version" = short(version), "set cluster version from store");
@@ -67,24 +70,24 @@ fn restored(shared: &Shared, published: &Published) {
 }
 
 /// Logs that the cluster's version is known or has changed.
-pub(crate) fn capabilities(version: Version) {
+fn capabilities(version: Version) {
     info!("cluster-version" = short(version), "enabled capabilities for version");
 }
 
 /// Logs that the leader's snapshot begins to replace this member's state.
-pub(crate) fn applying_snapshot(shared: &Shared, marker: &Marker) {
-    snapshot(shared, marker, "applying snapshot");
+pub(crate) fn applying_snapshot(latest: &Latest, marker: &Marker) {
+    snapshot(latest, marker, "applying snapshot");
 }
 
 /// Logs that the leader's snapshot has replaced this member's state.
-pub(crate) fn applied_snapshot(shared: &Shared, marker: &Marker) {
-    restored(shared, &shared.published());
-    snapshot(shared, marker, "applied snapshot");
+pub(crate) fn applied_snapshot(latest: &Latest, marker: &Marker) {
+    restored(latest, &latest.published());
+    snapshot(latest, marker, "applied snapshot");
 }
 
-fn snapshot(shared: &Shared, marker: &Marker, message: &str) {
+fn snapshot(latest: &Latest, marker: &Marker, message: &str) {
     info!(
-        "current-applied-index" = shared.published().applied.index.0,
+        "current-applied-index" = latest.published().applied.index.0,
         "incoming-leader-snapshot-index" = marker.position.index.0,
         "incoming-leader-snapshot-term" = marker.position.term.0,
         "{message}"
@@ -108,7 +111,7 @@ pub(crate) fn space(applied: &Applied, quota_bytes: Option<u64>) {
 
 /// Logs the alarms that were raised or cleared. The lines are those of etcd 3.5, because 3.7 has
 /// none.
-pub(crate) fn alarms(former: &Alarms, current: &Alarms) {
+fn alarms(former: &Alarms, current: &Alarms) {
     if former == current {
         return;
     }
@@ -123,4 +126,69 @@ pub(crate) fn alarms(former: &Alarms, current: &Alarms) {
     for alarm in former.iter().filter(|alarm| !current.contains(alarm)) {
         log(alarm, "alarm disarmed");
     }
+}
+
+/// Logs, in etcd's words, that the cluster uses a new version or level, or has other alarms.
+pub(crate) fn cluster_changes(latest: &Latest, published: &Published) {
+    let former = latest.published();
+    let (cluster, node) = (latest.identity.cluster, latest.identity.node);
+    match (former.cluster_version, published.cluster_version) {
+        (None, Some(version)) => info!(
+            "cluster-id" = %cluster,
+            "local-member-id" = %node,
+            "cluster-version" = short(version),
+            "set initial cluster version"
+        ),
+        (Some(from), Some(to)) if from != to => info!(
+            "cluster-id" = %cluster,
+            "local-member-id" = %node,
+            "from" = short(from),
+            "to" = short(to),
+            "updated cluster version"
+        ),
+        _ => {}
+    }
+    if let Some(version) = published.cluster_version
+        && former.cluster_version != Some(version)
+    {
+        capabilities(version);
+    }
+    alarms(&former.alarms, &published.alarms);
+    if let Some(target) = published.downgrade
+        && published.cluster_version == Some(target)
+        && former.cluster_version != Some(target)
+    {
+        info!("target-version" = %target, "The server is ready to downgrade");
+    }
+    let (Level(from), Level(to)) = (former.level, published.level);
+    if from != to {
+        info!(
+            "cluster-id" = %cluster,
+            "local-member-id" = %node,
+            "from" = from,
+            "to" = to,
+            "updated command level; older versions of etcdd cannot join any more"
+        );
+    }
+}
+
+/// Logs, in etcd's words, that entries took longer to apply than expected. They are applied as one
+/// group, so it names the largest command.
+pub(crate) fn slow_apply(entries: &[Entry], took: Duration, expected: Duration) {
+    let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Normal);
+    let largest = commands.max_by_key(|entry| entry.data.len());
+    let largest = largest.and_then(|entry| state::decode(entry.data.clone()).ok());
+    warn!(
+        "took" = ?took,
+        "expected-duration" = ?expected,
+        "prefix" = "",
+        "request" = largest.as_ref().map(describe::command),
+        "entries" = entries.len(),
+        "apply request took too long"
+    );
+}
+
+/// A cluster's version as etcd logs it.
+pub(crate) fn short(version: Version) -> String {
+    format!("{}.{}", version.major, version.minor)
 }

@@ -1,26 +1,49 @@
-//! The transport, and the peers that it connects to.
+//! The transport, the peers that it connects to, and questions to them.
+
+pub(crate) mod ask;
+pub(crate) mod first_election;
+pub(crate) mod probing;
+mod questions;
+pub(crate) mod steps;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use state::Members;
+use tokio::sync::watch;
+use tokio::time::sleep;
 use tracing::info;
-use transport::{Peer, Transport};
+use transport::{CallError, Peer, Transport};
 use units::NodeId;
+
+use crate::ids::Ids;
+use crate::latest::Latest;
+use crate::queues::Waiters;
+
+/// How often the connections of a transport are compared that does not report their changes.
+const COMPARE_EVERY: Duration = Duration::from_millis(20);
 
 /// The peers of a member, and how they are reached.
 pub(crate) struct Peers {
     /// This member, which is no peer of itself.
     node: NodeId,
-    wire: Mutex<Wire>,
+    latest: Arc<Latest>,
+    ids: Arc<Ids>,
+    routes: Mutex<Routes>,
+    /// Changes whenever a peer may have connected or disconnected.
+    connections: watch::Sender<()>,
+    /// Calls to other members that wait for an answer.
+    pub(crate) calls: Waiters<Result<Bytes, CallError>>,
     /// How many frames of peers were rejected before they reached the node.
     frames_rejected: AtomicU64,
 }
 
 #[derive(Default)]
-struct Wire {
+struct Routes {
     /// `None` before the member has started, and once it has stopped.
     transport: Option<Arc<dyn Transport>>,
     /// Every peer that was named and not removed. One that is missing in the applied list of
@@ -30,53 +53,105 @@ struct Wire {
 }
 
 impl Peers {
-    pub(crate) fn new(node: NodeId) -> Self {
-        Self { node, wire: Mutex::default(), frames_rejected: AtomicU64::new(0) }
+    pub(crate) fn new(latest: Arc<Latest>, ids: Arc<Ids>) -> Self {
+        Self {
+            node: latest.identity.node,
+            latest,
+            ids,
+            routes: Mutex::default(),
+            connections: watch::Sender::new(()),
+            calls: Waiters::new(),
+            frames_rejected: AtomicU64::new(0),
+        }
     }
 
     /// The transport, while the member runs.
     pub(crate) fn transport(&self) -> Option<Arc<dyn Transport>> {
-        self.wire().transport.clone()
+        self.routes.lock().transport.clone()
     }
 
     /// Starts to use the transport, with these peers.
     pub(crate) fn connect(&self, transport: Arc<dyn Transport>, peers: Vec<Peer>) {
-        let mut wire = self.wire();
+        let mut routes = self.routes.lock();
         peers.iter().for_each(|peer| self.log(None, peer));
-        wire.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
-        wire.transport = Some(transport);
-        wire.announce();
+        routes.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
+        routes.transport = Some(transport);
+        routes.announce();
     }
 
     /// Stops using the transport: nothing is sent or received any more.
     pub(crate) fn disconnect(&self) {
-        let transport = self.wire().transport.take();
+        self.calls.close(|| Err(CallError::NoAnswer));
+        let transport = self.routes.lock().transport.take();
         drop(transport);
+        self.note_connection_change();
     }
 
     /// Updates the transport's peers if members were added, moved or removed.
     pub(crate) fn update(&self, members: &Arc<Members>) {
-        let mut wire = self.wire();
+        let mut routes = self.routes.lock();
         // This function runs after each group of entries, but members seldom change.
-        if wire.members.as_ref().is_some_and(|known| Arc::ptr_eq(known, members)) {
+        if routes.members.as_ref().is_some_and(|known| Arc::ptr_eq(known, members)) {
             return;
         }
-        wire.members = Some(Arc::clone(members));
+        routes.members = Some(Arc::clone(members));
         for (id, member) in &members.current {
             if *id != self.node {
                 let peer = Peer { id: *id, urls: member.peer_urls.clone() };
-                self.log(wire.peers.get(id), &peer);
-                wire.peers.insert(*id, peer);
+                self.log(routes.peers.get(id), &peer);
+                routes.peers.insert(*id, peer);
             }
         }
-        for id in members.removed.iter().filter(|id| wire.peers.remove(id).is_some()) {
+        for id in members.removed.iter().filter(|id| routes.peers.remove(id).is_some()) {
             info!(
                 "local-member-id" = %self.node,
                 "removed-remote-peer-id" = %id,
                 "removed remote peer"
             );
         }
-        wire.announce();
+        routes.announce();
+        self.note_connection_change();
+    }
+
+    /// A channel that changes whenever a peer may have connected or disconnected.
+    pub(crate) fn watch_connections(&self) -> watch::Receiver<()> {
+        self.connections.subscribe()
+    }
+
+    pub(crate) fn note_connection_change(&self) {
+        self.connections.send_replace(());
+    }
+
+    /// Waits until the condition holds. It is checked after each change of the connections or of
+    /// the members.
+    pub(crate) async fn wait_for_connections(&self, condition: impl Fn() -> bool) {
+        let mut connections = self.watch_connections();
+        while !condition() && connections.changed().await.is_ok() {}
+    }
+
+    /// Finds the changes of connections for a transport that does not
+    /// [report](Transport::reports_connections) them. Returns at once for all others.
+    pub(crate) async fn compare_connections(&self) {
+        let mut former = Vec::new();
+        while self.transport().is_some_and(|transport| !transport.reports_connections()) {
+            let mut connected: Vec<NodeId> = self.routes.lock().peers.keys().copied().collect();
+            connected.retain(|id| self.is_connected(*id));
+            if connected != former {
+                former = connected;
+                self.note_connection_change();
+            }
+            sleep(COMPARE_EVERY).await;
+        }
+    }
+
+    /// For how long the peer has been connected; `None` if it is not connected.
+    pub(crate) fn connected_for(&self, peer: NodeId) -> Option<Duration> {
+        self.transport()?.connected(peer)
+    }
+
+    /// Whether the member is connected. This member counts as connected.
+    pub(crate) fn is_connected(&self, member: NodeId) -> bool {
+        self.connected(&[member], Duration::ZERO) > 0
     }
 
     /// How many of the members have been connected for at least this long. This member counts as
@@ -118,14 +193,9 @@ impl Peers {
             Some(_) => {}
         }
     }
-
-    fn wire(&self) -> MutexGuard<'_, Wire> {
-        // No code that holds this lock panics in the middle of a change.
-        self.wire.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
-impl Wire {
+impl Routes {
     fn announce(&self) {
         let Some(transport) = &self.transport else { return };
         transport.set_peers(&self.peers.values().cloned().collect::<Vec<_>>());

@@ -1,94 +1,79 @@
 //! Sends requests to the node, and waits for their answers.
 
+mod handover;
+mod leases;
+mod members;
+pub(crate) mod own_proposals;
+mod watches;
+
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use node::{Event, Ticket, Urgency};
-use pipeline::{Answer, OrderWork as Work};
+use pipeline::{Answer, OrderWork as Work, StateWork};
 use prost::Message;
 use state::{
     Command, Kind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
 };
-use std::sync::{Arc, Weak};
-use tokio::time::{sleep, timeout};
-use units::{NodeId, Term};
+use tokio::time::timeout;
+use units::Term;
 
-use crate::environment::rejected_as;
-use crate::figures::Figures;
-use crate::log_lines::transfers;
-use crate::shared::{Reply, Shared};
-use crate::{Cause, Error};
+pub(crate) use self::handover::Handover;
+pub use self::leases::LeaseKeys;
+pub(crate) use self::leases::Leases;
+pub(crate) use self::members::{HEALTHY_AFTER, MemberChanges};
+pub use self::watches::WatchStream;
+use crate::config::Config;
+use crate::disks::space::FreeSpace;
+use crate::error::{Error, TimeoutCause};
+use crate::ids::Ids;
+use crate::latest::Latest;
+use crate::monitoring::Metrics;
+use crate::peers::Peers;
+use crate::queues::{Queues, Reply};
+use crate::shutdown::Shutdown;
+use crate::threads::Effects;
 
 /// Work that may wait for the node when a client's request arrives. Beyond it, the request is
 /// refused. The limit for peers' frames is higher, so that clients cannot keep a member from
 /// voting.
 const CLIENT_WORK_MAX: usize = 16_384;
 
-/// The pause between two checks whether the state machine has reported to the node. It is the
-/// shortest time of Tokio's timer, because the report usually follows at once.
-const REPORT_PAUSE: Duration = Duration::from_millis(1);
+/// Work that may wait for the state machine when a question for it arrives. Beyond it, the question
+/// is refused.
+const STATE_WORK_MAX: usize = 16_384;
 
 /// With more requests in flight, the node's thread is woken once for those that arrive together.
-const CROWD: usize = 32;
+const BATCH_ABOVE: usize = 32;
 
 /// How long a command waits until all members know such commands. The leader of a new cluster finds
 /// that out in less time. During an upgrade, the command is refused after it.
 const LEVEL_WAIT: Duration = Duration::from_secs(1);
 
-/// A request that waits for its answer. Dropping it withdraws the request from the node, as far as
-/// that is still possible.
-struct Waiting<'a> {
-    shared: &'a Shared,
-    ticket: Ticket,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        let Self { shared, ticket } = *self;
-        if shared.waiters.take(ticket).is_some() {
-            shared.post(Event::Withdraw { ticket });
-        }
-    }
-}
-
-/// Wakes the node's thread when it is dropped. That also happens if its task never runs.
-struct Wake(Weak<Shared>);
-
-impl Drop for Wake {
-    fn drop(&mut self) {
-        if let Some(shared) = self.0.upgrade() {
-            shared.orderer.wake();
-        }
-    }
-}
-
-/// A proposal that waits for its outcome, for metrics.
-struct Pending<'a>(&'a metrics::Gauge);
-
-impl<'a> Pending<'a> {
-    fn new(figures: &'a Figures) -> Self {
-        let pending = figures.proposals_pending.own();
-        pending.add(1);
-        Self(pending)
-    }
-}
-
-impl Drop for Pending<'_> {
-    fn drop(&mut self) {
-        self.0.add(-1);
-    }
-}
-
 /// Whether any leader may propose this, or only this member in its current term.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum On {
+pub(crate) enum Proposer {
     /// Any leader may propose it.
-    Request,
+    AnyLeader,
     /// Only this member may propose it, as the leader of this term, because the command follows
     /// from what the member knew as leader.
-    Leading(Term),
+    LeaderOf(Term),
 }
 
-impl Shared {
+/// Sends proposals, reads and questions to this member's node and state machine.
+pub(crate) struct Requests {
+    pub(crate) config: Arc<Config>,
+    pub(crate) ids: Arc<Ids>,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) free_space: Arc<FreeSpace>,
+    pub(crate) effects: Arc<Effects>,
+}
+
+impl Requests {
     /// Proposes a command, and waits until it is applied. Nearly every command is encoded before
     /// this returns. The future then does not contain it, because commands are large, and every
     /// future that awaits this one would have to contain it as well. Only while the cluster's level
@@ -97,25 +82,28 @@ impl Shared {
         &self,
         command: Command,
         urgency: Urgency,
-        on: On,
+        proposer: Proposer,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let (needed, kind) = (needed_by(&command), Kind::of(&command));
-        let is_early = needed.max(Level::IMPORTED) > self.published.borrow().level;
-        let proposal =
-            if is_early { Err(Box::new(command)) } else { Ok(self.proposal(command, urgency, on)) };
+        let is_early = needed.max(Level::IMPORTED) > self.latest.peek(|state| state.level);
+        let proposal = if is_early {
+            Err(Box::new(command))
+        } else {
+            Ok(self.proposal(command, urgency, proposer))
+        };
         async move {
             let proposal = match proposal {
                 Ok(proposal) => proposal,
                 Err(command) => {
                     // Boxed, because it happens seldom and would enlarge this future.
                     Box::pin(self.reach_level(&command)).await?;
-                    self.proposal(*command, urgency, on)
+                    self.proposal(*command, urgency, proposer)
                 }
             };
             let (ticket, event) = proposal?;
             let began = Instant::now();
             let outcome = self.outcome(ticket, event, began).await;
-            self.figures.requests.took(kind, outcome.is_ok(), began.elapsed());
+            self.metrics.requests.took(kind, outcome.is_ok(), began.elapsed());
             outcome
         }
     }
@@ -123,11 +111,12 @@ impl Shared {
     /// Waits until the cluster has reached the level that a command needs. In a new cluster, that
     /// takes a moment after the members have started.
     async fn reach_level(&self, command: &Command) -> Result<(), Error> {
-        let level = self.published().level_for(command).map_err(|fault| {
-            self.end(fault.into());
-            Error::Stopped
-        })??;
-        let mut published = self.published.subscribe();
+        let level = self
+            .latest
+            .published()
+            .level_for(command)
+            .map_err(|fault| self.shutdown.fail(fault))??;
+        let mut published = self.latest.watch_published();
         let reached = published.wait_for(|seen| seen.level >= level);
         match timeout(LEVEL_WAIT, reached).await {
             Ok(Ok(_)) => Ok(()),
@@ -140,10 +129,10 @@ impl Shared {
         &self,
         mut command: Command,
         urgency: Urgency,
-        on: On,
+        proposer: Proposer,
     ) -> Result<(Ticket, Event), Error> {
         // Deletions cost nothing, so clients can free space although it is low.
-        if cost(&command) > 0 && !self.space.is_ample() {
+        if cost(&command) > 0 && !self.free_space.is_ample() {
             return Err(Error::Refused(Refusal::NoSpace));
         }
         let ticket = Ticket(self.ids.draw());
@@ -154,9 +143,9 @@ impl Shared {
             return Err(Error::TooLarge);
         }
         let command = encode(&command);
-        let by_leader_of = match on {
-            On::Request => None,
-            On::Leading(term) => Some(term),
+        let by_leader_of = match proposer {
+            Proposer::AnyLeader => None,
+            Proposer::LeaderOf(term) => Some(term),
         };
         Ok((ticket, Event::Propose { ticket, command, urgency, by_leader_of }))
     }
@@ -168,22 +157,14 @@ impl Shared {
         let event = Event::ProposeChange { ticket, change };
         let outcome = self.outcome(ticket, event, Instant::now()).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
-            // The change is decided, so its outcome is returned even if this wait times out.
-            let _is_final = timeout(self.request_timeout(), self.applied_is_reported()).await;
+            // The state machine reports to consensus only after it has answered. Until then, a
+            // leader silently drops the next change. Its next answer follows that report. The
+            // change is decided, so its outcome is returned even if this wait fails.
+            let _is_final = timeout(self.config.request_timeout, self.watchers()).await;
         }
         match outcome? {
             Outcome::Members(members) => Ok(members),
             outcome => unreachable!("expected a change of members, got {outcome:?}"),
-        }
-    }
-
-    /// Waits until consensus knows that the published state is applied, or until the node gives no
-    /// status. The state machine reports this only after it has answered the requests. Until then,
-    /// a leader silently drops the next change of members.
-    async fn applied_is_reported(&self) {
-        let published = self.published().applied.index;
-        while self.status().await.is_ok_and(|status| status.consensus.applied < published) {
-            sleep(REPORT_PAUSE).await;
         }
     }
 
@@ -193,75 +174,22 @@ impl Shared {
         match self.request(ticket, Event::Read { ticket }, span).await {
             Some(Ok(_)) => Ok(()),
             Some(Err(error)) => {
-                self.figures.reads_failed.add(u64::from(error != Error::Stopped));
+                self.metrics.reads_failed.add(u64::from(error != Error::Stopped));
                 Err(error)
             }
             None => {
-                self.figures.reads_late.add(1);
-                Err(Error::TimedOut(Cause::Unknown))
+                self.metrics.reads_late.add(1);
+                Err(Error::TimedOut(TimeoutCause::Unknown))
             }
         }
-    }
-
-    /// Transfers leadership, and waits until this member knows the new leader.
-    pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Error> {
-        let mut leading = self.leading.subscribe();
-        let began = transfers::starting(self.identity.node, to);
-        let ticket = Ticket(self.ids.draw());
-        let refused = self.request(ticket, Event::Transfer { ticket, to }, self.request_timeout());
-        // The node answers this request only if it refuses it. A new leader shows that it has
-        // succeeded.
-        let done = leading.wait_for(|leading| leading.leadership.leader == Some(to));
-        tokio::select! {
-            done = done => {
-                drop(done.map_err(|_| Error::Stopped)?);
-                transfers::finished(self.identity.node, to, began);
-                Ok(())
-            }
-            refused = refused => match refused {
-                Some(Err(error)) => Err(error),
-                Some(Ok(_)) | None => Err(Error::TimedOut(Cause::Transfer)),
-            },
-        }
-    }
-
-    /// The other voters that are connected, the longest connection first. Empty if this member does
-    /// not lead.
-    pub(crate) fn successors(&self) -> Vec<NodeId> {
-        let Some(transport) = self.peers.transport() else { return Vec::new() };
-        if !self.leads() || self.ending.borrow().is_some() {
-            return Vec::new();
-        }
-        let published = self.published();
-        let others = published.conf_state.voters.iter().filter(|id| **id != self.identity.node);
-        let mut connected: Vec<(Duration, NodeId)> =
-            others.filter_map(|id| Some((transport.connected(*id)?, *id))).collect();
-        connected.sort_unstable_by(|a, b| b.cmp(a));
-        connected.into_iter().map(|(_, id)| id).collect()
-    }
-
-    /// Starts to transfer leadership to another voter, a different one for each attempt.
-    pub(crate) fn hand_over(&self, attempt: usize) {
-        let successors = self.successors();
-        // Without successors, `max` only prevents a division by zero.
-        let Some(to) = successors.iter().cycle().nth(attempt % successors.len().max(1)) else {
-            return;
-        };
-        let (shared, to) = (self.weak(), *to);
-        self.runtime.spawn(async move {
-            if let Some(shared) = shared.upgrade() {
-                // If this fails, the caller makes another attempt later.
-                _ = shared.transfer(to).await;
-            }
-        });
     }
 
     /// The status of the node.
     pub(crate) async fn status(&self) -> Result<node::Status, Error> {
         let ticket = Ticket(self.ids.draw());
-        let answered = self.inquiries.register(ticket)?;
-        if let Err(error) = self.bring(Work::Status { ticket }, CLIENT_WORK_MAX) {
-            self.inquiries.take(ticket);
+        let answered = self.queues.inquiries.register(ticket)?;
+        if let Err(error) = self.effects.run_or_queue(Work::Status { ticket }, CLIENT_WORK_MAX) {
+            self.queues.inquiries.take(ticket);
             return Err(error);
         }
         match answered.await.map_err(|_| Error::Stopped)?? {
@@ -274,9 +202,26 @@ impl Shared {
         }
     }
 
-    /// How long a request may take.
-    pub(crate) fn request_timeout(&self) -> Duration {
-        self.config.request_timeout
+    /// The numbers of watch streams and watchers.
+    pub(crate) async fn watchers(&self) -> Result<watch::Numbers, Error> {
+        match self.ask_applier(|ticket| StateWork::Watchers { ticket }).await? {
+            Answer::Watchers(numbers) => Ok(numbers),
+            answer => unreachable!("expected numbers of watchers, got {answer:?}"),
+        }
+    }
+
+    /// Gives work to the state machine's owner, and waits for the answer.
+    async fn ask_applier(&self, work: impl FnOnce(Ticket) -> StateWork) -> Result<Answer, Error> {
+        let ticket = Ticket(self.ids.draw());
+        let answered = self.queues.inquiries.register(ticket)?;
+        if let Err(rejected) = self.queues.applier.offer(work(ticket), STATE_WORK_MAX) {
+            self.queues.inquiries.take(ticket);
+            return Err(rejected.into());
+        }
+        let asking = WithdrawQuestionOnDrop { queues: &self.queues, ticket };
+        let answer = answered.await.map_err(|_| Error::Stopped)?;
+        drop(asking);
+        answer
     }
 
     /// Proposes something, and waits for its outcome. `began` is the current time.
@@ -286,9 +231,9 @@ impl Shared {
         event: Event,
         began: Instant,
     ) -> Result<Outcome, Error> {
-        let leaderless = self.leading().leadership.leader.is_none();
-        let pending = Pending::new(&self.figures);
-        let reply = self.request(ticket, event, self.request_timeout()).await;
+        let leaderless = self.latest.leading().leadership.leader.is_none();
+        let pending = PendingProposal::new(&self.metrics);
+        let reply = self.request(ticket, event, self.config.request_timeout).await;
         drop(pending);
         let error = match reply {
             Some(Ok(outcome)) => return Ok(outcome.expect("a command has an outcome")),
@@ -298,24 +243,24 @@ impl Shared {
         // As in etcd, a proposal has not failed if the state machine has refused it, or if this
         // member has not proposed it at all.
         if !matches!(error, Error::Refused(_) | Error::Stopped | Error::TooManyRequests) {
-            self.figures.proposals_failed.add(1);
+            self.metrics.proposals_failed.add(1);
         }
         Err(error)
     }
 
     /// Sends a request to the node and waits for the reply; `None` if none arrives in time.
     async fn request(&self, ticket: Ticket, event: Event, span: Duration) -> Option<Reply> {
-        let answered = match self.waiters.register(ticket) {
+        let answered = match self.queues.waiters.register(ticket) {
             Ok(answered) => answered,
-            Err(error) => return Some(Err(error.into())),
+            Err(error) => return Some(Err(error)),
         };
         if let Err(error) = self.submit(Work::Event(event)) {
             // There is nothing to withdraw, and the queue may be full.
-            self.waiters.take(ticket);
+            self.queues.waiters.take(ticket);
             return Some(Err(error));
         }
         // If the client gives up, this future is dropped, and `waiting` withdraws the request.
-        let waiting = Waiting { shared: self, ticket };
+        let waiting = WithdrawOnDrop { queues: &self.queues, ticket };
         let answered = timeout(span, answered).await.ok();
         if answered.is_some() {
             // The ticket was taken out with the answer.
@@ -327,12 +272,12 @@ impl Shared {
     /// Gives a request to the node. Under load, the node's thread is woken by a task, which runs
     /// after this thread has submitted the other requests that it has read.
     fn submit(&self, work: Work) -> Result<(), Error> {
-        if self.waiters.len() <= CROWD {
-            return self.bring(work, CLIENT_WORK_MAX);
+        if self.queues.waiters.len() <= BATCH_ABOVE {
+            return self.effects.run_or_queue(work, CLIENT_WORK_MAX);
         }
-        let offered = self.orderer.offer_quietly(work, CLIENT_WORK_MAX);
-        if offered.map_err(|rejected| rejected_as(&rejected))? {
-            let wake = Wake(self.weak());
+        let offered = self.queues.orderer.offer_quietly(work, CLIENT_WORK_MAX);
+        if offered? {
+            let wake = WakeOnDrop(Arc::clone(&self.queues));
             tokio::spawn(async move { drop(wake) });
         }
         Ok(())
@@ -342,7 +287,7 @@ impl Shared {
     /// known when the proposal began. The causes are checked in etcd's order: no leader at any
     /// time, a leader that failed meanwhile, and a connection that was lost.
     fn timeout_error(&self, began: Instant, leaderless: bool) -> Error {
-        let leading = self.leading();
+        let leading = self.latest.leading();
         let leader = leading.leadership.leader;
         if leaderless && leader.is_none() {
             return Error::NoLeader;
@@ -356,16 +301,74 @@ impl Shared {
         // As in etcd, a connection that is younger than the request counts as lost.
         let connected = match leader {
             None => true,
-            Some(leader) if leader == self.identity.node => {
-                let voters = &self.published().conf_state.voters;
+            Some(leader) if leader == self.latest.identity.node => {
+                let voters = &self.latest.published().conf_state.voters;
                 self.peers.connected(voters, began.elapsed()) > voters.len() / 2
             }
             Some(leader) => self.peers.connected(&[leader], began.elapsed()) == 1,
         };
         Error::TimedOut(match (failed, connected) {
-            (true, _) => Cause::LeaderFailed,
-            (false, false) => Cause::ConnectionLost,
-            (false, true) => Cause::Unknown,
+            (true, _) => TimeoutCause::LeaderFailed,
+            (false, false) => TimeoutCause::ConnectionLost,
+            (false, true) => TimeoutCause::Unknown,
         })
+    }
+}
+
+/// A request that waits for its answer. Dropping it withdraws the request from the node, as far as
+/// that is still possible.
+struct WithdrawOnDrop<'a> {
+    queues: &'a Queues,
+    ticket: Ticket,
+}
+
+impl Drop for WithdrawOnDrop<'_> {
+    fn drop(&mut self) {
+        let Self { queues, ticket } = *self;
+        if queues.waiters.take(ticket).is_some() {
+            queues.post(Event::Withdraw { ticket });
+        }
+    }
+}
+
+/// Wakes the node's thread when it is dropped. That also happens if its task never runs.
+struct WakeOnDrop(Arc<Queues>);
+
+impl Drop for WakeOnDrop {
+    fn drop(&mut self) {
+        self.0.orderer.wake();
+    }
+}
+
+/// A proposal that waits for its outcome, for metrics.
+struct PendingProposal<'a>(&'a metrics::Gauge);
+
+impl<'a> PendingProposal<'a> {
+    fn new(metrics: &'a Metrics) -> Self {
+        let pending = metrics.proposals_pending.own();
+        pending.add(1);
+        Self(pending)
+    }
+}
+
+impl Drop for PendingProposal<'_> {
+    fn drop(&mut self) {
+        self.0.add(-1);
+    }
+}
+
+/// A question that the state machine's owner has not answered yet. Dropping it withdraws the
+/// question.
+struct WithdrawQuestionOnDrop<'a> {
+    queues: &'a Queues,
+    ticket: Ticket,
+}
+
+impl Drop for WithdrawQuestionOnDrop<'_> {
+    fn drop(&mut self) {
+        let Self { queues, ticket } = *self;
+        if queues.inquiries.take(ticket).is_some() {
+            queues.applier.post(StateWork::Withdraw { ticket });
+        }
     }
 }

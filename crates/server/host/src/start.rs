@@ -1,36 +1,36 @@
 //! Starts a member from its log and its engine, once they match.
 
-use std::collections::hash_map::RandomState;
-use std::hash::{BuildHasher, Hasher};
+mod recovery;
+mod wiring;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use backend::{Backend, Fault};
-use consensus::Misfit;
+use backend::Backend;
+use consensus::{Consensus, Misfit};
 use mvcc::Budget;
-use node::{Event, Leadership, Marker, Node, ReadTicket, Role};
+use node::{Marker, Node, ReadTicket};
 use pipeline::{Applier, LogWriter, Orderer, marker};
 use raftlog::Opened;
-use state::{Machine, Member, Published, bootstrap};
-use transport::Peer;
-use units::{HardState, Index, Term};
+use state::{Machine, Member, Published};
+use tokio::runtime::Handle as Runtime;
+use transport::{Peer, Transport};
+use units::{HardState, Index, Position, Term, Time};
 use watch::Hub;
 
-use crate::Ending;
+use self::recovery::force_new_cluster;
+use self::wiring::Foundation;
 use crate::clock::{Clock, unix_ms};
-use crate::config::{Config, Parts};
-use crate::figures::Figures;
+use crate::config::Config;
+use crate::disks::space::{Space, SpaceLevel};
+use crate::disks::{MeteredEngine, MeteredLog, Spool, Stores};
+use crate::error::{Ending, StopReason};
 use crate::handle::Handle;
-use crate::ids::Ids;
-use crate::leading::Leading;
-use crate::metered::Metered;
-use crate::recovery::force_new_cluster;
-use crate::running::Running;
-use crate::shared::{Made, Shared};
-use crate::sizes::Measured;
-use crate::space::Level;
-use crate::spool::Spool;
-use crate::stores::Open;
+use crate::ids::{Ids, entropy};
+use crate::inbox::Inbox;
+use crate::latest::Latest;
+use crate::monitoring::Metrics;
+use crate::queues::Queues;
 
 /// The limits of one step of a compaction on a calm member. A step takes about as long as a sync of
 /// the log, so requests hardly notice it.
@@ -46,6 +46,28 @@ const RESTED_STEP_VERSIONS: usize = 1000;
 /// some keys and then reads them is done before.
 const GATHERING_AFTER: Duration = Duration::from_millis(500);
 
+/// The parts that a member uses, and the resources that it runs on.
+pub struct Parts {
+    /// The log, opened or just created.
+    pub log: Opened,
+    /// The engine.
+    pub backend: Arc<dyn Backend>,
+    /// Makes the consensus machine.
+    pub consensus: MakeConsensus,
+    /// The transport. It must deliver to `inbox`.
+    pub transport: Arc<dyn Transport>,
+    /// Receives what the transport delivers.
+    pub inbox: Arc<Inbox>,
+    /// The disks that hold the log, the engine and received snapshots.
+    pub space: Space,
+    /// The runtime for tasks and for blocking calls. Its timers must be enabled.
+    pub runtime: Runtime,
+}
+
+/// Creates the consensus machine from the state that the member starts with.
+pub type MakeConsensus =
+    Box<dyn FnOnce(Time, consensus::Config, consensus::Start) -> Box<dyn Consensus>>;
+
 /// Starts a member. `peers` are those that it must know at the start. The member learns of all
 /// others from its own state.
 ///
@@ -55,20 +77,20 @@ const GATHERING_AFTER: Duration = Duration::from_millis(500);
 /// the cluster, or when the program or its parts cannot serve the cluster.
 pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handle, Ending> {
     let Parts { log: mut opened, backend, consensus, transport, inbox, mut space, runtime } = parts;
-    let figures = Arc::new(Figures::default());
-    let backend: Arc<dyn Backend> = Arc::new(Measured::new(backend, Arc::clone(&figures)));
+    let metrics = Arc::new(Metrics::default());
+    let backend: Arc<dyn Backend> = Arc::new(MeteredEngine::new(backend, Arc::clone(&metrics)));
     let identity = opened.identity;
     (config.consensus.id, config.consensus.seed) = (identity.node, entropy());
     (config.state.node, config.watch.seed) = (identity.node, entropy());
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
-        .map_err(|error| io("opening the folder for snapshots", &error))?;
+        .map_err(|error| StopReason::io("opening the folder for snapshots", &error))?;
     let (machine, begin) = open_state(&mut opened, &backend, &config, installing)?;
     let published = Arc::clone(machine.published());
     // The file is removed only after `reconcile`. If the start fails before, the next one needs the
     // file to explain why the engine is ahead of the log.
-    spool.installed().map_err(|error| io("removing an installed snapshot", &error))?;
+    spool.installed().map_err(|error| StopReason::io("removing an installed snapshot", &error))?;
     // Until the first check, every disk counts as ample, so this comes before all requests.
-    space.look(Level::Ample);
+    space.check(SpaceLevel::Ample);
 
     let clock = Clock::start();
     let ids = Ids::new(identity.node, unix_ms());
@@ -83,32 +105,22 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
     let node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
     let snapshot = &published.snapshot;
     let hub = Hub::new(config.watch, snapshot.revision(), snapshot.compacted());
-    let leadership = Leadership { term, leader: None, role: Role::Follower };
-    let shared = Shared::new(Made {
-        identity,
+    let stores = Stores::new(backend, opened.log.reader());
+    let orderer = Orderer::new(node).gathering_after(GATHERING_AFTER);
+    let log_writer = LogWriter::new(Box::new(MeteredLog::new(opened.log, Arc::clone(&metrics))));
+    let foundation = Foundation {
+        queues: Arc::new(Queues::new(orderer, log_writer, applier(machine, hub, &config), clock)),
+        latest: Arc::new(Latest::new(identity, term, published)),
+        config: Arc::new(config),
+        ids: Arc::new(ids),
+        spool: Arc::new(spool),
+        stores: Arc::new(stores),
+        free_space: space.free_space(),
         clock,
-        ids,
-        orderer: Orderer::new(node).gathering_after(GATHERING_AFTER),
-        stores: Open { backend, reader: opened.log.reader() },
-        log_writer: LogWriter::new(Box::new(Metered::new(opened.log, Arc::clone(&figures)))),
-        figures,
-        applier: applier(machine, hub, &config),
-        leading: Leading::new(leadership),
-        published: Arc::clone(&published),
-        space: space.seen(),
-        spool,
+        metrics,
         runtime,
-        config,
-    });
-    // The thread that checks the disks reports only changes, so the node learns the first result
-    // here.
-    shared.post(Event::Intake(shared.space.intake()));
-    inbox.open(shared.weak());
-    shared.peers.connect(transport, peers);
-    // The state is published already, but the transport does not know its members. This comes after
-    // `connect`, because `connect` replaces all peers.
-    shared.publish(&published);
-    Ok(Handle(Arc::new(Running::start(&shared, space))))
+    };
+    Ok(Handle(Arc::new(foundation.start(space, &inbox, transport, peers))))
 }
 
 /// Opens the state machine, and finds the state from which consensus starts.
@@ -117,10 +129,10 @@ fn open_state(
     backend: &Arc<dyn Backend>,
     config: &Config,
     installing: Option<Index>,
-) -> Result<(Machine, consensus::Start), Ending> {
+) -> Result<(Machine, consensus::Start), StopReason> {
     let mut machine = Machine::open(Arc::clone(backend), config.state)?;
     if machine.published().members.removed.contains(&opened.identity.node) {
-        return Err(Ending::Removed);
+        return Err(StopReason::Removed);
     }
     if config.force_new_cluster {
         reconcile(opened, &marker(machine.published()), installing)?;
@@ -135,10 +147,10 @@ fn open_state(
 
 /// Rejects a consensus part that supports fewer members than the cluster has. It would commit
 /// entries without the other members, and they would commit entries without this one.
-fn check_members(max: Option<usize>, published: &Published) -> Result<(), Ending> {
+fn check_members(max: Option<usize>, published: &Published) -> Result<(), StopReason> {
     let members = published.members.current.len();
     match max {
-        Some(max) if members > max => Err(Ending::Unfit(format!(
+        Some(max) if members > max => Err(StopReason::Unfit(format!(
             "the cluster has {members} members, but the chosen consensus supports at most {max}"
         ))),
         _ => Ok(()),
@@ -150,31 +162,22 @@ fn reconcile(
     opened: &mut Opened,
     engine: &Marker,
     installing: Option<Index>,
-) -> Result<consensus::Start, Ending> {
+) -> Result<consensus::Start, StopReason> {
     let applied = engine.position.index;
     pipeline::reconcile(opened, engine, installing)?.map_err(|misfit| match misfit {
         Misfit::LogAhead => {
             let begin = opened.marker.position.index;
-            Ending::Apart(format!(
+            StopReason::LogAndEngineMismatch(format!(
                 "the engine has applied entries up to {applied}, but the log begins after {begin}"
             ))
         }
         Misfit::EngineAhead => {
             let end = opened.last.index;
-            Ending::Apart(format!(
+            StopReason::LogAndEngineMismatch(format!(
                 "the engine has applied entries up to {applied}, but the log ends at {end}"
             ))
         }
     })
-}
-
-/// An unpredictable number, from the random keys of the standard library's hash maps.
-pub(crate) fn entropy() -> u64 {
-    RandomState::new().build_hasher().finish()
-}
-
-fn io(doing: &str, error: &std::io::Error) -> Ending {
-    Ending::Engine(Fault::Io { doing: doing.into(), error: error.to_string() })
 }
 
 /// Writes the first entries of a new cluster into a new log. They add the founding members and are
@@ -188,9 +191,9 @@ fn io(doing: &str, error: &std::io::Error) -> Ending {
 /// # Panics
 ///
 /// If the log is not new.
-pub fn found(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fault> {
+pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fault> {
     assert_eq!(opened.last.index.0, 0, "a cluster is founded in an empty log");
-    let entries = bootstrap(members);
+    let entries = state::bootstrap(members);
     let Some(last) = entries.last() else { return Ok(()) };
     let hard_state = HardState { term: Term(1), vote: None, commit: last.index };
     opened.log.append(&entries, Some(hard_state))?;
@@ -198,7 +201,7 @@ pub fn found(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fau
     // The member starts from these fields and does not read the log again, so they must include the
     // new entries.
     opened.hard_state = hard_state;
-    opened.last = units::Position { term: last.term, index: last.index };
+    opened.last = Position { term: last.term, index: last.index };
     opened.runs = vec![raftlog::TermRun { first: entries[0].index, term: Term(1) }];
     Ok(())
 }

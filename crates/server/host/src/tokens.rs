@@ -4,10 +4,11 @@
 //! a member that restarts does not know the earlier ones, and the client logs in again.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLock;
 use state::TokenChange;
 
 /// The most tokens that are kept. Each costs a check of a password, so it takes an hour of logins
@@ -56,7 +57,7 @@ impl Tokens {
 
     fn change_at(&self, now: Instant, changes: Vec<TokenChange>) {
         let now_ms = self.ms(now);
-        let mut valid = self.write();
+        let mut valid = self.valid.write();
         for change in changes {
             match change {
                 TokenChange::AllEnded => valid.tokens.clear(),
@@ -73,7 +74,7 @@ impl Tokens {
     }
 
     fn user_at(&self, now: Instant, token: &str) -> Option<Arc<str>> {
-        let valid = self.read();
+        let valid = self.valid.read();
         let token = valid.tokens.get(token)?;
         if token.until_ms.load(Ordering::Relaxed) < self.ms(now) {
             return None;
@@ -85,14 +86,6 @@ impl Tokens {
     fn ms(&self, time: Instant) -> u64 {
         let since = time.saturating_duration_since(self.origin);
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, Valid> {
-        self.valid.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Valid> {
-        self.valid.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -135,7 +128,7 @@ mod tests {
         assert_eq!(tokens.user_at(at(900), "used"), None);
         // The next login removes expired tokens.
         tokens.change_at(at(900), vec![granted("ann", "new")]);
-        assert_eq!(tokens.read().tokens.len(), 1);
+        assert_eq!(tokens.valid.read().tokens.len(), 1);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use axum::Router;
 use backend::{Backend, Fault, Stats};
 use consensus::{Limits, ReadPolicy};
 use datadir::{DataDir, LogSite};
-use host::{Ending, Handle, Inbox, Inline, MakeConsensus, Parts, Scratch, Space};
+use host::{Ending, Handle, Inbox, Inline, MakeConsensus, Parts, Scratch, Space, StopReason};
 use links::SNAPSHOT_BYTES_PER_SECOND;
 use node::TrimPolicy;
 use raftlog::{Identity, Opened};
@@ -299,14 +299,14 @@ impl Plan {
         let scratch = Some(self.scratch());
         let config = host::Config { force_new_cluster, scratch, ..self.host_config() };
         let handle = host::start(parts, config, peers);
-        let handle = handle.map_err(|ending| match ending {
-            Ending::Apart(what) => {
+        let handle = handle.map_err(|ending| match ending.into() {
+            StopReason::LogAndEngineMismatch(what) => {
                 let (log, engine) = (self.data.log.display(), self.data.engine.display());
                 Error::DataDir(format!(
                     "the raft log in {log} does not match the data in {engine}: {what}"
                 ))
             }
-            ending => Error::Ended(ending),
+            reason => Error::Ended(reason.into()),
         })?;
         // Only the finished recovery makes the forgotten promises of an outdated log harmless.
         if force_new_cluster {

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use host::{Error as HostError, Handle, Hashed};
+use host::{Error as HostError, Handle, KeyspaceHash};
 use proto::etcdserverpb::RangeRequest;
 use state::read;
 use tracing::{info, warn};
@@ -58,7 +58,7 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
 
 /// Whether a peer has answered with the hash of a compaction to a revision without keys. By etcd's
 /// rules, that hash covers other versions than the one of a member that has not compacted yet.
-async fn has_other_rules(handle: &Handle, here: &Hashed, id: NodeId) -> bool {
+async fn has_other_rules(handle: &Handle, here: &KeyspaceHash, id: NodeId) -> bool {
     let (key, range_end, revision) = ("\0".into(), "\0".into(), here.revision.0);
     let all = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
     let counted = handle.read(move |state| read::range(state, &all)).await;
@@ -71,7 +71,7 @@ async fn has_other_rules(handle: &Handle, here: &Hashed, id: NodeId) -> bool {
 }
 
 /// Logs two different hashes, and returns whether they can be compared.
-fn proves_difference(here: &Hashed, there: &Hashed, id: NodeId) -> bool {
+fn proves_difference(here: &KeyspaceHash, there: &KeyspaceHash, id: NodeId) -> bool {
     let what = if here.compacted == there.compacted { "hash" } else { "compact revision" };
     warn!(
         "local-member-revision" = here.revision.0,

@@ -119,7 +119,7 @@ impl Start {
                 )));
             }
             if origin.founds {
-                host::found(&mut log, &origin.members).map_err(Error::Raftlog)?;
+                host::bootstrap(&mut log, &origin.members).map_err(Error::Raftlog)?;
             }
             Ok(Begun { engine, log, peers, is_restarted: false })
         })

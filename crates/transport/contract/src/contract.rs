@@ -42,6 +42,12 @@ pub trait Transport: Send + Sync {
     /// connected.
     fn connected(&self, peer: NodeId) -> Option<Duration>;
 
+    /// Whether this transport calls [`Sink::connection_changed`]. If it does not, the member calls
+    /// [`connected`](Self::connected) regularly to find the changes.
+    fn reports_connections(&self) -> bool {
+        false
+    }
+
     /// Returns what this member has exchanged with a peer since the transport was created, for
     /// metrics, or `None` if the peer was never connected.
     ///
@@ -100,6 +106,10 @@ pub trait Sink: Send + Sync {
 
     /// Reports that the peer `by` refuses this member because it was removed from the cluster.
     fn removed(&self, by: NodeId);
+
+    /// Reports that the peer has connected or disconnected. [`Transport::connected`] shows the
+    /// change already.
+    fn connection_changed(&self, _peer: NodeId) {}
 }
 
 /// Content that may not fit in memory and is read in chunks.

@@ -87,6 +87,10 @@ impl Transport for Grpc {
         self.peers.connected(peer)
     }
 
+    fn reports_connections(&self) -> bool {
+        true
+    }
+
     fn traffic(&self, peer: NodeId) -> Option<Traffic> {
         self.peers.traffic(peer)
     }

@@ -124,6 +124,9 @@ impl<D: Dialer> Line<D> {
         open[lane as usize] = since;
         let is_connected = connected_since(&open).is_some();
         drop(open);
+        if is_connected != was_connected {
+            self.local.sink.connection_changed(self.peer.id);
+        }
         if is_connected && !was_connected {
             info!("peer-id" = %self.peer.id, "peer became active");
         } else if was_connected && !is_connected {

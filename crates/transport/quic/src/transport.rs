@@ -110,6 +110,10 @@ impl Transport for Quic {
         self.peers.connected(peer)
     }
 
+    fn reports_connections(&self) -> bool {
+        true
+    }
+
     fn traffic(&self, peer: NodeId) -> Option<Traffic> {
         self.peers.traffic(peer)
     }

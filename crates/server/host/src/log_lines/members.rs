@@ -8,7 +8,7 @@ use tracing::{error, info, warn};
 use units::{Entry, EntryKind, NodeId};
 
 use super::refusals;
-use crate::Error;
+use crate::error::Error;
 
 /// Logs each change of members in a group of entries. `former` is the state before the group.
 ///

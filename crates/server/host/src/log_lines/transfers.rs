@@ -5,7 +5,7 @@ use std::time::Instant;
 use tracing::{info, warn};
 use units::NodeId;
 
-use crate::shared::Shared;
+use crate::latest::Latest;
 
 /// Logs that this member begins to transfer its leadership. Returns the time.
 pub(crate) fn starting(node: NodeId, to: NodeId) -> Instant {
@@ -35,11 +35,11 @@ pub(crate) fn failed(node: NodeId, error: &str) {
 }
 
 /// Logs why a member that stops has no voter to which it could transfer leadership.
-pub(crate) fn skipped(shared: &Shared) {
-    let (node, leader) = (shared.identity.node, shared.leading().leadership.leader);
+pub(crate) fn skipped(latest: &Latest) {
+    let (node, leader) = (latest.identity.node, latest.leading().leadership.leader);
     let reason = if leader != Some(node) {
         "; local server is not leader"
-    } else if shared.published().members.voters() <= 1 {
+    } else if latest.published().members.voters() <= 1 {
         " for single voting member cluster"
     } else {
         return failed(node, "etcdserver: unhealthy cluster");

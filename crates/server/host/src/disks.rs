@@ -1,0 +1,28 @@
+//! Work on the disks outside the way of a put: syncs, long reads, hashes, snapshots and free space.
+
+pub(crate) mod content;
+mod defragment;
+mod engine_sync;
+mod hashes;
+mod metered;
+mod pace;
+mod reads;
+mod replacement;
+mod scratch;
+pub(crate) mod space;
+mod spool;
+mod stores;
+
+pub use self::defragment::Defragmented;
+pub(crate) use self::defragment::Defragmenter;
+pub(crate) use self::engine_sync::EngineSync;
+pub use self::hashes::KeyspaceHash;
+pub(crate) use self::hashes::{CompactionHashes, paced};
+pub(crate) use self::metered::{MeteredEngine, MeteredLog};
+pub use self::pace::Pace;
+pub(crate) use self::reads::Reads;
+pub use self::reads::join_parallel;
+pub(crate) use self::replacement::Replacement;
+pub use self::scratch::{OpenEngine, Scratch};
+pub(crate) use self::spool::{Chunks, Spool};
+pub(crate) use self::stores::{READ_BYTES_MAX, Stores};

@@ -1,0 +1,62 @@
+//! Returning the space of dropped history to the file system, when an operator asks for it.
+
+use std::sync::Arc;
+
+use backend::Fault;
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::Mutex;
+
+use super::{CompactionHashes, Stores};
+use crate::error::Error;
+use crate::latest::Latest;
+use crate::shutdown::Shutdown;
+
+/// How a defragmentation ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defragmented {
+    /// The engine's files hold little more than what is stored.
+    Done,
+    /// The disk has no room for new copies of the files. Nothing has changed.
+    DiskFull,
+}
+
+/// Defragments the engine.
+pub(crate) struct Defragmenter {
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) hashes: Arc<CompactionHashes>,
+    pub(crate) stores: Arc<Stores>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) runtime: Runtime,
+    /// Held while the engine is defragmented.
+    pub(crate) turn: Arc<Mutex<()>>,
+}
+
+impl Defragmenter {
+    /// Waits until the running compaction has dropped its versions, then has the engine return
+    /// their space. Calls run one after the other, so that they never occupy more than one thread.
+    pub(crate) async fn defragment(&self) -> Result<Defragmented, Error> {
+        let mut published = self.latest.watch_published();
+        let turn = Arc::clone(&self.turn).lock_owned().await;
+        self.hashes.hurry();
+        let compacted = async { published.wait_for(|state| !state.is_compacting()).await.is_ok() };
+        if self.shutdown.unless_stopped(compacted).await != Some(true) {
+            return Err(Error::Stopped);
+        }
+        // The hash of the compaction reads the former files, so the engine could not remove them.
+        self.hashes.idle().await;
+        let stores = Arc::clone(&self.stores);
+        let defragmenting = self.runtime.spawn_blocking(move || {
+            // The defragmentation continues if the caller gives up. The next call waits for its
+            // end.
+            let _turn = turn;
+            stores.with(|open| open.backend.defragment())
+        });
+        match defragmenting.await {
+            Ok(Some(Ok(()))) => Ok(Defragmented::Done),
+            Ok(Some(Err(Fault::Full { .. }))) => Ok(Defragmented::DiskFull),
+            Ok(Some(Err(fault))) => Err(self.shutdown.fail(fault)),
+            Ok(None) => Err(Error::Stopped),
+            Err(ended) => Err(self.shutdown.unfinished(ended)),
+        }
+    }
+}

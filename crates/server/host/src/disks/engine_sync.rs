@@ -1,0 +1,103 @@
+//! Syncs the engine in the background.
+//!
+//! A crash loses what the engine had not synced, and the member applies it again from the log. The
+//! time between two syncs therefore decides only how much of the log is kept, and how much a start
+//! applies again.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use backend::Fault;
+use node::{Event, TrimPolicy};
+use units::{Entry, Index};
+
+use super::{Replacement, Stores};
+use crate::error::StopReason;
+use crate::latest::Latest;
+use crate::queues::Queues;
+use crate::shutdown::Shutdown;
+
+/// The least time between two syncs that are due because much was applied. More frequent syncs
+/// would make many small files on a busy member, which the engine would merge again and again.
+const GAP_MIN: Duration = Duration::from_secs(1);
+
+/// Syncs the engine regularly, and early if the log could be trimmed by a step afterwards.
+pub(crate) struct EngineSync {
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) replacement: Arc<Replacement>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) stores: Arc<Stores>,
+    pub(crate) trim: TrimPolicy,
+    /// The applied index that was last reported as durable.
+    pub(crate) durable_index: AtomicU64,
+    /// The bytes of the entries that were applied since the last sync began.
+    pub(crate) unsynced_bytes: AtomicU64,
+}
+
+impl EngineSync {
+    /// The thread that syncs the engine until the member stops, and once more then.
+    pub(crate) fn run(&self, every: Duration) -> Result<(), StopReason> {
+        // A former process may have written data without syncing it, so nothing is known to be
+        // durable yet.
+        let mut durable = None;
+        let mut has_room = self.sync(&mut durable)?;
+        let (pause, gap) = (&self.shutdown.sync_pause, GAP_MIN.min(every));
+        // If the disk was full, only the interval counts.
+        while pause.wait(gap)
+            && pause.wait_until(every - gap, || {
+                has_room && self.is_due(self.latest.peek(|state| state.applied.index))
+            })
+        {
+            has_room = self.sync(&mut durable)?;
+        }
+        // If the member has failed, its engine is not used any more.
+        if !self.shutdown.has_stopped() {
+            self.sync(&mut durable)?;
+        }
+        Ok(())
+    }
+
+    /// Counts entries that were applied, because many bytes make a sync due.
+    pub(crate) fn note_applied(&self, entries: &[Entry]) {
+        let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
+        self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Wakes the thread if the state that was just published makes a sync due.
+    pub(crate) fn note_published(&self, applied: Index) {
+        if self.is_due(applied) {
+            self.shutdown.sync_pause.wake();
+        }
+    }
+
+    fn is_due(&self, applied: Index) -> bool {
+        let entries = applied.0.saturating_sub(self.durable_index.load(Ordering::Relaxed));
+        entries >= self.trim.step_entries
+            || self.unsynced_bytes.load(Ordering::Relaxed) >= self.trim.step_bytes
+    }
+
+    /// Syncs the engine, unless everything that is applied is known to be durable. Returns whether
+    /// the disk had room. If not, the log keeps the entries.
+    fn sync(&self, durable: &mut Option<Index>) -> Result<bool, StopReason> {
+        self.unsynced_bytes.store(0, Ordering::Relaxed);
+        // The engine has written everything that is published.
+        let index = self.latest.published().applied.index;
+        if Some(index) > *durable {
+            match self.stores.sync() {
+                // The log is trimmed only up to the reported index. A repair needs the entries
+                // after its mark, and that comes after each index that is reported here.
+                Ok(()) if self.replacement.needs_log() => {}
+                Ok(()) => {
+                    *durable = Some(index);
+                    self.durable_index.store(index.0, Ordering::Relaxed);
+                    self.queues.post(Event::Durable { index });
+                }
+                Err(Fault::Full { .. }) => return Ok(false),
+                Err(fault) => return Err(fault.into()),
+            }
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,174 @@
+//! Measures the engine and the raft log. The engine's sizes are cached, because an engine may have
+//! to check all its files to compute them, and any client may ask for a member's status.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use backend::{Backend, Batch, Fault, Records, Stats, View};
+use parking_lot::Mutex;
+use raftlog::{LogReader, Marker, RaftLog, WriteCost};
+use units::{Entry, HardState};
+
+use crate::monitoring::Metrics;
+
+/// How long cached sizes are used.
+const CACHED_FOR: Duration = Duration::from_millis(100);
+
+/// An engine that is measured.
+pub(crate) struct MeteredEngine {
+    engine: Arc<dyn Backend>,
+    metrics: Arc<Metrics>,
+    cached: Mutex<Option<CachedStats>>,
+}
+
+struct CachedStats {
+    stats: Stats,
+    /// When the sizes must be read again.
+    valid_until: Instant,
+}
+
+impl CachedStats {
+    fn now(stats: Stats) -> Self {
+        Self { stats, valid_until: Instant::now() + CACHED_FOR }
+    }
+}
+
+impl MeteredEngine {
+    pub(crate) fn new(engine: Arc<dyn Backend>, metrics: Arc<Metrics>) -> Self {
+        Self { engine, metrics, cached: Mutex::default() }
+    }
+
+    /// Makes the next call of `stats` read the sizes again.
+    fn outdate(&self) {
+        if let Some(cached) = &mut *self.cached.lock() {
+            // The old sizes stay, so that other calls can return them while one call reads the new
+            // ones.
+            cached.valid_until = Instant::now();
+        }
+    }
+}
+
+impl Backend for MeteredEngine {
+    fn view(&self) -> Arc<dyn View> {
+        self.engine.view()
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), Fault> {
+        let began = Instant::now();
+        let written = self.engine.write(batch);
+        self.metrics.engine.writes.took(began.elapsed());
+        written
+    }
+
+    fn sync(&self) -> Result<(), Fault> {
+        let began = Instant::now();
+        let synced = self.engine.sync();
+        self.metrics.engine.syncs.took(began.elapsed());
+        self.outdate();
+        synced
+    }
+
+    fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
+        let replaced = self.engine.replace(records);
+        self.outdate();
+        replaced
+    }
+
+    fn defragment(&self) -> Result<(), Fault> {
+        let (began, metrics) = (Instant::now(), &self.metrics.engine);
+        metrics.defragmenting.set(1);
+        let defragmented = self.engine.defragment();
+        metrics.defragmenting.set(0);
+        metrics.defragmentations.took(began.elapsed());
+        // The sizes are read here, because no call after this one may return the older ones.
+        *self.cached.lock() = Some(CachedStats::now(self.engine.stats()));
+        defragmented
+    }
+
+    fn merge_soon(&self) {
+        self.engine.merge_soon();
+    }
+
+    fn close_soon(&self) {
+        self.engine.close_soon();
+    }
+
+    fn stats(&self) -> Stats {
+        let mut cached = self.cached.lock();
+        let Some(former) = &mut *cached else {
+            // The first call holds the lock while it reads the sizes, because there are no older
+            // ones that other calls could return.
+            return cached.insert(CachedStats::now(self.engine.stats())).stats;
+        };
+        let now = Instant::now();
+        if now < former.valid_until {
+            return former.stats;
+        }
+        // This call reads the sizes. Other calls return the older ones meanwhile.
+        let reading_until = now + CACHED_FOR;
+        former.valid_until = reading_until;
+        drop(cached);
+        let stats = self.engine.stats();
+        // If the engine has changed meanwhile, these sizes may be older than the cached ones.
+        if let Some(cached) =
+            self.cached.lock().as_mut().filter(|cached| cached.valid_until == reading_until)
+        {
+            *cached = CachedStats::now(stats);
+        }
+        stats
+    }
+}
+
+/// A raft log whose writes are counted.
+pub(crate) struct MeteredLog {
+    log: Box<dyn RaftLog>,
+    metrics: Arc<Metrics>,
+}
+
+impl MeteredLog {
+    pub(crate) fn new(log: Box<dyn RaftLog>, metrics: Arc<Metrics>) -> Self {
+        Self { log, metrics }
+    }
+
+    /// Counts the write that an operation has caused, if it has caused one.
+    fn counted(&mut self, done: Result<(), raftlog::Fault>) -> Result<(), raftlog::Fault> {
+        if let Some(cost) = self.log.last_write() {
+            self.metrics.logged(cost);
+        }
+        done
+    }
+}
+
+impl RaftLog for MeteredLog {
+    fn append(
+        &mut self,
+        entries: &[Entry],
+        hard_state: Option<HardState>,
+    ) -> Result<(), raftlog::Fault> {
+        let done = self.log.append(entries, hard_state);
+        self.counted(done)
+    }
+
+    fn sync(&mut self) -> Result<(), raftlog::Fault> {
+        let done = self.log.sync();
+        self.counted(done)
+    }
+
+    fn trim(&mut self, marker: &Marker) -> Result<(), raftlog::Fault> {
+        let done = self.log.trim(marker);
+        self.counted(done)
+    }
+
+    fn install(&mut self, marker: &Marker) -> Result<(), raftlog::Fault> {
+        let done = self.log.install(marker);
+        self.counted(done)
+    }
+
+    fn reader(&self) -> Arc<dyn LogReader> {
+        self.log.reader()
+    }
+
+    fn last_write(&mut self) -> Option<WriteCost> {
+        self.log.last_write()
+    }
+}

@@ -1,0 +1,122 @@
+//! The free space of a disk, and the file that reserves some of it.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use rustix::io::retry_on_intr;
+
+/// Only the owner may read or write the file, as for all files of a member.
+const MODE: u32 = 0o600;
+
+/// The name of the reserve.
+const RESERVE: &str = "reserve";
+
+/// The byte that fills the reserve if the file system cannot allocate space without a write. It is
+/// not zero, because a file system may store zeros without taking space.
+const FILLING: u8 = 0x5a;
+
+/// The free space of a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// Bytes that the member can still write.
+    pub free: u64,
+    /// The size of the disk in bytes.
+    pub total: u64,
+}
+
+/// Returns the room on a disk.
+pub type MeasureSpace = Box<dyn FnMut() -> io::Result<DiskSpace> + Send>;
+
+/// A disk that a member writes to.
+pub struct Disk {
+    /// The path of the reserve. Its directory must exist when the member starts.
+    pub reserve: PathBuf,
+    /// Returns the room on this disk.
+    pub look: MeasureSpace,
+}
+
+/// The disks that the directories are on.
+pub(super) fn of_directories(directories: &[PathBuf]) -> Vec<Disk> {
+    let mut devices = Vec::new();
+    let mut disks = Vec::new();
+    for directory in directories {
+        // A directory whose device is unknown counts as a disk of its own.
+        let device = fs::metadata(existing(directory)).ok().map(|metadata| metadata.dev());
+        if device.is_some() && devices.contains(&device) {
+            continue;
+        }
+        devices.push(device);
+        let (reserve, at) = (directory.join(RESERVE), directory.clone());
+        disks.push(Disk { reserve, look: Box::new(move || room(existing(&at))) });
+    }
+    disks
+}
+
+/// The directory, or the closest parent that exists.
+fn existing(directory: &Path) -> &Path {
+    let there = directory.ancestors().find(|path| path.is_dir());
+    there.unwrap_or(Path::new("."))
+}
+
+fn room(path: &Path) -> io::Result<DiskSpace> {
+    let disk = retry_on_intr(|| rustix::fs::statvfs(path))?;
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+    // `f_bfree` would include blocks that only root can use.
+    Ok(DiskSpace { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) })
+}
+
+impl Disk {
+    /// Whether the reserve exists with this size. A reserve of another size is removed.
+    pub(super) fn has_reserve(&self, bytes: u64) -> bool {
+        let found = fs::metadata(&self.reserve);
+        let whole = found.as_ref().is_ok_and(|found| found.len() == bytes);
+        if found.is_ok() && !whole {
+            self.remove_reserve();
+        }
+        whole
+    }
+
+    /// Creates the reserve. If that fails, nothing of it remains.
+    pub(super) fn create_reserve(&self, bytes: u64) -> io::Result<()> {
+        let made = self.allocate(bytes);
+        if made.is_err() {
+            self.remove_reserve();
+        }
+        made
+    }
+
+    /// Removes the reserve. A failure is ignored, because it leaves the disk as it was.
+    pub(super) fn remove_reserve(&self) {
+        let removed = fs::remove_file(&self.reserve);
+        if let (Ok(()), Some(directory)) = (removed, self.reserve.parent()) {
+            // Some file systems can reuse the space only after the removal is durable.
+            drop(File::open(directory).and_then(|directory| directory.sync_all()));
+        }
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        let mut options = File::options();
+        let mut file =
+            options.write(true).create(true).truncate(true).mode(MODE).open(&self.reserve)?;
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{FallocateFlags, fallocate};
+            use rustix::io::Errno;
+
+            match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+                // Not every file system can allocate space, and a signal may interrupt each
+                // attempt. The file is written instead.
+                Err(Errno::INTR | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
+                allocated => return Ok(allocated?),
+            }
+        }
+        io::copy(&mut io::repeat(FILLING).take(bytes), &mut file)?;
+        // Some file systems report a full disk only when they write the data back.
+        file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,125 @@
+//! What a member knows at the moment: its leader and its applied state.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use node::{Leadership, Role};
+use raftlog::Identity;
+use state::Published;
+use tokio::sync::watch;
+use tracing::info;
+use units::{NodeId, Term};
+
+/// The current leader, as far as this member knows.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaderStatus {
+    /// The leader, the term, and this member's role in it.
+    pub leadership: Leadership,
+    /// Whether this member leads and has applied all entries of earlier terms.
+    pub ready: bool,
+    /// When the newest leader became known.
+    pub elected: Option<Instant>,
+    /// How often another leader became known.
+    pub changes: u64,
+}
+
+/// The newest leader and the newest published state. Any thread can read them, and wait for their
+/// changes.
+pub(crate) struct Latest {
+    pub(crate) identity: Identity,
+    leading: watch::Sender<LeaderStatus>,
+    published: watch::Sender<Arc<Published>>,
+}
+
+impl Latest {
+    /// The state at a start, before a leader is known.
+    pub(crate) fn new(identity: Identity, term: Term, published: Arc<Published>) -> Self {
+        let leadership = Leadership { term, leader: None, role: Role::Follower };
+        let leading = LeaderStatus { leadership, ready: false, elected: None, changes: 0 };
+        let (leading, published) = (watch::Sender::new(leading), watch::Sender::new(published));
+        Self { identity, leading, published }
+    }
+
+    /// The newest state that can be read.
+    pub(crate) fn published(&self) -> Arc<Published> {
+        self.peek(Arc::clone)
+    }
+
+    /// Reads a field of that state under a lock.
+    pub(crate) fn peek<T>(&self, field: impl FnOnce(&Arc<Published>) -> T) -> T {
+        field(&self.published.borrow())
+    }
+
+    pub(crate) fn watch_published(&self) -> watch::Receiver<Arc<Published>> {
+        self.published.subscribe()
+    }
+
+    pub(crate) fn publish(&self, published: Arc<Published>) {
+        self.published.send_replace(published);
+    }
+
+    pub(crate) fn leading(&self) -> LeaderStatus {
+        *self.leading.borrow()
+    }
+
+    /// Whether this member leads.
+    pub(crate) fn leads(&self) -> bool {
+        self.leading().leadership.leader == Some(self.identity.node)
+    }
+
+    pub(crate) fn watch_leading(&self) -> watch::Receiver<LeaderStatus> {
+        self.leading.subscribe()
+    }
+
+    /// Changes the leadership, and logs a new role or leader.
+    pub(crate) fn set_leadership(&self, leadership: Leadership) {
+        let node = self.identity.node;
+        self.leading.send_modify(|leading| {
+            log_role(node, leading.leadership, leadership);
+            let Leadership { term, leader, .. } = leading.leadership;
+            if (term, leader) != (leadership.term, leadership.leader) {
+                log_change(node, leader, leadership);
+                leading.ready = false;
+                if leadership.leader.is_some() {
+                    leading.elected = Some(Instant::now());
+                    leading.changes += u64::from(leader != leadership.leader);
+                }
+            }
+            leading.leadership = leadership;
+        });
+    }
+
+    /// Records that this leader has applied all entries of earlier terms.
+    pub(crate) fn set_ready(&self) {
+        self.leading.send_modify(|leading| leading.ready = true);
+    }
+}
+
+/// Logs a change of this member's role or term in the words of etcd's raft.
+fn log_role(node: NodeId, former: Leadership, Leadership { term, role, .. }: Leadership) {
+    if (former.term, former.role) == (term, role) {
+        return;
+    }
+    if former.role == Role::Follower && role != Role::Follower {
+        info!("logger" = "raft", "{node} is starting a new election at term {}", former.term);
+    }
+    let role = match role {
+        Role::Follower => "follower",
+        Role::PreCandidate => "pre-candidate",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
+    };
+    info!("logger" = "raft", "{node} became {role} at term {term}");
+}
+
+/// Logs a change of leaders in the words of etcd's raft, because operators search for them.
+fn log_change(node: NodeId, former: Option<NodeId>, leadership: Leadership) {
+    let term = leadership.term;
+    let change = match (former, leadership.leader) {
+        (None, Some(leader)) => format!("elected leader {leader}"),
+        (Some(former), Some(leader)) => format!("changed leader from {former} to {leader}"),
+        (Some(former), None) => format!("lost leader {former}"),
+        (None, None) => return,
+    };
+    info!("logger" = "raft", "raft.node: {node} {change} at term {term}");
+}

@@ -1,0 +1,96 @@
+//! The log lines of compactions, in etcd's words.
+
+use std::time::{Duration, Instant};
+
+use go::{format_duration, format_size};
+use state::{Command, Outcome, Refusal, Retention};
+use tracing::{info, warn};
+use units::Revision;
+
+use crate::error::Error;
+
+/// Logs the end of a compaction. `hashed` is the hash of the compacted history with the revision
+/// of the compaction before. The sizes are those of the engine's files, and of the data in them.
+pub(crate) fn finished(
+    revision: Revision,
+    (took, dropped): (Duration, u64),
+    hashed: Option<(u32, Revision)>,
+    (size, in_use): (u64, u64),
+) {
+    info!(
+        "compact-revision" = revision.0,
+        "took" = format_duration(took),
+        "number-of-keys-compacted" = dropped,
+        "hash" = hashed.map(|(hash, _)| hash),
+        "current-db-size-bytes" = size,
+        "current-db-size" = format_size(size),
+        "current-db-size-in-use-bytes" = in_use,
+        "current-db-size-in-use" = format_size(in_use),
+        "finished scheduled compaction"
+    );
+    if let Some((hash, Revision(former))) = hashed {
+        info!(
+            "hash" = hash,
+            "revision" = revision.0,
+            "compact-revision" = former,
+            "storing new hash"
+        );
+    }
+}
+
+/// An automatic compaction that is in progress.
+pub(crate) struct AutoCompaction {
+    revision: i64,
+    retention: Retention,
+    /// The least time after which a lost compaction is proposed again.
+    retry: Duration,
+    began: Instant,
+}
+
+impl AutoCompaction {
+    /// Logs the beginning of a compaction. Returns `None` if the command is not one.
+    pub(crate) fn begin(command: &Command, config: &state::Config) -> Option<Self> {
+        let (revision, retention) = (command.compaction.as_ref()?.revision, config.retention?);
+        let retry = retention.interval().max(config.lease.retry);
+        let compacting = Self { revision, retention, retry, began: Instant::now() };
+        let (mode, period, kept) = compacting.kind();
+        info!(
+            "revision" = revision,
+            "compact-period" = period,
+            "revision-compaction-retention" = kept,
+            "starting auto {mode} compaction"
+        );
+        Some(compacting)
+    }
+
+    /// Logs the outcome.
+    pub(crate) fn end(self, outcome: &Result<Outcome, Error>) {
+        let (mode, period, kept) = self.kind();
+        match outcome {
+            // A client may have compacted to the same revision or a later one.
+            Ok(_) | Err(Error::Refused(Refusal::Compacted)) => info!(
+                "revision" = self.revision,
+                "compact-period" = period,
+                "revision-compaction-retention" = kept,
+                "took" = format_duration(self.began.elapsed()),
+                "completed auto {mode} compaction"
+            ),
+            Err(error) => warn!(
+                "revision" = self.revision,
+                "compact-period" = period,
+                "revision-compaction-retention" = kept,
+                "retry-interval" = format_duration(self.retry),
+                "error" = %error,
+                "failed auto {mode} compaction"
+            ),
+        }
+    }
+
+    /// The mode, and the retention. A field of the log is left out if its value is `None`.
+    fn kind(&self) -> (&'static str, Option<String>, Option<i64>) {
+        match self.retention {
+            Retention::Period(period) => ("periodic", Some(format_duration(period)), None),
+            Retention::Revisions { kept, .. } => ("revision", None, Some(kept)),
+        }
+    }
+}

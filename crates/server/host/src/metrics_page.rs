@@ -1,0 +1,155 @@
+//! Collects a member's metrics for a page: its counters, and the current state of its jobs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics::Page;
+use mvcc::Interval;
+use proto::etcdserverpb::AlarmType;
+use state::Published;
+use tokio::runtime::Handle as Runtime;
+use tokio::time::timeout;
+use units::Index;
+
+use crate::config::Config;
+use crate::disks::{Reads, Spool, Stores};
+use crate::latest::Latest;
+use crate::monitoring::Metrics;
+use crate::peers::Peers;
+use crate::requests::Requests;
+
+/// How long the page waits for each thread of the member. If one of them is stuck, the page leaves
+/// out what only that thread knows, so that the other metrics still show the problem.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The sources of the metrics.
+pub(crate) struct MetricsPage {
+    pub(crate) config: Arc<Config>,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) reads: Arc<Reads>,
+    pub(crate) requests: Arc<Requests>,
+    pub(crate) spool: Arc<Spool>,
+    pub(crate) stores: Arc<Stores>,
+    pub(crate) runtime: Runtime,
+}
+
+impl MetricsPage {
+    /// Adds this member's metrics to the page.
+    pub(crate) async fn show(&self, page: &mut Page) {
+        let applied = {
+            // The state is dropped before this function waits, because its view keeps files open.
+            let published = self.latest.published();
+            self.show_role(page, &published);
+            self.show_storage(page, &published);
+            self.show_peers(page, &published);
+            published.applied.index
+        };
+        self.show_proposals(page, applied).await;
+        self.show_watchers(page).await;
+        // Both are started for each piece of work, and both cost little memory.
+        page.add("go_goroutines", &[], self.runtime.metrics().num_alive_tasks());
+        self.show_keys(page).await;
+        self.metrics.show(page);
+        page.histogram("etcd_snap_db_fsync_duration_seconds", &[], &self.spool.syncs);
+    }
+
+    /// This member's identity, its role and its cluster.
+    fn show_role(&self, page: &mut Page, published: &Published) {
+        let (leading, node) = (self.latest.leading(), self.latest.identity.node);
+        page.add("etcd_server_has_leader", &[], leading.leadership.leader.is_some());
+        page.add("etcd_server_is_leader", &[], leading.leadership.leader == Some(node));
+        let is_learner = published.conf_state.learners.contains(&node);
+        page.add("etcd_server_is_learner", &[], is_learner);
+        page.add("etcd_server_leader_changes_seen_total", &[], leading.changes);
+        page.add("etcd_server_id", &[("server_id", &node.to_string())], true);
+        let version = self.config.version.to_string();
+        page.add("etcd_server_version", &[("server_version", &version)], true);
+        if let Some(version) = published.cluster_version {
+            let version = format!("{}.{}", version.major, version.minor);
+            page.add("etcd_cluster_version", &[("cluster_version", &version)], true);
+        }
+        for alarm in published.alarms.of(AlarmType::None) {
+            let kind =
+                AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
+            let member = format!("{:x}", alarm.member_id);
+            let labels = [("server_id", &*member), ("alarm_type", kind)];
+            page.add("etcd_debugging_server_alarms", &labels, true);
+        }
+        page.add("etcd_debugging_auth_revision", &[], published.auth.revision());
+    }
+
+    async fn show_proposals(&self, page: &mut Page, applied: Index) {
+        page.add("etcd_server_proposals_applied_total", &[], applied.0);
+        // The node may be too busy to answer in time. But everything that is applied is committed.
+        let committed = match timeout(WAIT_MAX, self.requests.status()).await {
+            Ok(Ok(status)) => status.consensus.commit.max(applied),
+            Ok(Err(_)) | Err(_) => applied,
+        };
+        page.add("etcd_server_proposals_committed_total", &[], committed.0);
+    }
+
+    fn show_storage(&self, page: &mut Page, published: &Published) {
+        let (in_use, engine) = (published.size(), self.stores.stats());
+        page.add("etcdd_engine_disk_bytes", &[], engine.disk_bytes);
+        page.add("etcdd_engine_live_bytes", &[], engine.live_bytes);
+        page.add("etcdd_engine_memory_bytes", &[], engine.memory_bytes);
+        // The engine's files may not contain the newest writes yet.
+        let size = engine.disk_bytes.max(in_use);
+        page.add("etcd_mvcc_db_total_size_in_bytes", &[], size);
+        page.add("etcd_mvcc_db_total_size_in_use_in_bytes", &[], in_use);
+        let quota = self.config.state.quota_bytes;
+        let quota = quota.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+        page.add("etcd_server_quota_backend_bytes", &[], quota);
+        page.add("etcd_mvcc_db_open_read_transactions", &[], self.reads.running());
+        page.add("etcd_debugging_mvcc_current_revision", &[], published.snapshot.revision().0);
+        page.add("etcd_debugging_mvcc_compact_revision", &[], published.snapshot.compacted().0);
+    }
+
+    /// What the transport has counted for each peer.
+    fn show_peers(&self, page: &mut Page, published: &Published) {
+        let Some(transport) = self.peers.transport() else { return };
+        let own = self.latest.identity.node.to_string();
+        for id in &published.members.removed {
+            let id = id.to_string();
+            let labels = [("Local", &*own), ("Remote", &*id)];
+            page.add("etcd_network_known_peers", &labels, false);
+        }
+        for id in published.members.current.keys() {
+            let peer = id.to_string();
+            let both = [("Local", &*own), ("Remote", &*peer)];
+            page.add("etcd_network_known_peers", &both, true);
+            if *id == self.latest.identity.node {
+                continue;
+            }
+            page.add("etcd_network_active_peers", &both, transport.connected(*id).is_some());
+            let Some(traffic) = transport.traffic(*id) else { continue };
+            let (to, from) = ([("To", &*peer)], [("From", &*peer)]);
+            page.add("etcd_network_peer_sent_bytes_total", &to, traffic.sent_bytes);
+            page.add("etcd_network_peer_sent_failures_total", &to, traffic.send_failures);
+            page.add("etcd_network_peer_received_bytes_total", &from, traffic.received_bytes);
+            let failures = traffic.receive_failures;
+            page.add("etcd_network_peer_received_failures_total", &from, failures);
+            page.add("etcd_network_disconnected_peers_total", &both, traffic.disconnections);
+        }
+    }
+
+    async fn show_watchers(&self, page: &mut Page) {
+        if let Ok(Ok(numbers)) = timeout(WAIT_MAX, self.requests.watchers()).await {
+            page.add("etcd_debugging_mvcc_watch_stream_total", &[], numbers.streams);
+            page.add("etcd_debugging_mvcc_watcher_total", &[], numbers.watchers);
+            page.add("etcd_debugging_mvcc_slow_watcher_total", &[], numbers.behind);
+        }
+    }
+
+    async fn show_keys(&self, page: &mut Page) {
+        let counting = self.reads.read(|published| {
+            let reader = published.snapshot.reader();
+            reader.count(&Interval::all(), reader.newest())
+        });
+        if let Ok(Ok(keys)) = timeout(WAIT_MAX, counting).await {
+            page.add("etcd_debugging_mvcc_keys_total", &[], keys);
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Shows the counters and histograms under etcd's names.
+
+use std::time::Duration;
+
+use metrics::{Buckets, Gauge, Histogram, Page};
+use state::Kind;
+
+use super::{DurationsByKind, Metrics, of_disk};
+
+/// Families that count work of etcd's v2 store and of its gRPC proxy. A member of etcd shows them,
+/// too, although it does no such work.
+const UNUSED: [&str; 8] = [
+    "etcd_debugging_store_expires_total",
+    "etcd_debugging_store_watch_requests_total",
+    "etcd_debugging_store_watchers",
+    "etcd_grpc_proxy_cache_hits_total",
+    "etcd_grpc_proxy_cache_keys_total",
+    "etcd_grpc_proxy_cache_misses_total",
+    "etcd_grpc_proxy_events_coalescing_total",
+    "etcd_grpc_proxy_watchers_coalescing_total",
+];
+
+/// The same for families with the label `action`, each with its most common value.
+const UNUSED_ACTIONS: [(&str, &str); 4] = [
+    ("etcd_debugging_store_reads_failed_total", "get"),
+    ("etcd_debugging_store_reads_total", "get"),
+    ("etcd_debugging_store_writes_failed_total", "set"),
+    ("etcd_debugging_store_writes_total", "set"),
+];
+
+/// Families that measure steps that only etcd's storage has: those of its B-tree, and those of its
+/// `.snap` files. They never count anything here.
+const FOREIGN: [&str; 5] = [
+    "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
+    "etcd_debugging_disk_backend_commit_spill_duration_seconds",
+    "etcd_debugging_snap_save_marshalling_duration_seconds",
+    "etcd_debugging_snap_save_total_duration_seconds",
+    "etcd_snap_fsync_duration_seconds",
+];
+
+impl Metrics {
+    pub(crate) fn show(&self, page: &mut Page) {
+        self.show_counters(page);
+        self.show_histograms(page);
+        self.requests
+            .show(page, "etcd_server_request_duration_seconds", |kind| vec![("type", kind.name())]);
+        self.applies.show(page, "etcd_server_apply_duration_seconds", |kind| {
+            vec![("version", "v3"), ("op", kind.name())]
+        });
+        for (histogram, success) in self.ranges.iter().zip(SUCCESS) {
+            if histogram.count() > 0 {
+                let labels = [("success", success)];
+                page.histogram("etcd_server_range_duration_seconds", &labels, histogram);
+            }
+        }
+        let round_trips = self.round_trips.lock();
+        for (peer, histogram) in &*round_trips {
+            let peer = peer.to_string();
+            let labels = [("To", &*peer)];
+            page.histogram("etcd_network_peer_round_trip_time_seconds", &labels, histogram);
+        }
+        drop(round_trips);
+        self.snapshots_sent.show(page, "send", "To");
+        self.snapshots_received.show(page, "receive", "From");
+    }
+
+    fn show_counters(&self, page: &mut Page) {
+        let (keyspace, leases) = (&self.keyspace, &self.leases);
+        let ranges = keyspace.ranges.get() + self.range_reads.get();
+        let transactions = keyspace.transactions.get() + self.txn_reads.get();
+        for (name, count) in [
+            ("etcd_mvcc_range_total", ranges),
+            ("etcd_mvcc_txn_total", transactions),
+            ("etcd_mvcc_put_total", keyspace.puts.get()),
+            ("etcd_mvcc_delete_total", keyspace.deletes.get()),
+            ("etcd_debugging_mvcc_total_put_size_in_bytes", keyspace.put_bytes.get()),
+            ("etcd_debugging_mvcc_events_total", self.events.get()),
+            ("etcd_debugging_mvcc_db_compaction_keys_total", self.compactions.dropped.get()),
+            ("etcd_debugging_lease_granted_total", leases.granted.get()),
+            ("etcd_debugging_lease_renewed_total", leases.renewed.get()),
+            ("etcd_debugging_lease_revoked_total", leases.revoked.get()),
+            ("etcd_debugging_server_lease_expired_total", leases.expired.get()),
+            ("etcd_disk_wal_write_bytes_total", self.log.bytes.get()),
+            ("etcd_server_proposals_failed_total", self.proposals_failed.get()),
+            ("etcd_server_heartbeat_send_failures_total", self.late_heartbeats.get()),
+            ("etcd_server_slow_apply_total", self.slow_applies.get()),
+            ("etcd_server_read_indexes_failed_total", self.reads_failed.get()),
+            ("etcd_server_slow_read_indexes_total", self.reads_late.get()),
+            ("etcd_server_learner_promote_successes", self.promotions.get()),
+        ] {
+            page.add(name, &[], count);
+        }
+        page.add("etcd_server_proposals_pending", &[], self.proposals_pending.sum(Gauge::get));
+        for (name, number) in [
+            ("etcd_server_snapshot_apply_in_progress_total", &self.snapshot_installs),
+            ("etcd_disk_defrag_inflight", &self.engine.defragmenting),
+            ("etcd_debugging_mvcc_pending_events_total", &self.events_pending),
+            ("etcd_debugging_mvcc_db_compaction_last", &self.compactions.last),
+        ] {
+            page.add(name, &[], number);
+        }
+        for (name, action) in UNUSED_ACTIONS {
+            page.add(name, &[("action", action)], 0_u64);
+        }
+        for name in UNUSED {
+            page.add(name, &[], 0_u64);
+        }
+    }
+
+    fn show_histograms(&self, page: &mut Page) {
+        for (name, histogram) in [
+            ("etcd_disk_wal_fsync_duration_seconds", &self.log.syncs),
+            ("etcd_disk_wal_write_duration_seconds", &self.log.writes),
+            ("etcd_disk_backend_commit_duration_seconds", &self.engine.syncs),
+            ("etcd_debugging_disk_backend_commit_write_duration_seconds", &self.engine.writes),
+            ("etcd_disk_backend_defrag_duration_seconds", &self.engine.defragmentations),
+            ("etcd_mvcc_hash_duration_seconds", &self.hash),
+            ("etcd_mvcc_hash_rev_duration_seconds", &self.hash_kv),
+            ("etcd_debugging_lease_ttl_total", &self.leases.ttls),
+            ("etcd_snap_db_save_total_duration_seconds", &self.spooled),
+            ("etcd_disk_backend_snapshot_duration_seconds", &self.exports),
+            (
+                "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
+                &self.compactions.pauses,
+            ),
+            (
+                "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
+                &self.compactions.totals,
+            ),
+        ] {
+            page.histogram(name, &[], histogram);
+        }
+        let nothing = of_disk();
+        for name in FOREIGN {
+            page.histogram(name, &[], &nothing);
+        }
+        let nothing = Histogram::new(Buckets::milliseconds(Duration::from_micros(500), 14));
+        page.histogram(
+            "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
+            &[],
+            &nothing,
+        );
+    }
+}
+
+/// The values of the label `success`, in the order of the histograms.
+const SUCCESS: [&str; 2] = ["false", "true"];
+
+impl DurationsByKind {
+    /// Adds the histograms of the kinds that have occurred.
+    fn show(
+        &self,
+        page: &mut Page,
+        family: &str,
+        labels: impl Fn(Kind) -> Vec<(&'static str, &'static str)>,
+    ) {
+        for (kind, histograms) in Kind::ALL.iter().zip(&self.0) {
+            for (histogram, success) in histograms.iter().zip(SUCCESS) {
+                if histogram.count() > 0 {
+                    let mut labels = labels(*kind);
+                    labels.push(("success", success));
+                    page.histogram(family, &labels, histogram);
+                }
+            }
+        }
+    }
+}

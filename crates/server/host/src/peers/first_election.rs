@@ -1,0 +1,47 @@
+//! Shortens the first election timeout after a start.
+//!
+//! A member that starts has not lost a leader, so it need not wait for a whole timeout. Once it is
+//! connected to a majority, it waits just long enough for the heartbeat of an existing leader.
+//! (etcd's members wait for connections to two others. In a cluster of three, these are all.)
+
+use std::time::Duration;
+
+use node::Event;
+use tokio::time::timeout;
+use tracing::info;
+
+use super::Peers;
+use crate::queues::Queues;
+
+/// How long a member that starts waits until it is connected to a majority. etcd's value.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The heartbeat intervals that remain until the first election. If there is a leader, its
+/// heartbeat arrives in this time.
+const HEARTBEATS_LEFT: u32 = 2;
+
+/// Waits for the connections, and then shortens the timeout unless a leader is known.
+pub(crate) async fn hasten(peers: &Peers, queues: &Queues, config: &consensus::Config) {
+    let voters = || peers.latest.published().conf_state.voters.clone();
+    let has_majority = || {
+        let voters = voters();
+        // A single voter campaigns at once, so its election need not be hastened.
+        voters.len() > 1 && peers.connected(&voters, Duration::ZERO) > voters.len() / 2
+    };
+    let connected = timeout(WAIT_MAX, peers.wait_for_connections(has_majority)).await;
+    if connected.is_ok() && peers.latest.leading().leadership.leader.is_none() {
+        let others = peers.connected(&voters(), Duration::ZERO).saturating_sub(1);
+        let by = config.election_timeout.saturating_sub(config.heartbeat * HEARTBEATS_LEFT);
+        let ticks = |span: Duration| span.div_duration_f64(config.heartbeat).round() as u64;
+        info!(
+            "local-member-id" = %peers.node,
+            "forward-ticks" = ticks(by),
+            "forward-duration" = ?by,
+            "election-ticks" = ticks(config.election_timeout),
+            "election-timeout" = ?config.election_timeout,
+            "active-remote-members" = others,
+            "initialized peer connections; fast-forwarding election ticks"
+        );
+        queues.post(Event::HastenElection { by });
+    }
+}

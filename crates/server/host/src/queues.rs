@@ -1,0 +1,103 @@
+//! The queues between a member's threads and its clients: work goes in, and answers come out.
+
+mod blocking;
+mod waiters;
+
+use std::collections::HashMap;
+
+use node::Event;
+use parking_lot::Mutex;
+use pipeline::{Answer, Applier, LogWriter, OrderWork, Orderer};
+use state::Outcome;
+use tokio::sync::mpsc;
+use watch::{Response, StreamId};
+
+pub(crate) use self::blocking::BlockingQueue;
+pub(crate) use self::waiters::Waiters;
+use crate::clock::Clock;
+use crate::error::Error;
+use crate::monitoring::Metrics;
+
+/// The answer to a proposal or a read: the outcome of a command, or `None` when the published state
+/// can be read.
+pub(crate) type Reply = Result<Option<Outcome>, Error>;
+
+/// The work that waits for the three owners, and the callers that wait for its results.
+pub(crate) struct Queues {
+    pub(crate) orderer: BlockingQueue<Orderer>,
+    pub(crate) log_writer: BlockingQueue<LogWriter>,
+    pub(crate) applier: BlockingQueue<Applier>,
+    /// Proposals and reads that wait for a reply.
+    pub(crate) waiters: Waiters<Reply>,
+    /// Questions to the owners of this member's node and state machine. They are counted apart from
+    /// requests, so that leases can be renewed however many writes wait.
+    pub(crate) inquiries: Waiters<Result<Answer, Error>>,
+    pub(crate) streams: Streams,
+}
+
+impl Queues {
+    pub(crate) fn new(orderer: Orderer, writer: LogWriter, applier: Applier, clock: Clock) -> Self {
+        Self {
+            orderer: BlockingQueue::new(orderer, clock),
+            log_writer: BlockingQueue::new(writer, clock),
+            applier: BlockingQueue::new(applier, clock),
+            waiters: Waiters::new(),
+            inquiries: Waiters::new(),
+            streams: Streams::default(),
+        }
+    }
+
+    /// Queues an event for the node, however much work waits already.
+    pub(crate) fn post(&self, event: Event) {
+        self.orderer.post(OrderWork::Event(event));
+    }
+
+    /// Drops the work that waits, and answers the callers that wait with an error.
+    pub(crate) fn abort(&self) {
+        self.orderer.lose();
+        self.log_writer.lose();
+        self.applier.lose();
+        self.waiters.close(|| Err(Error::Stopped));
+        self.inquiries.close(|| Err(Error::Stopped));
+        self.streams.0.lock().clear();
+    }
+}
+
+/// The channel for the responses of each stream. The channels are unbounded, because the hub limits
+/// the responses in flight of each stream.
+#[derive(Default)]
+pub(crate) struct Streams(Mutex<HashMap<StreamId, mpsc::UnboundedSender<Response>>>);
+
+impl Streams {
+    /// Adds a stream, and returns the receiver of its responses.
+    pub(crate) fn open(&self, stream: StreamId) -> mpsc::UnboundedReceiver<Response> {
+        let (sender, responses) = mpsc::unbounded_channel();
+        self.0.lock().insert(stream, sender);
+        responses
+    }
+
+    pub(crate) fn remove(&self, stream: StreamId) {
+        self.0.lock().remove(&stream);
+    }
+
+    /// Sends a response to a stream, unless its client has closed it.
+    pub(crate) fn deliver(&self, stream: StreamId, response: Response, metrics: &Metrics) {
+        if let Some(responses) = self.0.lock().get(&stream) {
+            // They are counted first, because the client may take the response at once.
+            let events = signed(response.events());
+            metrics.events_pending.add(events);
+            if responses.send(response).is_err() {
+                metrics.events_pending.add(-events);
+            }
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+}
+
+/// The number of events, for a gauge.
+pub(crate) fn signed(events: usize) -> i64 {
+    i64::try_from(events).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,209 @@
+use std::sync::Arc;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use super::*;
+
+/// An owner that records its work.
+#[derive(Debug, Default)]
+struct Recorder {
+    done: Vec<u32>,
+    deadline: Option<Time>,
+}
+
+impl Owner for Recorder {
+    type Work = u32;
+
+    fn deadline(&self) -> Option<Time> {
+        self.deadline
+    }
+}
+
+fn queue() -> BlockingQueue<Recorder> {
+    BlockingQueue::new(Recorder::default(), Clock::start())
+}
+
+#[test]
+fn work_is_taken_in_order_with_its_owner() {
+    let queue = queue();
+    queue.post(1);
+    queue.push_all(&mut vec![2, 3]);
+    let mut work = VecDeque::new();
+    let owner = queue.begin(&mut work).expect("there is work");
+    assert_eq!(work, [1, 2, 3]);
+    queue.post(4);
+    assert!(queue.take_idle().is_none(), "the owner is taken");
+    queue.put_back(owner);
+    assert!(queue.take_idle().is_none(), "there is work for the thread");
+    work.clear();
+    let owner = queue.begin(&mut work).expect("there is work");
+    queue.put_back(owner);
+    assert!(queue.take_idle().is_some(), "the owner is idle");
+}
+
+#[test]
+fn what_is_offered_is_bounded_and_what_is_posted_is_not() {
+    let queue = queue();
+    assert!(queue.offer(1, 2).is_ok());
+    assert!(queue.offer(2, 2).is_ok());
+    assert!(matches!(queue.offer(3, 2), Err(Rejected::Full(3))));
+    queue.post(3);
+    queue.close();
+    assert!(matches!(queue.offer(4, 9), Err(Rejected::Closed(4))));
+    queue.post(4);
+    let mut work = VecDeque::new();
+    let owner = queue.begin(&mut work).expect("work that waits is still done");
+    assert_eq!(work, [1, 2, 3]);
+    work.clear();
+    queue.put_back(owner);
+    assert!(queue.begin(&mut work).is_none());
+}
+
+#[test]
+fn a_deadline_is_work_too() {
+    let queue = queue();
+    let mut owner = queue.take_idle().expect("the owner is idle");
+    owner.deadline = Some(Time::ZERO);
+    queue.put_back(owner);
+    let mut work = VecDeque::new();
+    assert!(queue.begin(&mut work).is_some());
+    assert!(work.is_empty());
+}
+
+/// Starts a thread that does the work of the queue until that is closed, and reports how much it
+/// has done.
+fn serve(queue: &Arc<BlockingQueue<Recorder>>) -> (thread::JoinHandle<()>, mpsc::Receiver<usize>) {
+    let (tell, told) = mpsc::channel();
+    let queue = Arc::clone(queue);
+    let thread = thread::spawn(move || {
+        let mut work = VecDeque::new();
+        while let Some(mut owner) = queue.begin(&mut work) {
+            owner.done.extend(work.drain(..));
+            owner.deadline = None;
+            tell.send(owner.done.len()).expect("the test receives the reports");
+            queue.put_back(owner);
+        }
+    });
+    (thread, told)
+}
+
+/// The owner, once all is done.
+fn idle(queue: &BlockingQueue<Recorder>) -> Recorder {
+    loop {
+        if let Some(owner) = queue.take_idle() {
+            return owner;
+        }
+        thread::yield_now();
+    }
+}
+
+#[test]
+fn a_sleeping_thread_is_woken_by_work_by_a_sooner_deadline_and_by_the_end() {
+    let patience = Duration::from_secs(30);
+    let queue = Arc::new(queue());
+    let (thread, told) = serve(&queue);
+    queue.post(1);
+    assert_eq!(told.recv_timeout(patience), Ok(1));
+    let mut owner = idle(&queue);
+    owner.deadline = Some(Time::ZERO);
+    queue.post(2);
+    queue.put_back(owner);
+    assert_eq!(told.recv_timeout(patience), Ok(2));
+    queue.close();
+    thread.join().expect("the thread ends by itself");
+}
+
+#[test]
+fn a_lost_owner_ends_the_queue() {
+    let queue = queue();
+    queue.post(1);
+    let mut work = VecDeque::new();
+    drop(queue.begin(&mut work));
+    queue.lose();
+    work.clear();
+    queue.post(2);
+    assert!(queue.begin(&mut work).is_none());
+}
+
+/// Several threads add work, and do it inline if the owner is idle. No work is lost, done twice or
+/// overtaken.
+#[test]
+fn who_comes_with_work_may_do_it_on_the_spot() {
+    let queue = Arc::new(queue());
+    let (thread, told) = serve(&queue);
+    let brought = (0..4_u32).map(|who| {
+        let queue = Arc::clone(&queue);
+        thread::spawn(move || {
+            for work in who * 10_000..(who + 1) * 10_000 {
+                match queue.take_idle() {
+                    Some(mut owner) => {
+                        owner.done.push(work);
+                        queue.put_back(owner);
+                    }
+                    None => queue.post(work),
+                }
+            }
+        })
+    });
+    brought.collect::<Vec<_>>().into_iter().for_each(|one| one.join().expect("it ends"));
+    let owner = idle(&queue);
+    for who in 0..4 {
+        let mine: Vec<_> = owner.done.iter().filter(|work| **work / 10_000 == who).collect();
+        assert!(mine.is_sorted() && mine.len() == 10_000);
+    }
+    queue.put_back(owner);
+    queue.close();
+    thread.join().expect("the thread ends by itself");
+    drop(told);
+}
+
+/// Work is done inline, or by a thread that reports back. The reports arrive in the order in which
+/// the work was added.
+#[test]
+fn what_is_done_on_the_spot_overtakes_no_report() {
+    let (queue, reports) = (Arc::new(queue()), Arc::new(queue()));
+    let (theirs, there) = (Arc::clone(&queue), Arc::clone(&reports));
+    let thread = thread::spawn(move || {
+        let mut work = VecDeque::new();
+        while let Some(owner) = theirs.begin(&mut work) {
+            there.push_all(&mut work.drain(..).collect());
+            theirs.put_back(owner);
+        }
+    });
+    let mut heard = Vec::new();
+    let mut reported = VecDeque::new();
+    for work in 0..10_000 {
+        queue.post(2 * work);
+        // The thread is about to report, or has just done so.
+        let owner = loop {
+            if let Some(owner) = queue.take_idle_after(&*reports) {
+                break owner;
+            }
+            if reports.has_work() {
+                let reader = reports.begin(&mut reported).expect("there is work");
+                heard.extend(reported.drain(..));
+                reports.put_back(reader);
+            }
+        };
+        heard.push(2 * work + 1);
+        queue.put_back(owner);
+    }
+    queue.close();
+    thread.join().expect("the thread ends by itself");
+    assert!(heard.is_sorted(), "overtaken: {:?}", heard.windows(2).find(|two| two[0] > two[1]));
+}
+
+#[test]
+fn quiet_work_wakes_the_thread_on_request_or_when_there_is_much() {
+    for count in [2, QUIET_MAX + 1] {
+        let queue = queue();
+        queue.state.lock().asleep = Some(None);
+        for number in 0..count {
+            assert_eq!(queue.offer_quietly(1, usize::MAX).ok(), Some(number == 0));
+        }
+        assert_eq!(queue.state.lock().asleep.is_none(), count > QUIET_MAX);
+        queue.wake();
+        assert!(queue.state.lock().asleep.is_none());
+    }
+}

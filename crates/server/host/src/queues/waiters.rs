@@ -1,0 +1,162 @@
+//! Requests that wait for their answers.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use node::Ticket;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
+
+use crate::error::Error;
+
+/// How many locks the requests are spread over, so that threads seldom wait for the same one.
+const SHARDS: usize = 16;
+
+/// Requests that may wait in one member. A machine answers this many in a short time, and their
+/// memory is limited. Further requests are refused.
+pub(crate) const REQUESTS_MAX: usize = 100_000;
+
+/// The tickets of requests that wait, each with the channel for its answer.
+///
+/// Invariant: only the caller that takes a ticket out answers it, so no request is answered twice.
+#[derive(Debug)]
+pub(crate) struct Waiters<T> {
+    shards: [Mutex<Shard<T>>; SHARDS],
+    count: AtomicUsize,
+}
+
+/// `None` once the member has stopped.
+type Shard<T> = Option<HashMap<Ticket, oneshot::Sender<T>, BuildHasherDefault<TicketHasher>>>;
+
+impl<T> Waiters<T> {
+    /// A collection without requests.
+    pub(crate) fn new() -> Self {
+        let shards = [(); SHARDS].map(|()| Mutex::new(Some(HashMap::default())));
+        Self { shards, count: AtomicUsize::new(0) }
+    }
+
+    /// Adds a request, and returns the channel for its answer. Each ticket may be used once.
+    pub(crate) fn register(&self, ticket: Ticket) -> Result<oneshot::Receiver<T>, Error> {
+        // No lock covers this check, so simultaneous requests can exceed the limit by a few. That
+        // is harmless.
+        if self.len() >= REQUESTS_MAX {
+            return Err(Error::TooManyRequests);
+        }
+        let (answer, answered) = oneshot::channel();
+        let mut shard = self.shard(ticket);
+        let former = shard.as_mut().ok_or(Error::Stopped)?.insert(ticket, answer);
+        assert!(former.is_none(), "two requests wait with {ticket:?}");
+        self.count.fetch_add(1, Ordering::Relaxed);
+        Ok(answered)
+    }
+
+    /// How many requests wait.
+    pub(crate) fn len(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Whether the request with this ticket waits.
+    pub(crate) fn contains(&self, ticket: Ticket) -> bool {
+        self.shard(ticket).as_ref().is_some_and(|shard| shard.contains_key(&ticket))
+    }
+
+    /// Takes a ticket out, if its request still waits.
+    pub(crate) fn take(&self, ticket: Ticket) -> Option<oneshot::Sender<T>> {
+        let answer = self.shard(ticket).as_mut()?.remove(&ticket)?;
+        self.count.fetch_sub(1, Ordering::Relaxed);
+        Some(answer)
+    }
+
+    /// Answers the request with this ticket, if it still waits.
+    pub(crate) fn answer(&self, ticket: Ticket, answer: T) {
+        if let Some(waiter) = self.take(ticket) {
+            drop(waiter.send(answer));
+        }
+    }
+
+    /// Answers all requests that wait, and refuses all later ones, because the member has stopped.
+    pub(crate) fn close(&self, answer: impl Fn() -> T) {
+        for shard in &self.shards {
+            let waiters = shard.lock().take().unwrap_or_default();
+            waiters.into_values().for_each(|waiter| drop(waiter.send(answer())));
+        }
+    }
+
+    fn shard(&self, ticket: Ticket) -> MutexGuard<'_, Shard<T>> {
+        self.shards[usize::try_from(ticket.0).unwrap_or(usize::MAX) % SHARDS].lock()
+    }
+}
+
+/// Hashes tickets. Multiplication spreads them well enough, because they count up. Clients cannot
+/// choose tickets that collide, because only this member draws them.
+#[derive(Debug, Default)]
+struct TicketHasher(u64);
+
+impl Hasher for TicketHasher {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.write_u64(u64::from(*byte));
+        }
+    }
+
+    fn write_u64(&mut self, number: u64) {
+        // 2^64 divided by the golden ratio (Knuth, §6.4).
+        self.0 = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_finds_its_waiter_once() {
+        let waiters = Waiters::new();
+        let mut first = waiters.register(Ticket(1)).expect("there is room");
+        let mut second = waiters.register(Ticket(17)).expect("there is room");
+        waiters.answer(Ticket(17), "a");
+        assert_eq!(second.try_recv(), Ok("a"));
+        assert!(first.try_recv().is_err());
+        waiters.answer(Ticket(17), "b");
+        waiters.answer(Ticket(1), "c");
+        assert_eq!(first.try_recv(), Ok("c"));
+    }
+
+    #[test]
+    fn a_request_that_is_given_up_is_removed() {
+        let waiters = Waiters::<()>::new();
+        let answered = waiters.register(Ticket(1)).expect("there is room");
+        assert!(waiters.take(Ticket(1)).is_some());
+        assert!(waiters.take(Ticket(1)).is_none());
+        drop(answered);
+        assert_eq!(waiters.count.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn only_so_many_may_wait() {
+        let waiters = Waiters::<()>::new();
+        let waiting: Vec<_> = (0..REQUESTS_MAX as u64)
+            .map(|ticket| waiters.register(Ticket(ticket)).expect("there is room"))
+            .collect();
+        let next = Ticket(REQUESTS_MAX as u64);
+        assert_eq!(waiters.register(next).err(), Some(Error::TooManyRequests));
+        waiters.answer(Ticket(5), ());
+        assert!(waiters.register(next).is_ok());
+        drop(waiting);
+    }
+
+    #[test]
+    fn all_requests_are_answered_at_the_end() {
+        let waiters = Waiters::new();
+        let mut waiting = waiters.register(Ticket(1)).expect("there is room");
+        waiters.close(|| "over");
+        assert_eq!(waiting.try_recv(), Ok("over"));
+        assert_eq!(waiters.register(Ticket(2)).err(), Some(Error::Stopped));
+        waiters.answer(Ticket(1), "late");
+    }
+}

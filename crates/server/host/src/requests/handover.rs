@@ -1,0 +1,114 @@
+//! Transfers of leadership: when a client asks, when the leader stops, and when its disk is full.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use node::{Event, Ticket};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use units::NodeId;
+
+use super::Requests;
+use crate::config::Config;
+use crate::error::{Error, TimeoutCause};
+use crate::latest::Latest;
+use crate::log_lines::transfers;
+use crate::peers::Peers;
+
+/// How often a leader with a full disk tries to transfer leadership. Members with full disks refuse
+/// it, so it may take some attempts to find a member that accepts.
+const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
+
+/// Transfers leadership to other voters.
+pub(crate) struct Handover {
+    pub(crate) config: Arc<Config>,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) requests: Arc<Requests>,
+}
+
+impl Handover {
+    /// Transfers leadership, and waits until this member knows the new leader.
+    pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Error> {
+        let mut leading = self.latest.watch_leading();
+        let began = transfers::starting(self.latest.identity.node, to);
+        let ticket = Ticket(self.requests.ids.draw());
+        let refused = self.requests.request(
+            ticket,
+            Event::Transfer { ticket, to },
+            self.config.request_timeout,
+        );
+        // The node answers this request only if it refuses it. A new leader shows that it has
+        // succeeded.
+        let done = leading.wait_for(|leading| leading.leadership.leader == Some(to));
+        tokio::select! {
+            done = done => {
+                drop(done.map_err(|_| Error::Stopped)?);
+                transfers::finished(self.latest.identity.node, to, began);
+                Ok(())
+            }
+            refused = refused => match refused {
+                Some(Err(error)) => Err(error),
+                Some(Ok(_)) | None => Err(Error::TimedOut(TimeoutCause::Transfer)),
+            },
+        }
+    }
+
+    /// The other voters that are connected, the longest connection first. Empty if this member does
+    /// not lead.
+    pub(crate) fn successors(&self) -> Vec<NodeId> {
+        let Some(transport) = self.peers.transport() else { return Vec::new() };
+        if !self.latest.leads() {
+            return Vec::new();
+        }
+        let published = self.latest.published();
+        let others =
+            published.conf_state.voters.iter().filter(|id| **id != self.latest.identity.node);
+        let mut connected: Vec<(Duration, NodeId)> =
+            others.filter_map(|id| Some((transport.connected(*id)?, *id))).collect();
+        connected.sort_unstable_by(|a, b| b.cmp(a));
+        connected.into_iter().map(|(_, id)| id).collect()
+    }
+
+    /// If this member leads, transfers leadership to another voter. Gives up after an election
+    /// timeout, or when that voter is disconnected, because it may be stopping as well. The other
+    /// members then elect a leader by themselves.
+    pub(crate) async fn before_stop(&self) {
+        let Some(to) = self.successors().first().copied() else {
+            return transfers::skipped(&self.latest);
+        };
+        let disconnected = self.peers.wait_for_connections(|| !self.peers.is_connected(to));
+        let error = tokio::select! {
+            done = timeout(self.config.consensus.election_timeout, self.transfer(to)) => {
+                match done {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => error,
+                    Err(_) => Error::TimedOut(TimeoutCause::Transfer),
+                }
+            }
+            () = disconnected => Error::Unhealthy,
+        };
+        transfers::failed(self.latest.identity.node, &error.to_string());
+    }
+
+    /// Transfers leadership whenever this member leads with a full disk, to a different voter in
+    /// each attempt.
+    pub(crate) async fn while_full(&self, mut is_full: watch::Receiver<bool>) {
+        let (mut leading, node) = (self.latest.watch_leading(), Some(self.latest.identity.node));
+        let mut attempts = 0;
+        while is_full.wait_for(|is_full| *is_full).await.is_ok()
+            && leading.wait_for(|leading| leading.leadership.leader == node).await.is_ok()
+        {
+            if !*is_full.borrow() {
+                continue;
+            }
+            let (next_attempt, successors) = (sleep(HAND_OVER_EVERY), self.successors());
+            if !successors.is_empty() {
+                // If this fails, the next attempt follows.
+                _ = self.transfer(successors[attempts % successors.len()]).await;
+            }
+            attempts += 1;
+            next_attempt.await;
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Requests about leases. Only the leader knows the deadlines of leases, so other members ask it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use node::Urgency;
+use pipeline::{Answer as Reading, StateWork as Work};
+use state::read::lease_keys;
+use state::{Machine, Renewal, TimeToLive};
+use tokio::time::timeout;
+use units::LeaseId;
+
+use super::{Proposer, Requests};
+use crate::config::Config;
+use crate::disks::Reads;
+use crate::error::{Error, TimeoutCause};
+use crate::latest::Latest;
+use crate::monitoring::Metrics;
+use crate::peers::Peers;
+use crate::peers::ask::{Answer, Question};
+
+/// How long the leader waits until it has applied what is committed, before it answers a question
+/// about a lease. etcd's value.
+const APPLYING_MAX: Duration = Duration::from_secs(1);
+
+/// If a leader has not handled its timers for this many heartbeat intervals, another leader may
+/// have been elected. It then asks a quorum before it answers a question about a lease.
+const HEARTBEATS_MISSED_MAX: u32 = 3;
+
+/// Whether the answer to a question about a lease includes its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseKeys {
+    /// The keys are included.
+    Named,
+    /// The keys are left out.
+    Omitted,
+}
+
+/// Answers requests about leases.
+pub(crate) struct Leases {
+    pub(crate) config: Arc<Config>,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) reads: Arc<Reads>,
+    pub(crate) requests: Arc<Requests>,
+}
+
+impl Leases {
+    /// Renews a lease, if necessary through the leader. Returns its TTL in seconds, or `None` if
+    /// there is no such lease.
+    pub(crate) async fn keep_alive(&self, id: LeaseId) -> Result<Option<i64>, Error> {
+        self.despite_elections(|| async move {
+            if self.latest.leads() {
+                return self.keep_alive_here(id).await;
+            }
+            self.peers.ask_the_leader(&Question::keep_alive(id)).await.and_then(renewed)
+        })
+        .await
+    }
+
+    /// The remaining time of a lease, if necessary from the leader; `None` if there is no such
+    /// lease.
+    pub(crate) async fn time_to_live(
+        &self,
+        id: LeaseId,
+        keys: LeaseKeys,
+    ) -> Result<Option<TimeToLive>, Error> {
+        self.despite_elections(|| async move {
+            if self.latest.leads() {
+                return self.time_to_live_here(id, keys).await;
+            }
+            let answer = self.peers.ask_the_leader(&Question::time_to_live(id)).await?;
+            let Some(mut left) = remaining(answer)? else { return Ok(None) };
+            // The leader names no keys to callers of its peer port.
+            if keys == LeaseKeys::Named {
+                self.requests.linearize(self.config.request_timeout).await?;
+                left.keys = self.reads.read(move |published| lease_keys(published, id)).await?;
+            }
+            Ok(Some(left))
+        })
+        .await
+    }
+
+    /// Repeats an attempt that fails because this member has just lost or won the leadership: the
+    /// new leader can answer.
+    async fn despite_elections<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let is_retried =
+            |answer: &_| matches!(answer, Err(Error::LeaderChanged | Error::NotLeader));
+        let answered = async {
+            let answer = attempt().await;
+            if !is_retried(&answer) {
+                return answer;
+            }
+            let mut leading = self.latest.watch_leading();
+            loop {
+                // The node publishes a change of leadership before it passes the change to the
+                // state machine. Its next answer follows both.
+                self.requests.status().await?;
+                let answer = attempt().await;
+                if !is_retried(&answer) {
+                    return answer;
+                }
+                leading.changed().await.map_err(|_| Error::Stopped)?;
+            }
+        };
+        timeout(self.config.request_timeout, answered)
+            .await
+            .unwrap_or_else(|_| Err(self.no_answer()))
+    }
+
+    /// All leases that this member knows of.
+    pub(crate) async fn list(&self) -> Result<Vec<LeaseId>, Error> {
+        match self.requests.ask_applier(|ticket| Work::Leases { ticket }).await? {
+            Reading::Leases(leases) => Ok(leases),
+            answer => unreachable!("expected the leases, got {answer:?}"),
+        }
+    }
+
+    /// Renews a lease on the leader. A lease that is past its deadline is never renewed: the state
+    /// machine answers after the lease is revoked.
+    pub(crate) async fn keep_alive_here(&self, id: LeaseId) -> Result<Option<i64>, Error> {
+        self.ensure_leadership().await?;
+        if self.config.renewals_wait {
+            let applied = timeout(APPLYING_MAX, self.apply_committed()).await;
+            applied.unwrap_or(Err(Error::TimedOut(TimeoutCause::Applying)))?;
+        }
+        let mut sure = false;
+        loop {
+            let answer = self.requests.ask_applier(|ticket| Work::KeepAlive { ticket, id }).await?;
+            let Reading::Renewal(renewal) = answer else {
+                unreachable!("expected a renewal, got {answer:?}");
+            };
+            match renewal {
+                Renewal::Renewed { ttl_s } => {
+                    self.metrics.leases.renewed.add(1);
+                    return Ok(Some(ttl_s));
+                }
+                Renewal::Unknown if sure => return Ok(None),
+                // An entry that is committed but not applied here may have granted the lease.
+                Renewal::Unknown => {
+                    self.catch_up().await?;
+                    sure = true;
+                }
+                Renewal::NeedsCheckpoint => {
+                    // If the stored remaining time stayed, the next leader would use it despite
+                    // this renewal.
+                    let term = self.latest.leading().leadership.term;
+                    let command = Machine::clear_checkpoint(id);
+                    self.requests
+                        .propose(command, Urgency::Urgent, Proposer::LeaderOf(term))
+                        .await?;
+                }
+                Renewal::Expired | Renewal::NotPrimary => return Err(Error::LeaderChanged),
+            }
+        }
+    }
+
+    /// The remaining time of a lease, on the leader.
+    pub(crate) async fn time_to_live_here(
+        &self,
+        id: LeaseId,
+        keys: LeaseKeys,
+    ) -> Result<Option<TimeToLive>, Error> {
+        self.catch_up().await?;
+        let answer = self.requests.ask_applier(|ticket| Work::TimeToLive { ticket, id }).await?;
+        let Reading::Remaining(known) = answer else {
+            unreachable!("expected a remaining time, got {answer:?}");
+        };
+        let Some(left) = known.ok_or(Error::LeaderChanged)? else { return Ok(None) };
+        let named = match keys {
+            LeaseKeys::Named => self.reads.read(move |published| lease_keys(published, id)).await?,
+            LeaseKeys::Omitted => Vec::new(),
+        };
+        Ok(Some(TimeToLive { remaining_s: left.remaining_s, ttl_s: left.ttl_s, keys: named }))
+    }
+
+    /// Makes sure that this member still leads. If it has not handled its timers for a while,
+    /// another leader may have been elected, so this asks a quorum.
+    async fn ensure_leadership(&self) -> Result<(), Error> {
+        if self.requests.effects.since_timers()
+            <= self.config.consensus.heartbeat * HEARTBEATS_MISSED_MAX
+        {
+            return Ok(());
+        }
+        let span = self.config.request_timeout;
+        // As in etcd, the client gets this error at once, so that it can turn to another member.
+        self.requests.linearize(span).await.map_err(|_| Error::NotPrimary)
+    }
+
+    /// Waits until this member has applied every entry that it knows to be committed.
+    async fn apply_committed(&self) -> Result<(), Error> {
+        let commit = self.requests.status().await?.consensus.commit;
+        let mut published = self.latest.watch_published();
+        let applied = published.wait_for(|seen| seen.applied.index >= commit).await;
+        applied.map(|_| ()).map_err(|_| Error::Stopped)
+    }
+
+    /// Waits until this member has applied every write that was completed before this call.
+    async fn catch_up(&self) -> Result<(), Error> {
+        match self.requests.linearize(APPLYING_MAX).await {
+            Err(Error::TimedOut(_)) => Err(Error::TimedOut(TimeoutCause::Applying)),
+            done => done,
+        }
+    }
+
+    /// The error of a question that no leader answered in time.
+    fn no_answer(&self) -> Error {
+        if self.latest.leading().leadership.leader.is_none() {
+            Error::NoLeader
+        } else {
+            Error::TimedOut(TimeoutCause::Unknown)
+        }
+    }
+}
+
+/// The TTL in a leader's answer to a keep-alive.
+fn renewed(answer: Answer) -> Result<Option<i64>, Error> {
+    match answer {
+        Answer::Renewed(ttl_s) => Ok((ttl_s > 0).then_some(ttl_s)),
+        _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
+    }
+}
+
+/// The remaining time in a leader's answer.
+fn remaining(answer: Answer) -> Result<Option<TimeToLive>, Error> {
+    match answer {
+        Answer::Left(left) => Ok(left.known.then_some(TimeToLive {
+            remaining_s: left.remaining_s,
+            ttl_s: left.ttl_s,
+            keys: left.keys,
+        })),
+        _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
+    }
+}

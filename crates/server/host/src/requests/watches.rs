@@ -1,0 +1,103 @@
+//! Clients' streams of watchers.
+
+use std::sync::Arc;
+
+use pipeline::StateWork as Work;
+use tokio::sync::mpsc;
+use watch::{Create, Event, Response, StreamId, WatchId};
+
+use super::Requests;
+use crate::error::Error;
+use crate::monitoring::Metrics;
+use crate::queues::{Queues, signed};
+
+/// Work that may wait for the state machine when a client's request about watchers arrives. Beyond
+/// it, the request is refused.
+const WORK_MAX: usize = 16_384;
+
+/// A client's stream of watchers. If the client does not take its responses, only its own watchers
+/// fall behind.
+pub struct WatchStream {
+    queues: Arc<Queues>,
+    metrics: Arc<Metrics>,
+    id: StreamId,
+    responses: mpsc::UnboundedReceiver<Response>,
+}
+
+impl WatchStream {
+    /// Opens a stream without watchers.
+    pub(crate) fn open(requests: &Requests) -> Result<Self, Error> {
+        let (queues, metrics) = (Arc::clone(&requests.queues), Arc::clone(&requests.metrics));
+        let id = StreamId(requests.ids.draw());
+        let responses = queues.streams.open(id);
+        if let Err(rejected) =
+            queues.applier.offer(Work::Watch(Event::Open { stream: id }), WORK_MAX)
+        {
+            queues.streams.remove(id);
+            return Err(rejected.into());
+        }
+        Ok(Self { queues, metrics, id, responses })
+    }
+
+    /// Creates a watcher. The answer is a response.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`], or [`Error::TooManyRequests`].
+    pub fn create(&self, create: Create) -> Result<(), Error> {
+        self.event(Event::Create { stream: self.id, create })
+    }
+
+    /// Cancels a watcher. The answer is a response, unless there is no such watcher.
+    ///
+    /// # Errors
+    ///
+    /// As [`create`](Self::create).
+    pub fn cancel(&self, id: WatchId) -> Result<(), Error> {
+        self.event(Event::Cancel { stream: self.id, id })
+    }
+
+    /// Asks up to which revision the stream has sent all changes. The answer is a response, or
+    /// there is none.
+    ///
+    /// # Errors
+    ///
+    /// As [`create`](Self::create).
+    pub fn progress(&self) -> Result<(), Error> {
+        self.event(Event::Progress { stream: self.id })
+    }
+
+    /// The next response; `None` when the member has stopped.
+    pub async fn next(&mut self) -> Option<Response> {
+        let response = self.responses.recv().await?;
+        self.note_taken(&response);
+        let taken = Event::Taken { stream: self.id, cost: response.cost() };
+        // `post` has no limit, unlike `offer`. If this event were refused, the hub would count the
+        // response as unread for ever.
+        self.queues.applier.post(Work::Watch(taken));
+        Some(response)
+    }
+
+    fn note_taken(&self, response: &Response) {
+        let events = response.events();
+        if events > 0 {
+            self.metrics.events_pending.add(-signed(events));
+            self.metrics.events.add(events as u64);
+        }
+    }
+
+    fn event(&self, event: Event) -> Result<(), Error> {
+        Ok(self.queues.applier.offer(Work::Watch(event), WORK_MAX)?)
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.queues.streams.remove(self.id);
+        // Nothing is sent to this stream any more, so these are all events that wait.
+        while let Ok(response) = self.responses.try_recv() {
+            self.metrics.events_pending.add(-signed(response.events()));
+        }
+        self.queues.applier.post(Work::Watch(Event::Close { stream: self.id }));
+    }
+}

@@ -1,0 +1,121 @@
+//! Stops a member at once, from any thread.
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinHandle};
+use tokio::time::sleep;
+
+use crate::clock::Pause;
+use crate::error::{Error, StopReason};
+use crate::peers::Peers;
+use crate::queues::Queues;
+
+/// How long a removed member continues to run, so that its last messages are sent. etcd's value.
+const REMOVED_GRACE: Duration = Duration::from_secs(1);
+
+/// Whether and why the member has stopped, and everything that waits until then.
+pub(crate) struct Shutdown {
+    reason: watch::Sender<Option<StopReason>>,
+    queues: Arc<Queues>,
+    peers: Arc<Peers>,
+    runtime: Runtime,
+    /// The wait between two syncs of the engine.
+    pub(crate) sync_pause: Pause,
+    /// The wait between two checks of the disks.
+    pub(crate) space_pause: Pause,
+}
+
+impl Shutdown {
+    pub(crate) fn new(queues: Arc<Queues>, peers: Arc<Peers>, runtime: Runtime) -> Self {
+        let (reason, sync_pause, space_pause) = Default::default();
+        Self { reason, queues, peers, runtime, sync_pause, space_pause }
+    }
+
+    /// Stops the member, unless it has stopped before. Work that waits is dropped, and requests
+    /// that wait are answered with an error.
+    pub(crate) fn stop(&self, reason: StopReason) {
+        // The reason is set first, because the thread that syncs the engine reads it when it ends.
+        // It must not sync an engine that has failed.
+        self.reason.send_if_modified(|known| {
+            let is_first = known.is_none();
+            known.get_or_insert(reason);
+            is_first
+        });
+        self.queues.abort();
+        self.sync_pause.close();
+        self.space_pause.close();
+        self.peers.disconnect();
+    }
+
+    /// Stops the member because of a fault. Returns the error for the request that has met it.
+    pub(crate) fn fail(&self, fault: impl Into<StopReason>) -> Error {
+        self.stop(fault.into());
+        Error::Stopped
+    }
+
+    /// Stops the member if a call on a thread for blocking calls has panicked. Otherwise the
+    /// runtime has ended, and the member ends with it.
+    pub(crate) fn unfinished(&self, call: JoinError) -> Error {
+        call.try_into_panic().map_or(Error::Stopped, |panic| self.fail(bug(&*panic)))
+    }
+
+    /// Stops the member after a short while, because it was removed from the cluster.
+    pub(crate) fn stop_removed(self: &Arc<Self>) {
+        let shutdown = Arc::clone(self);
+        self.spawn(async move {
+            sleep(REMOVED_GRACE).await;
+            shutdown.stop(StopReason::Removed);
+        });
+    }
+
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.reason.borrow().is_some()
+    }
+
+    /// Waits until the member has stopped.
+    pub(crate) fn stopped(&self) -> impl Future<Output = StopReason> + use<> {
+        let mut reason = self.reason.subscribe();
+        async move {
+            let known = reason.wait_for(Option::is_some).await;
+            known.ok().and_then(|known| known.clone()).unwrap_or(StopReason::Requested)
+        }
+    }
+
+    /// Runs the work; `None` if the member stops before its end.
+    pub(crate) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            done = work => Some(done),
+            _ = self.stopped() => None,
+        }
+    }
+
+    /// Starts a task that is dropped when the member stops.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        let stopped = self.stopped();
+        self.runtime.spawn(async move {
+            tokio::select! {
+                () = task => {}
+                _ = stopped => {}
+            }
+        })
+    }
+}
+
+/// Does some of the member's work. A panic becomes a reason to stop, so the state that the panic
+/// leaves behind is not used again.
+pub(crate) fn catch_panic<T>(
+    work: impl FnOnce() -> Result<T, StopReason>,
+) -> Result<T, StopReason> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(bug(&*panic)))
+}
+
+fn bug(panic: &(dyn Any + Send)) -> StopReason {
+    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
+    let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
+    StopReason::Bug(text.unwrap_or_else(|| "a thread panicked without a message".into()))
+}

@@ -1,0 +1,111 @@
+//! Makes a member the only one of its cluster, after the cluster has lost its quorum for good.
+//!
+//! The other members are removed by ordinary entries that are committed without a quorum. Members
+//! that join later therefore get the same state from the log as from a snapshot. The entries follow
+//! from the log and the engine alone, so an interrupted recovery can be repeated.
+//!
+//! etcd discards the entries above the commit index. Here they are kept, because the persisted
+//! commit index lags: the cluster may have acknowledged them.
+
+use std::sync::Arc;
+
+use node::encode_change;
+use raftlog::{Opened, ReadError, TermRun};
+use state::{Machine, MemberChange, Members, Published, foresee};
+use tracing::info;
+use units::{Entry, EntryKind, HardState, Index, Position, Term, Time};
+
+use crate::config::Config;
+use crate::disks::READ_BYTES_MAX;
+use crate::error::StopReason;
+use crate::log_lines;
+
+/// Removes all other members, and applies the whole log. The log must match the engine.
+pub(crate) fn force_new_cluster(
+    opened: &mut Opened,
+    machine: &mut Machine,
+    config: &Config,
+) -> Result<(), StopReason> {
+    let own = opened.identity.node;
+    let (members, kept) = last_members(opened, machine.published(), config.state.learners_max)?;
+    let Some(member) = members.current.get(&own) else {
+        return Err(StopReason::Unfit(format!(
+            "cannot force a new cluster: member {own} has not received the data of its cluster; \
+             use the data directory of another member"
+        )));
+    };
+    // The promotion comes first, because the last voter cannot be removed.
+    let promotion = member.is_learner.then_some(MemberChange::Promote { id: own });
+    let others = members.current.keys().filter(|id| **id != own);
+    let changes = promotion.into_iter().chain(others.map(|id| MemberChange::Remove { id: *id }));
+    let former_commit = opened.hard_state.commit;
+    commit(opened, kept, changes)?;
+    info!(
+        "cluster-id" = %opened.identity.cluster,
+        "local-member-id" = %own,
+        "wal-commit-index" = former_commit.0,
+        "commit-index" = opened.hard_state.commit.0,
+        "forcing restart member"
+    );
+    // This happens before the node starts, so that it never follows a leader of the old cluster.
+    while machine.published().applied.index < opened.last.index {
+        let entries = read_after(opened, machine.published().applied.index)?;
+        let former = Arc::clone(machine.published());
+        machine.apply(Time::default(), &entries)?;
+        log_lines::members::changed(opened.identity, &former, &entries, config.state.learners_max);
+    }
+    Ok(())
+}
+
+/// The members after the last entry that is kept, and its index. The log is kept up to its end, or
+/// up to an uncommitted removal of this member.
+fn last_members(
+    opened: &Opened,
+    published: &Published,
+    learners_max: usize,
+) -> Result<(Arc<Members>, Index), StopReason> {
+    let (mut members, mut kept) = (Arc::clone(&published.members), published.applied.index);
+    while kept < opened.last.index {
+        for entry in read_after(opened, kept)? {
+            let next = foresee(published, Arc::clone(&members), &entry, learners_max);
+            if next.removed.contains(&opened.identity.node) {
+                let is_committed = entry.index <= opened.hard_state.commit;
+                return if is_committed { Err(StopReason::Removed) } else { Ok((members, kept)) };
+            }
+            (members, kept) = (next, entry.index);
+        }
+    }
+    Ok((members, kept))
+}
+
+/// Appends the changes after the index `kept`, in a new term, and commits the whole log.
+fn commit(
+    opened: &mut Opened,
+    kept: Index,
+    changes: impl Iterator<Item = MemberChange>,
+) -> Result<(), raftlog::Fault> {
+    let term = Term(opened.hard_state.term.max(opened.last.term).0 + 1);
+    let entries = (kept.next().0..).zip(changes).map(|(index, change)| {
+        let data = encode_change(&change.to_conf_change(0));
+        Entry { kind: EntryKind::ConfChange, term, index: Index(index), data }
+    });
+    let entries: Vec<Entry> = entries.collect();
+    // The member starts from these fields and does not open the log again.
+    if let Some(last) = entries.last() {
+        opened.last = Position { term, index: last.index };
+        opened.runs.retain(|run| run.first <= kept);
+        opened.runs.push(TermRun { first: kept.next(), term });
+    }
+    opened.hard_state = HardState { term, vote: None, commit: opened.last.index };
+    opened.log.append(&entries, Some(opened.hard_state))?;
+    opened.log.sync()
+}
+
+/// Reads some of the entries that follow an index; at least one.
+fn read_after(opened: &Opened, index: Index) -> Result<Vec<Entry>, StopReason> {
+    let read = opened.log.reader().read(index.next(), opened.last.index, READ_BYTES_MAX);
+    read.map_err(|error| match error {
+        ReadError::Fault(fault) => StopReason::Log(fault),
+        _ => StopReason::LogAndEngineMismatch(format!("the log has no entry after {index}")),
+    })
+}

@@ -1,0 +1,204 @@
+//! Creates the jobs of a member from the bottom up, and starts their threads and tasks.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use node::Event;
+use state::Published;
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::{Mutex, Semaphore, mpsc};
+use transport::{Peer, Transport};
+
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::disks::space::{FreeSpace, Space};
+use crate::disks::{CompactionHashes, Defragmenter, EngineSync, Reads, Replacement, Spool, Stores};
+use crate::ids::Ids;
+use crate::inbox::{Inbox, QUESTIONS_MAX, Recipients};
+use crate::latest::Latest;
+use crate::log_lines;
+use crate::metrics_page::MetricsPage;
+use crate::monitoring::Metrics;
+use crate::peers::{Peers, first_election, probing};
+use crate::queues::Queues;
+use crate::requests::{Handover, Leases, MemberChanges, Requests, own_proposals};
+use crate::running::{Running, Teardown};
+use crate::shutdown::Shutdown;
+use crate::threads::{Effects, Marks, OwnProposal, Threads};
+use crate::tokens::Tokens;
+use crate::upkeep::{Loans, Repairs, Sampling, Upkeep};
+
+/// A struct with a clone of each listed field of each source, and with the further fields.
+macro_rules! wire {
+    ($job:ident {
+        $($source:tt: [$($shared:ident),*]),*
+        $(; $($field:ident $(: $value:expr)?),*)?
+    }) => {
+        $job { $($($shared: Clone::clone(&$source.$shared),)*)* $($($field $(: $value)?),*)? }
+    };
+}
+
+/// What a member has once its log and its engine are open.
+pub(super) struct Foundation {
+    pub(super) config: Arc<Config>,
+    pub(super) clock: Clock,
+    pub(super) ids: Arc<Ids>,
+    pub(super) latest: Arc<Latest>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) queues: Arc<Queues>,
+    pub(super) free_space: Arc<FreeSpace>,
+    pub(super) spool: Arc<Spool>,
+    pub(super) stores: Arc<Stores>,
+    pub(super) runtime: Runtime,
+}
+
+impl Foundation {
+    /// Starts the member. `peers` are those that it must know before it has applied its log.
+    pub(super) fn start(
+        self,
+        space: Space,
+        inbox: &Inbox,
+        transport: Arc<dyn Transport>,
+        peers: Vec<Peer>,
+    ) -> Running {
+        let (proposer, proposals) = mpsc::unbounded_channel();
+        let (marker, marks) = mpsc::unbounded_channel();
+        let effects = Arc::new(self.effects(proposer, marker));
+        let upkeep = self.upkeep(&effects);
+        let recipients = Arc::new(wire!(Recipients {
+            self: [free_space, metrics, queues, spool, runtime],
+            effects: [peers, shutdown];
+            effects: Arc::clone(&effects),
+            upkeep: Arc::clone(&upkeep),
+            node: self.latest.identity.node,
+            questions: Arc::new(Semaphore::new(QUESTIONS_MAX))
+        }));
+        // The thread that checks the disks reports only changes, so the node learns the first
+        // result here.
+        self.queues.post(Event::Intake(self.free_space.intake()));
+        inbox.open(Arc::downgrade(&recipients));
+        effects.peers.connect(transport, peers);
+        // This comes after `connect`, because `connect` replaces all peers.
+        effects.peers.update(&self.latest.published().members);
+        log_lines::starting(&self.latest, self.config.state.quota_bytes);
+
+        let threads = Threads::start(&effects, space);
+        effects.shutdown.spawn(own_proposals::run(Arc::clone(&upkeep.requests), proposals));
+        self.spawn_tasks(&effects, Arc::clone(&upkeep.handover));
+        let teardown = wire!(Teardown {
+            self: [latest, queues, stores, runtime],
+            effects: [hashes, reads, shutdown];
+            threads,
+            upkeep_task: upkeep.start(marks),
+            upkeep: Arc::clone(&upkeep)
+        });
+        let defragmenter = wire!(Defragmenter {
+            self: [latest, stores, runtime],
+            effects: [hashes, shutdown];
+            turn: Arc::default()
+        });
+        let page = wire!(MetricsPage {
+            self: [config, latest, metrics, spool, stores, runtime],
+            effects: [peers, reads],
+            upkeep: [requests]
+        });
+        wire!(Running {
+            self: [config, ids, latest, metrics, stores],
+            effects: [peers, reads, shutdown, tokens],
+            upkeep: [handover, leases, members, requests];
+            upkeep,
+            defragmenter,
+            page,
+            _recipients: recipients,
+            teardown: Mutex::new(Some(teardown))
+        })
+    }
+
+    /// Creates the jobs of `peers`, `disks` and `threads`.
+    fn effects(
+        &self,
+        own_proposals: mpsc::UnboundedSender<OwnProposal>,
+        begun: mpsc::UnboundedSender<(u64, Published)>,
+    ) -> Effects {
+        let Self { config, ids, latest, queues, runtime, .. } = self;
+        let peers = Arc::new(Peers::new(latest.clone(), ids.clone()));
+        let shutdown = Arc::new(Shutdown::new(queues.clone(), peers.clone(), runtime.clone()));
+        let reads = Reads::new(config.reads_max, latest.clone(), shutdown.clone(), runtime.clone());
+        let hashes = Arc::new(CompactionHashes::new(shutdown.clone(), runtime.clone()));
+        let replacement = Arc::new(wire!(Replacement {
+            self: [clock, stores];
+            config: config.state,
+            hashes: Arc::clone(&hashes),
+            ready: parking_lot::Mutex::default(),
+            needs_log: AtomicBool::new(false)
+        }));
+        let engine_sync = Arc::new(wire!(EngineSync {
+            self: [latest, queues, stores];
+            replacement: Arc::clone(&replacement),
+            shutdown: Arc::clone(&shutdown),
+            trim: config.trim,
+            durable_index: AtomicU64::new(0),
+            unsynced_bytes: AtomicU64::new(0)
+        }));
+        wire!(Effects {
+            self: [config, clock, latest, metrics, queues, spool, stores, runtime];
+            peers, shutdown, hashes, replacement, engine_sync, own_proposals,
+            reads: Arc::new(reads),
+            marks: Arc::new(Marks { begun, announcements: AtomicU64::new(0) }),
+            tokens: Arc::new(Tokens::new(config.token_ttl)),
+            timers_handled_ms: AtomicU64::new(0)
+        })
+    }
+
+    /// Creates the jobs of `requests` and `upkeep`.
+    fn upkeep(&self, effects: &Arc<Effects>) -> Arc<Upkeep> {
+        let requests = Arc::new(wire!(Requests {
+            self: [config, free_space, ids, latest, metrics, queues],
+            effects: [peers, shutdown];
+            effects: Arc::clone(effects)
+        }));
+        let handover = Arc::new(wire!(Handover {
+            requests: [config, latest, peers];
+            requests: Arc::clone(&requests)
+        }));
+        let leases = Arc::new(wire!(Leases {
+            effects: [config, latest, metrics, peers, reads];
+            requests: Arc::clone(&requests)
+        }));
+        let members = Arc::new(wire!(MemberChanges {
+            requests: [config, latest, metrics, peers];
+            requests: Arc::clone(&requests)
+        }));
+        Arc::new_cyclic(|itself| {
+            wire!(Upkeep {
+                self: [config, free_space, ids, latest, metrics, queues, runtime],
+                effects: [hashes, marks, peers, reads, replacement, shutdown];
+                requests, handover, leases, members,
+                repairs: Repairs::new(),
+                loans: Loans::default(),
+                sampling: Sampling::default(),
+                itself: itself.clone()
+            })
+        })
+    }
+
+    /// Starts the tasks that watch the connections and the disks.
+    fn spawn_tasks(&self, effects: &Effects, handover: Arc<Handover>) {
+        let (peers, metrics) = (Arc::clone(&effects.peers), Arc::clone(&self.metrics));
+        let (config, queues) = (Arc::clone(&self.config), Arc::clone(&self.queues));
+        let is_full = self.free_space.watch_full();
+        effects.shutdown.spawn(async move {
+            let first_election = async {
+                if config.hasten_first_election {
+                    first_election::hasten(&peers, &queues, &config.consensus).await;
+                }
+            };
+            tokio::join!(
+                first_election,
+                peers.compare_connections(),
+                probing::run(&peers, &metrics),
+                handover.while_full(is_full),
+            );
+        });
+    }
+}

@@ -1,0 +1,305 @@
+//! Carries out the pipeline's effects with threads, disks and the transport.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use node::{Event, Marker, SpoolTicket, Ticket};
+use pipeline::{
+    Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner, StateWork,
+};
+use raftlog::{LogReader, ReadError};
+use state::{Applied, Command, Compacted, Machine, Published, TABLES};
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::mpsc;
+use tracing::info;
+use transport::Lane;
+use units::{Entry, Index, Term, Time};
+use watch::ReadRequest;
+
+use super::marks::{Marks, is_mark};
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::disks::content::Export;
+use crate::disks::{CompactionHashes, EngineSync, Reads, Replacement, Spool, Stores};
+use crate::error::{Error, StopReason};
+use crate::latest::Latest;
+use crate::log_lines;
+use crate::monitoring::Metrics;
+use crate::peers::Peers;
+use crate::queues::{BlockingQueue, Queues};
+use crate::shutdown::{Shutdown, catch_panic};
+use crate::tokens::Tokens;
+
+/// A command that the state machine wants proposed. With a term, only this member may propose it,
+/// as the leader of that term.
+pub(crate) type OwnProposal = (Box<Command>, Option<Term>);
+
+/// The pipeline's environment. It passes each effect to the job that carries it out.
+pub(crate) struct Effects {
+    pub(crate) config: Arc<Config>,
+    pub(crate) clock: Clock,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) engine_sync: Arc<EngineSync>,
+    pub(crate) hashes: Arc<CompactionHashes>,
+    pub(crate) reads: Arc<Reads>,
+    pub(crate) replacement: Arc<Replacement>,
+    pub(crate) spool: Arc<Spool>,
+    pub(crate) stores: Arc<Stores>,
+    pub(crate) marks: Arc<Marks>,
+    pub(crate) tokens: Arc<Tokens>,
+    pub(crate) runtime: Runtime,
+    /// Takes the commands that the state machine wants proposed.
+    pub(crate) own_proposals: mpsc::UnboundedSender<OwnProposal>,
+    /// When the node last handled its timers, in milliseconds.
+    pub(crate) timers_handled_ms: AtomicU64,
+}
+
+impl Environment for Effects {
+    type Ending = StopReason;
+    type Queue<O: Owner> = BlockingQueue<O>;
+
+    fn orderer(&self) -> &BlockingQueue<Orderer> {
+        &self.queues.orderer
+    }
+
+    fn log_writer(&self) -> &BlockingQueue<LogWriter> {
+        &self.queues.log_writer
+    }
+
+    fn applier(&self) -> &BlockingQueue<Applier> {
+        &self.queues.applier
+    }
+
+    fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    fn inline(&self) -> Inline {
+        self.config.inline
+    }
+
+    fn requests_in_flight(&self) -> usize {
+        self.queues.waiters.len()
+    }
+
+    fn awaits_entries(&self) -> bool {
+        self.queues.waiters.len() > 0 || !self.queues.streams.is_empty()
+    }
+
+    fn awaits_answer(&self, request: u64) -> bool {
+        self.queues.waiters.len() > 0 && self.queues.waiters.contains(Ticket(request))
+    }
+
+    fn perform(&self, effect: Effect<'_>) -> Result<(), StopReason> {
+        match effect {
+            Effect::Answer { ticket, answer: Answer::Rejected(why) } => {
+                self.queues.waiters.answer(ticket, Err(why.into()));
+            }
+            Effect::Answer { ticket, answer: Answer::Readable } => {
+                self.queues.waiters.answer(ticket, Ok(None));
+            }
+            Effect::Answer { ticket, answer } => self.queues.inquiries.answer(ticket, Ok(answer)),
+            Effect::Applied { entries, applied, took } => self.note_applied(entries, applied, took),
+            Effect::Compacted { step, took } => self.note_compaction_step(step, took),
+            Effect::Completed(completions) => {
+                for completion in completions {
+                    let outcome = completion.result.map(Some).map_err(Into::into);
+                    self.queues.waiters.answer(Ticket(completion.request), outcome);
+                }
+            }
+            Effect::CompactionScheduled { published, former } => {
+                self.hashes.hash_compaction(published, former);
+            }
+            Effect::Deliver { stream, response } => {
+                self.queues.streams.deliver(stream, response, &self.metrics);
+            }
+            Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
+            Effect::Leadership(leadership) => self.latest.set_leadership(leadership),
+            Effect::LeaderReady { .. } => self.latest.set_ready(),
+            Effect::MergeSoon => self.stores.merge_soon(),
+            Effect::Outdated { leader, index } => return Err(StopReason::outdated(leader, index)),
+            Effect::Propose { command, by_leader_of } => {
+                // The receiver is gone if the member has stopped.
+                drop(self.own_proposals.send((command, by_leader_of)));
+            }
+            Effect::Publish(published) => {
+                log_lines::cluster_changes(&self.latest, published);
+                self.latest.publish(Arc::clone(published));
+                self.peers.update(&published.members);
+                self.engine_sync.note_published(published.applied.index);
+            }
+            Effect::ReadChanges(request) => self.read_for_watchers(request),
+            Effect::ReadLog { first, last, bytes_max } => self.read_log(first, last, bytes_max),
+            Effect::Removed => self.shutdown.stop_removed(),
+            Effect::Send { to, lane, frame } => {
+                if let Some(transport) = self.peers.transport() {
+                    transport.send(to, on_the_wire(lane), frame);
+                }
+            }
+            Effect::SendSnapshot { to, header, records } => match self.peers.transport() {
+                Some(transport) => {
+                    info!("remote-peer-id" = %to, "sending database snapshot");
+                    self.metrics.snapshots_sent.begin(to);
+                    let content = Box::new(Export::new(Box::new(records)));
+                    transport.send_snapshot(to, header, content);
+                }
+                None => self.queues.post(Event::SnapshotSent { to, arrived: false }),
+            },
+            Effect::SnapshotInstalled { marker } => {
+                log_lines::applied_snapshot(&self.latest, marker);
+                let removed = self.spool.installed();
+                removed
+                    .map_err(|error| StopReason::io("removing an installed snapshot", &error))?;
+            }
+            Effect::TimersHandled(now) => self.note_timers_handled(now),
+            Effect::Tokens(changes) => self.tokens.change(changes),
+        }
+        Ok(())
+    }
+
+    fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, StopReason> {
+        log_lines::applying_snapshot(&self.latest, marker);
+        self.metrics.snapshot_installs.set(1);
+        // The spool records the installation durably before the engine changes. After a crash, this
+        // record explains why the engine is ahead of the log.
+        let records = self.spool.install(spool, marker.position.index, &TABLES);
+        let mut records =
+            records.map_err(|error| StopReason::io("opening a received snapshot", &error))?;
+        self.stores.replace(&mut records)?;
+        let machine = self.stores.open_machine(self.config.state)?;
+        self.metrics.snapshot_installs.set(0);
+        Ok(machine)
+    }
+
+    fn ends_group(&self, entry: &Entry) -> bool {
+        is_mark(entry)
+    }
+
+    fn repair(&self, current: &Published) -> Result<Option<Machine>, StopReason> {
+        self.replacement.install(current)
+    }
+}
+
+impl Effects {
+    /// Gives work to the node from a thread that serves sockets. If the node's owner is idle, this
+    /// thread does the work.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`], or [`Error::TooManyRequests`] if so much work waits already.
+    pub(crate) fn run_or_queue(&self, work: OrderWork, waiting_max: usize) -> Result<(), Error> {
+        match catch_panic(|| pipeline::bring(self, work)) {
+            Ok(None) => {}
+            Ok(Some(work)) => self.queues.orderer.offer(work, waiting_max)?,
+            Err(reason) => self.shutdown.stop(reason),
+        }
+        Ok(())
+    }
+
+    /// For how long the node has not handled its timers.
+    pub(crate) fn since_timers(&self) -> Duration {
+        let handled = Duration::from_millis(self.timers_handled_ms.load(Ordering::Relaxed));
+        self.clock.now().0.saturating_sub(handled)
+    }
+
+    /// Counts if a leader has handled its timers so late that its followers missed a heartbeat.
+    fn note_timers_handled(&self, now: Time) {
+        let ms = u64::try_from(now.0.as_millis()).unwrap_or(u64::MAX);
+        let former = Duration::from_millis(self.timers_handled_ms.swap(ms, Ordering::Relaxed));
+        let is_late = now.0.saturating_sub(former) > 2 * self.config.consensus.heartbeat;
+        if is_late && self.latest.leads() && self.latest.published().members.current.len() > 1 {
+            self.metrics.late_heartbeats.add(1);
+        }
+    }
+
+    /// Counts and logs what a group of entries has done. Its state is not published yet.
+    fn note_applied(&self, entries: &[Entry], applied: &Applied, took: Duration) {
+        self.marks.note(entries, &applied.published);
+        self.engine_sync.note_applied(entries);
+        let config = &self.config.state;
+        if !applied.changes.is_empty() {
+            let (identity, former) = (self.latest.identity, self.latest.published());
+            log_lines::members::changed(identity, &former, entries, config.learners_max);
+        }
+        applied.managed.iter().for_each(log_lines::accounts::log);
+        log_lines::refusals::log(entries, applied, took);
+        log_lines::space(applied, config.quota_bytes);
+        self.metrics.applied(&applied.tally, took);
+        if took > self.config.slow_apply {
+            self.metrics.slow_applies.add(1);
+            log_lines::slow_apply(entries, took, self.config.slow_apply);
+        }
+    }
+
+    /// Counts a step of a compaction, and logs the compaction's end. That line contains the hash of
+    /// the compacted history, so it is written when the hash is computed, too.
+    fn note_compaction_step(&self, step: &Compacted, took: Duration) {
+        let totals = self.metrics.compacted(step, took);
+        let Some((revision, totals)) = step.finished.zip(totals) else { return };
+        let (hashed, in_use) = (self.hashes.computed(revision), step.published.size());
+        let stores = Arc::downgrade(&self.stores);
+        self.runtime.spawn(async move {
+            let hashed = hashed.await.map(|hashed| (hashed.hash, hashed.compacted));
+            let Some(stores) = stores.upgrade() else { return };
+            let size = stores.stats().disk_bytes.max(in_use);
+            log_lines::compactions::finished(revision, totals, hashed, (size, in_use));
+        });
+    }
+
+    /// Reads old changes for watchers that are behind, on another thread.
+    fn read_for_watchers(&self, request: ReadRequest) {
+        let (reads, queues) = (Arc::clone(&self.reads), Arc::clone(&self.queues));
+        self.runtime.spawn(async move {
+            let token = request.token;
+            let read = reads.read_changes(move |published| request.read(&published.snapshot));
+            if let Ok(outcome) = read.await {
+                queues.applier.post(StateWork::Watch(watch::Event::ReadDone { token, outcome }));
+            }
+        });
+    }
+
+    /// Reads old entries on another thread, because the disk may be slow.
+    fn read_log(&self, first: Index, last: Index, bytes_max: usize) {
+        let (stores, queues) = (Arc::clone(&self.stores), Arc::clone(&self.queues));
+        let shutdown = Arc::clone(&self.shutdown);
+        self.runtime.spawn_blocking(move || {
+            let read = catch_panic(|| {
+                let read = stores.with(|open| read(&*open.reader, first, last, bytes_max));
+                read.transpose().map_err(StopReason::Log)
+            });
+            match read {
+                Ok(Some(entries)) => queues.post(Event::EntriesRead { first, entries }),
+                // The log is closed, because the member stops.
+                Ok(None) => {}
+                Err(reason) => shutdown.stop(reason),
+            }
+        });
+    }
+}
+
+/// Reads entries. Those that were trimmed or truncated meanwhile are left out.
+fn read(
+    reader: &dyn LogReader,
+    first: Index,
+    last: Index,
+    bytes_max: usize,
+) -> Result<Vec<Entry>, raftlog::Fault> {
+    match reader.read(first, last, bytes_max) {
+        Ok(entries) => Ok(entries),
+        Err(ReadError::Trimmed { .. } | ReadError::Missing { .. }) => Ok(Vec::new()),
+        Err(ReadError::Fault(fault)) => Err(fault),
+    }
+}
+
+fn on_the_wire(lane: node::Lane) -> Lane {
+    match lane {
+        node::Lane::Heartbeat => Lane::Heartbeat,
+        node::Lane::Append => Lane::Append,
+        node::Lane::Bulk => Lane::Bulk,
+    }
+}
