@@ -7,11 +7,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use node::{Marker, Urgency};
 use state::{Command, Fault, Published};
-use transport::Peer;
+use transport::{CallError, Peer};
 use units::{Index, NodeId, Revision, Term};
 
 use crate::digest::Digest;
-use crate::error::RepairError;
+use crate::error::{RepairError, TaskError};
 use crate::question::{Answer, Hashed, Question, Roster};
 
 /// Identifies a task until its result has arrived. A restarted machine uses the same ids again.
@@ -141,6 +141,17 @@ pub enum Output {
     Hashed(Hashed),
     /// The status of consensus.
     Status(Box<consensus::Status>),
+}
+
+impl Output {
+    /// The result of [`Task::Ask`], from that of the transport's call.
+    ///
+    /// # Errors
+    ///
+    /// When there is no answer, or it cannot be decoded.
+    pub fn of_call(result: Result<Bytes, CallError>) -> Result<Self, TaskError> {
+        Answer::from_wire(&result?).map(Self::Answer).ok_or(TaskError::UnexpectedAnswer)
+    }
 }
 
 /// What was read back from the engine that stores a copy.

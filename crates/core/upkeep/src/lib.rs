@@ -66,5 +66,5 @@ pub use machine::Upkeep;
 pub use mark::Mark;
 pub use promotion::HEALTHY_AFTER;
 pub use repair::OfflineRepair;
-pub use request_error::{Cause, RequestError};
+pub use request_error::{RequestError, TimeoutCause};
 pub use versions::{is_published, short_version};

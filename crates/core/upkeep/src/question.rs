@@ -16,7 +16,7 @@ use state::{Members, Refusal};
 use units::NodeId;
 
 use crate::digest::Digest;
-use crate::request_error::{Cause, RequestError};
+use crate::request_error::{RequestError, TimeoutCause};
 
 /// The version of the encoding.
 const VERSION: u8 = 1;
@@ -298,7 +298,7 @@ impl Answer {
     pub fn into_result(self) -> Result<Self, RequestError> {
         let Self::Refused(number) = self else { return Ok(self) };
         let known = ERRORS.iter().find(|(one, _)| *one == number);
-        Err(known.map_or(RequestError::TimedOut(Cause::Unknown), |(_, error)| *error))
+        Err(known.map_or(RequestError::TimedOut(TimeoutCause::Unknown), |(_, error)| *error))
     }
 }
 
@@ -325,7 +325,7 @@ const ERRORS: [(u32, RequestError); 13] = [
     (5, RequestError::LearnerNotReady),
     (6, RequestError::NotEnoughStarted),
     (7, RequestError::TooManyRequests),
-    (8, RequestError::TimedOut(Cause::Applying)),
+    (8, RequestError::TimedOut(TimeoutCause::Applying)),
     (9, RequestError::Refused(Refusal::MemberNotFound)),
     (10, RequestError::Refused(Refusal::MemberNotLearner)),
     (11, RequestError::Refused(Refusal::Compacted)),
@@ -371,7 +371,7 @@ mod tests {
             assert_eq!(Answer::from(error), Answer::Refused(number));
             assert_eq!(Answer::Refused(number).into_result(), Err(error));
         }
-        let unknown = RequestError::TimedOut(Cause::Unknown);
+        let unknown = RequestError::TimedOut(TimeoutCause::Unknown);
         assert_eq!(Answer::from(RequestError::Stopped).into_result(), Err(unknown));
     }
 

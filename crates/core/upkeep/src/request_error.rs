@@ -38,7 +38,7 @@ pub enum RequestError {
     Stopped,
     /// No answer arrived in time. A write may have been applied, or may still be applied.
     #[error("timed out{}", .0.explanation())]
-    TimedOut(Cause),
+    TimedOut(TimeoutCause),
     /// The command is larger than a request may be.
     #[error("the command is too large")]
     TooLarge,
@@ -52,7 +52,7 @@ pub enum RequestError {
 
 /// The probable reason why a request was not answered in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum TimeoutCause {
     /// The state machine has not applied all committed entries.
     Applying,
     /// This member is not connected to the leader, or, if it leads, to a quorum.
@@ -65,7 +65,7 @@ pub enum Cause {
     Unknown,
 }
 
-impl Cause {
+impl TimeoutCause {
     fn explanation(self) -> &'static str {
         match self {
             Self::Applying => " waiting for the state machine",
@@ -81,7 +81,7 @@ impl From<node::Refusal> for RequestError {
     fn from(refusal: node::Refusal) -> Self {
         match refusal {
             node::Refusal::BadTransferee => Self::BadTransferee,
-            node::Refusal::Behind => Self::TimedOut(Cause::Applying),
+            node::Refusal::Behind => Self::TimedOut(TimeoutCause::Applying),
             node::Refusal::LeaderChanged => Self::LeaderChanged,
             node::Refusal::NoLeader => Self::NoLeader,
             node::Refusal::NoSpace => Self::Refused(Refusal::NoSpace),
@@ -89,7 +89,7 @@ impl From<node::Refusal> for RequestError {
             // A removed member stops a moment later.
             node::Refusal::Removed => Self::Stopped,
             node::Refusal::TooManyRequests => Self::TooManyRequests,
-            node::Refusal::Transferring => Self::TimedOut(Cause::Transfer),
+            node::Refusal::Transferring => Self::TimedOut(TimeoutCause::Transfer),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
 use crate::io::Io;
 use crate::question::{Answer, Question};
-use crate::request_error::{Cause, RequestError};
+use crate::request_error::{RequestError, TimeoutCause};
 
 /// How long a member may answer [`Answer::Pending`]. This is enough for a hash of tens of
 /// gigabytes, and a member whose disk hangs does not prevent all later checks.
@@ -46,7 +46,9 @@ impl Survey {
                     *task = io.run(Task::Ask { to, question: self.question });
                     return true;
                 }
-                Some(Ok(Answer::Pending(()))) => Err(RequestError::TimedOut(Cause::Unknown).into()),
+                Some(Ok(Answer::Pending(()))) => {
+                    Err(RequestError::TimedOut(TimeoutCause::Unknown).into())
+                }
                 Some(answer) => answer,
             };
             self.answers.insert(to, answer);

@@ -14,7 +14,7 @@ use crate::error::TaskError;
 use crate::facts::Facts;
 use crate::io::Io;
 use crate::question::{Answer, Sample};
-use crate::request_error::{Cause, RequestError};
+use crate::request_error::{RequestError, TimeoutCause};
 
 /// The newest sample of each kind: of the keyspace, and of a compaction.
 #[derive(Default)]
@@ -54,7 +54,7 @@ impl Sampling {
                 }
                 Phase::Applying(until) => {
                     io.wait_until(until)?;
-                    Phase::Done(RequestError::TimedOut(Cause::Applying).into())
+                    Phase::Done(RequestError::TimedOut(TimeoutCause::Applying).into())
                 }
                 Phase::Hashing(task) => Phase::Done(match io.result(task)? {
                     Ok(Output::Hashed(hashed)) => Answer::Hashed(hashed),

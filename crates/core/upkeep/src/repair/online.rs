@@ -16,7 +16,7 @@ use crate::facts::Facts;
 use crate::io::Io;
 use crate::mark::Mark;
 use crate::question::Roster;
-use crate::request_error::{Cause, RequestError};
+use crate::request_error::{RequestError, TimeoutCause};
 
 /// How often a repaired member proposes to clear its alarm. An election can lose a proposal.
 const ANNOUNCEMENTS_MAX: usize = 3;
@@ -80,7 +80,7 @@ impl OnlineRepair {
             }
             Self::Applying(_, until) => {
                 io.wait_until(until)?;
-                Err(RequestError::TimedOut(Cause::Applying).into())
+                Err(RequestError::TimedOut(TimeoutCause::Applying).into())
             }
             Self::Replaying(task) => match (io.result(task)?, facts.successor()) {
                 (Ok(_), Some(to)) => Ok(Self::Transferring(io.run(Task::Transfer(to)))),
