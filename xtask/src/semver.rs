@@ -104,6 +104,11 @@ fn is_offered(package: &Package) -> bool {
     OFFERED.contains(&crate_name(package))
 }
 
+/// `planted` compiles bugs in, and is only for the simulator.
+fn offered_features(package: &Package) -> impl Iterator<Item = &String> {
+    package.features.keys().filter(|feature| is_offered(package) && *feature != "planted")
+}
+
 fn required_dependencies(package: &Package) -> impl Iterator<Item = &Dependency> {
     package.dependencies.iter().filter(|used| used.kind == DependencyKind::Normal && !used.optional)
 }
@@ -137,8 +142,8 @@ fn document(root: &Path, target: &Path, packages: &[&Package]) -> Result<Vec<Cra
     for package in packages {
         doc.args(["--package", &package.name]);
         // The features of `server` add parts, but no items.
-        if is_offered(package) && crate_name(package) != "server" {
-            let features = package.features.keys();
+        if crate_name(package) != "server" {
+            let features = offered_features(package);
             doc.args(features.map(|feature| format!("--features={}/{feature}", package.name)));
         }
     }
@@ -158,10 +163,14 @@ fn read(file: &Path) -> Result<Crate, String> {
 /// Adds the features of a package, and the versions of the `libraries` that it exposes.
 fn describe_manifest(package: &Package, libraries: &BTreeSet<(&str, &str)>, api: &mut Listing) {
     let name = crate_name(package);
-    for (feature, enabled) in package.features.iter().filter(|_| is_offered(package)) {
+    for feature in offered_features(package) {
         api.add(name, format!("feature {feature}"));
-        for other in enabled.iter().filter(|other| package.features.contains_key(*other)) {
-            api.add(name, format!("feature {feature} enables {other}"));
+        let mut enabled = package.features[feature].clone();
+        while let Some(other) = enabled.pop() {
+            if let Some(further) = package.features.get(&other) {
+                api.add(name, format!("feature {feature} enables {other}"));
+                enabled.extend_from_slice(further);
+            }
         }
     }
     for used in package.dependencies.iter().filter(|used| used.kind == DependencyKind::Normal) {

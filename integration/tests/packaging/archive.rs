@@ -31,6 +31,7 @@ const CONTENTS: [&str; 39] = [
     "completions/etcdutl.zsh",
     "docs/authentication.md",
     "docs/backup.md",
+    "docs/client.md",
     "docs/clustering.md",
     "docs/compatibility.md",
     "docs/data-directory.md",

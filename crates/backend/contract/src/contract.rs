@@ -142,10 +142,6 @@ pub enum Projection {
     Records,
 }
 
-/// The former name of [`Projection`].
-#[deprecated(note = "use `Projection`")]
-pub type Part = Projection;
-
 /// How a scan continues after a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {

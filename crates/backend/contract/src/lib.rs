@@ -44,8 +44,8 @@ mod memory;
 pub mod suite;
 
 pub use batch::{Batch, Operation, Table};
-#[expect(deprecated, reason = "other projects still use the former name")]
-pub use contract::Part;
+/// Another name for [`Projection`].
+pub use contract::Projection as Part;
 pub use contract::{
     Backend, Bounds, Direction, KEY_BYTES_MAX, Projection, Records, Stats, Step, View,
 };

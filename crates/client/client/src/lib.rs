@@ -34,8 +34,8 @@
 //!
 //! # Where to start
 //!
-//! [`Client`]; then `call.rs` for the rules of retrying, and `watch/session.rs` for resuming
-//! watches.
+//! The [`guide`] and [`Client`]; then `call.rs` for the rules of retrying, and `watch/session.rs`
+//! for resuming watches.
 
 mod auth;
 mod call;
@@ -44,6 +44,7 @@ mod cluster;
 mod download;
 mod election;
 mod error;
+pub mod guide;
 mod inspect;
 mod keeper;
 mod keys;

@@ -61,6 +61,12 @@ impl Reader<'_> {
         Some(Counter { second, last, met: 0, newest: Vec::new(), passed: false })
     }
 
+    /// Another name for [`counter`](Self::counter).
+    #[must_use]
+    pub fn tally(&self, keys: &Interval, at: Revision) -> Option<Counter<'_>> {
+        self.counter(keys, at)
+    }
+
     /// Returns the same number as [`count`](Self::count) for the counter's interval.
     ///
     /// # Errors

@@ -82,3 +82,18 @@ pub use revision::RevisionKey;
 pub use store::{Snapshot, Store};
 pub use tables::{KEY_TABLES, PLAIN_KEY_BYTES_MAX};
 pub use usage::Usage;
+
+/// The name in the first release. Its programs compile unchanged:
+///
+/// ```
+/// use backend::Part::{Keys, Records};
+/// use mvcc::{Interval, KEY_BYTES_MAX, Reader, Tally};
+///
+/// fn tally<'a>(reader: &'a Reader<'_>, keys: &Interval) -> Option<Tally<'a>> {
+///     reader.tally(keys, reader.newest())
+/// }
+/// assert!(Keys != Records && KEY_BYTES_MAX > 0);
+/// ```
+pub use counter::Counter as Tally;
+/// The name in the first release.
+pub use tables::PLAIN_KEY_BYTES_MAX as KEY_BYTES_MAX;

@@ -1,6 +1,7 @@
 //! A client's connection with TLS.
 
 use std::io::{self, IoSlice};
+use std::ops::{Deref, DerefMut};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -15,6 +16,26 @@ use crate::in_words;
 /// client's certificate. So the server's alert arrives as an error of a later read or write.
 #[derive(Debug)]
 pub struct Secured<S>(pub(crate) TlsStream<S>);
+
+impl<S> Deref for Secured<S> {
+    type Target = TlsStream<S>;
+
+    fn deref(&self) -> &TlsStream<S> {
+        &self.0
+    }
+}
+
+impl<S> DerefMut for Secured<S> {
+    fn deref_mut(&mut self) -> &mut TlsStream<S> {
+        &mut self.0
+    }
+}
+
+impl<S> From<Secured<S>> for TlsStream<S> {
+    fn from(secured: Secured<S>) -> Self {
+        secured.0
+    }
+}
 
 fn worded<T>(result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
     result.map_err(|error| {

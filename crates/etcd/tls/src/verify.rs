@@ -30,6 +30,12 @@ impl fmt::Display for Refused {
 
 impl error::Error for Refused {}
 
+impl From<Refused> for rustls::Error {
+    fn from(refused: Refused) -> Self {
+        CertificateError::Other(rustls::OtherError(Arc::new(refused))).into()
+    }
+}
+
 impl Refused {
     /// The reason, with the certificate's subject.
     #[must_use]

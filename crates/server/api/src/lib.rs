@@ -83,4 +83,4 @@ pub use service::{Api, Options};
 pub use tonic::Code;
 pub use trace::{Attribute, Step, Trace, Tracer};
 pub use unary::{Body, Data};
-pub use urls::ids;
+pub use urls::{self, ids};
