@@ -3,6 +3,8 @@
 //! Each check is a module: it reads the [`Workspace`] and returns a [`Complaint`] for each place
 //! that breaks its rule. Exceptions are rows of the check's own table, with a reason.
 
+mod circles;
+mod complaint;
 mod crate_roots;
 mod layers;
 mod lexemes;
@@ -15,14 +17,16 @@ mod vague;
 mod words;
 mod workspace;
 
-use std::{error::Error, fmt, process::ExitCode};
+use std::{error::Error, process::ExitCode};
 
-use source::Source;
+use complaint::Complaint;
 use workspace::Workspace;
 
-pub(crate) const DOES: &str = "check layers, purity, sizes, words, manifests, unsafe code";
+pub(crate) const DOES: &str =
+    "check layers, circles, purity, sizes, words, manifests, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 8] = [
+const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 9] = [
+    circles::check,
     crate_roots::check,
     layers::check,
     manifests::check,
@@ -33,37 +37,18 @@ const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 8] = [
     words::check,
 ];
 
-/// A place that breaks a rule.
-#[derive(Debug, PartialEq)]
-struct Complaint {
-    /// A path relative to the workspace's root. `:` and a line number follow if the complaint is
-    /// about one line.
-    place: String,
-    what: String,
-}
-
-impl Complaint {
-    fn new(place: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { place: place.into(), what: what.into() }
-    }
-
-    fn at(source: &Source, line: usize, what: impl Into<String>) -> Self {
-        Self::new(format!("{}:{line}", source.path), what)
-    }
-}
-
-impl fmt::Display for Complaint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.place, self.what)
-    }
-}
-
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    if !arguments.is_empty() {
-        eprintln!("usage: cargo xtask tidy");
-        return ExitCode::from(2);
-    }
-    let complaints = match complaints() {
+    let complaints = match arguments {
+        [] => complaints(),
+        [list] if list == "circles" => {
+            Workspace::load().inspect(circles::print).map(|_| Vec::new())
+        }
+        _ => {
+            eprintln!("usage: cargo xtask tidy [circles]");
+            return ExitCode::from(2);
+        }
+    };
+    let complaints = match complaints {
         Ok(complaints) => complaints,
         Err(error) => {
             eprintln!("cannot read the workspace: {error}");

@@ -8,6 +8,7 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::sync::atomic::{AtomicUsize, Ordering};
 use core::time::Duration;
 use std::eprintln;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -52,13 +53,14 @@ pub fn run(world: &mut dyn FnMut() -> Box<dyn World>) {
 
 type Case = fn(&mut dyn World);
 
-const CASES: [(&str, Case); 16] = [
+const CASES: [(&str, Case); 17] = [
     ("frames arrive in order", frames_arrive_in_order),
     ("large frames arrive whole", large_frames_arrive_whole),
     ("a lane does not wait for another", a_lane_does_not_wait_for_another),
     ("a full lane drops frames and reports it", a_full_lane_drops_frames_and_reports_it),
     ("an absent peer is unreachable", an_absent_peer_is_unreachable),
     ("a returning peer is reached again", a_returning_peer_is_reached_again),
+    ("changes of connections are reported", changes_of_connections_are_reported),
     ("an unknown member is answered", an_unknown_member_is_answered),
     ("frames of another cluster are rejected", frames_of_another_cluster_are_rejected),
     ("frames for another member are rejected", frames_for_another_member_are_rejected),
@@ -82,6 +84,7 @@ pub struct Recorder {
     on_call: Mutex<OnCall>,
     held: Mutex<Option<Lane>>,
     let_go: Condvar,
+    connection_changes: AtomicUsize,
 }
 
 /// Everything that a [`Recorder`] received, oldest first.
@@ -123,6 +126,7 @@ impl Recorder {
             on_call: Mutex::default(),
             held: Mutex::default(),
             let_go: Condvar::new(),
+            connection_changes: AtomicUsize::new(0),
         })
     }
 
@@ -226,6 +230,10 @@ impl Sink for Recorder {
 
     fn removed(&self, by: NodeId) {
         self.note(|heard| heard.removed.push(by));
+    }
+
+    fn connection_changed(&self, _: NodeId) {
+        self.note(|_| _ = self.connection_changes.fetch_add(1, Ordering::Relaxed));
     }
 }
 
@@ -374,6 +382,19 @@ fn a_returning_peer_is_reached_again(world: &mut dyn World) {
     send_until(&one, TWO, &two.heard, "frames arrive again", &|heard| !heard.frames.is_empty());
     two.heard.wait_until("ONE is the sender", |heard| heard.frames[0].0 == ONE);
     send_until(&two, ONE, &one.heard, "an answer arrives", &|heard| !heard.frames.is_empty());
+}
+
+fn changes_of_connections_are_reported(world: &mut dyn World) {
+    let (one, two) = pair(world);
+    let has_reported = |changes| {
+        !one.transport.reports_connections()
+            || one.heard.connection_changes.load(Ordering::Relaxed) >= changes
+    };
+    let is_connected = || one.transport.connected(TWO).is_some();
+    send_until(&one, TWO, &one.heard, "it is connected", &|_| is_connected() && has_reported(1));
+    world.stop(TWO);
+    drop(two);
+    send_until(&one, TWO, &one.heard, "it is away", &|_| !is_connected() && has_reported(2));
 }
 
 fn an_unknown_member_is_answered(world: &mut dyn World) {

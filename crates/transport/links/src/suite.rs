@@ -44,4 +44,8 @@ impl Sink for Waiting {
     fn removed(&self, by: NodeId) {
         self.0.removed(by);
     }
+
+    fn connection_changed(&self, peer: NodeId) {
+        self.0.connection_changed(peer);
+    }
 }
