@@ -5,6 +5,7 @@
 mod families;
 
 use std::collections::BTreeMap;
+use std::panic::RefUnwindSafe;
 use std::time::{Duration, Instant};
 
 use metrics::{Buckets, Counter, Gauge, Histogram, Page, PerThread};
@@ -63,6 +64,9 @@ pub struct Metrics {
     pub(crate) spooled: Histogram,
     pub(crate) snapshot_installs: Gauge,
 }
+
+// The released type has this trait. No code panics while it holds one of the locks.
+impl RefUnwindSafe for Metrics {}
 
 /// Durations of commands, by their kind and by whether they succeeded.
 #[derive(Debug)]
