@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::thread;
 
+use harness::{PATIENCE, eventually};
 use tempfile::TempDir;
 
 use crate::client::{Client, Status, User};
-use crate::condition::{PATIENCE, eventually};
 use crate::etcdctl::Etcdctl;
 use crate::member::{Member, Place};
 use crate::tools::{Server, Tools};
@@ -170,6 +170,25 @@ impl Cluster {
                 .map(|(position, _)| *position)
                 .ok_or_else(|| format!("the members report {statuses:?}"))
         })
+    }
+
+    /// Runs a check that needs a steady leader, and passes it the leader's position. A member that
+    /// stalls on a slow machine causes an election, and the check is then repeated.
+    ///
+    /// # Panics
+    ///
+    /// If the check fails although the term has not changed.
+    pub fn within_one_term(&mut self, check: impl Fn(&mut Self, usize) -> Result<(), String>) {
+        let leader_and_term = |cluster: &mut Self| {
+            let leader = cluster.leader();
+            let mut client = cluster.members[leader].client().with_user(cluster.user);
+            (leader, eventually(PATIENCE, "a status", || client.status()).raft_term)
+        };
+        eventually(PATIENCE, "a term without an election", || {
+            let before = leader_and_term(self);
+            check(self, before.0)
+                .inspect_err(|why| assert_ne!(leader_and_term(self), before, "{why}"))
+        });
     }
 
     /// The id of a running member.

@@ -1,13 +1,11 @@
 //! Runs commands of `etcdctl`, each in a process of its own.
 
-use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
+use std::time::Duration;
 
+use harness::{PATIENCE, Process, eventually};
 use serde_json::Value;
-
-use crate::condition::{PATIENCE, eventually};
-use crate::process::{Process, isolated};
 
 /// An `etcdctl` program and the members that it connects to.
 #[derive(Clone, Debug)]
@@ -74,18 +72,8 @@ impl Etcdctl {
 
     /// Runs a command with `input` on its standard input. Returns its exit status and both outputs.
     pub fn output(&self, arguments: &[&str], input: &str) -> Output {
-        let mut child = self
-            .command(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap_or_else(|error| panic!("{}: {error}", self.path.display()));
-        let mut stdin = child.stdin.take().expect("stdin is piped");
-        // This fails if the command exits without reading its input.
-        drop(stdin.write_all(input.as_bytes()));
-        drop(stdin);
-        child.wait_with_output().expect("a child can be waited for")
+        // The flag `--command-timeout` ends the command.
+        harness::output(&mut self.command(arguments), input, Duration::MAX)
     }
 
     /// Runs a command that must succeed. Returns the JSON that it prints.
@@ -158,7 +146,7 @@ impl Etcdctl {
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.path);
-        isolated(&mut command)
+        command
             .env("ETCDCTL_API", "3")
             .arg(format!("--endpoints={}", self.endpoints.join(",")))
             .arg("--command-timeout=15s")

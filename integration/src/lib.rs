@@ -17,8 +17,8 @@
 //! - Dropping a value ends its processes and removes its folders. A failed test keeps its logs and
 //!   prints their path.
 //! - Every wait is for a condition and has a timeout. No test sleeps for a fixed time.
-//! - The same tests run against etcd itself. A test that only applies to etcdd checks
-//!   [`Server::is_etcdd`].
+//! - `ETCDD_BIN` may name etcd itself, to check that a test describes etcd's behaviour. Tests of
+//!   features that only etcdd has then fail.
 //!
 //! # What it does not know
 //!
@@ -31,20 +31,17 @@
 
 mod client;
 mod cluster;
-mod condition;
 mod etcdctl;
 mod load;
 mod member;
-mod process;
 mod script;
 mod tools;
 
 pub use client::{Client, Consistency, Failure, Record, Status, User};
 pub use cluster::{Cluster, Joining};
-pub use condition::{PATIENCE, eventually};
 pub use etcdctl::Etcdctl;
+pub use harness::{Missing, PATIENCE, Process, eventually, free_address, skip};
 pub use load::{Ledger, Load};
-pub use member::{Member, Place, free_address};
-pub use process::Process;
+pub use member::{Member, Place};
 pub use script::run_script;
 pub use tools::{Release, Server, Tools};

@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use harness::{PATIENCE, eventually};
+
 use crate::client::{Client, Consistency};
-use crate::condition::{PATIENCE, eventually};
 
 /// A writer switches to another member before the server would report a timeout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);

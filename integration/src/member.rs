@@ -4,13 +4,11 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::atomic::{AtomicU16, Ordering};
 
+use harness::{PATIENCE, Process, free_address, member_flags};
 use rustix::process::Signal;
 
 use crate::client::Client;
-use crate::condition::PATIENCE;
-use crate::process::Process;
 use crate::tools::Server;
 
 /// A member, running or not.
@@ -112,12 +110,7 @@ impl Member {
         let mut command = Command::new(&words[0]);
         command
             .args(&words[1..])
-            .arg(format!("--name={}", self.name))
-            .arg(format!("--data-dir={}", self.data_dir.display()))
-            .arg(format!("--listen-client-urls={}", self.client_url))
-            .arg(format!("--advertise-client-urls={}", self.client_url))
-            .arg(format!("--listen-peer-urls={}", self.peer_url))
-            .arg(format!("--initial-advertise-peer-urls={}", self.peer_url))
+            .args(member_flags(&self.name, &self.data_dir, &self.client_url, &self.peer_url))
             .arg("--logger=zap")
             .args(&self.flags);
         command
@@ -167,7 +160,7 @@ impl Member {
 
     /// Sends SIGTERM to the member and waits until it exits.
     pub fn terminate(&mut self) -> ExitStatus {
-        self.process().signal(Signal::TERM);
+        self.process().terminate();
         let status = self.wait_for_end();
         self.process = None;
         status
@@ -210,17 +203,4 @@ impl Member {
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(lines_max)..].join("\n")
     }
-}
-
-/// An address that no other process uses, even while its owner does not listen on it.
-///
-/// Each test process has its own loopback address, which is made from its process id, and counts
-/// ports upwards. So the port of a stopped member stays free. No other test uses this address, and
-/// the kernel takes the local ends of outgoing connections from 127.0.0.1.
-pub fn free_address() -> String {
-    static NEXT: AtomicU16 = AtomicU16::new(20_000);
-    let [_, high, middle, low] = std::process::id().to_be_bytes();
-    let port = NEXT.fetch_add(1, Ordering::Relaxed);
-    assert!(port >= 20_000, "a test process can use at most 45,000 ports");
-    format!("127.{}.{middle}.{low}:{port}", 64 + high % 64)
 }

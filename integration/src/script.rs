@@ -25,7 +25,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// If the program fails, hangs, or asks for no fault.
 pub fn run_script(cluster: &mut Cluster, command: &mut Command) -> Vec<String> {
     command.env("ENDPOINTS", cluster.endpoints().join(","));
-    let mut process = crate::process::Process::spawn(command, None);
+    let mut process = harness::Process::spawn(command, None);
     let mut position = 0;
     let mut covered = Vec::new();
     let mut killed = None;

@@ -6,6 +6,8 @@ use std::process::Command;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::{env, fs};
 
+use harness::installed;
+
 /// A released version. Later ones must read its data, and work in a cluster with it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Release {
@@ -51,24 +53,9 @@ impl Server {
         &SERVER
     }
 
-    /// The server under test, or `None` if it does not have the parts that these flags choose.
-    /// `cargo xtask test` builds it with all parts, but with those in C++ only if `--all-parts` is
-    /// given.
-    pub fn with_parts(flags: &[&str]) -> Option<&'static Self> {
-        let server = Self::under_test();
-        if env::var_os("ETCDD_BIN").is_none() {
-            assert!(
-                server.has_parts(&["--peer-transport=quic"]),
-                "{} has only the default parts: run cargo xtask test, which builds it with all",
-                server.path.display()
-            );
-        }
-        Some(server).filter(|server| server.is_etcdd() && server.has_parts(flags))
-    }
-
     /// Whether the parts that these flags choose are compiled in. The data directory is invalid, so
     /// the server does not start. It reports a missing part before it opens the directory.
-    fn has_parts(&self, flags: &[&str]) -> bool {
+    pub fn has_parts(&self, flags: &[&str]) -> bool {
         let mut command = Command::new(&self.path);
         let refused = command.args(flags).arg("--data-dir=/dev/null/nowhere").output();
         let refused = refused.unwrap_or_else(|error| panic!("{command:?}: {error}"));
@@ -78,18 +65,10 @@ impl Server {
 
     /// The server of a release. The variable `ETCDD_FIRST_RELEASE` or `ETCDD_SECOND_RELEASE` names
     /// it. If the variable is not set, the server is built from the history of this repository and
-    /// kept beside the installed tools. If the variable is empty, the result is `None`.
-    pub fn of_release(release: Release) -> Option<Self> {
-        match env::var_os(release.variable()) {
-            Some(path) if path.is_empty() => None,
-            Some(path) => Some(Self::at(path.into())),
-            None => Some(Self::at(Tools::installed().release(release.commit()))),
-        }
-    }
-
-    /// The server of the [first release](Self::of_release).
-    pub fn of_first_release() -> Option<Self> {
-        Self::of_release(Release::First)
+    /// kept beside the installed tools.
+    pub fn of_release(release: Release) -> Self {
+        let built = || Tools::installed().release(release.commit());
+        Self::at(env::var_os(release.variable()).map_or_else(built, PathBuf::from))
     }
 
     /// The server with this path. Runs it with `--version`.
@@ -120,7 +99,7 @@ impl Server {
         if self.version < (3, 5, 0) {
             "serving client traffic insecurely"
         } else {
-            "ready to serve client requests"
+            harness::READY_LINE
         }
     }
 
@@ -158,75 +137,68 @@ pub struct Tools {
 impl Tools {
     /// The folder that `ETCDD_TOOLS` names, or the one in the user's cache.
     pub fn installed() -> Self {
-        let root = env::var_os("ETCDD_TOOLS").map_or_else(
-            || {
-                let home = env::var_os("HOME").expect("HOME or ETCDD_TOOLS is set");
-                Path::new(&home).join(".cache/etcdd-tools")
-            },
-            PathBuf::from,
-        );
-        Self { root }
+        Self { root: harness::tools_folder() }
     }
 
     /// etcd's own `etcdctl` of an installed release: 3.4.23, 3.5.1, 3.6 or 3.7.
     pub fn etcdctl(&self, version: &str) -> PathBuf {
-        self.existing(&format!("etcd-{version}/bin/etcdctl"))
+        installed(&format!("etcd-{version}/bin/etcdctl"))
     }
 
     /// etcd itself, of an installed release: 3.4.23, 3.5.1 or 3.6.
     pub fn etcd(&self, version: &str) -> PathBuf {
-        self.existing(&format!("etcd-{version}/bin/etcd"))
+        installed(&format!("etcd-{version}/bin/etcd"))
     }
 
     /// etcd 3.7, the release with which etcdd is compatible.
     pub fn etcd_3_7(&self) -> PathBuf {
-        self.existing("etcd-3.7/etcd")
+        installed("etcd-3.7/etcd")
     }
 
     /// A Python that can import `etcd3`.
     pub fn python(&self) -> PathBuf {
-        self.existing("python/bin/python")
+        installed("python/bin/python")
     }
 
     /// A Python that can import `botocore`.
     pub fn python_for_s3(&self) -> PathBuf {
-        self.existing("python-for-s3/bin/python")
+        installed("python-for-s3/bin/python")
     }
 
     /// A Python with the clients that use the JSON gateway: `etcd3gw`, `tooz` and `patroni`.
     pub fn python_over_json(&self) -> PathBuf {
-        self.existing("python-over-json/bin/python")
+        installed("python-over-json/bin/python")
     }
 
     /// The folder with `etcd3` and the other packages for Node.
     pub fn node_modules(&self) -> PathBuf {
-        self.existing("node/node_modules")
+        installed("node/node_modules")
     }
 
     /// The folder with PostgreSQL's programs.
     pub fn postgresql(&self) -> PathBuf {
-        self.existing("postgresql/bin")
+        installed("postgresql/bin")
     }
 
     /// The folder with `prometheus` and `promtool`.
     pub fn prometheus(&self) -> PathBuf {
-        self.existing("prometheus/bin")
+        installed("prometheus/bin")
     }
 
     /// The folder with `kubeadm`, `kube-apiserver` and `kubectl`. `integration/setup kubernetes`
     /// installs it.
     pub fn kubernetes(&self) -> PathBuf {
-        self.existing("kubernetes/bin")
+        installed("kubernetes/bin")
     }
 
     /// The program that `go tool pprof` runs.
     pub fn pprof(&self) -> PathBuf {
-        self.existing("bin/pprof")
+        installed("bin/pprof")
     }
 
     /// The client program `client-go` or `client-rust`.
     pub fn client(&self, name: &str) -> PathBuf {
-        self.existing(&format!("bin/{name}"))
+        installed(&format!("bin/{name}"))
     }
 
     /// The command that runs the client program in Java.
@@ -235,8 +207,8 @@ impl Tools {
     /// Otherwise the result is `None`.
     pub fn java_client(&self) -> Option<Command> {
         env::var_os("ETCDD_JETCD")?;
-        let classes = self.existing("java/classes");
-        let libraries = self.existing("java/dependency");
+        let classes = installed("java/classes");
+        let libraries = installed("java/dependency");
         let mut command = Command::new("java");
         command.arg("-cp").arg(format!("{}:{}/*", classes.display(), libraries.display()));
         command.arg("Main");
@@ -272,11 +244,5 @@ impl Tools {
             finish(cargo.args(["build", "--locked", "--bin", "etcdd"]));
         }
         server
-    }
-
-    fn existing(&self, relative: &str) -> PathBuf {
-        let path = self.root.join(relative);
-        assert!(path.exists(), "{} is missing: run integration/setup", path.display());
-        path
     }
 }

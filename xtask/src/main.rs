@@ -11,6 +11,7 @@ mod integration;
 mod scratch;
 mod semver;
 mod sim;
+mod skips;
 mod test;
 mod tidy;
 

@@ -11,6 +11,7 @@ use cargo_metadata::Message;
 
 use crate::build::{finish, output, target, top};
 use crate::scratch::Scratch;
+use crate::skips::Skips;
 
 pub(crate) const DOES: &str =
     "install what the tests need, and run all tests; --all-parts: also those that need RocksDB";
@@ -71,8 +72,10 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
     installed?;
     let black_box = black_box?;
 
+    let skips = Skips::new()?;
     let scratch = Scratch::new();
     let with_scratch = |mut command: Command| {
+        skips.collect_from(&mut command);
         if let Some(scratch) = &scratch {
             command.env("TMPDIR", scratch.path());
         }

@@ -148,6 +148,8 @@ fn word(text: &str, position: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use integration::{Missing, skip};
+
     use super::{Usage, bytes_below, cpu_ticks, disk_written, engine_bytes, own_cpu};
 
     fn own() -> Usage {
@@ -200,10 +202,10 @@ mod tests {
 
     #[test]
     fn written_bytes_are_counted() {
-        let dir = tempfile::TempDir::new().expect("a temporary folder");
+        // The usual temporary folder can be in memory, which has no statistics.
+        let dir = tempfile::TempDir::new_in("/var/tmp").expect("a temporary folder");
         let written = || disk_written(dir.path()).expect("the folder exists");
-        // There are no statistics if temporary files are in memory.
-        let Some(before) = written() else { return };
+        let Some(before) = written() else { return skip(Missing::DiskStatistics) };
         std::fs::write(dir.path().join("a"), vec![7; 1 << 20]).expect("a file");
         assert!(written().is_some_and(|after| after >= before + (1 << 20)));
     }

@@ -195,11 +195,30 @@ func startLong(client *clientv3.Client) *long {
 	receive("the first event", watch)
 	grant, err := client.Grant(ctx, 5)
 	must(err)
-	alive, err := client.KeepAlive(ctx, grant.ID)
-	must(err)
+	alive := make(chan *clientv3.LeaseKeepAliveResponse, 1)
+	go keepAlive(client, grant.ID, alive)
 	_, err = client.Put(ctx, "leased for long", "here", clientv3.WithLease(grant.ID))
 	must(err)
 	return &long{client, watch, grant.ID, alive, put.Header.Revision}
+}
+
+// keepAlive renews a lease until it has ended. The client gives up if an election takes longer than
+// the TTL. It then starts again, because a new leader must give the lease its whole TTL.
+func keepAlive(client *clientv3.Client, lease clientv3.LeaseID, alive chan<- *clientv3.LeaseKeepAliveResponse) {
+	defer close(alive)
+	for {
+		renewals, err := client.KeepAlive(context.Background(), lease)
+		must(err)
+		for renewal := range renewals {
+			select {
+			case alive <- renewal:
+			default:
+			}
+		}
+		if left, err := client.TimeToLive(context.Background(), lease); err == nil && left.TTL < 0 {
+			return
+		}
+	}
 }
 
 // goOn writes a few values and checks that the watch receives them in order. A write may be

@@ -206,11 +206,15 @@ func tryLease(ctx context.Context, client *clientv3.Client, prefix string) {
 	covered("errors of leases")
 
 	lessor := clientv3.NewLease(client)
-	short, err := lessor.Grant(ctx, 1)
-	must(err)
-	_, err = client.Put(ctx, prefix+"short", "soon gone", clientv3.WithLease(short.ID))
-	must(err)
-	gone := client.Watch(ctx, prefix+"short", clientv3.WithFilterPut())
+	var put *clientv3.PutResponse
+	// On a slow machine, the lease can expire before the key is attached.
+	eventually("a key with a short lease", func() error {
+		short, err := lessor.Grant(ctx, 1)
+		must(err)
+		put, err = client.Put(ctx, prefix+"short", "soon gone", clientv3.WithLease(short.ID))
+		return err
+	})
+	gone := client.Watch(ctx, prefix+"short", clientv3.WithFilterPut(), clientv3.WithRev(put.Header.Revision))
 	equal(collect(gone, 1), "DELETE ")
 	must(lessor.Close())
 	covered("NewLease, expiry")

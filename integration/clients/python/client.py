@@ -261,8 +261,9 @@ def try_leases(etcd, prefix):
     chosen = etcd.lease(30, lease_id=0x1234_5678 + len(prefix))
     equal(chosen.id, 0x1234_5678 + len(prefix))
     chosen.revoke()
-    short = etcd.lease(1)
-    etcd.put(f"{key}/short", "soon gone", lease=short)
+    # On a slow machine, the lease can expire before the key is attached.
+    attach = lambda: etcd.put(f"{key}/short", "soon gone", lease=etcd.lease(1))
+    script.eventually("a key with a short lease", attach, grpc.RpcError)
     eventually("the lease's end", lambda: etcd.get(f"{key}/short") == (None, None))
     covered("a chosen id, expiry")
 

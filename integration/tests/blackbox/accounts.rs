@@ -5,7 +5,9 @@
 use std::process::Command;
 use std::thread;
 
-use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, User, eventually, run_script};
+use integration::{
+    Cluster, Etcdctl, Missing, PATIENCE, Server, Tools, User, eventually, run_script, skip,
+};
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
@@ -123,8 +125,7 @@ fn python_gets_the_same_answers() {
 #[test]
 fn java_gets_the_same_answers() {
     if Tools::installed().java_client().is_none() {
-        println!("not tested: ETCDD_JETCD is not set");
-        return;
+        return skip(Missing::Jetcd);
     }
     compare("jetcd 0.8", |cluster| {
         let mut client = Tools::installed().java_client().expect("ETCDD_JETCD is set");

@@ -21,26 +21,22 @@ struct Site {
 }
 
 impl Site {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         Self::of(Server::under_test(), 1)
     }
 
-    fn of_etcd(program: PathBuf) -> Option<Self> {
+    fn of_etcd(program: PathBuf) -> Self {
         let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
-        Some(Self { etcdutl, ..Self::of(&Server::at(program), 1)? })
+        Self { etcdutl, ..Self::of(&Server::at(program), 1) }
     }
 
-    fn of(server: &Server, members: usize) -> Option<Self> {
-        if !Server::under_test().is_etcdd() {
-            println!("not tested: these tests need the etcdctl of etcdd");
-            return None;
-        }
+    fn of(server: &Server, members: usize) -> Self {
         let mut cluster = Cluster::prepare(server, members, &[]);
         cluster.start_all();
         fs::create_dir(cluster.path().join("tmp")).expect("created");
         let [path, etcdutl] = ["etcdctl", "etcdutl"].map(|name| Server::under_test().beside(name));
         let ctl = Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() };
-        Some(Self { cluster, ctl, etcdutl, target: "backups".into(), variables: Vec::new() })
+        Self { cluster, ctl, etcdutl, target: "backups".into(), variables: Vec::new() }
     }
 
     fn path(&self, name: &str) -> String {
@@ -192,21 +188,19 @@ fn restore_each_moment(mut site: Site) {
 
 #[test]
 fn a_restored_member_has_the_hash_of_that_moment() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     restore_each_moment(site);
 }
 
 #[test]
 fn etcd_itself_is_saved_and_restored() {
-    let Some(site) = Site::of_etcd(Tools::installed().etcd_3_7()) else { return };
+    let site = Site::of_etcd(Tools::installed().etcd_3_7());
     restore_each_moment(site);
 }
 
 #[test]
 fn large_changes_are_received_in_fragments() {
-    for mut site in
-        [Site::start(), Site::of_etcd(Tools::installed().etcd_3_7())].into_iter().flatten()
-    {
+    for mut site in [Site::start(), Site::of_etcd(Tools::installed().etcd_3_7())] {
         site.run("put a 1");
         site.save("first");
         let mut client = Client::with_timeout(site.cluster.endpoints(), PATIENCE);
@@ -224,7 +218,7 @@ fn large_changes_are_received_in_fragments() {
 #[test]
 fn older_releases_of_etcd_are_saved() {
     for (release, kind) in [("3.4.23", "auth_unknown"), ("3.5.1", "changes")] {
-        let Some(site) = Site::of_etcd(Tools::installed().etcd(release)) else { return };
+        let site = Site::of_etcd(Tools::installed().etcd(release));
         site.save("first");
         site.run("put a 1; put b 1; del a");
         site.save(kind);
@@ -234,7 +228,7 @@ fn older_releases_of_etcd_are_saved() {
 
 #[test]
 fn a_chain_continues_under_load_and_from_another_member() {
-    let Some(mut site) = Site::of(Server::under_test(), 3) else { return };
+    let mut site = Site::of(Server::under_test(), 3);
     let load = Load::start("load", site.cluster.endpoints(), 2);
     for kind in ["first", "changes", "changes"] {
         load.wait_for_more(100);
@@ -247,7 +241,7 @@ fn a_chain_continues_under_load_and_from_another_member() {
 
 #[test]
 fn every_restored_key_has_its_lease() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let lease = |ttl: &str| {
         let id = site.ctl.json(&["lease", "grant", ttl])["ID"].as_i64().expect("an ID");
         site.run(&format!("put {ttl} v --lease={id:x}"));
@@ -270,7 +264,7 @@ fn every_restored_key_has_its_lease() {
 
 #[test]
 fn changes_of_users_begin_a_new_chain() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     site.save("first");
     site.run("user add root:secret; role add root; user grant-role root root");
     site.save("auth_changed");
@@ -289,7 +283,7 @@ fn changes_of_users_begin_a_new_chain() {
 
 #[test]
 fn histories_are_not_mixed() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     site.run("put a 1; put b 1; put c 1");
     site.save("first");
     // These requests advance the raft index, so that only the data shows the restore.
@@ -312,7 +306,7 @@ fn histories_are_not_mixed() {
     site.save("changes");
     site.refuses("verify", "backup 4 differs from the cluster");
 
-    let Some(mut other) = Site::start() else { return };
+    let mut other = Site::start();
     other.target = site.path("backups");
     save_new(&other);
     other.refuses("restore out --rev=3", "has no backup with revision 3");
@@ -330,7 +324,7 @@ fn histories_are_not_mixed() {
 
 #[test]
 fn retention_deletes_whole_chains() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     site.save("first");
     site.save("changes");
     site.run("put a 1; put b 1; del a");

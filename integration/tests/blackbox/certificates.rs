@@ -7,9 +7,12 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
-use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools};
+use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually};
 use tempfile::TempDir;
+
+use crate::secured::refusal;
 
 const EC: &[&str] = &["EC", "ec_paramgen_curve:P-256"];
 const P521: &[&str] = &["EC", "ec_paramgen_curve:P-521"];
@@ -243,10 +246,7 @@ fn start(server: &Server, files: &Files, flags: &[&str]) -> Cluster {
 /// Reads a key. The timeout is short if the certificate should be rejected, because the client then
 /// retries until the timeout.
 fn attempt(ctl: &Etcdctl, flags: &[String], row: &Row) -> Result<String, String> {
-    attempt_for(ctl, flags, if row.refused.is_some() { "1s" } else { "15s" })
-}
-
-fn attempt_for(ctl: &Etcdctl, flags: &[String], timeout: &str) -> Result<String, String> {
+    let timeout = if row.refused.is_some() { "1s" } else { "15s" };
     let ctl = Etcdctl { flags: flags.to_vec(), ..ctl.clone() };
     ctl.attempt(&[&format!("--command-timeout={timeout}"), "get", "k"])
 }
@@ -268,8 +268,11 @@ fn clients_are_let_in_and_refused_as_by_etcd() {
             }
             if let Some(why) = row.refused {
                 let why = format!("\"error\":\"{why}\"");
-                let logged = cluster.members[0].process().wait_for_line(&why, PATIENCE);
-                let line = logged.unwrap_or_else(|error| panic!("{}: {error}", row.tool));
+                // On a slow machine, the commands can time out before their handshakes.
+                let line = eventually(PATIENCE, row.tool, || {
+                    let logged = cluster.members[0].process().wait_for_line(&why, Duration::ZERO);
+                    logged.inspect_err(|_| drop(attempt(&clients(&cluster)[0], &flags, row)))
+                });
                 assert!(line.contains(REJECTED), "{line}");
                 if server.is_etcdd() {
                     assert!(line.contains("\"subject\":\"CN=client\""), "{line}");
@@ -295,16 +298,11 @@ fn servers_are_trusted_as_etcds_are() {
                 files.certify("member", row, host);
             }
             for ctl in clients(&cluster) {
-                let attempted = attempt(&ctl, &client, row);
-                let case = (row.tool, &ctl.path, &server.path);
-                assert_eq!(attempted.is_ok(), row.refused.is_none(), "{case:?}: {attempted:?}");
-                // On a busy machine, the short timeout can end before the handshake.
-                if let (Some(why), Err(error)) = (row.refused, attempted)
-                    && !error.contains(why)
-                {
-                    let error = attempt_for(&ctl, &client, "15s").expect_err("it is refused");
-                    assert!(error.contains(why), "{case:?}: {error}");
-                }
+                println!("{:?}", (row.tool, &ctl.path, &server.path));
+                match row.refused {
+                    Some(why) => refusal(&ctl, &client, &["get", "k"], why),
+                    None => attempt(&ctl, &client, row).expect("the certificate is trusted"),
+                };
             }
         }
     }

@@ -7,7 +7,7 @@
 use std::env;
 
 use fastrand::Rng;
-use integration::{Cluster, Consistency, Load, Server};
+use integration::{Cluster, Consistency, Load, Missing, Server, skip};
 
 /// The number of rounds if `ETCDD_ROUNDS` is not set. It is small enough for every CI run.
 const ROUNDS: usize = 10;
@@ -17,18 +17,21 @@ const ROUNDS_OF_PARTS: usize = 3;
 
 #[test]
 fn three_members_survive_rounds_of_kill_9() {
-    try_rounds(Server::under_test(), 3, &[], ROUNDS);
+    try_rounds(3, &[], ROUNDS);
 }
 
 /// With a low snapshot count, snapshots are taken and the log is trimmed all the time. So kills
 /// also happen during these steps.
 #[test]
 fn five_members_survive_rounds_of_kill_9_with_snapshots() {
-    try_rounds(Server::under_test(), 5, &["--snapshot-count=200"], ROUNDS);
+    try_rounds(5, &["--snapshot-count=200"], ROUNDS);
 }
 
 #[test]
 fn members_that_keep_all_in_rocksdb_survive_kill_9() {
+    if !Server::under_test().has_parts(&["--backend=rocksdb"]) {
+        return skip(Missing::Rocksdb);
+    }
     try_part(&["--raft-log=rocksdb", "--backend=rocksdb"]);
 }
 
@@ -59,13 +62,8 @@ fn members_by_raftrs_survive_kill_9() {
 
 /// Tests a cluster with other parts than the defaults, also with a low snapshot count.
 fn try_part(flags: &[&str]) {
-    match Server::with_parts(flags) {
-        Some(server) => {
-            let flags = [flags, &["--snapshot-count=200"]].concat();
-            try_rounds(server, 3, &flags, ROUNDS_OF_PARTS);
-        }
-        None => println!("not tested: no server has the parts of {flags:?}"),
-    }
+    let flags = [flags, &["--snapshot-count=200"]].concat();
+    try_rounds(3, &flags, ROUNDS_OF_PARTS);
 }
 
 fn number(variable: &str) -> Option<u64> {
@@ -75,12 +73,12 @@ fn number(variable: &str) -> Option<u64> {
 
 /// In each round, between one and all members are killed while clients write. One of the others may
 /// be paused at the same time.
-fn try_rounds(server: &Server, members: usize, flags: &[&str], rounds: usize) {
+fn try_rounds(members: usize, flags: &[&str], rounds: usize) {
     let rounds = number("ETCDD_ROUNDS").map_or(rounds, |rounds| rounds as usize);
     let seed = number("ETCDD_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("members: {members} {flags:?}, rounds: {rounds}, ETCDD_SEED={seed}");
     let mut rng = Rng::with_seed(seed);
-    let mut cluster = Cluster::prepare(server, members, flags);
+    let mut cluster = Cluster::prepare(Server::under_test(), members, flags);
     cluster.start_all();
     let load = Load::start("load", cluster.endpoints(), 6);
     let mut kills = 0;

@@ -14,9 +14,6 @@ const SCRIPT: &str = include_str!("commands/script.txt");
 
 #[test]
 fn our_programs_have_all_commands_and_flags_of_etcd() {
-    if !Server::under_test().is_etcdd() {
-        return println!("not tested: this test needs the programs of etcdd");
-    }
     for (name, expected) in [("etcdctl", (52, 92)), ("etcdutl", (8, 31))] {
         let genuine = Tools::installed().etcdctl("3.7").with_file_name(name);
         let ours = Server::under_test().beside(name);

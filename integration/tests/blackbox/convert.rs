@@ -41,10 +41,6 @@ fn is_killed(step: &str, source: &Path, output: &Path) -> bool {
 /// its incomplete output.
 #[test]
 fn members_are_converted_one_by_one_under_load() {
-    if !Server::under_test().is_etcdd() {
-        println!("not tested: only etcdd has directories that can be converted");
-        return;
-    }
     let mut cluster = Cluster::start(3);
     let load = Load::start("load", cluster.endpoints(), 4);
     for (position, step) in ["copying", "hashing", "writing"].into_iter().enumerate() {
@@ -90,10 +86,6 @@ fn members_are_converted_one_by_one_under_load() {
 /// converts the directory once the member has stopped.
 #[test]
 fn a_member_that_runs_is_not_converted() {
-    if !Server::under_test().is_etcdd() {
-        println!("not tested: only etcdd has directories that can be converted");
-        return;
-    }
     let mut cluster = Cluster::start(1);
     cluster.client().put("k", "v").expect("put");
     let source = cluster.members[0].data_dir.clone();

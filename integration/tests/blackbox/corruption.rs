@@ -1,6 +1,6 @@
 //! The corruption checks raise no alarm in an intact cluster.
 
-use integration::{Cluster, PATIENCE, Server, eventually};
+use integration::{Cluster, PATIENCE, Release, Server, eventually};
 
 const CHECKS: [&str; 3] = [
     "--corrupt-check-time=5ms",
@@ -11,10 +11,8 @@ const CHECKS: [&str; 3] = [
 #[test]
 fn compactions_restarts_and_older_members_raise_no_alarm() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &CHECKS);
-    if let Some(former) = Server::of_first_release() {
-        cluster.members[2].replace_program(&former);
-        CHECKS.iter().for_each(|flag| cluster.members[2].remove_flags(flag));
-    }
+    cluster.members[2].replace_program(&Server::of_release(Release::First));
+    CHECKS.iter().for_each(|flag| cluster.members[2].remove_flags(flag));
     // The third member must not lead, because an older one would check nothing.
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());
     cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::process::Command;
 
-use integration::{Cluster, Load, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Load, PATIENCE, Tools, eventually};
 
 use crate::gateway::connect;
 use crate::paths::{request, send};
@@ -39,19 +39,8 @@ pub(crate) fn metric(cluster: &Cluster, name: &str) -> f64 {
     value.and_then(|value| value.parse().ok()).expect(name)
 }
 
-fn is_etcdd() -> bool {
-    let is_etcdd = Server::under_test().is_etcdd();
-    if !is_etcdd {
-        println!("not tested: etcd has other functions and other tables");
-    }
-    is_etcdd
-}
-
 #[test]
 fn pprof_reads_profiles_of_a_working_member() {
-    if !is_etcdd() {
-        return;
-    }
     let cluster = Cluster::start_with(1, &["--enable-pprof"]);
     let url = &cluster.members[0].client_url;
     let load = Load::start("load", cluster.endpoints(), 2);
@@ -93,9 +82,6 @@ fn pprof_reads_profiles_of_a_working_member() {
 
 #[test]
 fn pprof_reads_profiles_of_threads() {
-    if !is_etcdd() {
-        return;
-    }
     let mut cluster = Cluster::start_with(1, &["--enable-pprof"]);
     for (profile, texts) in [
         ("goroutine", ["Type: goroutine", "thread clients-0", "listen::"]),
@@ -130,9 +116,6 @@ fn entry_point(pid: u32) -> usize {
 
 #[test]
 fn the_figures_of_the_heap_follow_the_data() {
-    if !is_etcdd() {
-        return;
-    }
     let cluster = Cluster::start(1);
     let read = || {
         ["alloc_bytes", "alloc_bytes_total", "sys_bytes"]
@@ -150,9 +133,6 @@ fn the_figures_of_the_heap_follow_the_data() {
 
 #[test]
 fn the_debug_level_shows_active_recent_and_failed_calls() {
-    if !is_etcdd() {
-        return;
-    }
     let cluster = Cluster::start_with(1, &["--log-level=debug"]);
     let url = &cluster.members[0].client_url;
     cluster.client().put("", "value").expect_err("the key is missing");

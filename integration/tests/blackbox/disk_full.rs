@@ -5,9 +5,12 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration::{Client, Cluster, Consistency, Failure, Load, PATIENCE, Server, eventually};
+use integration::{
+    Client, Cluster, Consistency, Failure, Load, Missing, PATIENCE, Server, eventually, skip,
+};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
+use rustix::process::geteuid;
 use tempfile::TempDir;
 
 /// The size of the disk. The first files of the raft log fit, with a little space left.
@@ -18,8 +21,8 @@ const RESOURCE_EXHAUSTED: i64 = 8;
 
 #[test]
 fn one_member_with_a_full_disk() {
-    if !can_try() {
-        return;
+    if !geteuid().is_root() {
+        return skip(Missing::Root);
     }
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
@@ -56,8 +59,8 @@ fn one_member_with_a_full_disk() {
 
 #[test]
 fn three_members_whose_disks_fill_up() {
-    if !can_try() {
-        return;
+    if !geteuid().is_root() {
+        return skip(Missing::Root);
     }
     let disks = [Disk::new(), Disk::new(), Disk::new()];
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
@@ -96,17 +99,6 @@ fn three_members_whose_disks_fill_up() {
         "three members: refused when full, elected, read; wrote with room; {} writes",
         ledger.len()
     );
-}
-
-/// Whether the tests can run. Only root can mount disks, and etcd itself does not survive a full
-/// disk.
-pub(crate) fn can_try() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    let etcdd = Server::under_test().is_etcdd();
-    if !root || !etcdd {
-        println!("not tested: this needs root ({root}) and etcdd ({etcdd})");
-    }
-    root && etcdd
 }
 
 /// Writes until the member rejects writes for lack of space.

@@ -36,6 +36,8 @@ fn try_everything(version: &str, members: usize) {
     if members == 1 {
         cluster.start_all();
     }
+    cluster.leader();
+    long.wait_for_renewal(&ctl);
     let during = Phase::new(&mut cluster, version, "during");
     during.try_all();
     long.go_on(&ctl, "while the leader was away");
@@ -72,8 +74,8 @@ impl LongRunning {
     fn start(ctl: &Etcdctl) -> Self {
         let watch = ctl.spawn(&["watch", "--prefix", "long/"]);
         let lease = grant(ctl, 5);
-        ctl.run(&["put", "leased-for-long", "here", &format!("--lease={lease}")]);
         let keeper = ctl.spawn(&["lease", "keep-alive", &lease]);
+        ctl.run(&["put", "leased-for-long", "here", &format!("--lease={lease}")]);
         keeper.wait_for_line("keepalived with TTL(5)", PATIENCE).expect("keep-alive");
         // `watch` prints nothing when it has been created. So this writes until it prints an event.
         eventually(PATIENCE, "the watch's first event", || {
@@ -83,11 +85,23 @@ impl LongRunning {
         Self { watch, keeper, lease }
     }
 
+    /// Waits for the next renewal. `etcdctl` gives up if an election takes longer than the TTL. It
+    /// is then started again, because a new leader must give the lease its whole TTL.
+    fn wait_for_renewal(&mut self, ctl: &Etcdctl) {
+        eventually(PATIENCE, "a renewal", || {
+            let lines = self.keeper.lines_from(self.keeper.lines().len(), PATIENCE);
+            if lines.is_empty() {
+                self.keeper = ctl.spawn(&["lease", "keep-alive", &self.lease]);
+            }
+            let is_renewed = lines.iter().any(|line| line.contains("keepalived with TTL(5)"));
+            if is_renewed { Ok(()) } else { Err(lines.join("\n")) }
+        });
+    }
+
     fn go_on(&mut self, ctl: &Etcdctl, when: &str) {
         ctl.run(&["put", "long/go-on", when]);
         self.watch.wait_for_line(when, PATIENCE).expect("the watch goes on");
-        let seen = self.keeper.lines().len();
-        assert!(!self.keeper.lines_from(seen, PATIENCE).is_empty(), "the keep-alive ended");
+        self.wait_for_renewal(ctl);
         assert_eq!(ctl.run(&["get", "leased-for-long"]), "leased-for-long\nhere\n");
     }
 
@@ -101,25 +115,28 @@ impl LongRunning {
 }
 
 fn move_leader(cluster: &mut Cluster, version: &str, to: usize) {
-    let from = cluster.leader();
-    let to = if from == to { (to + 1) % cluster.members.len() } else { to };
-    let target = format!("{:x}", cluster.member_id(to));
-    let source = format!("{:x}", cluster.member_id(from));
-    let leader = cluster.members[from].client_url.clone();
-    let follower = cluster.members[to].client_url.clone();
     let ctl = cluster.etcdctl(version);
-
-    // With all endpoints, the command finds the leader by itself.
-    assert_eq!(
-        ctl.run(&["move-leader", &target]),
-        format!("Leadership transferred from {source} to {target}\n")
-    );
-    assert_eq!(cluster.leader(), to);
-    ctl.to(&[follower]).run(&["move-leader", &source]);
-    assert_eq!(cluster.leader(), from);
-    let error =
-        ctl.to(&[leader]).attempt(&["move-leader", "1"]).expect_err("no member has the id 1");
-    assert!(error.contains("etcdserver: bad leader transferee"), "{error}");
+    cluster.within_one_term(|_, leader| {
+        let error = ctl
+            .to(&ctl.endpoints[leader..=leader])
+            .attempt(&["move-leader", "1"])
+            .expect_err("no member has the id 1");
+        let is_refused = error.contains("etcdserver: bad leader transferee");
+        if is_refused { Ok(()) } else { Err(error) }
+    });
+    // A leader gives up a transfer after an election timeout, so a slow one is repeated.
+    eventually(PATIENCE, "a transfer and one back", || {
+        let from = cluster.leader();
+        let to = if from == to { (to + 1) % cluster.members.len() } else { to };
+        let [source, target] = [from, to].map(|at| format!("{:x}", cluster.member_id(at)));
+        // With all endpoints, the command finds the leader by itself.
+        let printed = ctl.attempt(&["move-leader", &target])?;
+        let next = cluster.leader();
+        ctl.to(&ctl.endpoints[to..=to]).attempt(&["move-leader", &source])?;
+        let expected = format!("Leadership transferred from {source} to {target}\n");
+        let is_done = printed == expected && [next, cluster.leader()] == [to, from];
+        if is_done { Ok(()) } else { Err(printed) }
+    });
 }
 
 /// One run of all commands, with its own keys.
@@ -451,9 +468,13 @@ impl Phase {
     /// Writes a key that expires soon.
     fn expiring_key(&self) -> String {
         let key = self.key("lease/expiring");
-        let lease = grant(&self.ctl, 1);
-        self.run(&["put", &key, "soon gone", &format!("--lease={lease}")]);
-        assert_eq!(self.run(&["get", &key, "--print-value-only"]), "soon gone\n");
+        // On a slow machine, the lease can expire before the key is attached or read.
+        eventually(PATIENCE, "a key with a short lease", || {
+            let lease = format!("--lease={}", grant(&self.ctl, 1));
+            self.ctl.attempt(&["put", &key, "soon gone", &lease])?;
+            let value = self.run(&["get", &key, "--print-value-only"]);
+            if value == "soon gone\n" { Ok(()) } else { Err(value) }
+        });
         key
     }
 

@@ -374,10 +374,6 @@ pub(crate) fn help() -> String {
 
 #[test]
 fn every_flag_of_etcd_works_or_gets_a_warning() {
-    if !Server::under_test().is_etcdd() {
-        println!("only etcdd marks flags in its help");
-        return;
-    }
     let help = help();
     for flag in OTHERS {
         help_of(&help, flag);

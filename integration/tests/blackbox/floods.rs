@@ -82,15 +82,6 @@ fn memory_of(member: &mut Member, row: &str) -> usize {
     kib.and_then(|kib| kib.parse::<usize>().ok()).expect("the row has a number") << 10
 }
 
-/// etcd has none of these limits, except those for a head and a handshake.
-fn is_limited() -> bool {
-    let is_etcdd = Server::under_test().is_etcdd();
-    if !is_etcdd {
-        println!("not tested: etcd does not limit this");
-    }
-    is_etcdd
-}
-
 #[test]
 fn streams_that_are_opened_without_end() {
     const STREAMS: u32 = 60_000;
@@ -119,9 +110,6 @@ fn json_that_is_never_completed() {
 
 /// Sends the same unfinished request on many streams.
 fn leave_unfinished(path: &str, request: &[u8]) {
-    if !is_limited() {
-        return;
-    }
     const STREAMS: u32 = 300;
     /// The unfinished messages of a connection. While a buffer grows, it needs its memory twice.
     const UNFINISHED_BYTES_MAX: usize = 2 * 32 * MIB;
@@ -165,9 +153,6 @@ fn answers_in_json_that_are_never_read() {
 
 #[test]
 fn long_ranges_are_read_while_they_are_sent() {
-    if !is_limited() {
-        return;
-    }
     const KEYS: usize = 400;
     /// The engine's cache, the beginning of the answer, and three pieces.
     const RANGE_BYTES_MAX: usize = (64 + 32 + 3 * 5) * MIB;
@@ -225,9 +210,6 @@ fn long_ranges_are_read_while_they_are_sent() {
 
 /// Reads the key `large` in many calls, without accepting the answers.
 fn never_read(path: &str, request: &[u8], unsent_bytes_max: usize) {
-    if !is_limited() {
-        return;
-    }
     const CALLS: u32 = 400;
     let mut flooded = Flooded::new(&[]);
     let value = "x".repeat(MIB);
@@ -245,9 +227,6 @@ fn never_read(path: &str, request: &[u8], unsent_bytes_max: usize) {
 
 #[test]
 fn changes_that_are_never_read() {
-    if !is_limited() {
-        return;
-    }
     const STREAMS: u32 = 10;
     const WRITES: usize = 200;
     /// The queue of each stream with the change that is being sent, and the ring of recent changes.
@@ -287,9 +266,6 @@ fn changes_that_are_never_read() {
 
 #[test]
 fn snapshots_that_are_never_read() {
-    if !is_limited() {
-        return;
-    }
     const SENDING: &str = "sending database snapshot to client";
     let mut flooded = Flooded::new(&[]);
     let mut writer = flooded.cluster.client();
@@ -318,9 +294,6 @@ fn snapshots_that_are_never_read() {
 
 #[test]
 fn websockets_that_only_write() {
-    if !is_limited() {
-        return;
-    }
     let mut flooded = Flooded::new(&[]);
     // The first bytes of frames: pings, renewals, and the parts of a message without an end.
     let _sockets = [(0x89, 0x89), (0x81, 0x81), (0x01, 0x00)].map(|(first, further)| {

@@ -9,24 +9,20 @@ use serde_json::{Value, json};
 /// A pod `web` in the namespace `shop`, in the encoding of Kubernetes.
 const POD: &str = "k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x11\n\r\n\x03web\x12\0\x1a\x04shop\x12\0";
 
-/// A cluster and our `etcdctl` for it; `None` if the server under test is etcd.
-fn start(server: &Server, members: usize, flags: &[&str]) -> Option<(Cluster, Etcdctl)> {
-    if !Server::under_test().is_etcdd() {
-        println!("not tested: these tests need the etcdctl of etcdd");
-        return None;
-    }
+/// A cluster and our `etcdctl` for it.
+fn start(server: &Server, members: usize, flags: &[&str]) -> (Cluster, Etcdctl) {
     let mut cluster = Cluster::prepare(server, members, flags);
     cluster.start_all();
     let path = Server::under_test().beside("etcdctl");
     let ctl = Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() };
-    Some((cluster, ctl))
+    (cluster, ctl)
 }
 
-fn etcdd() -> Option<(Cluster, Etcdctl)> {
+fn etcdd() -> (Cluster, Etcdctl) {
     start(Server::under_test(), 1, &[])
 }
 
-fn etcd(flags: &[&str]) -> Option<(Cluster, Etcdctl)> {
+fn etcd(flags: &[&str]) -> (Cluster, Etcdctl) {
     start(&Server::at(Tools::installed().etcd_3_7()), 1, flags)
 }
 
@@ -50,7 +46,7 @@ fn fails(ctl: &Etcdctl, arguments: &[&str], text: &str) {
 /// With `--order`, etcd refuses to sort a stream.
 #[test]
 fn a_stream_is_sorted_by_a_field_without_an_order() {
-    for (_cluster, ctl) in [etcdd(), etcd(&[])].into_iter().flatten() {
+    for (_cluster, ctl) in [etcdd(), etcd(&[])] {
         ctl.run(&["put", "b", "1"]);
         ctl.run(&["put", "a", "2"]);
         let get = ["get", "", "--prefix", "--stream", "--sort-by=CREATE", "--order=ASCEND"];
@@ -61,7 +57,7 @@ fn a_stream_is_sorted_by_a_field_without_an_order() {
 
 #[test]
 fn du_and_tree_are_equal_on_etcdd_and_etcd() {
-    for (_cluster, ctl) in [etcdd(), etcd(&[])].into_iter().flatten() {
+    for (_cluster, ctl) in [etcdd(), etcd(&[])] {
         assert_eq!(ctl.run(&["tree"]), "(all keys)  [0 keys, 0 B]\n");
         let custom = r#"{"apiVersion":"a/v1","kind":"Zone","metadata":{"name":"z"}}"#;
         fill(&ctl, [("/r/", ""), ("/r/p/cut", &POD[..20]), ("/r/p/web", POD), ("/r/p0", custom)]);
@@ -95,7 +91,7 @@ fn du_and_tree_are_equal_on_etcdd_and_etcd() {
 
 #[test]
 fn large_prefixes_are_estimated_by_etcdd_and_only_counted_by_etcd() {
-    let (Some((_ours, ours)), Some((_genuine, genuine))) = (etcdd(), etcd(&[])) else { return };
+    let ((_ours, ours), (_genuine, genuine)) = (etcdd(), etcd(&[]));
     // Sizes alternate and grow, so a sample from the start or with a fixed step is far off.
     let pairs = || (0..3_072).map(|n| (format!("b/{n:04}"), "x".repeat(n % 2 * n / 3)));
     let bytes = pairs().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
@@ -117,7 +113,7 @@ fn large_prefixes_are_estimated_by_etcdd_and_only_counted_by_etcd() {
 
 #[test]
 fn no_format_prints_control_characters() {
-    let Some((_cluster, ctl)) = etcdd() else { return };
+    let (_cluster, ctl) = etcdd();
     let keys = ["a\x1b[2J\u{9b}\x7f", "b\u{202e}\r\n\"│"];
     let object = json!({"apiVersion": "v1", "kind": keys[0], "metadata": {"name": keys[1]}});
     fill(&ctl, keys.map(|key| (key, object.to_string())));
@@ -144,7 +140,7 @@ fn no_format_prints_control_characters() {
 
 #[test]
 fn bad_arguments_are_named() {
-    let Some((_cluster, ctl)) = etcdd() else { return };
+    let (_cluster, ctl) = etcdd();
     for (arguments, text) in [
         (&["du", "a", "b"][..], "du expects at most one argument"),
         (&["du", "--depth=65"], "--depth must be 0 to 64"),

@@ -154,10 +154,6 @@ fn the_same_flags_give_the_same_ids_as_in_etcd() {
 
 #[test]
 fn requests_cost_as_much_of_the_quota_as_in_etcd() {
-    if !Server::under_test().is_etcdd() {
-        println!("not tested: the size of etcd's file changes by itself");
-        return;
-    }
     let cluster = Cluster::start_with(1, &["--quota-backend-bytes=20000"]);
     let url = &cluster.members[0].client_url;
     let free = 20_000 - number(&call(url, "maintenance/status", "{}")["dbSizeInUse"]);

@@ -1,10 +1,10 @@
 //! Patroni, which keeps PostgreSQL available. It elects the primary server by a key with a lease,
 //! over etcd's JSON gateway.
 
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
-use std::{env, fs};
 
 use integration::{Client, Cluster, PATIENCE, Process, Tools, eventually, free_address};
 use serde_json::{Value, json};
@@ -31,10 +31,6 @@ fn patroni_replaces_a_crashed_database() {
 /// This takes more than 20 s, because the key of the lost machine must expire.
 #[test]
 fn patroni_replaces_a_lost_machine() {
-    if env::var_os("ETCDD_PATRONI").is_none() {
-        println!("not tested: ETCDD_PATRONI is not set");
-        return;
-    }
     fail_over(Node::crash);
 }
 

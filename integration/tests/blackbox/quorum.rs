@@ -79,17 +79,18 @@ fn try_size(members: usize) {
     );
 }
 
-/// Checks that writes to every running member succeed at the first attempt. There must be a leader.
+/// Checks that writes to every running member succeed at the first attempt.
 fn every_member_writes(cluster: &mut Cluster) {
-    for position in cluster.running() {
-        let member = &cluster.members[position];
-        for i in 0..10 {
-            let written = member.client().put(&format!("steady/{i}"), &member.name);
-            if let Err(failure) = written {
-                panic!("{}: {failure}", member.name);
+    cluster.within_one_term(|cluster, _| {
+        for position in cluster.running() {
+            let member = &cluster.members[position];
+            for i in 0..10 {
+                let written = member.client().put(&format!("steady/{i}"), &member.name);
+                written.map_err(|failure| format!("{}: {failure}", member.name))?;
             }
         }
-    }
+        Ok(())
+    });
 }
 
 fn writes_stop_and_reads_go_on(cluster: &Cluster, left: &[usize]) {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Load, Member, PATIENCE, Server, eventually,
+    Cluster, Consistency, Etcdctl, Joining, Load, Member, PATIENCE, Release, Server, eventually,
 };
 
 const CHECK: &str = "--corrupt-check-time=300ms";
@@ -297,8 +297,7 @@ fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
     for (transport, kills) in
         [("--peer-transport=grpc", &STEPS[1..]), ("--peer-transport=quic", &[])]
     {
-        let Some(server) = Server::with_parts(&[transport]) else { continue };
-        let mut cluster = Cluster::prepare(server, 3, &["--auto-repair", transport]);
+        let mut cluster = Cluster::prepare(Server::under_test(), 3, &["--auto-repair", transport]);
         cluster.start_all();
         let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 1);
         load.wait_for_more(20);
@@ -326,7 +325,7 @@ fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
 
 #[test]
 fn older_members_are_named_as_the_reason() {
-    let Some(former) = Server::of_first_release() else { return };
+    let former = Server::of_release(Release::First);
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[2].replace_program(&former);
     cluster.start_all();

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use integration::{Client, Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, free_address};
 use tempfile::TempDir;
@@ -108,6 +109,16 @@ fn attempt(ctl: &Etcdctl, flags: &[String], arguments: &[&str]) -> Result<String
     ctl.attempt(&[&flags[..], arguments].concat())
 }
 
+/// Repeats a command that must fail until its error contains `why`, and returns the error. A
+/// rejected client retries until its timeout, which can end before the first handshake.
+pub(crate) fn refusal(ctl: &Etcdctl, flags: &[String], arguments: &[&str], why: &str) -> String {
+    eventually(PATIENCE, why, || {
+        let arguments = [&["--command-timeout=1s"], arguments].concat();
+        let error = attempt(ctl, flags, &arguments).expect_err("the handshake fails");
+        if error.contains(why) { Ok(error) } else { Err(error) }
+    })
+}
+
 /// The `etcdctl` of the same build as the server under test.
 fn own_etcdctl(cluster: &Cluster) -> Etcdctl {
     let path = Server::under_test().beside("etcdctl");
@@ -124,12 +135,8 @@ fn a_production_cluster_serves_clients_with_certificates() {
 
 #[test]
 fn a_production_cluster_over_quic_serves_clients_with_certificates() {
-    let Some(server) = Server::with_parts(&["--peer-transport=quic"]) else {
-        println!("not tested: no server has the QUIC transport");
-        return;
-    };
     let certificates = Certificates::new();
-    let cluster = prepare_of(server, &certificates, 3, &["--peer-transport=quic"]);
+    let cluster = prepare(&certificates, 3, &["--peer-transport=quic"]);
     serve_clients_with_certificates(&certificates, cluster);
     println!("three members, https for clients and QUIC for peers");
 }
@@ -184,9 +191,12 @@ fn a_client_with_an_invalid_certificate_is_rejected_and_logged() {
     certificates.certify(&stranger, "stranger", Subject::here("client"));
     let member = &mut cluster.members[0];
     let mut refuse = |flags: &[String], why: &str| {
-        let refused = attempt(&ctl, flags, &["--command-timeout=1s", "get", "k"]);
-        refused.expect_err("the certificate is invalid");
-        let line = member.process().wait_for_line(why, PATIENCE).expect("the reason is logged");
+        // On a slow machine, the command can time out before its handshake.
+        let line = eventually(PATIENCE, "the logged reason", || {
+            let refused = attempt(&ctl, flags, &["--command-timeout=1s", "get", "k"]);
+            refused.expect_err("the certificate is invalid");
+            member.process().wait_for_line(why, Duration::ZERO)
+        });
         assert!(line.contains(CLIENT_REJECTED), "{line}");
         assert!(line.contains("\"remote-addr\":\"127.0.0.1:"), "{line}");
     };
@@ -199,14 +209,10 @@ fn a_client_with_an_invalid_certificate_is_rejected_and_logged() {
     fs::write(&list, certificates.authority.revoke(&[lost])).expect("the file can be written");
     let why = format!("transport: certificate serial {lost:04x} revoked");
     refuse(&certificates.of_client("lost"), &why);
-    if Server::under_test().is_etcdd() {
-        let (own, lost) = (own_etcdctl(&cluster), certificates.of_client("lost"));
-        for command in [&["put", "k", "v"][..], &["lease", "grant", "5"]] {
-            let told = attempt(&own, &lost, &[&["--command-timeout=2s"], command].concat());
-            let told = told.expect_err("the certificate is revoked");
-            let texts = ["context deadline exceeded", "error reading server preface"];
-            assert!(texts.iter().all(|text| told.contains(text)), "{told}");
-        }
+    let (own, lost) = (own_etcdctl(&cluster), certificates.of_client("lost"));
+    for command in [&["put", "k", "v"][..], &["lease", "grant", "5"]] {
+        let error = refusal(&own, &lost, command, "error reading server preface");
+        assert!(error.contains("context deadline exceeded"), "{error}");
     }
     attempt(&ctl, &valid, &["get", "k"]).expect("this certificate is not revoked");
     println!(
@@ -240,9 +246,7 @@ fn connections_with_other_protocols_delay_no_client() {
 
     let elsewhere = Subject { hosts: &["elsewhere.example"], ..Subject::here("m0") };
     certificates.certify(&certificates.authority, "m0", elsewhere);
-    let refused = attempt(&ctl, &valid, &["--command-timeout=1s", "get", "k"]);
-    let refused = refused.expect_err("the certificate is for another host");
-    assert!(refused.contains("x509: "), "{refused}");
+    refusal(&ctl, &valid, &["get", "k"], "x509: ");
     // The silent connections are still open. They do not delay the exit of the member either.
     assert_eq!(cluster.members[0].terminate().code(), Some(0));
     drop(silent);
@@ -271,12 +275,8 @@ fn a_peer_with_a_wrong_name_is_rejected() {
 
 #[test]
 fn a_peer_with_a_wrong_name_is_rejected_over_quic() {
-    let Some(server) = Server::with_parts(&["--peer-transport=quic"]) else {
-        println!("not tested: no server has the QUIC transport");
-        return;
-    };
     let certificates = Certificates::new();
-    let cluster = prepare_of(server, &certificates, 3, &[ALLOWED, "--peer-transport=quic"]);
+    let cluster = prepare(&certificates, 3, &[ALLOWED, "--peer-transport=quic"]);
     keep_outside(&certificates, cluster);
     println!("over QUIC, a peer with a wrong name is rejected too");
 }
@@ -336,10 +336,6 @@ fn certificates_and_their_authority_are_replaced_without_a_restart() {
 /// of kubeadm's manifest.
 #[test]
 fn a_static_pod_of_kubeadm_is_started_and_probed() {
-    if Server::under_test().version < (3, 6, 0) {
-        println!("not tested: kubeadm's flags need etcd 3.6 or later");
-        return;
-    }
     let certificates = Certificates::new();
     let metrics = free_address();
     let flags = [
@@ -400,10 +396,6 @@ fn the_gateway_works_over_tls_with_every_protocol() {
 
 #[test]
 fn top_names_etcdd_if_the_server_is_etcd_with_tls() {
-    if !Server::under_test().is_etcdd() {
-        println!("not tested: this test needs the etcdctl of etcdd");
-        return;
-    }
     let certificates = Certificates::new();
     let etcd = Server::at(Tools::installed().etcd_3_7());
     let mut cluster = prepare_of(&etcd, &certificates, 1, &[]);

@@ -7,10 +7,6 @@ use crate::paths::rows;
 
 #[test]
 fn every_flag_has_etcds_default() {
-    if !Server::under_test().is_etcdd() {
-        println!("etcd's help is not generated from its flags");
-        return;
-    }
     let help = help();
     let mut wrong: Vec<&str> = rows(include_str!("defaults.txt")).collect();
     wrong.retain(|row| !help.contains(row));

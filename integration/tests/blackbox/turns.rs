@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::thread;
 
-use integration::{Cluster, Consistency, Etcdctl, PATIENCE, Process, Server, Tools};
+use integration::{Cluster, Consistency, Etcdctl, Missing, PATIENCE, Process, Server, Tools, skip};
 
 use crate::accounts;
 
@@ -34,6 +34,9 @@ fn programs_take_turns() {
         ctl.run(&command.split(' ').collect::<Vec<_>>());
     }
     let tools = Tools::installed();
+    if tools.java_client().is_none() {
+        skip(Missing::Jetcd);
+    }
     let programs = [
         Some(("go", Command::new(tools.client("client-go")))),
         Some(("rust", Command::new(tools.client("client-rust")))),

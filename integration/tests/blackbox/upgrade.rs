@@ -18,10 +18,7 @@ fn a_cluster_of_the_second_release_is_upgraded_under_load() {
 }
 
 fn upgrade(release: Release) {
-    let Some(former) = Server::of_release(release) else {
-        println!("not tested: there is no program of the release {release:?}");
-        return;
-    };
+    let former = Server::of_release(release);
     let present = Server::under_test();
     // With a low snapshot count the log is often trimmed, so members also exchange snapshots.
     let mut cluster = Cluster::prepare(&former, 3, &["--snapshot-count=200"]);

@@ -139,10 +139,6 @@ fn handshakes_and_tokens_are_checked_as_in_etcd() {
 
 #[test]
 fn calls_and_websockets_end_together() {
-    if !Server::under_test().is_etcdd() {
-        println!("not tested: etcd 3.7 answers only streams of requests, and sends no codes");
-        return;
-    }
     let mut cluster = Cluster::start(1);
     let url = cluster.members[0].client_url.clone();
     let open = |path| Socket::open(&url, path, "");

@@ -24,11 +24,14 @@ const fn layer(
 }
 
 const UNITS: &str = "crates/core/units";
+/// The tests of every crate may use it.
+const HARNESS: &str = "crates/harness";
 
 /// The lowest layer comes first. To allow another dependency is a design decision: describe it in
 /// `ARCHITECTURE.md` first. Only `server` and `datadir` depend on the crates of parts, and `sim` on
 /// the parts that it runs.
 const LAYERS: &[Layer] = &[
+    layer(HARNESS, &[], &[]),
     layer(UNITS, &[], &[]),
     layer("crates/etcd/proto", &[], &[]),
     layer("crates/etcd/go", &[], &[]),
@@ -336,7 +339,7 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     // `tls` contains a certificate authority for tests.
-    layer("integration", &["crates/etcd/proto"], &["crates/etcd/tls"]),
+    layer("integration", &[HARNESS, "crates/etcd/proto"], &["crates/etcd/tls"]),
     layer("benches/load", &["crates/etcd/proto", "integration"], &[]),
     layer("xtask", &[], &[]),
 ];
@@ -353,7 +356,8 @@ fn check_package(package: &Package, layers: &[Layer]) -> Vec<Complaint> {
     let forbidden = package.dependencies.iter().filter(|dependency| {
         let name = dependency.name.as_str();
         let in_tests = dependency.kind == DependencyKind::Development;
-        let known = layer.uses.contains(&name) || in_tests && layer.tests.contains(&name);
+        let known = layer.uses.contains(&name)
+            || in_tests && (name == HARNESS || layer.tests.contains(&name));
         // A crate may be its own development dependency, which turns features on for its tests.
         dependency.ours && !known && name != package.folder
     });

@@ -1,5 +1,8 @@
 //! Code that must not contain certain names: placeholders for unfinished code, attributes that turn
-//! off lints or tests, and tests that sleep.
+//! off lints or tests, and tests that sleep, measure time or return early.
+
+use syn::visit::{self, Visit};
+use syn::{Expr, ItemFn, spanned::Spanned};
 
 use super::{Complaint, source::Source, workspace::Workspace};
 
@@ -37,6 +40,16 @@ fn check_source(source: &Source) -> Vec<Complaint> {
         complaints.extend(source.find(&[word, "!"]).map(|line| Complaint::at(source, line, &what)));
     }
     complaints.extend(check_sleeps(source));
+    // Tokio's paused clock does not depend on the machine. The parts in memory are no tests.
+    if source.find(&["start_paused"]).next().is_none() && !source.path.ends_with("/memory.rs") {
+        let what = "a test must not measure time: wait for a condition, or pause the clock";
+        let lines = source.find(&[".", "elapsed", "("]).filter(|line| source.is_test(*line));
+        complaints.extend(lines.map(|line| Complaint::at(source, line, what)));
+    }
+    let mut returns = EarlyReturns(Vec::new());
+    returns.visit_file(&source.file);
+    let what = "a test that returns early passes unnoticed: write `return skip(…)`";
+    complaints.extend(returns.0.into_iter().map(|line| Complaint::at(source, line, what)));
     complaints
 }
 
@@ -55,6 +68,36 @@ fn check_sleeps(source: &Source) -> Vec<Complaint> {
         }
     }
     complaints
+}
+
+/// Collects the lines where a test function returns without `harness::skip`.
+struct EarlyReturns(Vec<usize>);
+
+impl Visit<'_> for EarlyReturns {
+    fn visit_item_fn(&mut self, function: &ItemFn) {
+        let mut names = function.attrs.iter().filter_map(|found| found.path().segments.last());
+        if names.any(|name| name.ident == "test") {
+            self.visit_block(&function.block);
+        }
+    }
+
+    fn visit_impl_item(&mut self, _: &syn::ImplItem) {}
+
+    fn visit_trait_item(&mut self, _: &syn::TraitItem) {}
+
+    fn visit_expr(&mut self, expression: &Expr) {
+        match expression {
+            // A `return` in these does not end the test.
+            Expr::Async(_) | Expr::Closure(_) => {}
+            Expr::Return(_) => {
+                let text = expression.span().source_text().unwrap_or_default();
+                if !text.starts_with("return skip(") {
+                    self.0.push(expression.span().start().line);
+                }
+            }
+            _ => visit::visit_expr(self, expression),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -89,6 +132,16 @@ mod tests {
         assert_eq!(lines("fn a() {\ntodo!()\n}"), ["2"]);
         assert_eq!(lines("fn a() {\nb!(unimplemented!(\"c\"))\n}"), ["2"]);
         assert_eq!(lines("fn todo() { todo() } // todo!()"), [""; 0]);
+    }
+
+    #[test]
+    fn early_returns_and_measured_times_are_found() {
+        let test = |body| lines("a.rs", &format!("#[test]\nfn a() {{\n{body}\n}}"));
+        assert_eq!(test("let Some(b) = c else { return };"), ["3"]);
+        assert_eq!(test("if b { return println!(\"c\"); }"), ["3"]);
+        assert_eq!(test("if b { return skip(c); } d(|| return, async { return });"), [""; 0]);
+        assert_eq!(test("assert!(b.elapsed() < c);"), ["3"]);
+        assert_eq!(lines("a.rs", "fn a() { b.elapsed(); return }"), [""; 0]);
     }
 
     #[test]

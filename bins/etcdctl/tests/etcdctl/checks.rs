@@ -1,7 +1,8 @@
 //! Tests of `check perf` and `check datascale`.
 
+use harness::Process;
+
 use crate::pair::Pair;
-use crate::program::Running;
 
 #[test]
 fn a_check_refuses_unknown_loads_and_prefixes_with_keys() {
@@ -37,14 +38,16 @@ fn datascale_writes_all_keys_and_cleans_up() {
 fn an_interrupted_check_deletes_its_keys() {
     let side = Pair::start().ours;
     let interrupt = |name, load| {
-        let watch = Running::start(side.command(&["watch", "--prefix", name, "--rev=1"]));
-        let check = Running::start(side.command(&["check", name, "--prefix", name, load]));
-        assert_eq!(watch.lines(1), ["PUT"]);
+        let watch =
+            Process::spawn_without_stderr(side.command(&["watch", "--prefix", name, "--rev=1"]));
+        let check =
+            Process::spawn_without_stderr(side.command(&["check", name, "--prefix", name, load]));
+        assert_eq!(watch.next_lines(1), ["PUT"]);
         check.terminate();
         check
     };
     let perf = interrupt("perf", "--load=small");
-    let report = perf.lines(4);
+    let report = perf.next_lines(4);
     assert!(report[0].ends_with(" writes/s"), "{report:?}");
     // The verdict depends on the speed of the machine.
     assert!(matches!((&*report[3], perf.end()), ("PASS", Some(0)) | ("FAIL", Some(1))));

@@ -1,5 +1,7 @@
 //! Tests of `lease`.
 
+use harness::{PATIENCE, eventually};
+
 use crate::pair::Pair;
 
 #[test]
@@ -67,18 +69,29 @@ fn invalid_arguments_fail_as_in_etcd() {
     }
 }
 
-/// `lease keep-alive` renews a lease until it is revoked.
 #[test]
 fn keep_alive_renews_a_lease_until_it_is_revoked() {
     let mut pair = Pair::start();
-    pair.grant("3");
-    let running = pair.start_both(&["lease", "keep-alive", "LEASE"]);
-    assert_eq!(pair.same_lines(&running, 2), "lease LEASE keepalived with TTL(3)\n".repeat(2));
+    let renewed = "lease LEASE keepalived with TTL(3)";
+    // On a slow machine, the leases can expire before the commands have started.
+    let running = eventually(PATIENCE, "two renewals", || {
+        pair.grant("3");
+        let running = pair.start_both(&["lease", "keep-alive", "LEASE"]);
+        for (running, side) in running.iter().zip([&pair.ours, &pair.genuine]) {
+            for _ in 0..2 {
+                let line = side.normal(&running.next_lines(1)[0]);
+                if line != renewed {
+                    return Err(line);
+                }
+            }
+        }
+        Ok(running)
+    });
     pair.same(&["lease", "revoke", "LEASE"]);
     for (running, side) in running.into_iter().zip([&pair.ours, &pair.genuine]) {
         let mut last = String::new();
         while !last.contains("expired") {
-            last = side.normal(&running.lines(1)[0]);
+            last = side.normal(&running.next_lines(1)[0]);
         }
         assert_eq!(last, "lease LEASE expired or revoked.");
         assert_eq!(running.end(), Some(0));

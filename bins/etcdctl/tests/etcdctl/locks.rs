@@ -1,15 +1,16 @@
 //! Tests of `lock` and `elect`. A key ends with the id of a lease, which differs between the sides.
 
+use harness::Process;
+
 use crate::pair::Pair;
-use crate::program::Running;
 
 /// The next lines of a running command, without the ids of leases.
-fn lines(running: &Running, count: usize) -> Vec<String> {
+fn lines(running: &Process, count: usize) -> Vec<String> {
     let line = |line: String| match line.split_once('/') {
         Some((name, id)) if i64::from_str_radix(id, 16).is_ok() => format!("{name}/ID"),
         _ => line,
     };
-    running.lines(count).into_iter().map(line).collect()
+    running.next_lines(count).into_iter().map(line).collect()
 }
 
 #[test]

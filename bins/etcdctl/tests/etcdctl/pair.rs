@@ -4,10 +4,11 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use harness::Process;
 use prost::Message;
 use proto::etcdserverpb::MemberListResponse;
 
-use crate::program::{Member, Outcome, Running, genuine, run};
+use crate::program::{Member, Outcome, run};
 
 /// The texts before and after a measurement: remaining seconds, durations and memory.
 const MEASURED: [(&str, &str); 6] = [
@@ -128,7 +129,7 @@ impl Pair {
     pub(crate) fn start() -> Self {
         Self {
             ours: Side::new(env!("CARGO_BIN_EXE_etcdctl").into()),
-            genuine: Side::new(genuine("etcdctl")),
+            genuine: Side::new(harness::installed("etcd-3.5.1/bin/etcdctl")),
         }
     }
 
@@ -174,15 +175,17 @@ impl Pair {
     }
 
     /// Starts a command that does not exit by itself, such as a watch, on both sides.
-    pub(crate) fn start_both(&self, arguments: &[&str]) -> [Running; 2] {
-        [&self.ours, &self.genuine].map(|side| Running::start(side.command(arguments)))
+    pub(crate) fn start_both(&self, arguments: &[&str]) -> [Process; 2] {
+        [&self.ours, &self.genuine]
+            .map(|side| Process::spawn_without_stderr(side.command(arguments)))
     }
 
     /// Checks that the next lines of two running commands are the same, and returns them.
     #[track_caller]
-    pub(crate) fn same_lines(&self, running: &[Running; 2], count: usize) -> String {
+    pub(crate) fn same_lines(&self, running: &[Process; 2], count: usize) -> String {
         let [ours, genuine] = running;
-        let [ours, genuine] = [ours, genuine].map(|running| running.lines(count).join("\n") + "\n");
+        let [ours, genuine] =
+            [ours, genuine].map(|running| running.next_lines(count).join("\n") + "\n");
         let ours = self.ours.normal(&ours);
         assert_eq!(ours, self.genuine.normal(&genuine), "(left: ours)");
         ours

@@ -4,10 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use harness::{PATIENCE, Process, eventually};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
-use crate::program::{Member, Outcome, Running, own_address, run};
+use crate::program::{Member, Outcome, run};
+
+const GET_BRIEFLY: [&str; 3] = ["get", "k", "--command-timeout=1s"];
 
 /// A member that requires client certificates, and a folder with valid and invalid ones.
 struct World {
@@ -25,7 +28,7 @@ impl World {
         fs::write(path("other-ca.pem"), other.certificate()).expect("the file can be written");
         ours.certify(Subject::here("client")).write(files.path(), "client");
         other.certify(Subject::here("stranger")).write(files.path(), "stranger");
-        let hosts = [&*own_address()];
+        let hosts = [&*harness::own_host()];
         ours.certify(Subject { hosts: &hosts, ..Subject::here("server") })
             .write(files.path(), "server");
         let flags = [
@@ -43,7 +46,7 @@ impl World {
     }
 
     fn etcdctl(&self, endpoint: &str, files: &[(&str, &str)], more: &[&str]) -> Outcome {
-        run(self.command(endpoint, files, &[more, &["--command-timeout=2s"]].concat()), "")
+        run(self.command(endpoint, files, more), "")
     }
 
     fn command(&self, endpoint: &str, files: &[(&str, &str)], more: &[&str]) -> Command {
@@ -95,15 +98,18 @@ fn a_failed_handshake_is_reported_with_its_reason() {
         (&[("cacert", "ca.pem")], refused),
         (&[("cacert", "ca.pem"), ("cert", "stranger.pem"), ("key", "stranger-key.pem")], refused),
     ] {
-        let outcome = world.etcdctl(&https, files, &["get", "k"]);
-        assert_eq!(outcome.code, Some(1), "{files:?}: {outcome:?}");
-        assert!(outcome.err.contains(why), "{files:?}: {outcome:?}");
+        // A rejected client retries until its timeout, which can end before the first handshake.
+        eventually(PATIENCE, why, || {
+            let outcome = world.etcdctl(&https, files, &GET_BRIEFLY);
+            assert_eq!(outcome.code, Some(1), "{files:?}: {outcome:?}");
+            if outcome.err.contains(why) { Ok(()) } else { Err(outcome.err) }
+        });
     }
     let outcome = world.etcdctl(&https, &[("cacert", "none.pem")], &["get", "k"]);
     assert_eq!(outcome.code, Some(128));
     let path = world.file("none.pem");
     assert_eq!(outcome.err, format!("Error: open {}: no such file or directory\n", path.display()));
-    let plain = world.etcdctl(&format!("http://{}", world.member.endpoint), &[], &["get", "k"]);
+    let plain = world.etcdctl(&format!("http://{}", world.member.endpoint), &[], &GET_BRIEFLY);
     assert_eq!(plain.code, Some(1), "{plain:?}");
 }
 
@@ -114,12 +120,18 @@ fn mirrors_and_checks_use_certificates() {
     let own = [("cacert", "ca.pem"), ("cert", "client.pem"), ("key", "client-key.pem")];
     let destination = [("dest-cacert", own[0].1), ("dest-cert", own[1].1), ("dest-key", own[2].1)];
     assert_eq!(run(world.command(&source.endpoint, &[], &["put", "k", "v"]), "").code, Some(0));
-    let _mirror =
-        Running::start(world.command(&source.endpoint, &destination, &["make-mirror", secured]));
-    let watch = Running::start(world.command(secured, &own, &["watch", "k", "--rev=1"]));
-    assert_eq!(watch.lines(3), ["PUT", "k", "v"]);
+    let _mirror = Process::spawn_without_stderr(world.command(
+        &source.endpoint,
+        &destination,
+        &["make-mirror", secured],
+    ));
+    let watch =
+        Process::spawn_without_stderr(world.command(secured, &own, &["watch", "k", "--rev=1"]));
+    assert_eq!(watch.next_lines(3), ["PUT", "k", "v"]);
 
     // The check prints this line when it has read the page `/metrics`.
-    let first = Running::start(world.command(secured, &own, &["check", "datascale"])).lines(1);
+    let first =
+        Process::spawn_without_stderr(world.command(secured, &own, &["check", "datascale"]))
+            .next_lines(1);
     assert!(first[0].starts_with("Start data scale check"), "{first:?}");
 }

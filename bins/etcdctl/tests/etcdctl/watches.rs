@@ -1,8 +1,10 @@
 //! Tests of `watch`. The watches start at an old revision, so the result does not depend on when
 //! they are created.
 
+use harness::Process;
+
 use crate::pair::Pair;
-use crate::program::{Running, run};
+use crate::program::run;
 
 fn filled() -> Pair {
     let pair = Pair::start();
@@ -65,7 +67,7 @@ fn variables() {
             let mut command = side.command(&["watch", "--rev=1"]);
             command.env("ETCDCTL_WATCH_KEY", key);
             command.envs(end.map(|end| ("ETCDCTL_WATCH_RANGE_END", end)));
-            Running::start(command)
+            Process::spawn_without_stderr(command)
         });
         pair.same_lines(&running, lines);
     }
@@ -87,7 +89,7 @@ fn variables() {
 fn lines() {
     let pair = filled();
     let mut running = pair.start_both(&["watch", "-i"]);
-    let tell = |running: &mut [Running; 2], line: &str| {
+    let tell = |running: &mut [Process; 2], line: &str| {
         running.iter_mut().for_each(|running| running.tell(line));
     };
     tell(&mut running, "watch k2 --rev=1");

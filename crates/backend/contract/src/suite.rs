@@ -64,21 +64,20 @@ pub trait Subject {
 }
 
 /// Runs every test of the suite. The expression creates a new, empty [`Subject`] for each test.
+/// `suite!(without_directory: …)` leaves out the tests that need [`Subject::directory`].
 #[macro_export]
 macro_rules! suite {
-    ($subject:expr) => {
+    (without_directory: $subject:expr) => {
         $crate::suite!($subject;
             a_batch_takes_effect_in_its_order
             a_clean_stop_loses_nothing
             a_crash_leaves_a_prefix
             a_failed_replacement_changes_nothing
-            a_foreign_directory_is_left_alone
             a_range_delete_deletes_its_range
             a_replacement_is_durable
             a_second_engine_is_refused
             a_sync_runs_beside_writes
             big_values_are_kept
-            damage_is_never_served
             keys_are_unsigned_bytes
             keys_come_without_values
             no_key_is_too_long_to_be_sought
@@ -92,6 +91,10 @@ macro_rules! suite {
             views_do_not_change
             what_is_put_is_found
         );
+    };
+    ($subject:expr) => {
+        $crate::suite!(without_directory: $subject);
+        $crate::suite!($subject; a_foreign_directory_is_left_alone damage_is_never_served);
     };
     ($subject:expr; $($case:ident)+) => {
         $(

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_a_millisecond_later_draws_others() {
+    fn a_start_a_millisecond_later_draws_higher_ids() {
         let (first, second) = (Ids::new(NodeId(1), 5), Ids::new(NodeId(1), 6));
         let last = (0..255).map(|_| first.draw()).last();
         assert!(last < Some(second.draw()));

@@ -6,15 +6,11 @@ use std::time::Duration;
 use consensus::{Limits, ReadPolicy};
 use node::TrimPolicy;
 use state::{LeaseConfig, Version};
-use tokio::time::timeout;
 use units::NodeId;
 
 use crate::{Config, Inline};
 
-/// The time limit for events that must happen, long enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Short, so that a lost leader is soon replaced, but longer than a busy machine may stall.
+/// Short, so that a lost leader is soon replaced.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);
 
 /// The election timeout, chosen like [`HEARTBEAT`].
@@ -92,17 +88,5 @@ pub fn config(id: NodeId, spool: PathBuf) -> Config {
         scratch: None,
         auto_repair: false,
         checks: crate::Checks::default(),
-    }
-}
-
-/// Waits for an event that must happen.
-///
-/// # Panics
-///
-/// If it does not happen within [`PATIENCE`].
-pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match timeout(PATIENCE, future).await {
-        Ok(done) => done,
-        Err(_) => panic!("timed out waiting for {what}"),
     }
 }

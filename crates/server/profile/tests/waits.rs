@@ -4,22 +4,18 @@
 
 use std::sync::{Mutex, mpsc};
 use std::thread::Builder;
-use std::time::{Duration, Instant};
 
+use harness::{PATIENCE, eventually};
 use profile::{WaitRecording, Waits};
 
 /// Records profiles until one contains a text.
 fn profile_with(shown: Waits, expected: &str) -> String {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
+    eventually(PATIENCE, expected, || {
         let mut recording = WaitRecording::start().expect("the signal is valid");
         recording.collect().expect("Linux lists threads");
         let text = recording.finish(shown).text();
-        if text.contains(expected) {
-            return text;
-        }
-        assert!(Instant::now() < deadline, "{text}");
-    }
+        if text.contains(expected) { Ok(text) } else { Err(text) }
+    })
 }
 
 #[test]

@@ -33,8 +33,7 @@ pub use full_disks::{
 };
 pub use killed::{
     a_killed_defragmentation_loses_nothing, a_killed_process_leaves_a_prefix,
-    a_killed_process_leaves_the_old_content_or_the_new, child_defragments, child_replaces,
-    child_writes,
+    a_killed_process_leaves_the_old_content_or_the_new,
 };
 pub use subject::Subject;
 
@@ -46,59 +45,43 @@ pub type Open<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Backend>, Fault>;
 #[macro_export]
 macro_rules! killed_processes {
     ($open:expr) => {
-        #[test]
-        fn child_writes() {
-            $crate::testing::child_writes(&$open);
-        }
-
-        #[test]
-        fn a_killed_process_leaves_a_prefix() {
-            $crate::testing::a_killed_process_leaves_a_prefix(module_path!(), &$open);
-        }
-
-        #[test]
-        fn child_defragments() {
-            $crate::testing::child_defragments(&$open);
-        }
-
-        #[test]
-        fn a_killed_defragmentation_loses_nothing() {
-            $crate::testing::a_killed_defragmentation_loses_nothing(module_path!(), &$open);
-        }
-
-        #[test]
-        fn child_replaces() {
-            $crate::testing::child_replaces(&$open);
-        }
-
-        #[test]
-        fn a_killed_process_leaves_the_old_content_or_the_new() {
-            $crate::testing::a_killed_process_leaves_the_old_content_or_the_new(
-                module_path!(),
-                &$open,
-            );
-        }
+        $crate::killed_processes!($open;
+            a_killed_process_leaves_a_prefix
+            a_killed_defragmentation_loses_nothing
+            a_killed_process_leaves_the_old_content_or_the_new
+        );
+    };
+    ($open:expr; $($case:ident)+) => {
+        $(
+            #[test]
+            fn $case() {
+                $crate::testing::$case(concat!(module_path!(), "::", stringify!($case)), &$open);
+            }
+        )+
     };
 }
 
-/// Tests with full disks, for engines that stop when a write or a sync finds no room.
+/// Tests with full disks, for engines that stop when a write or a sync finds no room. The calling
+/// crate must depend on `harness`.
 #[macro_export]
 macro_rules! full_disks {
     ($open:expr) => {
-        #[test]
-        fn a_write_without_room_ends_the_engine() {
-            $crate::testing::a_write_without_room_ends_the_engine(&$open);
-        }
-
-        #[test]
-        fn a_replacement_without_room_leaves_the_old_content() {
-            $crate::testing::a_replacement_without_room_leaves_the_old_content(&$open);
-        }
-
-        #[test]
-        fn a_defragmentation_without_room_changes_nothing() {
-            $crate::testing::a_defragmentation_without_room_changes_nothing(&$open);
-        }
+        $crate::full_disks!($open;
+            a_write_without_room_ends_the_engine
+            a_replacement_without_room_leaves_the_old_content
+            a_defragmentation_without_room_changes_nothing
+        );
+    };
+    ($open:expr; $($case:ident)+) => {
+        $(
+            #[test]
+            fn $case() {
+                match $crate::testing::Disk::mount() {
+                    Some(disk) => $crate::testing::$case(&disk, &$open),
+                    None => harness::skip(harness::Missing::Root),
+                }
+            }
+        )+
     };
 }
 

@@ -61,9 +61,13 @@ pub async fn try_lease(client: &mut Client, prefix: &str) {
     refused(client.lease_grant(60, options()).await, "etcdserver: lease already exists");
     client.lease_revoke(chosen).await.expect("lease_revoke");
 
-    let short = grant(client, 1).await;
     let key = format!("{prefix}short");
-    put(client, &key, short).await;
+    // On a slow machine, the lease can expire before the key is attached.
+    eventually("a key with a short lease", async || {
+        let options = PutOptions::new().with_lease(grant(&mut client.clone(), 1).await);
+        client.clone().put(key.as_str(), "leased", Some(options)).await
+    })
+    .await;
     eventually("the lease's end", async || {
         match client.clone().get(key.as_str(), None).await.expect("get").count() {
             0 => Ok(()),

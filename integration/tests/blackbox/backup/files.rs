@@ -8,7 +8,7 @@ use super::*;
 
 #[test]
 fn snapshot_save_prints_and_stores_the_same_as_etcds() {
-    let Some(site) = Site::of_etcd(Tools::installed().etcd_3_7()) else { return };
+    let site = Site::of_etcd(Tools::installed().etcd_3_7());
     site.run("put k v");
     let [ours, genuine] = [site.ctl.path.clone(), Tools::installed().etcdctl("3.7")].map(|path| {
         let output = site.program(path).args(["snapshot", "save", "file"]).output().expect("runs");
@@ -41,7 +41,7 @@ fn run_without_space(site: &Site, arguments: &str) {
 
 #[test]
 fn a_failed_snapshot_save_keeps_the_old_file() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     site.ctl.run(&["put", "k", &"x".repeat(30_000)]);
     let (ctl, file) = (site.ctl.clone(), site.path("tmp/file"));
     let refuses = |arguments: &[&str], expected: &str| {
@@ -76,7 +76,7 @@ fn a_failed_snapshot_save_keeps_the_old_file() {
 
 #[test]
 fn damaged_files_are_named_and_nothing_is_left_behind() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     for kind in ["first", "changes"] {
         site.ctl.run(&["put", "k", &"x".repeat(30_000)]);
         run_without_space(&site, "backup save backups");

@@ -22,7 +22,7 @@ impl Site {
 
 #[test]
 fn an_emptied_and_compacted_member_does_not_displace_its_backup() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     site.fill("good", 10);
     site.backup("save --keep=1");
     site.lose_data();
@@ -41,7 +41,7 @@ fn an_emptied_and_compacted_member_does_not_displace_its_backup() {
 
 #[test]
 fn backups_that_cannot_be_compared_are_not_pruned() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     site.run("put good 1");
     site.save("first");
     site.lose_data();
@@ -68,7 +68,7 @@ fn backups_that_cannot_be_compared_are_not_pruned() {
 
 #[test]
 fn a_deleted_key_does_not_prove_a_history() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     site.run("put good 1; put brief 1; del brief");
     site.save("first");
     site.lose_data();
@@ -79,8 +79,7 @@ fn a_deleted_key_does_not_prove_a_history() {
 
 #[test]
 fn a_compaction_at_the_revision_of_a_backup_is_no_new_history() {
-    for site in [Site::start(), Site::of_etcd(Tools::installed().etcd_3_7())].into_iter().flatten()
-    {
+    for site in [Site::start(), Site::of_etcd(Tools::installed().etcd_3_7())] {
         site.run("put a 1; put a 2; compaction --physical 3; del a");
         site.save("first");
         site.run("compaction --physical 4; put b 1");
@@ -98,7 +97,7 @@ fn a_compaction_at_the_revision_of_a_backup_is_no_new_history() {
 /// 93cde8e has written them.
 #[test]
 fn backups_of_an_earlier_release_are_restored_and_continued() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/backup/93cde8e.tar.gz");
     let mut tar = Command::new("tar");
     assert!(tar.args(["-xzf", archive, "-C", &site.path("")]).status().expect("runs").success());
@@ -125,7 +124,7 @@ fn backups_of_an_earlier_release_are_restored_and_continued() {
 
 #[test]
 fn verify_finds_the_server_under_its_name_in_the_image() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     site.save("first");
     fs::create_dir(site.path("bin")).expect("created");
     for (program, name) in [("etcdd", "etcd"), ("etcdutl", "etcdutl")] {

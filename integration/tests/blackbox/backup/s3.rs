@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use integration::free_address;
+use integration::{Missing, free_address, skip};
 use tls::authority::{Authority, Subject};
 
 use super::*;
@@ -99,7 +99,7 @@ fn order(server: &mut Process, line: &str) {
 
 #[test]
 fn large_backups_are_saved_verified_and_pruned_with_object_lock() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let mut server = serve(&mut site);
     enlarge(&site);
     order(&mut server, "mode locked");
@@ -120,7 +120,7 @@ fn large_backups_are_saved_verified_and_pruned_with_object_lock() {
 
 #[test]
 fn of_two_concurrent_backups_only_one_is_stored() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let mut server = serve(&mut site);
     let mut slow = hold_save(&site, &mut server);
     // A process that is killed at this point leaves the same objects.
@@ -136,7 +136,7 @@ fn of_two_concurrent_backups_only_one_is_stored() {
 
 #[test]
 fn concurrent_backups_do_not_need_conditions() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let mut server = serve(&mut site);
     order(&mut server, "mode ignoring");
     let mut slow = hold_save(&site, &mut server);
@@ -159,7 +159,7 @@ fn concurrent_backups_do_not_need_conditions() {
 
 #[test]
 fn a_server_that_rejects_conditions_gets_backups_and_no_orphans() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let mut server = serve(&mut site);
     order(&mut server, "mode rejecting");
     order(&mut server, "AccessDenied PUT .*json");
@@ -178,7 +178,7 @@ fn a_server_that_rejects_conditions_gets_backups_and_no_orphans() {
 
 #[test]
 fn temporary_errors_are_repeated() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let mut server = serve(&mut site);
     order(&mut server, "RequestTimeout PUT .*snapshot");
     order(&mut server, "ConditionalRequestConflict PUT .*json");
@@ -191,7 +191,7 @@ fn temporary_errors_are_repeated() {
 
 #[test]
 fn credentials_come_from_roles() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let mut server = serve(&mut site);
     site.save("first");
     let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
@@ -219,7 +219,7 @@ fn credentials_come_from_roles() {
 
 #[test]
 fn requests_go_through_the_proxy_to_a_virtual_host() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let server = serve(&mut site);
     // The host 127.0.0.1 begins with the name of this bucket.
     fs::create_dir(site.path("127")).expect("created");
@@ -238,14 +238,10 @@ fn requests_go_through_the_proxy_to_a_virtual_host() {
 
 #[test]
 fn the_stores_of_google_and_azure_get_backups() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let _server = serve(&mut site);
     for scheme in ["gs", "az"] {
         site.target = format!("{scheme}://bucket/{scheme}");
-        if site.attempt("list").is_err_and(|error| error.contains("with the Cargo feature")) {
-            println!("not tested: etcdctl is built without {scheme}://");
-            continue;
-        }
         save_and_prune(&site);
         assert_eq!(site.names(&format!("bucket/{scheme}")).len(), 2);
     }
@@ -254,10 +250,9 @@ fn the_stores_of_google_and_azure_get_backups() {
 #[test]
 fn seaweedfs_gets_backups() {
     let Some(weed) = std::env::var_os("ETCDD_SEAWEEDFS") else {
-        println!("not tested: ETCDD_SEAWEEDFS does not name the program weed");
-        return;
+        return skip(Missing::Seaweedfs);
     };
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let user = serde_json::json!({
         "name": "test",
         "credentials": [{"accessKey": "id", "secretKey": "secret"}],
@@ -304,7 +299,7 @@ fn seaweedfs_gets_backups() {
 
 #[test]
 fn wrong_settings_are_reported() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let _server = serve(&mut site);
     site.target = "s3://absent".into();
     site.refuses("save", "\"s3://absent/\" (404 Not Found: NoSuchBucket)");

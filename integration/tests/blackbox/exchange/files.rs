@@ -3,7 +3,7 @@
 use std::fs;
 
 use fastrand::Rng;
-use integration::Server;
+use integration::{Missing, Server, skip};
 use serde_json::json;
 
 use super::history::Session;
@@ -58,12 +58,13 @@ fn a_snapshot_is_restored_with_every_engine() {
         ["--backend=sled", "--raft-log=sled"],
         ["--backend=rocksdb", "--raft-log=rocksdb"],
     ] {
-        if Server::with_parts(&parts[..1]).is_some() {
-            let mut cluster = ours.restore(&file, 1, &parts);
-            ours.run(&["defrag", &flag("data-dir", &cluster.members[0].data_dir)]);
-            parts.iter().for_each(|part| cluster.members[0].add_flag((*part).to_owned()));
-            check(&mut cluster, &content);
+        if parts[0] == "--backend=rocksdb" && !Server::under_test().has_parts(&parts) {
+            return skip(Missing::Rocksdb);
         }
+        let mut cluster = ours.restore(&file, 1, &parts);
+        ours.run(&["defrag", &flag("data-dir", &cluster.members[0].data_dir)]);
+        parts.iter().for_each(|part| cluster.members[0].add_flag((*part).to_owned()));
+        check(&mut cluster, &content);
     }
 }
 

@@ -182,7 +182,7 @@ pub(super) fn crash_everywhere(host: &mut Host, keys: &Keys, directories: &[&Pat
         assert!(!host.root.join("member/converting").exists(), "rename {rename}");
         if !is_early {
             assert!(rename > 5, "the library for faults has no effect");
-            return;
+            break;
         }
     }
 }

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::process::Command;
 
 use fastrand::Rng;
-use integration::{Cluster, Member, PATIENCE, Process};
+use integration::{Cluster, Member, Missing, PATIENCE, Process, skip};
+use rustix::process::geteuid;
 
 use super::host::copy;
 use super::{Programs, check, digests, flag, write};
-use crate::disk_full::{Disk, can_try};
+use crate::disk_full::Disk;
 use crate::gateway;
 
 /// Starts a member that must end with this text in its log.
@@ -132,8 +133,8 @@ fn an_interrupted_command_is_refused_by_both_servers_and_can_be_repeated() {
 
 #[test]
 fn a_disk_that_fills_keeps_nothing_half_made() {
-    if !can_try() {
-        return;
+    if !geteuid().is_root() {
+        return skip(Missing::Root);
     }
     let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
     let (volume, small) = (Disk::new(), Disk::of_size("40k"));

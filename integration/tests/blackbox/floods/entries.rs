@@ -19,7 +19,7 @@ use tokio::runtime::Runtime;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
-use super::{MIB, SLACK, is_limited, memory_of};
+use super::{MIB, SLACK, memory_of};
 use crate::frames::{Frames, prefixed};
 
 /// The number of keys if `ETCDD_KEYS` is not set. Their deletion takes two batches.
@@ -110,9 +110,6 @@ fn check_peak(member: &mut Member, what: &str, before: usize, bytes_max: usize) 
 
 #[test]
 fn ranges_in_a_transaction_are_read_only_by_the_member_that_answers() {
-    if !is_limited() {
-        return;
-    }
     const VALUES: usize = 8;
     let mut cluster = Cluster::start_with(2, &FLAGS);
     let link = Link::to(&cluster.members[0]);
@@ -135,9 +132,6 @@ fn ranges_in_a_transaction_are_read_only_by_the_member_that_answers() {
 
 #[test]
 fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
-    if !is_limited() {
-        return;
-    }
     /// The changes of a piece with their batch, eight memtables, and the cached heads.
     const DELETION_BYTES_MAX: usize = CACHE_BYTES + (32 + 8 * 16 + 32) * MIB;
     const TXN_KEYS: usize = 1_000;
@@ -199,9 +193,6 @@ fn member_with_large_values() -> (Cluster, Link) {
 
 #[test]
 fn previous_values_that_are_never_read() {
-    if !is_limited() {
-        return;
-    }
     let (mut cluster, link) = member_with_large_values();
     let deleted = link.txn([deletion()]).expect("the member serves");
     let start_revision = deleted.header.expect("there is one").revision;
@@ -230,9 +221,6 @@ fn previous_values_that_are_never_read() {
 
 #[test]
 fn rewritten_values_that_are_never_read() {
-    if !is_limited() {
-        return;
-    }
     let (mut cluster, link) = member_with_large_values();
     let (key, range_end) = ("/k/".into(), "/k0".into());
     let all = WatchCreateRequest { key, range_end, ..Default::default() };

@@ -13,8 +13,8 @@ fn revision(ctl: &Etcdctl) -> Value {
 
 #[test]
 fn keys_move_to_etcd_and_a_repeated_import_writes_nothing() {
-    let Some((cluster, ours)) = etcdd() else { return };
-    let Some((_genuine, genuine)) = etcd(&["--max-txn-ops=50"]) else { return };
+    let (cluster, ours) = etcdd();
+    let (_genuine, genuine) = etcd(&["--max-txn-ops=50"]);
     fill(&ours, (0..200).map(|n| (format!("n/{n}"), "é\n".repeat(n))));
     let odd = r#"{"key_base64":"AA==","value":""}
 {"key_base64":"//8=","value_base64":"gA==","lease":"fffffffffffffff0","ttl":900}"#;
@@ -49,7 +49,7 @@ fn keys_move_to_etcd_and_a_repeated_import_writes_nothing() {
 
 #[test]
 fn old_revisions_are_compared_and_exported() {
-    let Some((_cluster, ctl)) = etcdd() else { return };
+    let (_cluster, ctl) = etcdd();
     fill(&ctl, [("a", POD), ("b", "1"), ("c", "1"), ("same", "1")]);
     ctl.run(&["del", "a"]);
     ctl.run(&["put", "same", "1"]);
@@ -75,7 +75,7 @@ fn old_revisions_are_compared_and_exported() {
 
 #[test]
 fn a_bad_line_is_named_and_nothing_is_written() {
-    let Some((_cluster, ctl)) = etcdd() else { return };
+    let (_cluster, ctl) = etcdd();
     let good = "\u{feff}{\"key\":\"a\",\"value\":\"1\"}\r\n \r\n";
     let large = |bytes| json!({"key": "b", "value": "x".repeat(bytes)}).to_string();
     for (line, text) in [

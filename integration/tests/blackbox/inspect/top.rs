@@ -17,7 +17,7 @@ fn sum(top: &Process, name: &str, column: &str) -> u64 {
 
 #[test]
 fn traffic_and_older_watchers_of_all_members_are_summed() {
-    let Some((mut cluster, ctl)) = start(Server::under_test(), 2, &[]) else { return };
+    let (mut cluster, ctl) = start(Server::under_test(), 2, &[]);
     let members = [0, 1].map(|at| ctl.to(&ctl.endpoints[at..=at]));
     ctl.run(&["put", "/w/x/1", "1"]);
     let watchers =
@@ -66,9 +66,7 @@ fn traffic_and_older_watchers_of_all_members_are_summed() {
 
 #[test]
 fn permissions_are_checked() {
-    let Some((_cluster, ctl)) = start(Server::under_test(), 1, &["--bcrypt-cost=4"]) else {
-        return;
-    };
+    let (_cluster, ctl) = start(Server::under_test(), 1, &["--bcrypt-cost=4"]);
     fill(&ctl, [("own/a/1", ""), ("secret", "")]);
     for command in [
         "user add root:r",

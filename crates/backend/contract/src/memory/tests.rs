@@ -151,5 +151,5 @@ impl crate::suite::Subject for Subject {
     }
 }
 
-crate::suite!(Subject(MemDisk::new()));
+crate::suite!(without_directory: Subject(MemDisk::new()));
 crate::returns_space!(Subject(MemDisk::new()));

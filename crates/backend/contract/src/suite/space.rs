@@ -54,10 +54,10 @@ fn check(engine: &dyn Backend) {
 }
 
 fn wait_until_small(engine: &dyn Backend, most: u64, between: impl Fn()) {
-    let begin = Instant::now();
+    let deadline = Instant::now() + PATIENCE;
     while engine.stats().disk_bytes > most {
         let stats = engine.stats();
-        assert!(begin.elapsed() < PATIENCE, "{stats:?} does not fall to {most} bytes");
+        assert!(Instant::now() < deadline, "{stats:?} does not fall to {most} bytes");
         between();
     }
 }

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use backend::{Backend, Batch, Direction, Fault, Projection, Records, Step, Table, View};
 use backend_lsm::{LsmBackend, Options};
 use bytes::Bytes;
+use harness::until;
 use tempfile::TempDir;
 
-use crate::{SMALL, eventually};
+use crate::SMALL;
 
 const TABLE: Table = Table { id: 7, name: "directories" };
 const RECORDS: u32 = 2000;
@@ -149,7 +150,7 @@ fn files_that_a_view_holds_go_with_it() {
     let held = engine.stats().disk_bytes;
     assert!(held > before, "{held} bytes with the old files, which have {before}");
     drop(view);
-    eventually("the files to be removed", || engine.stats().disk_bytes < held - before / 2);
+    until("the files to be removed", || engine.stats().disk_bytes < held - before / 2);
     assert_eq!(read(&*engine.view()), Ok(RECORDS));
 }
 
@@ -167,7 +168,7 @@ fn superseded_records_are_merged_away_by_themselves() {
     }
     engine.sync().expect("it is synced");
     // Level 0 may keep files that are smaller than a memtable.
-    eventually("the merges", || engine.stats().disk_bytes < 2 * before);
+    until("the merges", || engine.stats().disk_bytes < 2 * before);
     assert_eq!(read(&*engine.view()), Ok(RECORDS));
 }
 
@@ -218,7 +219,7 @@ fn deleted_records_are_merged_away_a_few_files_at_a_time() {
     write_around();
     engine.merge_soon();
     let (mut most, mut last) = (full, full);
-    eventually("the merges", || {
+    until("the merges", || {
         let now = bytes();
         if now != last {
             write_around();

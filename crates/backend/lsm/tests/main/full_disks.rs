@@ -6,9 +6,8 @@ use std::path::Path;
 
 use backend::{Backend, Fault};
 use backend_lsm::{LsmBackend, Options};
+use harness::{Missing, skip, until};
 use home::testing::{Disk, check, put};
-
-use crate::eventually;
 
 const OPTIONS: Options = Options { cache_bytes: 1 << 20, memtable_bytes: 1 << 20 };
 
@@ -25,7 +24,7 @@ fn tables(directory: &Path) -> usize {
 /// Repeated attempts must not add runs, because the list of files stores their number in one byte.
 #[test]
 fn many_attempts_on_a_full_disk_make_no_more_files() {
-    let Some(disk) = Disk::mount() else { return };
+    let Some(disk) = Disk::mount() else { return skip(Missing::Root) };
     let engine = disk.open(&open);
     put(&*engine, 0..1);
     engine.sync().expect("there is room");
@@ -45,7 +44,7 @@ fn many_attempts_on_a_full_disk_make_no_more_files() {
 
 #[test]
 fn writes_stay_in_memory_while_the_disk_is_full() {
-    let Some(disk) = Disk::mount() else { return };
+    let Some(disk) = Disk::mount() else { return skip(Missing::Root) };
     let engine = disk.open(&open);
     put(&*engine, 0..1000);
     engine.sync().expect("there is room");
@@ -62,7 +61,7 @@ fn writes_stay_in_memory_while_the_disk_is_full() {
     assert!(tables(&disk.engine()) <= before, "failed attempts leave no files");
 
     disk.make_room();
-    eventually("the engine to find room", || !engine.stats().cramped);
+    until("the engine to find room", || !engine.stats().cramped);
     engine.sync().expect("there is room");
     drop(engine);
     check(&*disk.open(&open), 8000);
@@ -70,7 +69,7 @@ fn writes_stay_in_memory_while_the_disk_is_full() {
 
 #[test]
 fn an_engine_opens_on_a_full_disk() {
-    let Some(disk) = Disk::mount() else { return };
+    let Some(disk) = Disk::mount() else { return skip(Missing::Root) };
     let engine = disk.open(&open);
     put(&*engine, 0..3000);
     engine.sync().expect("there is room");
@@ -86,12 +85,7 @@ fn an_engine_opens_on_a_full_disk() {
     check(&*engine, 4000);
 }
 
-#[test]
-fn a_replacement_without_room_leaves_the_old_content() {
-    home::testing::a_replacement_without_room_leaves_the_old_content(&open);
-}
-
-#[test]
-fn a_defragmentation_without_room_changes_nothing() {
-    home::testing::a_defragmentation_without_room_changes_nothing(&open);
-}
+home::full_disks!(open;
+    a_replacement_without_room_leaves_the_old_content
+    a_defragmentation_without_room_changes_nothing
+);

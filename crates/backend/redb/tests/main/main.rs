@@ -43,6 +43,7 @@ mod full_disks {
 
     use backend::{Backend, Fault};
     use backend_redb::{Options, RedbBackend};
+    use harness::{Missing, skip};
     use home::testing::{Disk, check, put};
 
     const OPTIONS: Options = Options { cache_bytes: 8 << 20 };
@@ -53,7 +54,7 @@ mod full_disks {
 
     #[test]
     fn a_sync_without_room_is_not_begun() {
-        let Some(disk) = Disk::mount() else { return };
+        let Some(disk) = Disk::mount() else { return skip(Missing::Root) };
         let engine = disk.open(&open);
         put(&*engine, 0..1000);
         engine.sync().expect("there is room");
@@ -72,10 +73,7 @@ mod full_disks {
         check(&*disk.open(&open), 1200);
     }
 
-    #[test]
-    fn a_replacement_without_room_leaves_the_old_content() {
-        home::testing::a_replacement_without_room_leaves_the_old_content(&open);
-    }
+    home::full_disks!(open; a_replacement_without_room_leaves_the_old_content);
 }
 
 /// Runs the contract's suite with so little memory that pages are constantly written.

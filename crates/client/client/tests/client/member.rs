@@ -3,9 +3,8 @@
 mod auth;
 
 use std::collections::VecDeque;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -33,8 +32,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Longer than any step of these tests takes.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) use harness::{PATIENCE, soon};
 
 /// A server on a runtime of its own, so that it can shut down with all its connections at once.
 pub(crate) struct Member {
@@ -88,9 +86,7 @@ pub(crate) struct Peer<Q, A> {
 
 impl Member {
     pub(crate) fn start() -> Self {
-        // Each member has its own host, so that no other takes its port after it has shut down.
-        static NEXT: AtomicU32 = AtomicU32::new(Ipv4Addr::new(127, 1, 0, 1).to_bits());
-        Self::start_at(SocketAddr::from((Ipv4Addr::from(NEXT.fetch_add(1, Ordering::Relaxed)), 0)))
+        Self::start_at(harness::free_address().parse().expect("it is an address"))
     }
 
     /// Starts a member at this address, for example that of one that has shut down.
@@ -177,11 +173,6 @@ impl Drop for Member {
 pub(crate) fn client_of(members: &[&Member]) -> Client {
     let endpoints = members.iter().map(|member| member.address.to_string());
     Client::new(Options::new(endpoints)).expect("these are endpoints")
-}
-
-/// Waits for a future, but not longer than [`PATIENCE`].
-pub(crate) async fn soon<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("it is done in time")
 }
 
 /// Advances the client's clock. Tests can thus use times that are longer than any delay of a busy

@@ -2,20 +2,17 @@ use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use harness::within;
 use http::Uri;
 use rustix::net::sockopt;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
-use tokio::time::timeout;
 use tower_service::Service;
 
 use super::{Connector, KEEPALIVE_IDLE, Route};
 use crate::authority::{Authority, Subject};
 use crate::{Acceptor, Settings};
-
-/// How long connecting may take. The kernel tries longer than that to reach a silent address.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// An address that does not answer. Its listener's queue is full, so the kernel drops packets for
 /// new connections.
@@ -75,7 +72,7 @@ impl Security {
 /// Connects to the URI and receives what the member sends.
 async fn greeted(mut connector: Connector, uri: &str) -> String {
     let connecting = connector.call(Uri::try_from(uri).expect("this is a URI"));
-    let stream = timeout(PATIENCE, connecting).await.expect("an address answers");
+    let stream = within("an address that answers", connecting).await;
     let mut greeting = String::new();
     let mut stream = stream.expect("the member listens").into_inner();
     stream.read_to_string(&mut greeting).await.expect("the member sends text");
@@ -107,7 +104,7 @@ async fn an_address_that_does_not_answer_does_not_hold_up_the_others() {
     assert_eq!(tokio::join!(greeting, serving).0, "hello");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn several_addresses_of_a_family_share_the_time() {
     let member = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let port = member.local_addr().expect("it is bound").port();
@@ -117,8 +114,8 @@ async fn several_addresses_of_a_family_share_the_time() {
     let connector = Connector::new(&Settings::default(), &[]);
     let connector = connector.with_connect_timeout(Duration::from_millis(400));
     let connector = Connector { route: Route::Addresses(addresses), ..connector };
-    let connecting = timeout(PATIENCE, connector.connect_plain("localhost", port)).await;
-    connecting.expect("it does not time out").expect("the second address answers");
+    let connecting = within("a connection", connector.connect_plain("localhost", port)).await;
+    connecting.expect("the second address answers");
 }
 
 #[tokio::test]

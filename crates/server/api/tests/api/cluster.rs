@@ -1,7 +1,5 @@
 //! Members, their status and their alarms.
 
-use std::time::Duration;
-
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
@@ -11,7 +9,6 @@ use proto::etcdserverpb::{
 };
 use proto::health::HealthCheckRequest;
 use proto::health::health_client::HealthClient;
-use tokio::time::timeout;
 use tonic::Code;
 
 use crate::world::{MEMBER, Plain, QUOTA_BYTES, World, assert_refused};
@@ -93,9 +90,6 @@ async fn a_member_reports_its_status() {
     assert_refused(check("x").await, Code::NotFound, "unknown service");
 }
 
-/// The time limit for an alarm to be raised.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// Waits for the first alarm. A member that finds its quota exceeded while it applies a command
 /// keeps the changes, answers with `NoSpace`, and raises the alarm afterwards.
 async fn first_alarm(maintenance: &mut MaintenanceClient<Plain>) -> AlarmMember {
@@ -122,8 +116,7 @@ async fn a_full_member_raises_an_alarm_and_takes_no_more() {
     let words = "etcdserver: mvcc: database space exceeded";
     assert_refused(refused.map_or(Ok(()), Err), Code::ResourceExhausted, words);
     let mut maintenance = world.maintenance();
-    let raised = timeout(PATIENCE, first_alarm(&mut maintenance));
-    let alarm = raised.await.expect("an alarm is raised");
+    let alarm = crate::world::within("an alarm", first_alarm(&mut maintenance)).await;
     assert_eq!((alarm.member_id, alarm.alarm), (MEMBER.0, AlarmType::Nospace.into()));
     let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
     assert_eq!(status.errors, [format!("memberID:{} alarm:NOSPACE", MEMBER.0)]);

@@ -38,7 +38,7 @@ use transport::memory::Network;
 use units::{ClusterId, NodeId};
 use urls::Scheme;
 
-pub(crate) use host::testing::within;
+pub(crate) use harness::within;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const MEMBER: NodeId = NodeId(0x8e9e);

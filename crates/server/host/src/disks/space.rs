@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_reserve_for_other_reasons_than_room_the_marks_must_do() {
+    fn a_disk_that_does_not_support_a_reserve_is_judged_by_its_free_space() {
         let folder = TempDir::new().expect("there is room for a folder");
         let missing = folder.path().join("missing").join("reserve");
         let mut space = Space::of_disks(vec![disk(1 << 20, missing)]);

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_not_understood() {
+    fn unknown_questions_and_answers_are_not_decoded() {
         let unknown = [&b""[..], b"\x02", b"\x01\xff", b"\x01", b"\x01\x7a\x00"];
         for bytes in unknown {
             assert_eq!(Question::from_wire(bytes), None);

@@ -33,7 +33,7 @@ async fn a_log_that_fails_ends_the_member_and_acknowledges_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_that_panics_ends_the_member_which_says_why() {
+async fn a_read_that_panics_stops_the_member_with_the_reason() {
     let mut world = World::new(1);
     let one = world.leader().await;
     let member = world.member(one);
@@ -69,7 +69,7 @@ async fn an_engine_that_fails_ends_the_member_and_the_others_go_on() {
 async fn an_engine_that_lost_more_than_it_may_is_not_started() {
     let mut world = World::new(1);
     let one = NodeId(1);
-    world.trim_log(one).await;
+    world.write_until_trimmed(&[one]).await;
     world.stop(one).await;
     world.seats.get_mut(&one).expect("it has a seat").engine = backend::MemDisk::new();
     let refused = world.try_start(one).err();

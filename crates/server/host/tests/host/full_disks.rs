@@ -109,8 +109,6 @@ async fn a_leader_without_room_makes_way_for_one_that_has_some() {
 async fn a_follower_accepts_no_more_entries_than_fit_on_its_disk() {
     let world = World::with(3, |config| {
         (config.trim.kept_entries_max, config.trim.kept_bytes_max) = (100_000, 100 << 20);
-        // The follower must not become the leader.
-        config.consensus.election_timeout *= 10;
     });
     let leader = world.leader().await;
     let id = world.other_than(leader);

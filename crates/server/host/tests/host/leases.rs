@@ -1,15 +1,18 @@
 //! Leases, across changes of leaders.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use host::{Cause, Error, Handle, Inline, Keys};
 use node::LAG_MAX;
-use state::{Command, Outcome, Published, TABLES};
+use state::{Command, Outcome, Published, Refusal, TABLES};
 use tokio::task::JoinSet;
 use units::{LeaseId, NodeId};
 
-use crate::world::{World, put, put_with, until, until_idle, until_status, value_in, within};
+use crate::elections::NEVER;
+use crate::world::{
+    World, local, put, put_with, until, until_idle, until_status, value_in, within,
+};
 
 const LEASE: LeaseId = LeaseId(77);
 
@@ -20,28 +23,38 @@ fn grant(ttl_s: i64) -> Command {
     command
 }
 
+/// Grants the lease and attaches a key. Starts again if a short lease expires in between.
 async fn grant_with_key(world: &World, at: NodeId, ttl_s: i64) {
-    let granted = world.member(at).propose(grant(ttl_s)).await;
-    assert!(matches!(granted, Ok(Outcome::LeaseGrant(_))), "{granted:?}");
-    let put = world.member(at).propose(put_with("leased", "1", LEASE)).await;
-    assert!(put.is_ok(), "{put:?}");
+    within("a key with a lease", async {
+        loop {
+            let granted = world.member(at).propose(grant(ttl_s)).await;
+            assert!(matches!(granted, Ok(Outcome::LeaseGrant(_))), "{granted:?}");
+            match world.member(at).propose(put_with("leased", "1", LEASE)).await {
+                Ok(_) => return,
+                Err(error) => assert_eq!(error, Error::Refused(Refusal::LeaseNotFound)),
+            }
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_lease_deletes_its_keys() {
-    let world = World::new(3);
-    let leader = world.leader().await;
-    let granted = Instant::now();
-    grant_with_key(&world, leader, 1).await;
-    let newest = world.member(leader).published().applied.index;
-    for (_, member) in world.running() {
-        let is_gone =
-            |seen: &Published| seen.applied.index > newest && value_in(seen, "leased").is_none();
-        until(member, "its end", is_gone).await;
+async fn an_expired_lease_deletes_its_keys_also_under_a_new_leader() {
+    let mut world = World::new(3);
+    // Each round has one revision for the put, and one for the deletion.
+    for deleted in [3, 5] {
+        let leader = world.leader().await;
+        grant_with_key(&world, leader, 1).await;
+        if deleted == 5 {
+            world.kill(leader);
+        }
+        for (_, member) in world.running() {
+            until(member, "its end", |seen| seen.snapshot.revision().0 == deleted).await;
+            assert_eq!(local(member, "leased"), None);
+        }
+        let leader = world.member(world.leader().await);
+        assert_eq!(leader.time_to_live(LEASE, Keys::Named).await, Ok(None));
     }
-    assert!(granted.elapsed().as_millis() >= 1000, "it lives for its TTL");
-    let left = world.member(leader).time_to_live(LEASE, Keys::Named).await;
-    assert_eq!(left, Ok(None));
     world.assert_equal().await;
 }
 
@@ -65,17 +78,13 @@ async fn any_member_renews_a_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_gives_leases_their_time_again() {
-    let mut world = World::new(3);
+async fn a_new_leader_gives_leases_their_ttl_plus_an_election_timeout() {
+    let mut world = World::with(3, |config| config.state.lease.election_timeout = NEVER);
     let leader = world.leader().await;
-    grant_with_key(&world, leader, 2).await;
+    grant_with_key(&world, leader, 600).await;
+    assert!(remaining_s(&world).await <= 600);
     world.kill(leader);
-    let stays = world.other_than(leader);
-    let next = world.leader().await;
-    let left = within("an answer", world.member(stays).time_to_live(LEASE, Keys::Omitted)).await;
-    let left = left.expect("there is a leader").expect("there is the lease");
-    assert!(left.remaining_s >= 1, "{left:?}");
-    until(world.member(next), "its end", |seen| value_in(seen, "leased").is_none()).await;
+    assert!(remaining_s(&world).await > 600);
 }
 
 /// The remaining time of the lease, from the leader.

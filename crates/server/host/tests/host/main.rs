@@ -1,6 +1,7 @@
 //! Tests of whole members in one process, with logs, engines and a network in memory.
 
 mod compaction;
+mod elections;
 mod faults;
 mod full_disks;
 mod leases;

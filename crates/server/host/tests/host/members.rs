@@ -1,11 +1,13 @@
 //! Adding, promoting and removing members.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use host::{Ending, Error};
+use consensus::Role;
+use host::{Ending, Error, Handle};
 use state::{Member, MemberChange, Refusal, Version};
 use units::NodeId;
 
+use crate::elections::NEVER;
 use crate::world::{World, member, read, until, value_in, within, write};
 
 const NEW: NodeId = NodeId(4);
@@ -44,16 +46,16 @@ async fn all_are_known(world: &World) {
     }
 }
 
-/// Long, so that the test notices if the members wait for all of it.
-const LONG_ELECTION: Duration = Duration::from_secs(8);
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_start_together_do_not_wait_as_if_they_had_lost_a_leader() {
-    let began = Instant::now();
-    // With more members, the first of them campaigns sooner.
-    let world = World::with(5, |config| config.consensus.election_timeout = LONG_ELECTION);
-    world.leader().await;
-    assert!(began.elapsed() < LONG_ELECTION, "{:?}", began.elapsed());
+    let world = World::with(3, |config| config.consensus.election_timeout = NEVER);
+    let follows = |(_, member): (_, &Handle)| member.leading().leadership.role == Role::Follower;
+    within("a campaign", async {
+        while world.running().all(follows) {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,7 +75,7 @@ async fn members_make_themselves_known() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_comes_and_is_promoted() {
+async fn a_learner_joins_and_is_promoted() {
     let mut world = World::new(3);
     let leader = world.leader().await;
     write(world.member(leader), "a", "1").await;
@@ -151,7 +153,7 @@ async fn changes_that_could_cost_the_quorum_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_goes_where_it_is_sent() {
+async fn leadership_is_transferred_to_the_named_voter() {
     let world = World::new(3);
     let leader = world.leader().await;
     let next = world.other_than(leader);

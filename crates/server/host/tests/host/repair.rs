@@ -1,14 +1,13 @@
 //! Repairs of a member that runs.
 
 use std::sync::{Arc, LazyLock};
-use std::time::Instant;
 
 use backend::{MemBackend, MemDisk};
 use host::{Config, OpenEngine, Scratch, Unrepaired};
 use tokio::sync::Notify;
 
 use crate::stall::Stall;
-use crate::world::{SYNC_EVERY, World, within, write};
+use crate::world::{World, within, write};
 
 /// Is notified when a repair creates the engine for its copy. The repair then waits for [`COPY`].
 static MARKED: Notify = Notify::const_new();
@@ -39,10 +38,13 @@ async fn the_log_is_not_trimmed_during_a_repair() {
     let writes = async {
         MARKED.notified().await;
         // These are several times the entries and the syncs after which the log is trimmed.
-        let (began, mut count) = (Instant::now(), 0);
-        while count < 300 || began.elapsed() < SYNC_EVERY * 10 {
+        let (mut count, mut syncs, mut before) = (0, 0, 0);
+        while count < 300 || syncs < 10 {
             count += 1;
             write(member, "a", &count.to_string()).await;
+            let unsynced = world.seats[&id].engine.unsynced();
+            syncs += usize::from(unsynced <= before);
+            before = unsynced;
         }
         COPY.end();
     };

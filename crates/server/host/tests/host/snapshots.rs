@@ -4,26 +4,14 @@ use backend::Backend;
 use host::Ending;
 use units::{Index, NodeId};
 
-use crate::world::{SYNC_EVERY, World, local, read, until, value_in, within, write};
+use crate::world::{World, local, read, until, value_in, within, write};
 
 /// Writes until the entries that a stopped member needs are trimmed from all logs. Returns the
 /// leader.
 async fn leave_behind(world: &mut World) -> NodeId {
-    let leader = world.leader().await;
     let running: Vec<_> = world.running().map(|(id, _)| id).collect();
-    for id in running {
-        // The log of a running member cannot be checked without stopping it, so this relies on
-        // time: the engine is synced many times during these writes.
-        let member = world.member(id);
-        let first = member.published().applied.index;
-        let began = std::time::Instant::now();
-        while member.published().applied.index.0 < first.0 + 200
-            || began.elapsed() < 25 * SYNC_EVERY
-        {
-            write(member, "many", "value").await;
-        }
-    }
-    leader
+    world.write_until_trimmed(&running).await;
+    world.leader().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -45,7 +45,7 @@ async fn revisions(stream: &mut WatchStream, last: i64) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_change_is_told_once_and_in_order() {
+async fn every_change_is_delivered_once_and_in_order() {
     let world = World::new(3);
     let leader = world.leader().await;
     let follower = world.other_than(leader);
@@ -90,15 +90,7 @@ async fn watchers_outlive_a_snapshot() {
         world.network.cut(*id, away);
         world.network.cut(away, *id);
     }
-    let mut last = 2;
-    // Writes until the beginning of both logs is trimmed, after the engines were synced.
-    while others.iter().any(|id| world.trimmed(*id).index.0 <= 100) {
-        let leader = world.leader_of(&others).await;
-        for _ in 0..200 {
-            write(world.member(leader), "a", "more").await;
-            last += 1;
-        }
-    }
+    let last = 2 + world.write_until_trimmed(&others).await;
     world.network.mend();
     assert_eq!(revisions(&mut stream, last).await, Vec::from_iter(3..=last));
     // The engine installs a snapshot before the log does. A new entry is applied after both.
@@ -109,7 +101,7 @@ async fn watchers_outlive_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watcher_hears_before_a_reader_sees() {
+async fn a_change_is_sent_to_watchers_before_it_can_be_read() {
     let world = World::new(1);
     let member = world.member(NodeId(1)).clone();
     let mut stream = watch(&member, 0).await;

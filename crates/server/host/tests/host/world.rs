@@ -9,21 +9,21 @@ use backend::{MemBackend, MemDisk};
 use bytes::Bytes;
 use host::testing::{HEARTBEAT, config};
 use host::{Config, Error, Handle, Inbox, Parts, Space, found, start};
-use raft::Raft;
 use raftlog::Identity;
 use raftlog::memory::Disk;
 use state::{Command, Level, Member, Outcome, Published};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
 use tokio::time::timeout;
-use transport::Peer;
 use transport::memory::Network;
+use transport::{Peer, Transport};
 use units::{ClusterId, Index, LeaseId, NodeId, Position, Revision};
 
+use crate::elections::Leaders;
 use crate::small_disk::SmallDisk;
 use crate::stall::{Stall, StallingBackend};
 
-pub(crate) use host::testing::{SYNC_EVERY, within};
+pub(crate) use harness::within;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 
@@ -31,6 +31,7 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) seats: BTreeMap<NodeId, Seat>,
+    leaders: Leaders,
     /// What is different from the usual configuration.
     adjust: fn(&mut Config),
 }
@@ -54,7 +55,8 @@ impl World {
 
     /// A new cluster whose members have a changed configuration.
     pub(crate) fn with(count: u64, adjust: fn(&mut Config)) -> Self {
-        let mut world = Self { network: Network::default(), seats: BTreeMap::new(), adjust };
+        let (network, leaders) = Default::default();
+        let mut world = Self { network, leaders, seats: BTreeMap::new(), adjust };
         let members: Vec<_> = (1..=count).map(|id| member(NodeId(id))).collect();
         for member in &members {
             let id = NodeId(member.id);
@@ -98,15 +100,15 @@ impl World {
 
     pub(crate) fn try_start(&self, id: NodeId) -> Result<Handle, host::Ending> {
         let seat = &self.seats[&id];
-        let network = self.network.clone();
         let backend = MemBackend::open(&seat.engine).expect("no other member uses the disk");
         let backend = StallingBackend { backend, stall: seat.stall.clone() };
         let inbox = Arc::new(Inbox::default());
+        let transport: Arc<dyn Transport> = Arc::new(self.network.join(CLUSTER, id, inbox.clone()));
         let parts = Parts {
             log: seat.log.open().expect("no other member uses the disk"),
             backend: Arc::new(backend),
-            consensus: Box::new(|now, config, start| Box::new(Raft::new(now, config, start))),
-            transport: Arc::new(network.join(CLUSTER, id, inbox.clone())),
+            consensus: self.leaders.consensus(&transport),
+            transport,
             inbox,
             space: Space::of_disks(vec![seat.disk.disk()]),
             runtime: Runtime::current(),
@@ -128,27 +130,24 @@ impl World {
         seat.engine.crash(0);
     }
 
-    /// Writes on a member without peers until the beginning of its log is trimmed. That happens
-    /// after the engine was synced.
-    pub(crate) async fn trim_log(&mut self, id: NodeId) {
+    /// Writes the key `many` until these members have trimmed the first hundred entries of their
+    /// logs. Restarts them to read their logs. Returns the number of writes.
+    pub(crate) async fn write_until_trimmed(&mut self, members: &[NodeId]) -> i64 {
+        let mut count = 0;
         within("a trim", async {
-            loop {
-                for number in 0..100 {
-                    write(self.member(id), "many", &format!("{number}")).await;
-                }
-                self.kill(id);
-                let trimmed = self.marker(id).index;
-                self.start(id);
-                if trimmed > Index(50) {
-                    return;
+            while members.iter().any(|id| self.trimmed(*id).index <= Index(100)) {
+                let leader = self.leader_of(members).await;
+                for number in 0..200 {
+                    write(self.member(leader), "many", &number.to_string()).await;
+                    count += 1;
                 }
             }
         })
         .await;
+        count
     }
 
-    /// The position after which a member's log begins. Restarts the member to read it.
-    pub(crate) fn trimmed(&mut self, id: NodeId) -> Position {
+    fn trimmed(&mut self, id: NodeId) -> Position {
         self.kill(id);
         let marker = self.marker(id);
         self.start(id);
@@ -202,7 +201,7 @@ impl World {
     }
 
     /// Waits until one of these members leads, even if other members know another leader.
-    pub(crate) async fn leader_of(&self, members: &[NodeId]) -> NodeId {
+    async fn leader_of(&self, members: &[NodeId]) -> NodeId {
         within("a leader of some", async {
             loop {
                 let leads = |id: &&NodeId| {

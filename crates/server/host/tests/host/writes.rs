@@ -57,7 +57,8 @@ async fn many_write_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_hands_over() {
-    let mut world = World::new(3);
+    // A member that stops waits for its successor for this time.
+    let mut world = World::with(3, |config| config.consensus.election_timeout = harness::PATIENCE);
     let former = world.leader().await;
     write(world.member(former), "a", "1").await;
     let mut leading = world.member(world.other_than(former)).watch_leading();
@@ -135,7 +136,7 @@ async fn a_minority_writes_nothing_and_reads_only_the_past() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_for_a_leader_is_done_when_there_is_one() {
+async fn a_proposal_waits_until_a_leader_is_elected() {
     let mut world = World::new(3);
     let ids = [1, 2, 3].map(NodeId);
     world.leader().await;
@@ -166,7 +167,7 @@ async fn refusals_reach_their_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_member_says_so() {
+async fn a_stopped_member_refuses_requests() {
     let mut world = World::new(1);
     let member = world.member(ONE).clone();
     write(&member, "a", "1").await;
@@ -180,7 +181,7 @@ async fn a_stopped_member_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_when_a_member_ends_is_told() {
+async fn a_waiting_proposal_fails_when_the_member_stops() {
     let mut world = World::new(3);
     world.leader().await;
     world.stop(NodeId(2)).await;
@@ -196,8 +197,8 @@ async fn who_waits_when_a_member_ends_is_told() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_is_trimmed_behind_the_engine() {
     let mut world = World::new(1);
-    world.trim_log(ONE).await;
-    assert_eq!(read(world.member(ONE), "many").await.as_deref(), Some("99"));
+    world.write_until_trimmed(&[ONE]).await;
+    assert_eq!(read(world.member(ONE), "many").await.as_deref(), Some("199"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

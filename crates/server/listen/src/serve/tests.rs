@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
+use harness::PATIENCE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
@@ -12,9 +13,6 @@ use crate::{Keepalive, Ports, Unbound};
 
 mod limits;
 mod secured;
-
-/// How long unfinished requests may take when the server stops.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn listening() -> Listening {
     listening_at("http://127.0.0.1:0").await.expect("a port is free")

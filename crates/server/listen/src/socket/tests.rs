@@ -40,21 +40,14 @@ async fn bound(url: &str) -> Socket {
     bind(url, Ports::Exclusive).await.expect("a port is free")
 }
 
-/// Whether this machine has IPv6. Listeners also work without it.
-fn has_ipv6() -> bool {
-    std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
-}
-
 #[tokio::test]
 async fn a_wildcard_address_accepts_both_families() {
     for url in ["http://0.0.0.0:0", "http://[::]:0"] {
         let (listener, _) = bound(url).await.listen().expect("it can listen");
         let port = listener.tcp_address().expect("it is bound").port();
-        let mut clients = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))];
-        if has_ipv6() {
-            clients.push((Ipv6Addr::LOCALHOST, port).into());
-        }
-        for address in clients {
+        for address in
+            [SocketAddr::from((Ipv4Addr::LOCALHOST, port)), (Ipv6Addr::LOCALHOST, port).into()]
+        {
             let client = TcpStream::connect(address).await.expect("it listens");
             let (_, from) = listener.accept().await.expect("a client has connected");
             // A certificate of this client names its IPv4 address.
@@ -69,10 +62,8 @@ async fn datagrams_to_a_wildcard_address_are_received_by_a_socket_for_each_famil
     let addresses: Vec<SocketAddr> =
         sockets.iter().map(|socket| socket.local_addr().expect("it is bound")).collect();
     let port = addresses[0].port();
-    let mut expected = vec![SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))];
-    if has_ipv6() {
-        expected.push((Ipv6Addr::UNSPECIFIED, port).into());
-    }
+    let expected =
+        [SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)), (Ipv6Addr::UNSPECIFIED, port).into()];
     assert_eq!(addresses, expected);
 }
 

@@ -10,7 +10,7 @@ use state::{Command, Refusal};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::seat::{Seat, get_page, put, start, within};
+use crate::seat::{Seat, get_page, listing, put, start, within};
 
 /// The status line of the response to a GET request.
 async fn status(url: &str, path: &str) -> String {
@@ -90,7 +90,7 @@ fn spoil(config: &Config, value: &[u8]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_whose_data_differs_fails_the_initial_check() {
     let seats = ["a", "b"].map(Seat::new);
-    let cluster = seats.each_ref().map(Seat::listing).join(",");
+    let cluster = listing(&seats);
     let [a, b] = seats.each_ref().map(|seat| {
         let cluster = cluster.clone();
         move || seat.config(&cluster, &["--feature-gates=InitialCorruptCheck=true"])
@@ -121,7 +121,7 @@ async fn the_check_of_compactions_names_the_member_that_differs() {
 /// Changes a value of one of three members, and waits for its alarm.
 async fn is_named(flags: &[&str]) {
     let seats = ["a", "b", "c"].map(Seat::new);
-    let cluster = seats.each_ref().map(Seat::listing).join(",");
+    let cluster = listing(&seats);
     let config = |at: usize| seats[at].config(&cluster, flags);
     let (a, _b, c) = tokio::join!(start(config(0)), start(config(1)), start(config(2)));
     put(&seats[2], "a", "a value to be spoilt").await;

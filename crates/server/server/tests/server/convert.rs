@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 use server::{Config, Conversion, Converted, Error, Member, Parts, Progress, Step};
 use tempfile::TempDir;
 
-use crate::seat::{Seat, get, names, put, start, within};
+use crate::seat::{Seat, get, listing, names, put, start, within};
 
 /// The lease that some keys are attached to.
 const LEASE: i64 = 4711;
@@ -62,13 +62,9 @@ async fn lease_keys(seat: &Seat) -> usize {
     answer.keys.len()
 }
 
-fn data_dir(seat: &Seat) -> PathBuf {
-    seat.folder.path().join("data")
-}
-
 fn conversion(seat: &Seat, output: &Path, log: &str, engine: &str) -> Conversion {
     Conversion {
-        data_dir: data_dir(seat),
+        data_dir: seat.data_dir(),
         wal_dir: None,
         output_dir: output.to_owned(),
         backend: Some(engine.to_owned()),
@@ -124,7 +120,7 @@ fn moved(seat: &Seat, data: &Path, cluster: &str, (log, engine): (&str, &str)) -
 /// A member with data that is stopped and does not use its files, and the hash of its keyspace.
 async fn filled(log: &str, engine: &str) -> (Seat, u32) {
     let seat = Seat::new("one");
-    let config = moved(&seat, &data_dir(&seat), &seat.listing(), (log, engine));
+    let config = moved(&seat, &seat.data_dir(), &seat.listing(), (log, engine));
     let member = start(config).await;
     fill(&seat).await;
     let hash = hash(&seat).await;
@@ -148,7 +144,7 @@ async fn every_part_is_converted_to_every_other() {
     for (nth, engine) in engines.iter().enumerate() {
         let log = &logs[nth % logs.len()];
         let (seat, hashed) = filled(log, engine).await;
-        let before = files(&data_dir(&seat));
+        let before = files(&seat.data_dir());
         for to_engine in &engines {
             turn += 1;
             let to_log = &logs[turn / 2 % logs.len()];
@@ -158,7 +154,7 @@ async fn every_part_is_converted_to_every_other() {
             let converted = converted.unwrap_or_else(|error| panic!("{what}: {error}"));
             assert_eq!(converted.hash, hashed, "{what}");
             assert!(converted.entries > 0 && converted.repaired.is_none(), "{converted:?}");
-            assert!(files(&data_dir(&seat)) == before, "{what} changed the source");
+            assert!(files(&seat.data_dir()) == before, "{what} changed the source");
             assert_eq!(names(&output), ["member"], "{what}");
             let config = moved(&seat, &output, &seat.listing(), (to_log, to_engine));
             let member = start(config).await;
@@ -173,7 +169,7 @@ async fn every_part_is_converted_to_every_other() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_converted_member_goes_on_among_others() {
     let seats = ["a", "b", "c"].map(Seat::new);
-    let cluster = seats.iter().map(Seat::listing).collect::<Vec<_>>().join(",");
+    let cluster = listing(&seats);
     let starting = seats.each_ref().map(|seat| tokio::spawn(start(seat.config(&cluster, &[]))));
     let mut members = Vec::new();
     for starting in starting {
@@ -207,7 +203,7 @@ struct Abandoned(Step);
 #[tokio::test(flavor = "multi_thread")]
 async fn no_server_opens_an_unfinished_directory() {
     let (seat, hashed) = filled("wal", "lsm").await;
-    let before = files(&data_dir(&seat));
+    let before = files(&seat.data_dir());
     let mut steps = Vec::new();
     let whole = conversion(&seat, &seat.folder.path().join("whole"), "wal", "lsm");
     let note = |progress: Progress| steps.push(progress.step);
@@ -233,7 +229,7 @@ async fn no_server_opens_an_unfinished_directory() {
         }
         assert_eq!(convert(&conversion).expect("it is converted").hash, hashed);
     }
-    assert!(files(&data_dir(&seat)) == before, "the source has changed");
+    assert!(files(&seat.data_dir()) == before, "the source has changed");
 }
 
 /// Inverts some bytes in the middle of a file's content.
@@ -251,7 +247,7 @@ fn damage(path: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_is_found_and_not_moved() {
     let (seat, hashed) = filled("wal", "lsm").await;
-    let sound = files(&data_dir(&seat));
+    let sound = files(&seat.data_dir());
     let large = sound.iter().filter(|(path, content)| {
         let is_data = path.iter().any(|name| name == "wal" || name == "lsm");
         is_data && content.iter().filter(|byte| **byte != 0).count() > 4096
@@ -311,9 +307,9 @@ async fn a_refused_conversion_changes_no_file() {
     );
     let error = refused(&conversion(&seat, &output, "wal", "bolt"));
     assert!(error.starts_with("--backend=bolt: there is no such engine"), "{error}");
-    let inside = Conversion { output_dir: data_dir(&seat).join("member/new"), ..usual() };
+    let inside = Conversion { output_dir: seat.data_dir().join("member/new"), ..usual() };
     assert!(refused(&inside).ends_with("choose an output directory outside it"));
-    let same = Conversion { output_dir: data_dir(&seat), ..usual() };
+    let same = Conversion { output_dir: seat.data_dir(), ..usual() };
     assert!(refused(&same).ends_with("is not empty"));
     let nothing = Conversion { data_dir: seat.folder.path().join("nothing"), ..usual() };
     assert!(refused(&nothing).ends_with("holds no data"));

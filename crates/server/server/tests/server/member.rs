@@ -4,7 +4,7 @@ use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::{MemberAddRequest, MemberListRequest};
 use server::{Error, Member};
 
-use crate::seat::{Seat, get, names, put, start, within};
+use crate::seat::{Seat, get, listing, names, put, start, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_keeps_its_data_across_a_restart() {
@@ -96,7 +96,7 @@ async fn an_engine_whose_log_is_gone_is_not_started_with_a_new_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_are_one_cluster_and_a_fourth_can_join() {
     let seats = ["a", "b", "c"].map(Seat::new);
-    let cluster = seats.iter().map(Seat::listing).collect::<Vec<_>>().join(",");
+    let cluster = listing(&seats);
     // With this check, members could only be changed after all had been connected for a while.
     let hasty = ["--strict-reconfig-check=false"];
     let starting = seats.iter().map(|seat| tokio::spawn(start(seat.config(&cluster, &hasty))));

@@ -6,7 +6,7 @@ use proto::etcdserverpb::{MemberAddRequest, MoveLeaderRequest, StatusRequest};
 use server::{Config, Error, Member, Parts};
 use tonic::Code;
 
-use crate::seat::{Seat, get, get_page, put, start, within};
+use crate::seat::{Seat, get, get_page, listing, put, start, within};
 
 /// The name of the parts that lose their data when the member stops.
 const FORGETS: &str = "memory";
@@ -132,10 +132,6 @@ async fn together(seats: &[Seat; 3], choices: [&str; 3]) -> Vec<Member> {
         members.push(starting.await.expect("it starts"));
     }
     members
-}
-
-fn listing(seats: &[Seat]) -> String {
-    seats.iter().map(Seat::listing).collect::<Vec<_>>().join(",")
 }
 
 /// Both implementations send the same messages, so a cluster can change from one to the other,
@@ -272,7 +268,7 @@ async fn solo_stays_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_several_does_not_go_on_as_solo() {
     let seats = ["a", "b"].map(Seat::new);
-    let cluster = seats.iter().map(Seat::listing).collect::<Vec<_>>().join(",");
+    let cluster = listing(&seats);
     let starting = seats.each_ref().map(|seat| tokio::spawn(start(seat.config(&cluster, &[]))));
     let mut members = Vec::new();
     for starting in starting {

@@ -1,74 +1,68 @@
 //! The addresses and directories of members, and functions for all tests.
 
+use std::ops::{Deref, DerefMut};
 use std::path::Path;
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Duration;
 
+use harness::MemberSetup;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
 use server::{Config, Member};
-use tempfile::TempDir;
 use tls::Connector;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
-use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
 
-/// How long any step may take. It is long, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) use harness::within;
 
-/// The name, directory and addresses of a member.
+/// A member that runs in this process.
 pub(crate) struct Seat {
-    pub(crate) name: String,
-    pub(crate) folder: TempDir,
-    pub(crate) client_url: String,
-    pub(crate) peer_url: String,
+    setup: MemberSetup,
     /// How clients connect, if the member uses TLS.
     pub(crate) connector: Option<Connector>,
 }
 
+impl Deref for Seat {
+    type Target = MemberSetup;
+
+    fn deref(&self) -> &MemberSetup {
+        &self.setup
+    }
+}
+
+impl DerefMut for Seat {
+    fn deref_mut(&mut self) -> &mut MemberSetup {
+        &mut self.setup
+    }
+}
+
 impl Seat {
     pub(crate) fn new(name: &str) -> Self {
-        let folder = TempDir::new().expect("there is room for a folder");
-        let (client_url, peer_url) = (free_url(), free_url());
-        Self { name: name.to_owned(), folder, client_url, peer_url, connector: None }
+        Self { setup: MemberSetup::new(name), connector: None }
     }
 
     /// A member with TLS. Its clients use this connector.
     pub(crate) fn secured(name: &str, connector: Connector) -> Self {
-        let mut seat = Self { connector: Some(connector), ..Self::new(name) };
-        for url in [&mut seat.client_url, &mut seat.peer_url] {
+        let mut setup = MemberSetup::new(name);
+        for url in [&mut setup.client_url, &mut setup.peer_url] {
             *url = url.replacen("http", "https", 1);
         }
-        seat
+        Self { setup, connector: Some(connector) }
     }
 
     /// A member with a peer URL for this transport.
     pub(crate) fn by(name: &str, transport: &str) -> Self {
-        let seat = Self::new(name);
-        let scheme = if transport == "quic" { "quic" } else { "http" };
-        let peer_url = seat.peer_url.replacen("http", scheme, 1);
-        Self { peer_url, ..seat }
+        let mut seat = Self::new(name);
+        if transport == "quic" {
+            seat.peer_url = seat.peer_url.replacen("http", "quic", 1);
+        }
+        seat
     }
 
     pub(crate) fn config(&self, cluster: &str, more: &[&str]) -> Config {
-        let data_dir = self.folder.path().join("data");
-        let flags = [
-            format!("--name={}", self.name),
-            format!("--data-dir={}", data_dir.display()),
-            format!("--listen-client-urls={}", self.client_url),
-            format!("--advertise-client-urls={}", self.client_url),
-            format!("--listen-peer-urls={}", self.peer_url),
-            format!("--initial-advertise-peer-urls={}", self.peer_url),
-            format!("--initial-cluster={cluster}"),
-        ];
+        let flags = self.flags(cluster);
         let flags = flags.iter().map(String::as_str).chain(more.iter().copied());
         Config::from_flags(flags).expect("the flags are valid")
-    }
-
-    pub(crate) fn listing(&self) -> String {
-        format!("{}={}", self.name, self.peer_url)
     }
 
     pub(crate) async fn connect(&self) -> Channel {
@@ -81,43 +75,41 @@ impl Seat {
     }
 }
 
-/// An address without a listener. Each process has its own loopback address, and uses its ports one
-/// by one. They are below the ports that the system assigns itself.
-fn free_url() -> String {
-    static NEXT: AtomicU16 = AtomicU16::new(10_000);
-    let [_, high, middle, low] = std::process::id().to_be_bytes();
-    let port = NEXT.fetch_add(1, Ordering::Relaxed);
-    format!("http://127.{}.{middle}.{low}:{port}", 128 + high % 64)
-}
-
-pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match timeout(PATIENCE, future).await {
-        Ok(done) => done,
-        Err(_) => panic!("waited for {what} longer than {PATIENCE:?}"),
-    }
+/// The value of `--initial-cluster` for these members.
+pub(crate) fn listing(seats: &[Seat]) -> String {
+    seats.iter().map(|seat| seat.listing()).collect::<Vec<_>>().join(",")
 }
 
 pub(crate) async fn start(config: Config) -> Member {
     within("the member", Member::start(config)).await.expect("it starts")
 }
 
-/// Puts a value. Retries while the leader changes, because the former leader loses requests.
 pub(crate) async fn put(seat: &Seat, key: &'static str, value: &'static str) {
     let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
     let mut client = KvClient::new(seat.connect().await);
-    within("a put", async {
-        while let Err(status) = client.put(put.clone()).await {
-            let is_lost = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
-            assert!(is_lost, "{status}");
-        }
-    })
-    .await;
+    across_elections(async || client.put(put.clone()).await).await;
 }
 
 pub(crate) async fn get(seat: &Seat, key: &'static str) -> Option<Vec<u8>> {
     let range = RangeRequest { key: key.into(), ..RangeRequest::default() };
-    let found = within("a range", KvClient::new(seat.connect().await).range(range)).await;
-    found.expect("it is read").into_inner().kvs.first().map(|kv| kv.value.to_vec())
+    let mut client = KvClient::new(seat.connect().await);
+    let found = across_elections(async || client.range(range.clone()).await).await;
+    found.into_inner().kvs.first().map(|kv| kv.value.to_vec())
+}
+
+/// Repeats a call while the leader changes, because the former leader loses requests.
+async fn across_elections<T>(mut call: impl AsyncFnMut() -> Result<T, Status>) -> T {
+    within("an answer", async {
+        loop {
+            let status = match call().await {
+                Ok(answer) => return answer,
+                Err(status) => status,
+            };
+            let is_lost = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
+            assert!(is_lost, "{status}");
+        }
+    })
+    .await
 }
 
 /// The response to a GET request, with its head.

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 use tls::{Connector, Settings};
 
-use crate::seat::{Seat, get, names, put, start, within};
+use crate::seat::{Seat, get, listing, names, put, start, within};
 
 /// The protocol of clients and peers.
 const PROTOCOLS: [&[u8]; 1] = [b"h2"];
@@ -81,7 +81,7 @@ impl World {
 async fn certificates_and_their_authority_are_replaced_while_members_run() {
     let world = World::new();
     let seats = ["a", "b", "c"].map(|name| Seat::secured(name, world.client()));
-    let cluster = seats.iter().map(Seat::listing).collect::<Vec<_>>().join(",");
+    let cluster = listing(&seats);
     let (former, next) = (Authority::new("the former"), Authority::new("the next"));
     world.trust(&[&former]);
     world.certify(&former, &seats);
@@ -134,7 +134,7 @@ async fn members_make_certificates_for_themselves() {
     let trusting = Settings { trusts_any_server: true, ..Settings::default() };
     let trusting = || Connector::new(&trusting, &PROTOCOLS);
     let mut seats = ["a", "b", "c"].map(|name| Seat::secured(name, trusting()));
-    let cluster = seats.iter().map(Seat::listing).collect::<Vec<_>>().join(",");
+    let cluster = listing(&seats);
     let automatic = ["--auto-tls", "--peer-auto-tls"];
     let starting = seats.iter().map(|seat| start(seat.config(&cluster, &automatic)));
     let members = futures_util::future::join_all(starting).await;

@@ -33,13 +33,8 @@ impl Disk {
     #[must_use]
     pub fn mount() -> Option<Self> {
         let this = Self(tempfile::tempdir().expect("there is room for a directory"));
-        match mount("tmpfs", this.0.path(), "tmpfs", MountFlags::empty(), DISK) {
-            Ok(()) => Some(this),
-            Err(error) => {
-                println!("not tried: mounting a disk: {error}");
-                None
-            }
-        }
+        let mounted = mount("tmpfs", this.0.path(), "tmpfs", MountFlags::empty(), DISK);
+        mounted.inspect_err(|error| println!("mounting a disk: {error}")).ok().map(|()| this)
     }
 
     /// The directory for an engine.
@@ -108,8 +103,7 @@ pub fn check(engine: &dyn Backend, count: u32) {
 
 /// After a write without room the engine accepts no more writes, because the state of its files is
 /// unknown.
-pub fn a_write_without_room_ends_the_engine(open: Open<'_>) {
-    let Some(disk) = Disk::mount() else { return };
+pub fn a_write_without_room_ends_the_engine(disk: &Disk, open: Open<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..1000);
     engine.sync().expect("there is room");
@@ -128,8 +122,7 @@ pub fn a_write_without_room_ends_the_engine(open: Open<'_>) {
 }
 
 /// A replacement that finds no room leaves the old content unchanged.
-pub fn a_replacement_without_room_leaves_the_old_content(open: Open<'_>) {
-    let Some(disk) = Disk::mount() else { return };
+pub fn a_replacement_without_room_leaves_the_old_content(disk: &Disk, open: Open<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED);
     engine.sync().expect("there is room");
@@ -147,8 +140,7 @@ pub fn a_replacement_without_room_leaves_the_old_content(open: Open<'_>) {
 
 /// A defragmentation needs room for the remaining records. Without it, nothing changes, and a later
 /// call succeeds.
-pub fn a_defragmentation_without_room_changes_nothing(open: Open<'_>) {
-    let Some(disk) = Disk::mount() else { return };
+pub fn a_defragmentation_without_room_changes_nothing(disk: &Disk, open: Open<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED + 1);
     engine.sync().expect("there is room");

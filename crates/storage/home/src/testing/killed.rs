@@ -13,7 +13,7 @@ use super::Open;
 const COUNT: Table = Table { id: 1, name: "count" };
 const TRACES: Table = Table { id: 2, name: "traces" };
 
-/// The environment variable with the child's directory. Without it, the child's tests do nothing.
+/// Each test runs itself as a child, which gets the engine's directory in this variable.
 const DIRECTORY: &str = "ETCDD_CRASH_DIRECTORY";
 /// How often a writing process is killed. Each time, it completes one more sync before.
 const KILLS: usize = 12;
@@ -53,14 +53,11 @@ fn traces(view: &dyn View) -> Vec<(u32, Bytes)> {
 
 /// Runs a test of this binary as a process, and kills it after it has reported `lines` syncs.
 /// Returns the last reported number.
-fn kill_after(lines: usize, module: &str, test: &str, directory: &Path) -> u32 {
+fn kill_after(lines: usize, test: &str, directory: &Path) -> u32 {
     // The binary knows tests by their paths without the crate's name.
-    let test = match module.split_once("::") {
-        Some((_binary, module)) => format!("{module}::{test}"),
-        None => test.to_string(),
-    };
+    let (_binary, test) = test.split_once("::").expect("the path begins with the crate");
     let mut child = Command::new(std::env::current_exe().expect("a test knows its binary"))
-        .args(["--exact", &test, "--nocapture", "--test-threads=1"])
+        .args(["--exact", test, "--nocapture", "--test-threads=1"])
         .env(DIRECTORY, directory)
         .stdout(Stdio::piped())
         .spawn()
@@ -76,30 +73,12 @@ fn kill_after(lines: usize, module: &str, test: &str, directory: &Path) -> u32 {
     last
 }
 
-fn child_directory() -> Option<std::path::PathBuf> {
-    std::env::var_os(DIRECTORY).map(Into::into)
+/// The engine of a process that will be killed, or `None` in the process that kills it.
+fn child_engine(open: Open<'_>) -> Option<Box<dyn Backend>> {
+    std::env::var_os(DIRECTORY).map(|directory| opened(open, Path::new(&directory)))
 }
 
-/// The body of the killed process: writes numbered batches forever and reports each sync.
-pub fn child_writes(open: Open<'_>) {
-    let Some(directory) = child_directory() else { return };
-    write_forever(&*opened(open, &directory));
-}
-
-/// The same, while another thread repeatedly defragments the engine.
-pub fn child_defragments(open: Open<'_>) {
-    let Some(directory) = child_directory() else { return };
-    let engine = opened(open, &directory);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            loop {
-                engine.defragment().expect("there is room");
-            }
-        });
-        write_forever(&*engine);
-    });
-}
-
+/// Writes numbered batches, and reports each sync.
 fn write_forever(engine: &dyn Backend) -> ! {
     let mut number = read_number(&*engine.view(), "count");
     loop {
@@ -119,20 +98,33 @@ fn write_forever(engine: &dyn Backend) -> ! {
 }
 
 /// A killed process leaves a prefix of its batches that includes all synced ones.
-pub fn a_killed_process_leaves_a_prefix(module: &str, open: Open<'_>) {
-    leaves_a_prefix(module, "child_writes", KILLS, open);
+pub fn a_killed_process_leaves_a_prefix(test: &str, open: Open<'_>) {
+    if let Some(engine) = child_engine(open) {
+        write_forever(&*engine);
+    }
+    leaves_a_prefix(test, KILLS, open);
 }
 
 /// The same if the process is killed while it defragments.
-pub fn a_killed_defragmentation_loses_nothing(module: &str, open: Open<'_>) {
-    leaves_a_prefix(module, "child_defragments", DEFRAGMENTING_KILLS, open);
+pub fn a_killed_defragmentation_loses_nothing(test: &str, open: Open<'_>) {
+    if let Some(engine) = child_engine(open) {
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                loop {
+                    engine.defragment().expect("there is room");
+                }
+            });
+            write_forever(&*engine);
+        });
+    }
+    leaves_a_prefix(test, DEFRAGMENTING_KILLS, open);
 }
 
-fn leaves_a_prefix(module: &str, child: &str, kills: usize, open: Open<'_>) {
+fn leaves_a_prefix(test: &str, kills: usize, open: Open<'_>) {
     let holder = tempfile::tempdir().expect("there is room for a directory");
     let directory = holder.path().join("engine");
     for round in 1..=kills {
-        let synced = kill_after(round, module, child, &directory);
+        let synced = kill_after(round, test, &directory);
         let engine = opened(open, &directory);
         let view = engine.view();
         let count = read_number(&*view, "count");
@@ -163,11 +155,8 @@ impl Records for Replacement {
     }
 }
 
-/// The body of the killed process: replaces the content again and again, and writes a batch after
-/// each replacement.
-pub fn child_replaces(open: Open<'_>) {
-    let Some(directory) = child_directory() else { return };
-    let engine = opened(open, &directory);
+/// Replaces the content again and again, and writes a batch after each replacement.
+fn replace_forever(engine: &dyn Backend) -> ! {
     let mut content = read_number(&*engine.view(), "content");
     loop {
         content += 1;
@@ -180,11 +169,14 @@ pub fn child_replaces(open: Open<'_>) {
 }
 
 /// A process that is killed during replacements leaves the old or the new content, and no other.
-pub fn a_killed_process_leaves_the_old_content_or_the_new(module: &str, open: Open<'_>) {
+pub fn a_killed_process_leaves_the_old_content_or_the_new(test: &str, open: Open<'_>) {
+    if let Some(engine) = child_engine(open) {
+        replace_forever(&*engine);
+    }
     let holder = tempfile::tempdir().expect("there is room for a directory");
     let directory = holder.path().join("engine");
     for round in 1..=12 {
-        let replaced = kill_after(round, module, "child_replaces", &directory);
+        let replaced = kill_after(round, test, &directory);
         let engine = opened(open, &directory);
         let view = engine.view();
         let content = read_number(&*view, "content");

@@ -53,7 +53,8 @@ impl Network {
     }
 
     /// Changes the address from which the member receives datagrams, as a NAT does after it has
-    /// dropped a mapping.
+    /// dropped a mapping. From then on the relay drops handshakes, so that only existing
+    /// connections work.
     pub(crate) fn move_away(&self) {
         self.moved.notify_one();
     }
@@ -75,7 +76,7 @@ async fn bind() -> Arc<UdpSocket> {
 async fn relay(front: Arc<UdpSocket>, member: SocketAddr, faults: Faults, moved: Arc<Notify>) {
     let mut random = fastrand::Rng::with_seed(faults.seed);
     let mut back = bind().await;
-    let mut sender = None;
+    let (mut sender, mut has_moved) = (None, false);
     let mut on_their_way = JoinSet::new();
     let (mut there, mut here) = (vec![0; 1 << 16], vec![0; 1 << 16]);
     loop {
@@ -90,11 +91,13 @@ async fn relay(front: Arc<UdpSocket>, member: SocketAddr, faults: Faults, moved:
                 (&front, sender, here[..length].to_vec(), faults.lost_back)
             }
             () = moved.notified() => {
-                back = bind().await;
+                (back, has_moved) = (bind().await, true);
                 continue;
             }
         };
-        if random.u8(0..100) < lost {
+        // Only the packets of a handshake have long headers (RFC 9000, §17.2).
+        let is_handshake = datagram.first().is_some_and(|byte| byte & 0x80 != 0);
+        if random.u8(0..100) < lost || has_moved && is_handshake {
             continue;
         }
         let socket = Arc::clone(socket);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use harness::{PATIENCE, soon};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, TokioRuntime};
 use tls::Connector;
@@ -22,9 +23,6 @@ use crate::network::{Faults, Network};
 const CLUSTER: ClusterId = ClusterId(0xc1);
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
-
-/// How long something that must happen may take.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long to wait for something that must not happen.
 const WATCHED: Duration = Duration::from_millis(300);
@@ -54,23 +52,18 @@ impl Stranger {
 
     async fn connect(&self, to: SocketAddr, settings: &tls::Settings) -> Connection {
         let connecting = self.connecting(to, settings, PROTOCOL);
-        within(connecting).await.expect("the handshake succeeds")
+        soon(connecting).await.expect("the handshake succeeds")
     }
 
     /// Connects as a member that is accepted.
     async fn join(&self, to: SocketAddr, settings: &tls::Settings) -> Connection {
         let connection = self.connect(to, settings).await;
-        let (mut send, mut recv) =
-            within(connection.open_bi()).await.expect("it may open a stream");
-        within(send.write_all(&introduction())).await.expect("the introduction is read");
+        let (mut send, mut recv) = soon(connection.open_bi()).await.expect("it may open a stream");
+        soon(send.write_all(&introduction())).await.expect("the introduction is read");
         let mut welcome = [0; 12];
-        within(recv.read_exact(&mut welcome)).await.expect("the introduction is accepted");
+        soon(recv.read_exact(&mut welcome)).await.expect("the introduction is accepted");
         connection
     }
-}
-
-async fn within<T>(future: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, future).await.expect("it does not time out")
 }
 
 /// The introduction of the second member to the first.
@@ -113,9 +106,9 @@ impl World {
     fn still_hears(&self) {
         self.suffers(async |stranger, to, settings| {
             let connection = stranger.join(to, settings).await;
-            let mut lane = within(connection.open_uni()).await.expect("it may open lanes");
+            let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
             let frame = [&[2][..], &5_u32.to_be_bytes(), b"hello"].concat();
-            within(lane.write_all(&frame)).await.expect("the lane is open");
+            soon(lane.write_all(&frame)).await.expect("the lane is open");
             self.heard.wait_until("the frame arrives", |heard| {
                 heard.frames.contains(&(TWO, Lane::Append, Bytes::from_static(b"hello")))
             });
@@ -124,7 +117,7 @@ impl World {
 }
 
 async fn closed(connection: &Connection) -> String {
-    match within(connection.closed()).await {
+    match soon(connection.closed()).await {
         ConnectionError::ApplicationClosed(close) => {
             String::from_utf8_lossy(&close.reason).into_owned()
         }
@@ -141,9 +134,8 @@ fn nonsense_ends_the_connection_and_nothing_else() {
                 true => stranger.join(to, settings).await,
                 false => stranger.connect(to, settings).await,
             };
-            let (mut send, _recv) =
-                within(connection.open_bi()).await.expect("it may open a stream");
-            within(send.write_all(said)).await.expect("the stream is open");
+            let (mut send, _recv) = soon(connection.open_bi()).await.expect("it may open a stream");
+            soon(send.write_all(said)).await.expect("the stream is open");
             send.finish().expect("the stream is open");
             closed(&connection).await
         })
@@ -160,9 +152,9 @@ fn nonsense_ends_the_connection_and_nothing_else() {
             let connection = stranger.join(to, settings).await;
             let mut lanes = Vec::new();
             for _ in 0..count {
-                let mut lane = within(connection.open_uni()).await.expect("it may open lanes");
+                let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
                 // The member may have closed the connection because of the first lane.
-                drop(within(lane.write_all(said)).await);
+                drop(soon(lane.write_all(said)).await);
                 lanes.push(lane);
             }
             closed(&connection).await
@@ -179,11 +171,11 @@ fn before_its_introduction_a_client_may_open_one_stream_and_send_little() {
     let world = World::new(Security::self_made());
     world.suffers(async |stranger: Stranger, to, settings| {
         let other = stranger.connecting(to, settings, b"etcdd-peer/2");
-        let error = within(other).await.expect_err("its protocol has another version");
+        let error = soon(other).await.expect_err("its protocol has another version");
         assert!(error.to_string().contains("known protocol"), "{error}");
         let connection = stranger.connect(to, settings).await;
         timeout(WATCHED, connection.open_uni()).await.expect_err("no lane without introduction");
-        let (mut send, _recv) = within(connection.open_bi()).await.expect("one stream");
+        let (mut send, _recv) = soon(connection.open_bi()).await.expect("one stream");
         timeout(WATCHED, connection.open_bi()).await.expect_err("and no second one");
         // The first byte begins an introduction, and the next ones announce one that is too long.
         let endless = vec![1; 1 << 20];
@@ -228,17 +220,17 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
     let world = World::new(Security::self_made());
     world.suffers(async |stranger: Stranger, to, settings| {
         let connection = stranger.join(to, settings).await;
-        let mut lane = within(connection.open_uni()).await.expect("it may open lanes");
+        let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
         // The member holds all bytes of a frame that does not end.
         let length = u32::try_from(FRAME_BYTES_MAX).expect("it fits 32 bits").to_be_bytes();
-        within(lane.write_all(&[&[2][..], &length].concat())).await.expect("the lane is open");
+        soon(lane.write_all(&[&[2][..], &length].concat())).await.expect("the lane is open");
         let part = vec![0; FRAME_BYTES_MAX - 1];
-        within(lane.write_all(&part)).await.expect("the lane is open");
+        soon(lane.write_all(&part)).await.expect("the lane is open");
         // Requests that do not end share room for one frame, so all but the first one wait.
         let mut waiting = Vec::new();
         while let Ok(stream) = timeout(WATCHED, connection.open_bi()).await {
             let (mut send, recv) = stream.expect("the connection is open");
-            within(send.write_all(&[&[2][..], &length].concat())).await.expect("it is open");
+            soon(send.write_all(&[&[2][..], &length].concat())).await.expect("it is open");
             let mut taken = 0;
             // The first request gets the room. On a busy machine that may take long.
             let patience = if waiting.is_empty() { PATIENCE } else { WATCHED };
@@ -257,9 +249,9 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
         assert_eq!(whole, 1, "one request has all the room");
         assert!(waiting.iter().all(|(_, _, taken)| *taken == part.len() || *taken <= 5 << 20));
         // The other lanes still work.
-        let mut beats = within(connection.open_uni()).await.expect("it may open lanes");
+        let mut beats = soon(connection.open_uni()).await.expect("it may open lanes");
         let beat = [&[1][..], &4_u32.to_be_bytes(), b"beat"].concat();
-        within(beats.write_all(&beat)).await.expect("the lane is open");
+        soon(beats.write_all(&beat)).await.expect("the lane is open");
         world.heard.wait_until("the heartbeat arrives", |heard| {
             heard.frames == [(TWO, Lane::Heartbeat, Bytes::from_static(b"beat"))]
         });
@@ -283,8 +275,8 @@ fn certificates_are_checked_on_both_sides() {
             let connecting = stranger.connecting(to, &trusting, PROTOCOL);
             // With TLS 1.3 the handshake is complete for the client before the server has verified
             // the client's certificate.
-            let Ok(connection) = within(connecting).await else { return };
-            let error = within(connection.closed()).await;
+            let Ok(connection) = soon(connecting).await else { return };
+            let error = soon(connection.closed()).await;
             assert!(!matches!(error, ConnectionError::TimedOut), "{why}: {error}");
         });
     }
@@ -311,7 +303,7 @@ fn settings_without_tls_13_are_rejected() {
     let refused = place.try_start(CLUSTER, ONE, &settings, Recorder::new());
     assert_eq!(refused.err().expect("the transport does not start").to_string(), words);
     let port = place.address().port();
-    let refused = place.runtime().block_on(within(visit(&settings, "127.0.0.1", port)));
+    let refused = place.runtime().block_on(soon(visit(&settings, "127.0.0.1", port)));
     assert_eq!(refused.err().expect("the client does not connect").to_string(), words);
 }
 
@@ -320,7 +312,7 @@ fn a_visit_is_a_stream_to_the_server_of_visits() {
     let security = Security::self_made();
     let mut place = Place::new();
     let (_one, mut visits) = place.start(CLUSTER, ONE, &security.settings, Recorder::new());
-    place.runtime().block_on(within(async {
+    place.runtime().block_on(soon(async {
         let port = place.address().port();
         let visitor = visit(&security.settings, "127.0.0.1", port).await;
         let mut visitor = visitor.expect("the member accepts the connection");

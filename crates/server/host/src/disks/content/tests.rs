@@ -103,7 +103,7 @@ fn an_unknown_table_is_refused() {
 }
 
 #[test]
-fn a_number_that_promises_much_costs_nothing() {
+fn a_huge_block_length_is_refused() {
     let mut content = MAGIC.to_vec();
     content.put_u32_le(BLOCK_BYTES_MAX);
     content.put_u32_le(0);

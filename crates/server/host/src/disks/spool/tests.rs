@@ -61,7 +61,7 @@ fn files(folder: &TempDir) -> usize {
 }
 
 #[test]
-fn what_was_received_can_be_read() {
+fn a_received_snapshot_can_be_read() {
     let folder = folder();
     let spool = spool(&folder);
     let ticket = spool.receive(&mut cut(export(&["a", "b"]), 0), &ample).expect("it is whole");
@@ -77,7 +77,7 @@ fn what_was_received_can_be_read() {
 }
 
 #[test]
-fn there_is_room_for_one() {
+fn only_one_snapshot_is_kept_at_a_time() {
     let folder = folder();
     let spool = spool(&folder);
     let first = spool.receive(&mut export(&["a"]), &ample).expect("it is whole");
@@ -91,7 +91,7 @@ fn there_is_room_for_one() {
 }
 
 #[test]
-fn of_what_is_not_whole_nothing_is_left() {
+fn an_incomplete_snapshot_leaves_no_file() {
     let folder = folder();
     let spool = spool(&folder);
     assert!(spool.receive(&mut cut(export(&["a", "b"]), 1), &ample).is_err());
@@ -100,7 +100,7 @@ fn of_what_is_not_whole_nothing_is_left() {
 }
 
 #[test]
-fn what_is_received_is_read_to_its_end() {
+fn a_snapshot_is_read_to_its_end() {
     /// A snapshot that records whether it was read to its end.
     struct Watched(Export, bool);
     impl Source for Watched {
@@ -117,7 +117,7 @@ fn what_is_received_is_read_to_its_end() {
 }
 
 #[test]
-fn what_is_too_large_is_refused() {
+fn a_snapshot_above_the_size_limit_is_refused() {
     let folder = folder();
     let (spool, _) =
         Spool::open(folder.path().join("snapshots"), 30).expect("the folder can be made");
@@ -148,7 +148,7 @@ fn an_interrupted_installation_leaves_a_trace() {
 }
 
 #[test]
-fn what_would_fill_the_disk_is_not_taken_in() {
+fn a_snapshot_that_would_fill_the_disk_is_refused() {
     let folder = folder();
     let spool = spool(&folder);
     let bytes = cut(export(&["a", "b"]), 0).0.count() as u64;

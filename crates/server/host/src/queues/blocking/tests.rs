@@ -1,7 +1,6 @@
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
 
 use super::*;
 
@@ -43,7 +42,7 @@ fn work_is_taken_in_order_with_its_owner() {
 }
 
 #[test]
-fn what_is_offered_is_bounded_and_what_is_posted_is_not() {
+fn only_offered_work_is_bounded() {
     let queue = queue();
     assert!(queue.offer(1, 2).is_ok());
     assert!(queue.offer(2, 2).is_ok());
@@ -100,7 +99,7 @@ fn idle(queue: &BlockingQueue<Recorder>) -> Recorder {
 
 #[test]
 fn a_sleeping_thread_is_woken_by_work_by_a_sooner_deadline_and_by_the_end() {
-    let patience = Duration::from_secs(30);
+    let patience = harness::PATIENCE;
     let queue = Arc::new(queue());
     let (thread, told) = serve(&queue);
     queue.post(1);
@@ -129,7 +128,7 @@ fn a_lost_owner_ends_the_queue() {
 /// Several threads add work, and do it inline if the owner is idle. No work is lost, done twice or
 /// overtaken.
 #[test]
-fn who_comes_with_work_may_do_it_on_the_spot() {
+fn work_that_runs_inline_keeps_its_order() {
     let queue = Arc::new(queue());
     let (thread, told) = serve(&queue);
     let brought = (0..4_u32).map(|who| {
@@ -161,7 +160,7 @@ fn who_comes_with_work_may_do_it_on_the_spot() {
 /// Work is done inline, or by a thread that reports back. The reports arrive in the order in which
 /// the work was added.
 #[test]
-fn what_is_done_on_the_spot_overtakes_no_report() {
+fn inline_work_overtakes_no_report() {
     let (queue, reports) = (Arc::new(queue()), Arc::new(queue()));
     let (theirs, there) = (Arc::clone(&queue), Arc::clone(&reports));
     let thread = thread::spawn(move || {

@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time;
 
 use super::super::Client;
 use super::{Options, PATIENCE, Workers, listening_at};
@@ -30,7 +31,7 @@ struct World {
 }
 
 /// Serves a short answer, a large one, and the name in the client's certificate.
-async fn serving(url: impl FnOnce(&TempDir) -> String) -> World {
+async fn serving(workers: Workers, url: impl FnOnce(&TempDir) -> String) -> World {
     let directory = TempDir::new().expect("a folder can be created");
     let authority = Authority::new("an authority");
     let trusted = directory.path().join("ca.pem");
@@ -50,13 +51,13 @@ async fn serving(url: impl FnOnce(&TempDir) -> String) -> World {
         let name = format!("{:?}", connection.certificate);
         router.clone().route("/name", get(async move || name))
     };
-    let serving = bound.serve(service, Workers::threads(), options, stopped, PATIENCE);
+    let serving = bound.serve(service, workers, options, stopped, PATIENCE);
     let serving = tokio::spawn(serving);
     World { address, connector, settings, stop, serving, directory }
 }
 
 async fn served_at_a_port() -> World {
-    serving(|_| "https://127.0.0.1:0".to_owned()).await
+    serving(Workers::threads(), |_| "https://127.0.0.1:0".to_owned()).await
 }
 
 impl World {
@@ -95,7 +96,8 @@ async fn requests_are_answered_whole() {
 
 #[tokio::test]
 async fn silent_clients_delay_neither_others_nor_the_end() {
-    let world = served_at_a_port().await;
+    // All tasks run on this thread, so that the test controls their clock.
+    let world = serving(Workers::here(), |_| "https://127.0.0.1:0".to_owned()).await;
     let mut silent = Vec::new();
     for _ in 0..100 {
         silent.push(TcpStream::connect(world.address()).await.expect("it listens"));
@@ -103,9 +105,10 @@ async fn silent_clients_delay_neither_others_nor_the_end() {
     let port = world.address().port();
     let stream = world.connector.connect("localhost", port).await.expect("it is valid");
     assert!(asked(stream, "/").await.ends_with("done"));
-    let begin = std::time::Instant::now();
-    world.end().await;
-    assert!(begin.elapsed() < tls::HANDSHAKE_TIMEOUT, "it waited for the silent clients");
+    // A paused clock advances only when all tasks wait.
+    time::pause();
+    let ended = time::timeout(tls::HANDSHAKE_TIMEOUT / 10, world.end()).await;
+    ended.expect("the server does not wait for the silent clients");
     drop(silent);
 }
 
@@ -131,8 +134,9 @@ async fn clients_without_tls_or_certificate_are_disconnected() {
 
 #[tokio::test]
 async fn a_unix_socket_can_be_secured_too() {
-    let world =
-        serving(|directory| format!("unixs://{}", directory.path().join("socket").display()));
+    let world = serving(Workers::threads(), |directory| {
+        format!("unixs://{}", directory.path().join("socket").display())
+    });
     let world = world.await;
     let path = world.directory.path().join("socket");
     let stream = UnixStream::connect(&path).await.expect("it listens");
@@ -144,7 +148,8 @@ async fn a_unix_socket_can_be_secured_too() {
 /// A URL with TLS and one without, for the same address.
 #[tokio::test]
 async fn clients_decide_about_tls_if_both_schemes_have_one_address() {
-    let world = serving(|_| "http://127.0.0.1:0,https://127.0.0.1:0".to_owned()).await;
+    let world =
+        serving(Workers::threads(), |_| "http://127.0.0.1:0,https://127.0.0.1:0".to_owned()).await;
     let port = world.address().port();
     let plain = TcpStream::connect(world.address()).await.expect("it listens");
     assert!(asked(plain, "/name").await.ends_with("None"));
@@ -159,7 +164,7 @@ async fn clients_decide_about_tls_if_both_schemes_have_one_address() {
         let path = directory.path().join("socket");
         format!("unix://{0},unixs://{0}", path.display())
     };
-    let world = serving(both).await;
+    let world = serving(Workers::threads(), both).await;
     let connect = || UnixStream::connect(world.directory.path().join("socket"));
     assert!(asked(connect().await.expect("it listens"), "/name").await.ends_with("None"));
     let stream = connect().await.expect("it listens");

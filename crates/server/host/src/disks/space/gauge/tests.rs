@@ -76,7 +76,7 @@ fn reserve_and_level_fit_any_free_space() {
 }
 
 #[test]
-fn a_small_disk_is_for_use_too() {
+fn a_small_disk_can_have_ample_space() {
     let room = DiskSpace { free: 200 * MIB, total: 400 * MIB };
     assert_eq!(LevelTracker::reserve_action(room, false), ReserveAction::Create);
     let mut gauge = LevelTracker::default();

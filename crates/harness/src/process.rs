@@ -4,11 +4,13 @@ use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+
+use crate::wait::PATIENCE;
 
 /// A child process and every line that it has printed to standard output or standard error.
 /// Dropping it kills the process.
@@ -31,6 +33,8 @@ struct Printed {
 #[derive(Debug)]
 struct Output {
     lines: Vec<String>,
+    /// The number of lines that [`Process::next_lines`] has returned.
+    taken: usize,
     /// The number of streams that have not ended. At 0, `lines` is complete.
     open: usize,
 }
@@ -42,19 +46,20 @@ impl Process {
     ///
     /// If the command cannot be started.
     pub fn spawn(command: &mut Command, log: Option<&Path>) -> Self {
-        let mut child = isolated(command)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap_or_else(|error| {
-                panic!("{:?} cannot be started: {error}", command.get_program())
-            });
-        let streams: [Box<dyn Read + Send>; 2] = [
-            Box::new(child.stdout.take().expect("stdout is piped")),
-            Box::new(child.stderr.take().expect("stderr is piped")),
-        ];
-        let output = Mutex::new(Output { lines: Vec::new(), open: streams.len() });
+        Self::spawn_with(command.stderr(Stdio::piped()), log)
+    }
+
+    /// Starts a command, and discards what it prints to standard error.
+    pub fn spawn_without_stderr(mut command: Command) -> Self {
+        Self::spawn_with(command.stderr(Stdio::null()), None)
+    }
+
+    fn spawn_with(command: &mut Command, log: Option<&Path>) -> Self {
+        let mut child = spawn_isolated(command);
+        let mut streams: Vec<Box<dyn Read + Send>> = Vec::new();
+        streams.push(Box::new(child.stdout.take().expect("stdout is piped")));
+        streams.extend(child.stderr.take().map(|stderr| Box::new(stderr) as _));
+        let output = Mutex::new(Output { lines: Vec::new(), taken: 0, open: streams.len() });
         let printed = Arc::new(Printed { output, more: Condvar::new() });
         for stream in streams {
             let printed = Arc::clone(&printed);
@@ -108,6 +113,20 @@ impl Process {
         lines
     }
 
+    /// Waits for the `count` lines after those that earlier calls have returned.
+    ///
+    /// # Panics
+    ///
+    /// If the process exits first, or the wait times out.
+    pub fn next_lines(&self, count: usize) -> Vec<String> {
+        let first = self.printed.lock().taken;
+        let has_ended = self.lines_from(first + count - 1, PATIENCE).is_empty();
+        assert!(!has_ended, "the output has ended after:\n{}", self.tail(20));
+        let mut output = self.printed.lock();
+        output.taken += count;
+        output.lines[first..first + count].to_vec()
+    }
+
     /// Waits for a line that contains this text.
     ///
     /// # Errors
@@ -154,13 +173,27 @@ impl Process {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
-        let pid = pid.expect("a child's id is a positive number");
+        let pid = Pid::from_child(&self.child);
         // The process may have exited in the meantime. The caller notices that when it waits for
         // it.
         if let Err(error) = kill_process(pid, signal) {
             assert_eq!(error, rustix::io::Errno::SRCH, "signal {signal:?} to {pid:?}");
         }
+    }
+
+    /// Sends SIGTERM to the process.
+    pub fn terminate(&self) {
+        self.signal(Signal::TERM);
+    }
+
+    /// Closes the standard input, waits until the process has exited, and returns its exit code.
+    ///
+    /// # Panics
+    ///
+    /// If the wait times out.
+    pub fn end(mut self) -> Option<i32> {
+        self.end_input();
+        self.wait(PATIENCE).unwrap_or_else(|error| panic!("{error}")).code()
     }
 
     /// Kills the process with SIGKILL and waits until it has exited. Then the kernel has released
@@ -188,6 +221,24 @@ impl Process {
             thread::sleep(Duration::from_millis(5));
         }
     }
+}
+
+/// Runs a command until it exits, with `input` on its standard input.
+///
+/// # Panics
+///
+/// If the command cannot be started, or is still running after the timeout.
+pub fn output(command: &mut Command, input: &str, within: Duration) -> std::process::Output {
+    let mut child = spawn_isolated(command.stderr(Stdio::piped()));
+    // This fails if the command exits without reading its input.
+    drop(child.stdin.take().expect("stdin is piped").write_all(input.as_bytes()));
+    let (pid, (sender, ended)) = (Pid::from_child(&child), mpsc::channel());
+    thread::spawn(move || sender.send(child.wait_with_output()));
+    let Ok(output) = ended.recv_timeout(within) else {
+        let killed = kill_process(pid, Signal::KILL);
+        panic!("{command:?} is still running after {within:?}; SIGKILL: {killed:?}");
+    };
+    output.expect("a child can be waited for")
 }
 
 impl Drop for Process {
@@ -238,14 +289,17 @@ impl Printed {
     }
 }
 
-/// Removes variables from the environment of a command that would change a test: etcd's programs
-/// read their settings from variables, and most clients would connect to a proxy.
-pub(crate) fn isolated(command: &mut Command) -> &mut Command {
+/// Starts a command without the inherited variables that would change a test: etcd's programs read
+/// their settings from variables, and most clients would connect to a proxy.
+fn spawn_isolated(command: &mut Command) -> Child {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy().to_ascii_uppercase();
-        if text.starts_with("ETCD_") || text.starts_with("ETCDCTL_") || text.ends_with("_PROXY") {
+        let is_setting =
+            text.starts_with("ETCD_") || text.starts_with("ETCDCTL_") || text.ends_with("_PROXY");
+        if is_setting && command.get_envs().all(|(given, _)| given != name) {
             command.env_remove(name);
         }
     }
-    command
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    child.unwrap_or_else(|error| panic!("{:?} cannot be started: {error}", command.get_program()))
 }

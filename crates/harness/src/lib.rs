@@ -1,0 +1,21 @@
+//! What the tests of all crates share.
+//!
+//! - [`MemberSetup`] gives a member free addresses, a folder and its flags, and starts it.
+//! - [`Process`] runs a program and collects its output.
+//! - [`eventually`], [`within`] and [`soon`] wait for a condition or an event.
+//! - [`skip`] reports a test that this machine cannot run.
+//!
+//! This crate depends on no other crate of the workspace, so that every crate can use it in its
+//! tests. The crate `integration` builds clusters and gRPC clients on it.
+
+mod member;
+mod process;
+mod skip;
+mod wait;
+
+pub use member::{
+    MemberSetup, READY_LINE, free_address, installed, member_flags, own_host, tools_folder,
+};
+pub use process::{Process, output};
+pub use skip::{Missing, skip};
+pub use wait::{PATIENCE, eventually, soon, until, within};

@@ -1,0 +1,152 @@
+//! A clock for Raft with which elections do not depend on the speed of the machine.
+//!
+//! Raft gets an election timeout that no test reaches, and a clock that advances only with the
+//! member's heartbeat timer. The clock runs fast while a member has really lost its leader or its
+//! quorum. A member that is merely slow causes no election.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::{
+    Change, Config, Consensus, Effect, Marker, Message, ReadTicket, Refused, Role, Status,
+    WriteTicket,
+};
+use host::MakeConsensus;
+use raft::Raft;
+use transport::Transport;
+use units::{ConfState, Entry, EntryKind, Index, NodeId, Time};
+
+/// Raft's election timeout. The clock of a member that is configured with it never runs fast.
+pub(crate) const NEVER: Duration = Duration::from_secs(36_000);
+
+/// The members of a cluster that lead at the moment.
+#[derive(Clone, Default)]
+pub(crate) struct Leaders(Arc<Mutex<BTreeSet<NodeId>>>);
+
+/// Raft with the controlled clock.
+struct ClockedRaft {
+    raft: Raft,
+    config: Config,
+    /// The time that Raft sees.
+    now: Time,
+    /// The member's time at which `now` advances.
+    next_tick: Time,
+    leaders: Leaders,
+    transport: Weak<dyn Transport>,
+}
+
+impl Leaders {
+    /// The consensus of a member with this transport.
+    pub(crate) fn consensus(&self, transport: &Arc<dyn Transport>) -> MakeConsensus {
+        let (leaders, transport) = (self.clone(), Arc::downgrade(transport));
+        Box::new(move |now, config, start| {
+            let raft = Raft::new(now, Config { election_timeout: NEVER, ..config.clone() }, start);
+            Box::new(ClockedRaft { raft, config, now, next_tick: now, leaders, transport })
+        })
+    }
+
+    fn with<T>(&self, act: impl FnOnce(&mut BTreeSet<NodeId>) -> T) -> T {
+        act(&mut self.0.lock().expect("no thread panics with this lock"))
+    }
+}
+
+impl ClockedRaft {
+    /// How far the next tick advances Raft's clock.
+    fn tick(&self) -> Duration {
+        let status = self.raft.status();
+        let transport = self.transport.upgrade();
+        let reaches = |id: &NodeId| {
+            *id == status.id || transport.as_ref().is_some_and(|open| open.connected(*id).is_some())
+        };
+        let is_lost = if status.role == Role::Leader {
+            let voters = &status.conf_state.voters;
+            voters.iter().filter(|id| reaches(id)).count() <= voters.len() / 2
+                || status.transferee.is_some_and(|id| !reaches(&id))
+        } else {
+            !status
+                .leader
+                .is_some_and(|id| reaches(&id) && self.leaders.with(|all| all.contains(&id)))
+        };
+        if is_lost && self.config.election_timeout < NEVER {
+            NEVER / 10
+        } else if status.transferee.is_some() {
+            // A transferee can ignore the request, and the leader must then give up.
+            NEVER / 100
+        } else {
+            self.config.heartbeat
+        }
+    }
+}
+
+/// Passes calls on to Raft, with the controlled time in place of the member's.
+macro_rules! with_controlled_time {
+    ($(fn $name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)+) => {$(
+        fn $name(&mut self, _: Time, $($argument: $type),*) $(-> $result)? {
+            self.raft.$name(self.now, $($argument),*)
+        }
+    )+};
+}
+
+impl Consensus for ClockedRaft {
+    with_controlled_time! {
+        fn step(message: Message);
+        fn propose(commands: Vec<Bytes>) -> Result<(), Refused>;
+        fn propose_change(kind: EntryKind, data: Bytes) -> Result<(), Refused>;
+        fn apply_change(change: &Change) -> ConfState;
+        fn read_index(ticket: ReadTicket) -> Result<(), Refused>;
+        fn transfer(to: NodeId) -> Result<(), Refused>;
+        fn persisted(ticket: WriteTicket);
+        fn entries_read(first: Index, entries: Vec<Entry>);
+        fn applied(index: Index);
+        fn snapshot_ended(to: NodeId, arrived: bool);
+        fn snapshot_installed(marker: &Marker);
+    }
+
+    fn trimmed(&mut self, marker: &Marker) {
+        self.raft.trimmed(marker);
+    }
+
+    fn snapshot_started(&mut self, to: NodeId, marker: &Marker) {
+        self.raft.snapshot_started(to, marker);
+    }
+
+    fn unreachable(&mut self, peer: NodeId) {
+        self.raft.unreachable(peer);
+    }
+
+    fn hasten_election(&mut self, _: Time, by: Duration) {
+        let share = by.div_duration_f64(self.config.election_timeout);
+        self.raft.hasten_election(self.now, NEVER.mul_f64(share));
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        let is_due = self.raft.deadline()? <= self.now;
+        Some(if is_due { Time::ZERO } else { self.next_tick })
+    }
+
+    fn handle_timeout(&mut self, now: Time) {
+        if now >= self.next_tick {
+            (self.now, self.next_tick) = (self.now + self.tick(), now + self.config.heartbeat);
+        }
+        self.raft.handle_timeout(self.now);
+    }
+
+    fn poll(&mut self) -> Option<Effect> {
+        // A new leader is listed before it sends its first message.
+        let (id, leads) = (self.config.id, self.raft.status().role == Role::Leader);
+        self.leaders.with(|all| if leads { all.insert(id) } else { all.remove(&id) });
+        self.raft.poll()
+    }
+
+    fn status(&self) -> Status {
+        self.raft.status()
+    }
+}
+
+impl Drop for ClockedRaft {
+    fn drop(&mut self) {
+        self.leaders.with(|all| all.remove(&self.config.id));
+    }
+}
