@@ -1,6 +1,5 @@
 //! A simple gRPC client for tests. It sends one request at a time and never retries.
 
-use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
@@ -63,10 +62,11 @@ impl Interceptor for Token {
 }
 
 /// Why a request failed.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Failure {
     /// The server answered with an error. After some errors, such as a timeout, the request may
     /// still have been executed.
+    #[error("refused with code {code}: {message}")]
     Refused {
         /// The gRPC status code.
         code: i64,
@@ -74,6 +74,7 @@ pub enum Failure {
         message: String,
     },
     /// No valid answer was received, for this reason.
+    #[error("no answer: {0}")]
     Lost(String),
 }
 
@@ -295,17 +296,6 @@ impl Failure {
         matches!(self, Self::Refused { message, .. } if message.contains(text))
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused { code, message } => write!(f, "refused with code {code}: {message}"),
-            Self::Lost(reason) => write!(f, "no answer: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for Failure {}
 
 impl From<KeyValue> for Record {
     fn from(kv: KeyValue) -> Self {

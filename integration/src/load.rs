@@ -1,12 +1,13 @@
 //! Writes in the background, and checks afterwards that no acknowledged write is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use harness::{PATIENCE, eventually};
+use parking_lot::Mutex;
 
 use crate::client::{Client, Consistency};
 
@@ -54,7 +55,7 @@ impl Load {
     /// Replaces the endpoints, for example after members were added. Each writer uses the new list
     /// after its next failure.
     pub fn redirect(&self, endpoints: Vec<String>) {
-        *self.endpoints.lock().expect("no thread panics while it locks the endpoints") = endpoints;
+        *self.endpoints.lock() = endpoints;
     }
 
     /// How many writes have been acknowledged so far.
@@ -92,8 +93,7 @@ fn write(
     stop: &AtomicBool,
     acknowledged: &AtomicU64,
 ) -> Ledger {
-    let members =
-        || endpoints.lock().expect("no thread panics while it locks the endpoints").clone();
+    let members = || endpoints.lock().clone();
     let mut known = members();
     let mut client = Client::with_timeout(known.clone(), WRITE_TIMEOUT);
     (0..writer).for_each(|_| client.turn());

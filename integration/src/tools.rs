@@ -3,10 +3,11 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::{env, fs};
 
 use harness::installed;
+use parking_lot::Mutex;
 
 /// A released version. Later ones must read its data, and work in a cluster with it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -219,7 +220,7 @@ impl Tools {
         // Releases share their intermediate files. Cargo tells their sources apart only by the time
         // of the last change, so each is unpacked with the present time, after the previous build.
         static BUILDING: Mutex<()> = Mutex::new(());
-        let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = BUILDING.lock();
         let root = self.root.join(format!("etcdd-{commit}"));
         let server = root.join("target/debug/etcdd");
         if !server.exists() {

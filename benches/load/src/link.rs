@@ -13,13 +13,14 @@ use std::collections::BinaryHeap;
 use std::io;
 use std::net::Ipv4Addr;
 use std::process::{Command, id};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use integration::Place;
+use parking_lot::{Condvar, Mutex};
 use tun::{Configuration, Device};
 
 /// Packet loss and delay between members.
@@ -177,11 +178,6 @@ struct Packet {
 }
 
 impl Router {
-    fn under_way(&self) -> MutexGuard<'_, BinaryHeap<Reverse<Packet>>> {
-        // A panic cannot leave the heap half changed, so a poisoned lock can be used.
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Receives the packets that a member sends.
     fn listen(&self, device: &Device, weather: Weather, mut rng: Rng) {
         let mut buffer = [0; PACKET_BYTES_MAX];
@@ -195,7 +191,7 @@ impl Router {
             number += 1;
             let due = Instant::now() + weather.delay;
             let packet = Packet { due, number, to, bytes: buffer[..len].to_vec() };
-            let mut under_way = self.under_way();
+            let mut under_way = self.under_way.lock();
             if under_way.len() < UNDER_WAY_MAX {
                 under_way.push(Reverse(packet));
                 self.more.notify_one();
@@ -205,7 +201,7 @@ impl Router {
 
     /// Delivers packets when they are due.
     fn carry(&self, devices: &[Arc<Device>]) {
-        let mut under_way = self.under_way();
+        let mut under_way = self.under_way.lock();
         while !self.ended.load(Ordering::Relaxed) {
             let now = Instant::now();
             let due = under_way.peek().map(|Reverse(packet)| packet.due);
@@ -217,12 +213,11 @@ impl Router {
                     // IP does not guarantee delivery, so an error only means a lost packet.
                     drop(device.send(&packet.bytes));
                 }
-                under_way = self.under_way();
+                under_way = self.under_way.lock();
                 continue;
             }
             let wait = due.map_or(LOOK_EVERY, |due| due - now).min(LOOK_EVERY);
-            let waited = self.more.wait_timeout(under_way, wait);
-            under_way = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.more.wait_for(&mut under_way, wait);
         }
     }
 }

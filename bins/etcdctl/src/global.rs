@@ -7,7 +7,7 @@ use go::quote;
 use srv::{Domain, Service};
 
 use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, Kind, Parsed};
+use crate::flags::{Flag, FlagType, Parsed};
 use crate::print::Format;
 
 #[cfg(test)]
@@ -15,37 +15,69 @@ mod tests;
 
 /// The flags, sorted by name.
 pub(crate) static FLAGS: [Flag; 21] = [
-    Flag::new("auth-jwt-token", Kind::String, "token to send instead of logging in with --user"),
-    Flag::new("cacert", Kind::String, "PEM file with trusted CAs; if empty, the system's"),
-    Flag::new("cert", Kind::String, "PEM file with the client certificate; requires --key"),
-    Flag::new("command-timeout", Kind::Duration, "timeout of each request, including retries")
+    Flag::new(
+        "auth-jwt-token",
+        FlagType::String,
+        "token to send instead of logging in with --user",
+    ),
+    Flag::new("cacert", FlagType::String, "PEM file with trusted CAs; if empty, the system's"),
+    Flag::new("cert", FlagType::String, "PEM file with the client certificate; requires --key"),
+    Flag::new("command-timeout", FlagType::Duration, "timeout of each request, including retries")
         .default("5s"),
-    Flag::new("debug", Kind::Bool, "print the values of these flags to standard error"),
-    Flag::new("dial-timeout", Kind::Duration, "timeout for connecting to an endpoint")
+    Flag::new("debug", FlagType::Bool, "print the values of these flags to standard error"),
+    Flag::new("dial-timeout", FlagType::Duration, "timeout for connecting to an endpoint")
         .default("2s"),
-    Flag::new("discovery-srv", Kind::String, "domain whose SRV records list the endpoints")
+    Flag::new("discovery-srv", FlagType::String, "domain whose SRV records list the endpoints")
         .short('d'),
-    Flag::new("discovery-srv-name", Kind::String, "suffix of the service name for --discovery-srv"),
-    Flag::new("endpoints", Kind::Strings, "host:port or URL of members, separated by commas")
+    Flag::new(
+        "discovery-srv-name",
+        FlagType::String,
+        "suffix of the service name for --discovery-srv",
+    ),
+    Flag::new("endpoints", FlagType::Strings, "host:port or URL of members, separated by commas")
         .default("127.0.0.1:2379"),
-    Flag::new("hex", Kind::Bool, "print bytes and IDs in hexadecimal, where the format allows it"),
-    Flag::new("insecure-discovery", Kind::Bool, "accept SRV records of endpoints without TLS")
+    Flag::new(
+        "hex",
+        FlagType::Bool,
+        "print bytes and IDs in hexadecimal, where the format allows it",
+    ),
+    Flag::new("insecure-discovery", FlagType::Bool, "accept SRV records of endpoints without TLS")
         .default("true"),
-    Flag::new("insecure-skip-tls-verify", Kind::Bool, "accept any server certificate"),
-    Flag::new("insecure-transport", Kind::Bool, "use TLS only with TLS flags or for https URLs")
-        .default("true"),
-    Flag::new("keepalive-time", Kind::Duration, "idle time before a ping is sent; at least 10s")
-        .default("2s"),
-    Flag::new("keepalive-timeout", Kind::Duration, "time to wait for the reply to a ping")
+    Flag::new("insecure-skip-tls-verify", FlagType::Bool, "accept any server certificate"),
+    Flag::new(
+        "insecure-transport",
+        FlagType::Bool,
+        "use TLS only with TLS flags or for https URLs",
+    )
+    .default("true"),
+    Flag::new(
+        "keepalive-time",
+        FlagType::Duration,
+        "idle time before a ping is sent; at least 10s",
+    )
+    .default("2s"),
+    Flag::new("keepalive-timeout", FlagType::Duration, "time to wait for the reply to a ping")
         .default("6s"),
-    Flag::new("key", Kind::String, "PEM file with the client certificate's key; requires --cert"),
-    Flag::new("max-recv-bytes", Kind::Int, "maximum response size in bytes; 0 means 2147483647"),
-    Flag::new("max-request-bytes", Kind::Int, "maximum request size in bytes; 0 means 2097152"),
-    Flag::new("password", Kind::String, "password of --user"),
-    Flag::new("user", Kind::String, "user name, or name:password; asks for a missing password"),
-    Flag::new("write-out", Kind::String, "output format: fields, json, protobuf, simple or table")
-        .short('w')
-        .default("simple"),
+    Flag::new(
+        "key",
+        FlagType::String,
+        "PEM file with the client certificate's key; requires --cert",
+    ),
+    Flag::new(
+        "max-recv-bytes",
+        FlagType::Int,
+        "maximum response size in bytes; 0 means 2147483647",
+    ),
+    Flag::new("max-request-bytes", FlagType::Int, "maximum request size in bytes; 0 means 2097152"),
+    Flag::new("password", FlagType::String, "password of --user"),
+    Flag::new("user", FlagType::String, "user name, or name:password; asks for a missing password"),
+    Flag::new(
+        "write-out",
+        FlagType::String,
+        "output format: fields, json, protobuf, simple or table",
+    )
+    .short('w')
+    .default("simple"),
 ];
 
 /// Variables with the prefix `ETCDCTL_` that replace no flag. The command `watch` reads them.

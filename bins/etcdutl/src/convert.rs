@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use cmdline::failure::{Failure, write_out};
-use cmdline::flags::{Flag, Kind, Parsed};
+use cmdline::flags::{Flag, FlagType, Parsed};
 use datadir::{Conversion, Converted, Parts};
 use serde_json::json;
 
@@ -14,19 +14,27 @@ use crate::call::{Format, given, progress, require, when_unused};
 pub(crate) static FLAGS: [Flag; 6] = [
     Flag::new(
         "backend",
-        Kind::String,
+        FlagType::String,
         "new storage engine: lsm, fjall, redb, rocksdb or sled; if empty, the source's",
     ),
-    Flag::new("data-dir", Kind::String, "data directory to convert; it is not changed"),
-    Flag::new("output-dir", Kind::String, "data directory to create; it must be empty or missing"),
+    Flag::new("data-dir", FlagType::String, "data directory to convert; it is not changed"),
+    Flag::new(
+        "output-dir",
+        FlagType::String,
+        "data directory to create; it must be empty or missing",
+    ),
     Flag::new(
         "raft-log",
-        Kind::String,
+        FlagType::String,
         "new raft log: wal, rocksdb or sled; if empty, the source's",
     ),
-    Flag::new("to", Kind::String, "program that is to use the new directory: etcdd or etcd")
+    Flag::new("to", FlagType::String, "program that is to use the new directory: etcdd or etcd")
         .default("etcdd"),
-    Flag::new("wal-dir", Kind::String, "directory of the source's raft log, if not in --data-dir"),
+    Flag::new(
+        "wal-dir",
+        FlagType::String,
+        "directory of the source's raft log, if not in --data-dir",
+    ),
 ];
 
 pub(crate) fn convert(call: &Parsed) -> Result<(), Failure> {

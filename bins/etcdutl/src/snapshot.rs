@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use cmdline::failure::{Exit, Failure, write_out};
-use cmdline::flags::{Flag, Kind, Parsed};
+use cmdline::flags::{Flag, FlagType, Parsed};
 use cmdline::table;
 use datadir::Parts;
 use datadir::etcd::{self, HashKv, Restore, Save, Saved, Status};
@@ -17,45 +17,53 @@ use crate::call::{Format, given, log, log_values, progress, require, when_unused
 pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
     Flag::new(
         "backend",
-        Kind::String,
+        FlagType::String,
         "storage engine: lsm (default), fjall, redb, rocksdb or sled",
     ),
     Flag::new(
         "bump-revision",
-        Kind::Int,
+        FlagType::Int,
         "raise the revision by this much; needs --mark-compacted",
     ),
-    Flag::new("data-dir", Kind::String, "data directory to create; if empty, <name>.etcd"),
-    Flag::new("initial-advertise-peer-urls", Kind::String, "peer URLs of this member")
+    Flag::new("data-dir", FlagType::String, "data directory to create; if empty, <name>.etcd"),
+    Flag::new("initial-advertise-peer-urls", FlagType::String, "peer URLs of this member")
         .default("http://localhost:2380"),
-    Flag::new("initial-cluster", Kind::String, "names and peer URLs of all new members")
+    Flag::new("initial-cluster", FlagType::String, "names and peer URLs of all new members")
         .default("default=http://localhost:2380"),
-    Flag::new("initial-cluster-token", Kind::String, "text from which the new ids are computed")
-        .default("etcd-cluster"),
+    Flag::new(
+        "initial-cluster-token",
+        FlagType::String,
+        "text from which the new ids are computed",
+    )
+    .default("etcd-cluster"),
     Flag::new(
         "initial-memory-map-size",
-        Kind::Int,
+        FlagType::Int,
         "no effect: the file is not mapped into memory",
     )
     .default("10737418240"),
-    Flag::new("mark-compacted", Kind::Bool, "compact all revisions below the raised one"),
-    Flag::new("name", Kind::String, "name of this member").default("default"),
-    Flag::new("raft-log", Kind::String, "raft log: wal (default), rocksdb or sled"),
-    Flag::new("skip-hash-check", Kind::Bool, "do not check the SHA-256; for etcd's snap/db"),
+    Flag::new("mark-compacted", FlagType::Bool, "compact all revisions below the raised one"),
+    Flag::new("name", FlagType::String, "name of this member").default("default"),
+    Flag::new("raft-log", FlagType::String, "raft log: wal (default), rocksdb or sled"),
+    Flag::new("skip-hash-check", FlagType::Bool, "do not check the SHA-256; for etcd's snap/db"),
     Flag::new(
         "wal-dir",
-        Kind::String,
+        FlagType::String,
         "directory to create for the raft log, if not in --data-dir",
     ),
 ];
 
 pub(crate) static SAVE_FLAGS: [Flag; 2] = [
-    Flag::new("data-dir", Kind::String, "data directory of etcdd or of etcd; it is not changed"),
-    Flag::new("wal-dir", Kind::String, "directory of its raft log, if not in --data-dir"),
+    Flag::new(
+        "data-dir",
+        FlagType::String,
+        "data directory of etcdd or of etcd; it is not changed",
+    ),
+    Flag::new("wal-dir", FlagType::String, "directory of its raft log, if not in --data-dir"),
 ];
 
 pub(crate) static HASH_FLAGS: [Flag; 1] =
-    [Flag::new("rev", Kind::Int, "newest revision to hash; 0 means all")];
+    [Flag::new("rev", FlagType::Int, "newest revision to hash; 0 means all")];
 
 pub(crate) fn save(call: &Parsed) -> Result<(), Failure> {
     let path = file(call)

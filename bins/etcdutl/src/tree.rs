@@ -1,7 +1,7 @@
 //! The table of all commands, with their help texts.
 
 use cmdline::failure::{Failure, write_out};
-use cmdline::flags::{Flag, Kind, Parsed};
+use cmdline::flags::{Flag, FlagType, Parsed};
 use cmdline::{complete, help};
 use proto::ETCD_VERSION;
 
@@ -17,11 +17,11 @@ pub(crate) static ROOT: Command =
 static FLAGS: [Flag; 2] = [
     Flag::new(
         "timeout",
-        Kind::Duration,
+        FlagType::Duration,
         "time to wait for a data directory that is in use; 0 means no limit",
     )
     .default("10s"),
-    Flag::new("write-out", Kind::String, "output format: fields, json, simple or table")
+    Flag::new("write-out", FlagType::String, "output format: fields, json, simple or table")
         .short('w')
         .default("simple"),
 ];

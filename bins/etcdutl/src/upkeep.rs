@@ -3,23 +3,24 @@
 use std::path::Path;
 
 use cmdline::failure::{Exit, Failure};
-use cmdline::flags::{Flag, Kind, Parsed};
+use cmdline::flags::{Flag, FlagType, Parsed};
 use datadir::Parts;
 use datadir::etcd::{Migrated, Migration, defragment, remove_former_files};
 
 use crate::call::{log, require, when_unused};
 
-const DATA_DIR: Flag = Flag::new("data-dir", Kind::String, "data directory of etcdd or of etcd");
+const DATA_DIR: Flag =
+    Flag::new("data-dir", FlagType::String, "data directory of etcdd or of etcd");
 
 pub(crate) static CLEANUP_FLAGS: [Flag; 1] =
-    [Flag::new("data-dir", Kind::String, "data directory that etcdd has converted")];
+    [Flag::new("data-dir", FlagType::String, "data directory that etcdd has converted")];
 
 pub(crate) static DEFRAG_FLAGS: [Flag; 1] = [DATA_DIR];
 
 pub(crate) static MIGRATE_FLAGS: [Flag; 3] = [
     DATA_DIR,
-    Flag::new("force", Kind::Bool, "set the version even if the data may not suit it"),
-    Flag::new("target-version", Kind::String, "version of etcd as X.Y, at least 3.5"),
+    Flag::new("force", FlagType::Bool, "set the version even if the data may not suit it"),
+    Flag::new("target-version", FlagType::String, "version of etcd as X.Y, at least 3.5"),
 ];
 
 pub(crate) fn cleanup(call: &Parsed) -> Result<(), Failure> {

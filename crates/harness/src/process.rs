@@ -4,10 +4,11 @@ use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait::PATIENCE;
@@ -251,7 +252,7 @@ impl Drop for Process {
 
 impl Printed {
     fn lock(&self) -> MutexGuard<'_, Output> {
-        self.output.lock().expect("no thread panics while it locks the output")
+        self.output.lock()
     }
 
     /// Collects the lines of a stream until it ends, and writes them to the log if there is one.
@@ -273,19 +274,16 @@ impl Printed {
     /// Waits until there are lines from this position on, or until the output has ended. Returns
     /// these lines, and whether more lines may follow.
     fn wait_beyond(&self, position: usize, within: Duration) -> (Vec<String>, bool) {
-        let (output, _) = self
-            .more
-            .wait_timeout_while(self.lock(), within, |output| {
-                output.lines.len() <= position && output.open > 0
-            })
-            .expect("no thread panics while it locks the output");
+        let mut output = self.lock();
+        let is_awaited = |output: &mut Output| output.lines.len() <= position && output.open > 0;
+        self.more.wait_while_for(&mut output, is_awaited, within);
         (output.lines[position.min(output.lines.len())..].to_vec(), output.open > 0)
     }
 
     fn wait_for_end(&self, within: Duration) {
         // The wait has a timeout, because a child of the process may keep the streams open for
         // long.
-        drop(self.more.wait_timeout_while(self.lock(), within, |output| output.open > 0));
+        self.more.wait_while_for(&mut self.lock(), |output| output.open > 0, within);
     }
 }
 

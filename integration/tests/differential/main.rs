@@ -37,10 +37,10 @@ mod streams;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::{env, fs, thread};
 
 use integration::Server;
+use parking_lot::Mutex;
 
 use crate::answer::Answer;
 use crate::compare::{Difference, Reference};
@@ -132,7 +132,7 @@ fn for_each<T: Send>(
     process: impl Fn(T) -> Result<(), String> + Sync,
 ) {
     let items = Mutex::new(items.into_iter());
-    let next = || items.lock().expect("no thread panics while it takes an item").next();
+    let next = || items.lock().next();
     let work = || {
         while let Some(item) = next() {
             process(item)?;

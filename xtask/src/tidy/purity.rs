@@ -22,8 +22,9 @@ const fn pure(folder: &'static str, foreign: &'static [&'static str]) -> Pure {
 /// The external crate that every deterministic crate may use. It only derives traits.
 const DERIVES: &str = "thiserror";
 
+/// The contracts use `parking_lot` only with features, for their parts in memory and their suites.
 const PURE: &[Pure] = &[
-    pure("crates/backend/contract", &["bytes"]),
+    pure("crates/backend/contract", &["bytes", "parking_lot"]),
     pure("crates/consensus/contract", &["bytes"]),
     // `once_cell`: computes the keys that a user can access when they are first needed.
     pure("crates/core/auth", &["bytes", "once_cell"]),
@@ -35,11 +36,11 @@ const PURE: &[Pure] = &[
     // Only its services need `std`, `tonic` and `tonic-prost`. Features turn them on.
     pure("crates/etcd/proto", &["bytes", "prost", "tonic", "tonic-prost"]),
     pure("crates/consensus/raft", &["bytes"]),
-    pure("crates/raftlog/contract", &["bytes"]),
+    pure("crates/raftlog/contract", &["bytes", "parking_lot"]),
     // `serde_json`: etcd stores its members as JSON, in the log and in the engine. `base64`:
     // commands contain the hashes of passwords in this form.
     pure("crates/core/state", &["base64", "bytes", "prost", "serde", "serde_json"]),
-    pure("crates/transport/contract", &["bytes"]),
+    pure("crates/transport/contract", &["bytes", "parking_lot"]),
     pure("crates/core/units", &["bytes"]),
     // `tracing`: log lines, on which nothing depends. `crc32c`: the digest of a repair.
     pure("crates/core/upkeep", &["bytes", "crc32c", "prost", "tracing"]),

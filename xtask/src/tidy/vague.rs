@@ -19,7 +19,7 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
         return Vec::new();
     }
     let count = places.len();
-    let complaint = |Place { path, line, word }| {
+    let complaint = |Occurrence { path, line, word }| {
         let what =
             format!("name the subject instead of `{word}`: {count} such words, limit {LIMIT}");
         Complaint::new(format!("{path}:{line}"), what)
@@ -27,22 +27,22 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
     places.into_iter().map(complaint).collect()
 }
 
-struct Place<'a> {
+struct Occurrence<'a> {
     path: &'a str,
     line: usize,
     word: &'a str,
 }
 
-fn find<'a>(path: &'a str, text: &'a str) -> impl Iterator<Item = Place<'a>> {
+fn find<'a>(path: &'a str, text: &'a str) -> impl Iterator<Item = Occurrence<'a>> {
     text.lines().enumerate().flat_map(move |(index, line)| {
         let words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
         let vague = words.filter(|word| WORDS.iter().any(|vague| vague.eq_ignore_ascii_case(word)));
-        vague.map(move |word| Place { path, line: index + 1, word })
+        vague.map(move |word| Occurrence { path, line: index + 1, word })
     })
 }
 
 /// Finds the words in comments, documentation and string literals. Identifiers are not counted.
-fn find_in_source(source: &Source) -> impl Iterator<Item = Place<'_>> {
+fn find_in_source(source: &Source) -> impl Iterator<Item = Occurrence<'_>> {
     find(&source.path, &source.text).filter(move |place| {
         // The lexeme of a string literal contains the quotes, so only an identifier is equal.
         let mut lexemes = source.lexemes.iter();

@@ -74,7 +74,7 @@ const DELETED_PERCENT: u32 = 5;
 
 /// The kind of an object. It determines the size and the lifetime.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum ObjectKind {
     /// The address of an API server. It has an etcd lease, and is rewritten before that expires.
     MasterLease,
     /// The heartbeat of a Kubernetes node. It has no etcd lease.
@@ -85,7 +85,7 @@ pub(super) enum Kind {
     Event,
 }
 
-impl Kind {
+impl ObjectKind {
     /// The typical sizes of values in bytes.
     fn sizes(self) -> Range<usize> {
         match self {
@@ -106,7 +106,7 @@ impl Kind {
 #[derive(Debug)]
 pub(super) struct Object {
     pub(super) key: Bytes,
-    pub(super) kind: Kind,
+    pub(super) kind: ObjectKind,
     /// The revision of the last acknowledged update. 0 if the object does not exist.
     pub(super) revision: i64,
     /// The revision before that one. 0 if there is none.
@@ -141,22 +141,22 @@ impl Objects {
             rng: Rng::with_seed(4),
         };
         let masters = (1..=API_SERVERS).map(|n| format!("/registry/masterleases/10.0.0.{n}"));
-        objects.add(Kind::MasterLease, masters);
+        objects.add(ObjectKind::MasterLease, masters);
         // Four of ten updates renew a node lease, so this many leases are renewed in each interval.
         let nodes = updates_per_second * RENEWAL_SECONDS * 4 / 10;
         let nodes = (0..nodes).map(|n| format!("/registry/leases/kube-node-lease/node-{n:05}"));
-        objects.node_leases = objects.add(Kind::NodeLease, nodes);
+        objects.node_leases = objects.add(ObjectKind::NodeLease, nodes);
         let pods = (0..PODS).map(|n| format!("/registry/pods/team-{:02}/pod-{n:05}", n % 50));
-        objects.pods = objects.add(Kind::Pod, pods);
+        objects.pods = objects.add(ObjectKind::Pod, pods);
         let others = (0..OTHERS.len() * OTHERS_EACH).map(|n| {
             let (name, n) = (OTHERS[n % OTHERS.len()], n / OTHERS.len());
             format!("/registry/{name}/team-{n:02}/object")
         });
-        objects.others = objects.add(Kind::Other, others);
+        objects.others = objects.add(ObjectKind::Other, others);
         objects
     }
 
-    fn add(&mut self, kind: Kind, keys: impl Iterator<Item = String>) -> Range<usize> {
+    fn add(&mut self, kind: ObjectKind, keys: impl Iterator<Item = String>) -> Range<usize> {
         let first = self.all.len();
         self.all.extend(keys.map(|key| Object {
             key: key.into(),
@@ -189,7 +189,7 @@ impl Objects {
         };
         chosen.unwrap_or_else(|| {
             let event = format!("/registry/events/team-{:02}/pod.{n:016x}", n % 50);
-            self.add(Kind::Event, [event].into_iter()).start
+            self.add(ObjectKind::Event, [event].into_iter()).start
         })
     }
 
@@ -224,7 +224,7 @@ pub(super) fn watched() -> Vec<String> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{API_SERVERS, Kind, Objects, watched};
+    use super::{API_SERVERS, ObjectKind, Objects, watched};
 
     #[test]
     fn leases_are_renewed_every_ten_seconds() {
@@ -237,14 +237,14 @@ mod tests {
             let all = &objects.all;
             written.iter().filter(move |(object, _)| all[**object].kind == kind)
         };
-        assert_eq!(of(Kind::NodeLease).count(), 400);
-        assert_eq!(of(Kind::MasterLease).count(), API_SERVERS);
-        for (object, times) in of(Kind::NodeLease).chain(of(Kind::MasterLease)) {
+        assert_eq!(of(ObjectKind::NodeLease).count(), 400);
+        assert_eq!(of(ObjectKind::MasterLease).count(), API_SERVERS);
+        for (object, times) in of(ObjectKind::NodeLease).chain(of(ObjectKind::MasterLease)) {
             assert!(times.len() == 3, "{object}: {times:?}");
             assert!(times.windows(2).all(|pair| pair[1] - pair[0] == 1_000), "{times:?}");
         }
-        assert_eq!(of(Kind::Event).count(), 300);
-        assert!(of(Kind::Event).all(|(_, times)| times.len() == 1));
+        assert_eq!(of(ObjectKind::Event).count(), 300);
+        assert!(of(ObjectKind::Event).all(|(_, times)| times.len() == 1));
     }
 
     #[test]

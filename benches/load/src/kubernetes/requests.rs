@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::objects::Kind;
+use super::objects::ObjectKind;
 use super::updates::Update;
 
 /// The purpose of a connection. Separate connections prevent that large responses delay small ones.
@@ -25,7 +25,7 @@ pub(super) enum Call {
     /// An update of an object.
     Update(Update),
     /// A lease for keys of this kind.
-    Lease(Kind),
+    Lease(ObjectKind),
     /// The next page of a list.
     Page,
     /// The transaction by which API servers agree on which of them compacts.

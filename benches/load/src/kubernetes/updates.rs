@@ -19,7 +19,7 @@ use super::contents;
 use super::findings::Findings;
 use super::history::{Change, Histories};
 use super::leases::{GRANT, Leases};
-use super::objects::{Kind, Objects};
+use super::objects::{ObjectKind, Objects};
 use super::requests::{Call, Outbox, Role};
 use crate::histogram::Histogram;
 use crate::message::Noise;
@@ -120,9 +120,9 @@ impl Updates {
     fn send(&mut self, mut update: Update, outbox: &mut Outbox) {
         let object = &self.objects.all[update.object];
         let leases = match object.kind {
-            Kind::Event => Some(&mut self.event_leases),
-            Kind::MasterLease => Some(&mut self.master_leases),
-            Kind::NodeLease | Kind::Pod | Kind::Other => None,
+            ObjectKind::Event => Some(&mut self.event_leases),
+            ObjectKind::MasterLease => Some(&mut self.master_leases),
+            ObjectKind::NodeLease | ObjectKind::Pod | ObjectKind::Other => None,
         };
         let mut lease_id = 0;
         if let Some(leases) = leases {
@@ -242,12 +242,12 @@ impl Updates {
     /// Handles the response to the request for a lease. `None` if the request failed.
     pub(super) fn lease(
         &mut self,
-        kind: Kind,
+        kind: ObjectKind,
         answer: Option<&[u8]>,
         findings: &mut Findings,
         outbox: &mut Outbox,
     ) {
-        let is_event = kind == Kind::Event;
+        let is_event = kind == ObjectKind::Event;
         let leases = if is_event { &mut self.event_leases } else { &mut self.master_leases };
         let granted = answer.map(|answer| leases.grant(answer, Instant::now()));
         match granted {
@@ -260,8 +260,8 @@ impl Updates {
         }
     }
 
-    fn fail_waiting(&mut self, kind: Kind) {
-        let is_event = kind == Kind::Event;
+    fn fail_waiting(&mut self, kind: ObjectKind) {
+        let is_event = kind == ObjectKind::Event;
         let leases = if is_event { &mut self.event_leases } else { &mut self.master_leases };
         let waiting = leases.fail();
         // These updates were never sent, so they cannot have changed the object.

@@ -35,16 +35,9 @@ const INITIAL_WINDOW_SIZE: u16 = 4;
 pub(crate) struct StreamId(u32);
 
 /// A connection failed. The text contains the reason.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{0}")]
 pub struct Broken(pub(crate) String);
-
-impl std::error::Error for Broken {}
-
-impl fmt::Display for Broken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 impl From<std::io::Error> for Broken {
     fn from(error: std::io::Error) -> Self {

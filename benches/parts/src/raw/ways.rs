@@ -1,10 +1,10 @@
 //! The transports' libraries: streams between two endpoints on this machine, each with its own
 //! thread.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Builder, Runtime};
 
 pub use self::grpc::serve;
@@ -59,7 +59,7 @@ struct Count {
 impl Heard {
     /// Adds received bytes.
     pub fn add(&self, bytes: usize) {
-        let mut count = self.lock();
+        let mut count = self.count.lock();
         count.heard += bytes;
         if count.heard >= count.wanted {
             self.enough.notify_one();
@@ -72,15 +72,9 @@ impl Heard {
     ///
     /// If they do not arrive within 30 seconds.
     pub fn wait_for(&self, bytes: usize) {
-        let mut count = self.lock();
+        let mut count = self.count.lock();
         count.wanted += bytes;
-        let waited =
-            self.enough.wait_timeout_while(count, PATIENCE, |count| count.heard < count.wanted);
-        let (count, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.enough.wait_while_for(&mut count, |count| count.heard < count.wanted, PATIENCE);
         assert!(count.heard >= count.wanted, "bytes are missing after {PATIENCE:?}: {count:?}");
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Count> {
-        self.count.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,28 +2,32 @@
 
 use std::time::Duration;
 
-use backup::{BucketOptions, Manifest, Moment, Retention, SaveOptions, Store};
+use backup::{BucketOptions, Manifest, RestorePoint, Retention, SaveOptions, Store};
 use go::{format_size, quote};
 use serde_json::json;
 
 use crate::call::Call;
 use crate::commands::{path, text};
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::Format;
 use crate::progress::Progress;
 use crate::signals::until_signal;
 
 pub(crate) static S3_FLAGS: [Flag; 4] = [
-    Flag::new("s3-cacert", Kind::String, "PEM file with CAs for S3; if empty, AWS_CA_BUNDLE"),
-    Flag::new("s3-endpoint", Kind::String, "URL of the S3 server; if empty, AWS_ENDPOINT_URL"),
-    Flag::new("s3-region", Kind::String, "region of the bucket; if empty, AWS_REGION or us-east-1"),
-    Flag::new("s3-virtual-host", Kind::Bool, "put the bucket into the host name, not the path"),
+    Flag::new("s3-cacert", FlagType::String, "PEM file with CAs for S3; if empty, AWS_CA_BUNDLE"),
+    Flag::new("s3-endpoint", FlagType::String, "URL of the S3 server; if empty, AWS_ENDPOINT_URL"),
+    Flag::new(
+        "s3-region",
+        FlagType::String,
+        "region of the bucket; if empty, AWS_REGION or us-east-1",
+    ),
+    Flag::new("s3-virtual-host", FlagType::Bool, "put the bucket into the host name, not the path"),
 ];
 
 pub(crate) static SAVE_FLAGS: [Flag; 5] = [
-    Flag::new("full", Kind::Bool, "save a full snapshot even if the changes would suffice"),
-    Flag::new("full-every", Kind::Duration, "save a full snapshot if the last one is this old")
+    Flag::new("full", FlagType::Bool, "save a full snapshot even if the changes would suffice"),
+    Flag::new("full-every", FlagType::Duration, "save a full snapshot if the last one is this old")
         .default("24h"),
     KEEP,
     KEEP_FOR,
@@ -31,7 +35,7 @@ pub(crate) static SAVE_FLAGS: [Flag; 5] = [
 ];
 pub(crate) static PRUNE_FLAGS: [Flag; 3] = [KEEP, KEEP_FOR, NEW_CLUSTER];
 pub(crate) static RESTORE_FLAGS: [Flag; 4] = [
-    Flag::new("lease-ttl", Kind::Int, "TTL in seconds for leases whose own TTL is unknown")
+    Flag::new("lease-ttl", FlagType::Int, "TTL in seconds for leases whose own TTL is unknown")
         .default("60"),
     NUMBER,
     REVISION,
@@ -39,13 +43,15 @@ pub(crate) static RESTORE_FLAGS: [Flag; 4] = [
 ];
 pub(crate) static VERIFY_FLAGS: [Flag; 3] = [NUMBER, REVISION, TIME];
 
-const KEEP: Flag = Flag::new("keep", Kind::Int, "keep this many full backups with their changes");
-const KEEP_FOR: Flag = Flag::new("keep-for", Kind::Duration, "keep the backups of this period");
+const KEEP: Flag =
+    Flag::new("keep", FlagType::Int, "keep this many full backups with their changes");
+const KEEP_FOR: Flag = Flag::new("keep-for", FlagType::Duration, "keep the backups of this period");
 const NEW_CLUSTER: Flag =
-    Flag::new("new-cluster", Kind::Bool, "accept a cluster that was restored or replaced");
-const NUMBER: Flag = Flag::new("number", Kind::Int, "use the backup with this number");
-const REVISION: Flag = Flag::new("rev", Kind::Int, "use exactly this revision");
-const TIME: Flag = Flag::new("time", Kind::String, "use the last backup up to this RFC 3339 time");
+    Flag::new("new-cluster", FlagType::Bool, "accept a cluster that was restored or replaced");
+const NUMBER: Flag = Flag::new("number", FlagType::Int, "use the backup with this number");
+const REVISION: Flag = Flag::new("rev", FlagType::Int, "use exactly this revision");
+const TIME: Flag =
+    Flag::new("time", FlagType::String, "use the last backup up to this RFC 3339 time");
 
 /// etcd's limit for the TTL of a lease.
 pub(super) const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
@@ -192,15 +198,15 @@ fn retention(call: &Call) -> Result<Option<Retention>, Failure> {
     Ok(is_wanted.then_some(Retention { chains: chains.unwrap_or(1), period, allow_new_cluster }))
 }
 
-fn moment(call: &Call) -> Result<Moment, Failure> {
+fn moment(call: &Call) -> Result<RestorePoint, Failure> {
     let time = call.flags.given("time").then(|| call.flags.string("time"));
     match (positive(call, "number")?, positive(call, "rev")?, time) {
-        (None, None, None) => Ok(Moment::Newest),
-        (Some(number), None, None) => Ok(Moment::Number(number.unsigned_abs())),
+        (None, None, None) => Ok(RestorePoint::Newest),
+        (Some(number), None, None) => Ok(RestorePoint::Number(number.unsigned_abs())),
         (number, Some(revision), None) => {
-            Ok(Moment::Revision(revision, number.map(i64::unsigned_abs)))
+            Ok(RestorePoint::Revision(revision, number.map(i64::unsigned_abs)))
         }
-        (None, None, Some(time)) => time.parse().map(Moment::Time).map_err(|_| {
+        (None, None, Some(time)) => time.parse().map(RestorePoint::Time).map_err(|_| {
             Failure::arguments(format!("--time {time:?} is not a time like 2026-01-31T15:04:05Z"))
         }),
         _ => Err(Failure::arguments("--time does not go with --number or --rev")),

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 
 use crate::call::Call;
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::signals::until_signal;
 
 use load::{Amount, Load};
@@ -66,10 +66,11 @@ pub(crate) fn datascale(call: &Call) -> Result<(), Failure> {
 
 const fn flags(prefix: &'static str) -> [Flag; 4] {
     [
-        Flag::new("auto-compact", Kind::Bool, "discard the history of all keys afterwards"),
-        Flag::new("auto-defrag", Kind::Bool, "defragment each endpoint afterwards"),
-        Flag::new("load", Kind::String, "size of the load: s, m, l or xl").default("s"),
-        Flag::new("prefix", Kind::String, "unused prefix for the keys to write").default(prefix),
+        Flag::new("auto-compact", FlagType::Bool, "discard the history of all keys afterwards"),
+        Flag::new("auto-defrag", FlagType::Bool, "defragment each endpoint afterwards"),
+        Flag::new("load", FlagType::String, "size of the load: s, m, l or xl").default("s"),
+        Flag::new("prefix", FlagType::String, "unused prefix for the keys to write")
+            .default(prefix),
     ]
 }
 

@@ -10,15 +10,15 @@ use proto::etcdserverpb::RangeResponse;
 use crate::call::Call;
 use crate::child::{self, Unsuccessful};
 use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::{Answer, Printer, Show};
 use crate::signals::{Signals, canceled};
 
 pub(crate) static ELECT_FLAGS: [Flag; 1] =
-    [Flag::new("listen", Kind::Bool, "print every leader instead of taking part").short('l')];
+    [Flag::new("listen", FlagType::Bool, "print every leader instead of taking part").short('l')];
 
 pub(crate) static LOCK_FLAGS: [Flag; 1] =
-    [Flag::new("ttl", Kind::Int, "seconds until the lock is free if this process crashes")
+    [Flag::new("ttl", FlagType::Int, "seconds until the lock is free if this process crashes")
         .default("10")];
 
 /// The TTL of a session for which the user gives none, in seconds.

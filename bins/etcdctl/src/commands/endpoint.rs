@@ -8,14 +8,20 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::call::{Call, log_cause};
 use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::{Answer, Health, alarm_word};
 
-pub(crate) static CLUSTER_FLAG: [Flag; 1] =
-    [Flag::new("cluster", Kind::Bool, "use the client URLs of all members instead of --endpoints")];
+pub(crate) static CLUSTER_FLAG: [Flag; 1] = [Flag::new(
+    "cluster",
+    FlagType::Bool,
+    "use the client URLs of all members instead of --endpoints",
+)];
 
-pub(crate) static HASHKV_FLAGS: [Flag; 1] =
-    [Flag::new("rev", Kind::Int, "hash the history up to this revision; 0 means the current one")];
+pub(crate) static HASHKV_FLAGS: [Flag; 1] = [Flag::new(
+    "rev",
+    FlagType::Int,
+    "hash the history up to this revision; 0 means the current one",
+)];
 
 /// The key that the health check reads. It need not exist.
 const HEALTH_KEY: &str = "health";

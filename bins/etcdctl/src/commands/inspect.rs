@@ -18,10 +18,11 @@ use client::{Code, Error};
 
 use crate::call::Call;
 use crate::failure::Failure;
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 
 const SEPARATOR: Flag =
-    Flag::new("separator", Kind::String, "character that ends each level of a key").default("/");
+    Flag::new("separator", FlagType::String, "character that ends each level of a key")
+        .default("/");
 
 /// The largest `--depth`. It bounds the recursion of `du` and `tree`.
 const DEPTH_MAX: i64 = 64;

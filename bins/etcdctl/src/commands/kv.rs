@@ -10,44 +10,75 @@ use go::{Base, parse_int, quote};
 use crate::call::Call;
 use crate::commands::text;
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, Kind, Parsed};
+use crate::flags::{Flag, FlagType, Parsed};
 use crate::print::{Answer, Format, Show};
 
-pub(crate) static COMPACTION_FLAGS: [Flag; 1] =
-    [Flag::new("physical", Kind::Bool, "wait until the old revisions are deleted from storage")];
+pub(crate) static COMPACTION_FLAGS: [Flag; 1] = [Flag::new(
+    "physical",
+    FlagType::Bool,
+    "wait until the old revisions are deleted from storage",
+)];
 
 pub(crate) static GET_FLAGS: [Flag; 15] = [
-    Flag::new("consistency", Kind::String, "l (linearizable) or s (serializable, may be stale)")
-        .default("l"),
-    Flag::new("count-only", Kind::Bool, "print only the key count (requires --write-out=fields)"),
-    Flag::new("from-key", Kind::Bool, "read <key> and all keys after it, in byte order"),
-    Flag::new("keys-only", Kind::Bool, "print only the keys"),
-    Flag::new("limit", Kind::Int, "maximum number of keys to print; 0 means no limit"),
-    Flag::new("max-create-rev", Kind::Int, "skip keys that were created after this revision"),
-    Flag::new("max-mod-rev", Kind::Int, "skip keys that were last modified after this revision"),
-    Flag::new("min-create-rev", Kind::Int, "skip keys that were created before this revision"),
-    Flag::new("min-mod-rev", Kind::Int, "skip keys that were last modified before this revision"),
-    Flag::new("order", Kind::String, "sort order: ASCEND (default) or DESCEND"),
-    Flag::new("prefix", Kind::Bool, "read all keys that start with <key>"),
-    Flag::new("print-value-only", Kind::Bool, "print only values (requires --write-out=simple)"),
-    Flag::new("rev", Kind::Int, "revision to read; 0 means the current one"),
-    Flag::new("sort-by", Kind::String, "sort by CREATE, KEY (default), MODIFY, VALUE or VERSION"),
-    Flag::new("stream", Kind::Bool, "receive the keys in chunks instead of one response"),
+    Flag::new(
+        "consistency",
+        FlagType::String,
+        "l (linearizable) or s (serializable, may be stale)",
+    )
+    .default("l"),
+    Flag::new(
+        "count-only",
+        FlagType::Bool,
+        "print only the key count (requires --write-out=fields)",
+    ),
+    Flag::new("from-key", FlagType::Bool, "read <key> and all keys after it, in byte order"),
+    Flag::new("keys-only", FlagType::Bool, "print only the keys"),
+    Flag::new("limit", FlagType::Int, "maximum number of keys to print; 0 means no limit"),
+    Flag::new("max-create-rev", FlagType::Int, "skip keys that were created after this revision"),
+    Flag::new(
+        "max-mod-rev",
+        FlagType::Int,
+        "skip keys that were last modified after this revision",
+    ),
+    Flag::new("min-create-rev", FlagType::Int, "skip keys that were created before this revision"),
+    Flag::new(
+        "min-mod-rev",
+        FlagType::Int,
+        "skip keys that were last modified before this revision",
+    ),
+    Flag::new("order", FlagType::String, "sort order: ASCEND (default) or DESCEND"),
+    Flag::new("prefix", FlagType::Bool, "read all keys that start with <key>"),
+    Flag::new(
+        "print-value-only",
+        FlagType::Bool,
+        "print only values (requires --write-out=simple)",
+    ),
+    Flag::new("rev", FlagType::Int, "revision to read; 0 means the current one"),
+    Flag::new(
+        "sort-by",
+        FlagType::String,
+        "sort by CREATE, KEY (default), MODIFY, VALUE or VERSION",
+    ),
+    Flag::new("stream", FlagType::Bool, "receive the keys in chunks instead of one response"),
 ];
 
 pub(crate) static PUT_FLAGS: [Flag; 4] = [
-    Flag::new("ignore-lease", Kind::Bool, "keep the current lease of the key"),
-    Flag::new("ignore-value", Kind::Bool, "keep the current value of the key"),
-    Flag::new("lease", Kind::String, "hexadecimal ID of the lease to attach; 0 means none")
+    Flag::new("ignore-lease", FlagType::Bool, "keep the current lease of the key"),
+    Flag::new("ignore-value", FlagType::Bool, "keep the current value of the key"),
+    Flag::new("lease", FlagType::String, "hexadecimal ID of the lease to attach; 0 means none")
         .default("0"),
-    Flag::new("prev-kv", Kind::Bool, "also print the previous key-value pair"),
+    Flag::new("prev-kv", FlagType::Bool, "also print the previous key-value pair"),
 ];
 
 pub(crate) static DEL_FLAGS: [Flag; 4] = [
-    Flag::new("from-key", Kind::Bool, "delete <key> and all keys after it, in byte order"),
-    Flag::new("prefix", Kind::Bool, "delete all keys that start with <key>"),
-    Flag::new("prev-kv", Kind::Bool, "also print the deleted key-value pairs"),
-    Flag::new("range", Kind::Bool, "skip the warning and the delay of 2s before deleting a range"),
+    Flag::new("from-key", FlagType::Bool, "delete <key> and all keys after it, in byte order"),
+    Flag::new("prefix", FlagType::Bool, "delete all keys that start with <key>"),
+    Flag::new("prev-kv", FlagType::Bool, "also print the deleted key-value pairs"),
+    Flag::new(
+        "range",
+        FlagType::Bool,
+        "skip the warning and the delay of 2s before deleting a range",
+    ),
 ];
 
 /// How long `del` waits before it deletes a range, so that the user can cancel the command.

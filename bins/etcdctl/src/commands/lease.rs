@@ -6,14 +6,14 @@ use go::{Base, hex16, parse_int};
 use crate::call::Call;
 use crate::commands::text;
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::{Answer, Format, Keys};
 
 pub(crate) static KEEP_ALIVE_FLAGS: [Flag; 1] =
-    [Flag::new("once", Kind::Bool, "renew the lease once and exit")];
+    [Flag::new("once", FlagType::Bool, "renew the lease once and exit")];
 
 pub(crate) static TIMETOLIVE_FLAGS: [Flag; 1] =
-    [Flag::new("keys", Kind::Bool, "also print the keys that are attached to the lease")];
+    [Flag::new("keys", FlagType::Bool, "also print the keys that are attached to the lease")];
 
 pub(crate) fn grant(call: &Call) -> Result<(), Failure> {
     let [ttl] = call.arguments() else {

@@ -7,20 +7,23 @@ use urls::Url;
 use crate::call::Call;
 use crate::commands::text;
 use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::Answer;
 
 pub(crate) static ADD_FLAGS: [Flag; 2] = [
-    Flag::new("learner", Kind::Bool, "add the member as a learner, without a vote"),
-    Flag::new("peer-urls", Kind::String, "peer URLs of the new member, separated by commas"),
+    Flag::new("learner", FlagType::Bool, "add the member as a learner, without a vote"),
+    Flag::new("peer-urls", FlagType::String, "peer URLs of the new member, separated by commas"),
 ];
 
-pub(crate) static LIST_FLAGS: [Flag; 1] =
-    [Flag::new("consistency", Kind::String, "l (linearizable) or s (serializable, may be stale)")
-        .default("l")];
+pub(crate) static LIST_FLAGS: [Flag; 1] = [Flag::new(
+    "consistency",
+    FlagType::String,
+    "l (linearizable) or s (serializable, may be stale)",
+)
+.default("l")];
 
 pub(crate) static UPDATE_FLAGS: [Flag; 1] =
-    [Flag::new("peer-urls", Kind::String, "new peer URLs of the member, separated by commas")];
+    [Flag::new("peer-urls", FlagType::String, "new peer URLs of the member, separated by commas")];
 
 pub(crate) fn add(call: &Call) -> Result<(), Failure> {
     let name = match call.arguments() {

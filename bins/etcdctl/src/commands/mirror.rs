@@ -12,25 +12,29 @@ use tokio::time::sleep;
 use crate::call::Call;
 use crate::commands::text;
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, Kind, Parsed};
+use crate::flags::{Flag, FlagType, Parsed};
 use crate::global::{Settings, user_credentials};
 use crate::password;
 use crate::signals::canceled;
 
 pub(crate) static FLAGS: [Flag; 11] = [
-    Flag::new("dest-cacert", Kind::String, "like --cacert, for the destination"),
-    Flag::new("dest-cert", Kind::String, "like --cert, for the destination"),
-    Flag::new("dest-insecure-transport", Kind::Bool, "use TLS only with TLS flags or for https")
-        .default("true"),
-    Flag::new("dest-key", Kind::String, "like --key, for the destination"),
-    Flag::new("dest-password", Kind::String, "password of --dest-user"),
-    Flag::new("dest-prefix", Kind::String, "prefix that replaces --prefix at the destination"),
-    Flag::new("dest-user", Kind::String, "like --user, for the destination"),
-    Flag::new("max-txn-ops", Kind::Int, "most changes in one transaction; 0 means no limit")
+    Flag::new("dest-cacert", FlagType::String, "like --cacert, for the destination"),
+    Flag::new("dest-cert", FlagType::String, "like --cert, for the destination"),
+    Flag::new(
+        "dest-insecure-transport",
+        FlagType::Bool,
+        "use TLS only with TLS flags or for https",
+    )
+    .default("true"),
+    Flag::new("dest-key", FlagType::String, "like --key, for the destination"),
+    Flag::new("dest-password", FlagType::String, "password of --dest-user"),
+    Flag::new("dest-prefix", FlagType::String, "prefix that replaces --prefix at the destination"),
+    Flag::new("dest-user", FlagType::String, "like --user, for the destination"),
+    Flag::new("max-txn-ops", FlagType::Int, "most changes in one transaction; 0 means no limit")
         .default("128"),
-    Flag::new("no-dest-prefix", Kind::Bool, "remove --prefix from the keys at the destination"),
-    Flag::new("prefix", Kind::String, "copy only the keys with this prefix"),
-    Flag::new("rev", Kind::Int, "if above 1, copy only the changes from this revision on"),
+    Flag::new("no-dest-prefix", FlagType::Bool, "remove --prefix from the keys at the destination"),
+    Flag::new("prefix", FlagType::String, "copy only the keys with this prefix"),
+    Flag::new("rev", FlagType::Int, "if above 1, copy only the changes from this revision on"),
 ];
 
 /// The keys of one request to the source, as in etcd.

@@ -5,12 +5,12 @@ use client::{Access, Keys, prefix_end};
 use crate::call::Call;
 use crate::commands::text;
 use crate::failure::Failure;
-use crate::flags::{Flag, Kind, Parsed};
+use crate::flags::{Flag, FlagType, Parsed};
 use crate::print::{self, Answer};
 
 pub(crate) static PERMISSION_FLAGS: [Flag; 2] = [
-    Flag::new("from-key", Kind::Bool, "a permission for <key> and all keys after it"),
-    Flag::new("prefix", Kind::Bool, "a permission for all keys that start with <key>"),
+    Flag::new("from-key", FlagType::Bool, "a permission for <key> and all keys after it"),
+    Flag::new("prefix", FlagType::Bool, "a permission for all keys that start with <key>"),
 ];
 
 pub(crate) fn add(call: &Call) -> Result<(), Failure> {

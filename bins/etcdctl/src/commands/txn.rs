@@ -14,13 +14,13 @@ use client::{Operation, Txn};
 
 use crate::call::Call;
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::Answer;
 
 pub(crate) use language::words;
 
 pub(crate) static FLAGS: [Flag; 1] =
-    [Flag::new("interactive", Kind::Bool, "print a prompt before each section of the input")
+    [Flag::new("interactive", FlagType::Bool, "print a prompt before each section of the input")
         .short('i')];
 
 pub(crate) fn txn(call: &Call) -> Result<(), Failure> {

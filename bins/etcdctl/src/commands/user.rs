@@ -3,24 +3,27 @@
 use crate::call::Call;
 use crate::commands::text;
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::password;
 use crate::print::Answer;
 
 pub(crate) static ADD_FLAGS: [Flag; 3] = [
     INTERACTIVE,
-    Flag::new("new-user-password", Kind::String, "password of the new user"),
-    Flag::new("no-password", Kind::Bool, "the user can only log in with a client certificate"),
+    Flag::new("new-user-password", FlagType::String, "password of the new user"),
+    Flag::new("no-password", FlagType::Bool, "the user can only log in with a client certificate"),
 ];
 
 pub(crate) static GET_FLAGS: [Flag; 1] =
-    [Flag::new("detail", Kind::Bool, "print the permissions of the user's roles")];
+    [Flag::new("detail", FlagType::Bool, "print the permissions of the user's roles")];
 
 pub(crate) static PASSWD_FLAGS: [Flag; 1] = [INTERACTIVE];
 
-const INTERACTIVE: Flag =
-    Flag::new("interactive", Kind::Bool, "ask for the password; if false, read one line of input")
-        .default("true");
+const INTERACTIVE: Flag = Flag::new(
+    "interactive",
+    FlagType::Bool,
+    "ask for the password; if false, read one line of input",
+)
+.default("true");
 
 pub(crate) fn add(call: &Call) -> Result<(), Failure> {
     let argument = name(call, "add")?;

@@ -22,16 +22,20 @@ use tokio::sync::mpsc;
 use crate::call::Call;
 use crate::child::{self, Unsuccessful};
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::{Answer, Printer};
 
 pub(crate) static FLAGS: [Flag; 5] = [
-    Flag::new("interactive", Kind::Bool, "read watch and progress commands from standard input")
-        .short('i'),
-    Flag::new("prefix", Kind::Bool, "watch all keys that start with [key]"),
-    Flag::new("prev-kv", Kind::Bool, "also print the previous key-value pair of each change"),
-    Flag::new("progress-notify", Kind::Bool, "request periodic progress notifications"),
-    Flag::new("rev", Kind::Int, "first revision to print; 0 means only new changes"),
+    Flag::new(
+        "interactive",
+        FlagType::Bool,
+        "read watch and progress commands from standard input",
+    )
+    .short('i'),
+    Flag::new("prefix", FlagType::Bool, "watch all keys that start with [key]"),
+    Flag::new("prev-kv", FlagType::Bool, "also print the previous key-value pair of each change"),
+    Flag::new("progress-notify", FlagType::Bool, "request periodic progress notifications"),
+    Flag::new("rev", FlagType::Int, "first revision to print; 0 means only new changes"),
 ];
 
 /// How many lines of standard input may be read before the earlier ones are processed. Any small

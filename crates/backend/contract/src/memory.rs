@@ -12,9 +12,10 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use core::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     Backend, Batch, Bounds, Direction, Fault, Operation, Projection, Records, Stats, Step, Table,
@@ -35,7 +36,7 @@ const UNSYNCED_MAX: usize = 1024;
 /// - `states` is never empty. The first state is durable. The others are the results of the batches
 ///   since then, oldest first. Views show the last one.
 #[derive(Clone, Debug, Default)]
-pub struct MemDisk(Arc<Mutex<Disk>>);
+pub struct MemDisk(Arc<AssertUnwindSafe<Mutex<Disk>>>);
 
 #[derive(Debug)]
 struct Disk {
@@ -108,7 +109,7 @@ impl MemDisk {
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
         // A thread that panicked while it held the lock has changed a whole state or nothing.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

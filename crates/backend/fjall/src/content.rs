@@ -1,14 +1,15 @@
 //! A content of the engine: a database with one keyspace, and the number of its last batch.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, mem, thread};
 
 use backend::flat::Within;
 use backend::{Batch, Records, Stats, View};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
-use home::{Books, Fault, Kind, Place, guarded, hold, sync_below};
+use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_below};
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::fault;
@@ -62,19 +63,19 @@ pub struct Content {
     keyspace: Keyspace,
     database: Database,
     pub(crate) files: PathBuf,
-    books: Books,
+    books: BatchCounter,
     /// Declared last, so that it is dropped after all files are closed.
-    place: Place,
+    place: ContentDir,
 }
 
 impl home::Content for Content {
     type Options = Options;
 
-    const KIND: Kind =
-        Kind { owner: "backend-fjall", format: 1, marker: "engine", content: "content" };
+    const KIND: HomeKind =
+        HomeKind { owner: "backend-fjall", format: 1, marker: "engine", content: "content" };
 
     fn create(
-        place: Place,
+        place: ContentDir,
         options: &Options,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
@@ -84,21 +85,21 @@ impl home::Content for Content {
         let synced = database.persist(PersistMode::SyncAll);
         synced.map_err(|error| fault::of_fjall("syncing", &files, &error))?;
         sync_below(&files)?;
-        let books = Books::create(&place)?;
+        let books = BatchCounter::create(&place)?;
         let published = Mutex::new(database.snapshot());
         Ok(Self { published, keyspace, database, files, books, place })
     }
 
-    fn open(place: Place, options: &Options) -> Result<Self, Fault> {
+    fn open(place: ContentDir, options: &Options) -> Result<Self, Fault> {
         let files = place.path().join(FILES);
-        let mut books = Books::open(&place)?;
+        let mut books = BatchCounter::open(&place)?;
         // Tree 0 is `fjall`'s own list of keyspaces. Tree 1 is the only keyspace in that list.
         for tree in 0..=1 {
             check_list(&files.join(format!("keyspaces/{tree}")))?;
         }
         let (database, keyspace) = open(&files, options)?;
-        let count = guarded(&files, || {
-            let count = keyspace.get(Books::COUNT);
+        let count = catch_damage(&files, || {
+            let count = keyspace.get(BatchCounter::COUNT);
             count.map_err(|error| fault::of_fjall("reading", &files, &error))
         })?;
         books.check(&files, count.as_deref())?;
@@ -106,7 +107,7 @@ impl home::Content for Content {
         Ok(Self { published, keyspace, database, files, books, place })
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &ContentDir {
         &self.place
     }
 
@@ -115,10 +116,10 @@ impl home::Content for Content {
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
-        let changes = Books::RECORDS.changes(batch, |within| self.keys(within))?;
+        let changes = BatchCounter::RECORDS.changes(batch, |within| self.keys(within))?;
         self.wait_for_files()?;
         let mut writes = self.database.batch();
-        writes.insert(&self.keyspace, Books::COUNT, self.books.next());
+        writes.insert(&self.keyspace, BatchCounter::COUNT, self.books.next());
         for (key, value) in changes {
             match value {
                 Some(value) => writes.insert(&self.keyspace, key, &*value),
@@ -127,7 +128,7 @@ impl home::Content for Content {
         }
         writes.commit().map_err(|error| fault::of_fjall("writing", &self.files, &error))?;
         self.books.wrote();
-        let former = mem::replace(&mut *hold(&self.published), self.database.snapshot());
+        let former = mem::replace(&mut *self.published.lock(), self.database.snapshot());
         // Dropped after the lock is released, because the last snapshot of its kind takes longer to
         // drop.
         drop(former);
@@ -158,7 +159,7 @@ impl home::Content for Content {
 
 impl Content {
     fn snapshot(&self) -> Snapshot {
-        hold(&self.published).clone()
+        self.published.lock().clone()
     }
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
@@ -167,7 +168,7 @@ impl Content {
 
     fn keys(&self, within: &Within) -> Result<Vec<Vec<u8>>, Fault> {
         let failed = |error| fault::of_fjall("reading", &self.files, &error);
-        guarded(&self.files, || {
+        catch_damage(&self.files, || {
             let found = self.snapshot().range::<&[u8], _>(&self.keyspace, within.range());
             found.map(|record| record.key().map(|key| key.to_vec()).map_err(failed)).collect()
         })
@@ -188,7 +189,7 @@ impl Content {
 }
 
 fn open(files: &Path, options: &Options) -> Result<(Database, Keyspace), Fault> {
-    guarded(files, || {
+    catch_damage(files, || {
         let database = Database::builder(files)
             .cache_size(options.cache_bytes)
             .worker_threads(THREADS)
@@ -213,8 +214,8 @@ fn fill(
     let failed = |error| fault::of_fjall("writing", files, &error);
     let mut ingestion = keyspace.start_ingestion().map_err(failed)?;
     // An ingestion needs ascending keys, and this one sorts before all records.
-    ingestion.write(Books::COUNT, Books::FIRST.to_be_bytes()).map_err(failed)?;
-    let mut records = Books::RECORDS.ascending(records);
+    ingestion.write(BatchCounter::COUNT, BatchCounter::FIRST.to_be_bytes()).map_err(failed)?;
+    let mut records = BatchCounter::RECORDS.ascending(records);
     while let Some((key, value)) = records.next()? {
         ingestion.write(key, &*value).map_err(failed)?;
     }

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use fjall::{Error, LsmError};
-use home::{Fault, is_of_content};
+use home::{Fault, is_damage};
 
 /// Converts an error of `fjall` about the files in a directory.
 pub(crate) fn of_fjall(doing: &str, directory: &Path, error: &Error) -> Fault {
     let path = || directory.display().to_string();
     match error {
-        Error::Io(error) | Error::Storage(LsmError::Io(error)) if !is_of_content(error) => {
+        Error::Io(error) | Error::Storage(LsmError::Io(error)) if !is_damage(error) => {
             Fault::io(doing, directory, error)
         }
         Error::InvalidVersion(version) => {

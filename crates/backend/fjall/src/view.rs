@@ -7,7 +7,7 @@ use backend::flat::is_beyond;
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use fjall::{Guard, Readable, Snapshot};
-use home::{Books, guarded};
+use home::{BatchCounter, catch_damage};
 
 use crate::content::Content;
 use crate::fault;
@@ -26,7 +26,9 @@ impl FjallView {
 
     fn reading<T>(&self, read: impl FnOnce() -> fjall::Result<T>) -> Result<T, Fault> {
         let files = &self.content.files;
-        guarded(files, || Ok(read().map_err(|error| fault::of_fjall("reading", files, &error))?))
+        catch_damage(files, || {
+            Ok(read().map_err(|error| fault::of_fjall("reading", files, &error))?)
+        })
     }
 
     /// Returns a record's key and value. With [`Projection::Keys`], the value is not read.
@@ -45,7 +47,8 @@ impl FjallView {
 impl View for FjallView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let keyspace = self.content.keyspace();
-        let found = self.reading(|| self.snapshot.get(keyspace, Books::RECORDS.target(table, key)));
+        let found =
+            self.reading(|| self.snapshot.get(keyspace, BatchCounter::RECORDS.target(table, key)));
         Ok(found?.map(|value| Bytes::copy_from_slice(&value)))
     }
 
@@ -57,7 +60,7 @@ impl View for FjallView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let mut left = Books::RECORDS.within(table, bounds);
+        let mut left = BatchCounter::RECORDS.within(table, bounds);
         while let Some(within) = left.take() {
             let keyspace = self.content.keyspace();
             let mut range =
@@ -71,10 +74,10 @@ impl View for FjallView {
                 });
                 let Some(record) = next? else { return Ok(()) };
                 let (key, value) = self.record(record, projection)?;
-                let key = &key[Books::RECORDS.prefix_bytes()..];
+                let key = &key[BatchCounter::RECORDS.prefix_bytes()..];
                 match visit(key, &value) {
                     Step::Seek(sought) if is_beyond(&sought, key, direction) => {
-                        let sought = Bound::Included(Books::RECORDS.target(table, &sought));
+                        let sought = Bound::Included(BatchCounter::RECORDS.target(table, &sought));
                         left = within.from(sought, direction);
                         break;
                     }

@@ -1,24 +1,26 @@
 //! The engine: the current tree, and the threads that write and merge its files.
 
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Batch, Fault, Records, Stats, View};
-use home::{Home, Kind, hold};
+use home::{Home, HomeKind};
 use lsm_tree::Cache;
+use parking_lot::{Condvar, Mutex};
 
 use crate::fault;
 use crate::file::Folder;
-use crate::merging::{Merging, Room, Stop};
-use crate::pace::Leisure;
-use crate::plan::Pressing;
+use crate::merging::{MergeSpace, Merging, Stop};
+use crate::pace::Throttle;
+use crate::plan::WasteLimit;
 use crate::runs::Size;
 use crate::tree::{Merged, Tree};
 
 /// The names in the engine's directory.
-const KIND: Kind = Kind { owner: "backend-lsm", format: 1, marker: "engine", content: "tree" };
+const KIND: HomeKind =
+    HomeKind { owner: "backend-lsm", format: 1, marker: "engine", content: "tree" };
 /// From this many memtables' worth of unwritten changes on, writes are delayed.
 const BACKLOG_SLOW: u64 = 2;
 /// From this many memtables' worth of unwritten changes on, writes wait for the flusher. This
@@ -26,7 +28,7 @@ const BACKLOG_SLOW: u64 = 2;
 const BACKLOG_MAX: u64 = 4;
 /// Up to this many runs, flushes and merges may take their time. This is one and a half
 /// times the number that triggers a merge.
-const RUNS_LEISURELY: u64 = 12;
+const BACKGROUND_RUNS_MAX: u64 = 12;
 /// From this many runs on, writes are delayed, because a read may have to search a file
 /// of each run.
 const RUNS_SLOW: u64 = 20;
@@ -133,10 +135,10 @@ impl LsmBackend {
     /// [`Fault::Io`].
     pub fn open(directory: &Path, options: Options) -> Result<Self, Fault> {
         assert!(options.memtable_bytes > 0, "`memtable_bytes` must not be zero");
-        let room = Arc::new(Room::on_disk_of(directory.to_path_buf()));
-        let (stop, leisure) = (Stop::default(), Leisure::default());
+        let room = Arc::new(MergeSpace::on_disk_of(directory.to_path_buf()));
+        let (stop, throttle) = (Stop::default(), Throttle::default());
         let file_bytes = options.memtable_bytes.max(FILE_BYTES_MIN);
-        let merging = Merging { stop, room, leisure, file_bytes };
+        let merging = Merging { stop, room, throttle, file_bytes };
         let mut home = Home::open(directory, KIND)?;
         let cache = Arc::new(Cache::with_capacity_bytes(options.cache_bytes));
         let tree = match home.content() {
@@ -205,7 +207,7 @@ impl Drop for LsmBackend {
         self.shared.merging.stop.stop();
         // Once this lock was free, each thread either waits for the notification or has yet to
         // check `stop`.
-        drop(hold(&self.shared.work));
+        drop(self.shared.work.lock());
         self.shared.wanted.notify_all();
         for thread in self.threads.drain(..) {
             thread.join().expect("the thread catches its own panics");
@@ -223,7 +225,7 @@ impl Backend for LsmBackend {
         if batch.is_empty() {
             return Ok(());
         }
-        let _writer = hold(&self.shared.home);
+        let _writer = self.shared.home.lock();
         let (tree, bytes) = (self.shared.tree(), batch.bytes() as u64);
         tree.write(batch).map_err(|fault| self.shared.break_with(fault))?;
         self.shared.throttle(&tree, bytes)
@@ -236,7 +238,7 @@ impl Backend for LsmBackend {
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         self.shared.check()?;
-        let mut home = hold(&self.shared.home);
+        let mut home = self.shared.home.lock();
         let folder = Folder::new(home.make_next()?, self.shared.cache.clone());
         let next = Tree::create(folder, self.shared.merging.clone())?;
         // From here on, the tree's directory is removed if this function fails.
@@ -246,7 +248,7 @@ impl Backend for LsmBackend {
         // next opening removes the directory.
         next.keep();
         home.advance().map_err(|fault| self.shared.break_with(fault.into()))?;
-        let former = std::mem::replace(&mut *hold(&self.shared.tree), Arc::new(next));
+        let former = std::mem::replace(&mut *self.shared.tree.lock(), Arc::new(next));
         former.retire();
         drop(home);
         self.shared.wake_compactor();
@@ -259,7 +261,7 @@ impl Backend for LsmBackend {
     }
 
     fn merge_soon(&self) {
-        let mut work = hold(&self.shared.work);
+        let mut work = self.shared.work.lock();
         work.asked.flush = true;
         work.wanted[FLUSHER] = true;
         drop(work);
@@ -278,18 +280,18 @@ impl Backend for LsmBackend {
             disk_bytes: tree.disk_bytes().max(live_bytes),
             live_bytes,
             memory_bytes: self.shared.cache.size() + state.memtable_bytes(),
-            cramped: hold(&self.shared.work).is_cramped(state.runs.len() as u64),
+            cramped: self.shared.work.lock().is_cramped(state.runs.len() as u64),
         }
     }
 }
 
 impl Shared {
     fn tree(&self) -> Arc<Tree> {
-        hold(&self.tree).clone()
+        self.tree.lock().clone()
     }
 
     fn check(&self) -> Result<(), Fault> {
-        hold(&self.work).broken.clone().map_or(Ok(()), Err)
+        self.work.lock().broken.clone().map_or(Ok(()), Err)
     }
 
     /// Records the first fault. Nothing is written afterwards, because the state of the files is
@@ -302,7 +304,7 @@ impl Shared {
             }
             fault => fault,
         };
-        hold(&self.work).broken.get_or_insert_with(|| fault.clone());
+        self.work.lock().broken.get_or_insert_with(|| fault.clone());
         self.done.notify_all();
         fault
     }
@@ -310,7 +312,7 @@ impl Shared {
     /// Runs the body of a thread. If it panics, the engine is broken: calls that write return the
     /// fault, and no writer waits for the thread.
     fn serve(&self, thread: &str, run: impl FnOnce()) {
-        if let Err(panic) = fault::guarded(run) {
+        if let Err(panic) = fault::catch_damage(run) {
             let doing = format!("running the thread {thread}");
             self.break_with(Fault::Io { doing, error: panic });
         }
@@ -322,7 +324,7 @@ impl Shared {
         if backlog == 0 && runs < RUNS_SLOW {
             return Ok(());
         }
-        let mut work = hold(&self.work);
+        let mut work = self.work.lock();
         if backlog > 0 && !work.wanted[FLUSHER] {
             work.wanted[FLUSHER] = true;
             self.wanted.notify_all();
@@ -336,8 +338,7 @@ impl Shared {
             let delay = std::mem::take(&mut work.delay);
             // The delay ends early if a thread finishes something, because the writer may go on
             // then.
-            let served = self.done.wait_timeout(work, delay);
-            work = served.unwrap_or_else(PoisonError::into_inner).0;
+            self.done.wait_for(&mut work, delay);
         }
         loop {
             if let Some(fault) = &work.broken {
@@ -347,7 +348,7 @@ impl Shared {
             if backlog < BACKLOG_MAX && runs < RUNS_BLOCKING {
                 return Ok(());
             }
-            work = self.done.wait(work).unwrap_or_else(PoisonError::into_inner);
+            self.done.wait(&mut work);
         }
     }
 
@@ -362,7 +363,7 @@ impl Shared {
         let tree = self.tree();
         let (_, runs) = self.behind(&tree);
         // A flush adds a run, and their number must not grow while merges lack disk space.
-        let flushed = if runs >= RUNS_BLOCKING && hold(&self.work).merges_lack_room() {
+        let flushed = if runs >= RUNS_BLOCKING && self.work.lock().merges_lack_room() {
             Err(Fault::Full { doing: "merging files".to_string() })
         } else {
             tree.flush()
@@ -385,9 +386,9 @@ impl Shared {
     fn found_room(&self, place: usize, found: bool) {
         // A writer that has read the old state under this lock waits by now, so it gets the
         // notification.
-        let mut work = hold(&self.work);
+        let mut work = self.work.lock();
         work.no_room[place] = !found;
-        self.set_leisure(&work);
+        self.update_throttle(&work);
         if !found {
             // A caller of `sync` may have failed instead of the thread. The thread then tries again
             // until there is room.
@@ -399,7 +400,7 @@ impl Shared {
     }
 
     fn wake_compactor(&self) {
-        hold(&self.work).wanted[COMPACTOR] = true;
+        self.work.lock().wanted[COMPACTOR] = true;
         self.wanted.notify_all();
         self.done.notify_all();
     }
@@ -408,7 +409,7 @@ impl Shared {
     /// broken. A thread that lacked disk space checks again after a while. The compactor also frees
     /// the files and memtables that views have released.
     fn awaits(&self, place: usize) -> bool {
-        let mut work = hold(&self.work);
+        let mut work = self.work.lock();
         let look_at = work.no_room[place].then(|| Instant::now() + LOOK_EVERY);
         let mut are_held = place == COMPACTOR;
         loop {
@@ -423,19 +424,16 @@ impl Shared {
                 return true;
             }
             let free_at = are_held.then_some(now + FREE_EVERY);
-            work = match look_at.into_iter().chain(free_at).min() {
-                Some(at) => {
-                    let waited = self.wanted.wait_timeout(work, at - now);
-                    waited.unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => self.wanted.wait(work).unwrap_or_else(PoisonError::into_inner),
-            };
+            match look_at.into_iter().chain(free_at).min() {
+                Some(at) => _ = self.wanted.wait_until(&mut work, at),
+                None => self.wanted.wait(&mut work),
+            }
             if are_held {
                 drop(work);
                 // The lock is released meanwhile, because freeing takes long and writers need the
                 // lock.
                 are_held = self.tree().free_former();
-                work = hold(&self.work);
+                work = self.work.lock();
             }
         }
     }
@@ -446,7 +444,7 @@ impl Shared {
         self.flush()?;
         // Only one call merges at a time. A call that waited here finds nothing to merge if no
         // batch was written since.
-        let _one = hold(&self.defragmenting);
+        let _one = self.defragmenting.lock();
         self.set_awaited(true);
         let merged = self.tree().defragment();
         self.set_awaited(false);
@@ -466,22 +464,24 @@ impl Shared {
 
     /// Records whether a call of `defragment` waits for a merge.
     fn set_awaited(&self, is_awaited: bool) {
-        let mut work = hold(&self.work);
+        let mut work = self.work.lock();
         work.is_awaited = is_awaited;
-        self.set_leisure(&work);
+        self.update_throttle(&work);
     }
 
-    fn set_leisure(&self, work: &Work) {
-        self.merging.leisure.set(work.is_leisurely(self.tree().state().runs.len() as u64));
+    fn update_throttle(&self, work: &Work) {
+        self.merging
+            .throttle
+            .set_background(work.is_background(self.tree().state().runs.len() as u64));
     }
 
     fn flush_forever(&self) {
         while self.awaits(FLUSHER) {
-            let asked = std::mem::take(&mut hold(&self.work).asked.flush);
+            let asked = std::mem::take(&mut self.work.lock().asked.flush);
             // The next write returns the fault, if there is one.
             drop(self.flush());
             if asked {
-                hold(&self.work).asked.merge = true;
+                self.work.lock().asked.merge = true;
                 self.wake_compactor();
             }
         }
@@ -489,10 +489,10 @@ impl Shared {
 
     fn compact_forever(&self) {
         while self.awaits(COMPACTOR) {
-            let is_asked = std::mem::take(&mut hold(&self.work).asked.merge);
-            let pressing = if is_asked { Pressing::Asked } else { Pressing::Usual };
+            let is_asked = std::mem::take(&mut self.work.lock().asked.merge);
+            let waste_limit = if is_asked { WasteLimit::Reduced } else { WasteLimit::Normal };
             loop {
-                match self.tree().merge(pressing) {
+                match self.tree().merge(waste_limit) {
                     Ok(Merged::Some) => self.found_room(COMPACTOR, true),
                     Ok(Merged::Nothing) => {
                         self.found_room(COMPACTOR, true);
@@ -500,7 +500,7 @@ impl Shared {
                     }
                     Ok(Merged::NoRoom) => {
                         // The next attempt must know that `merge_soon` has asked for it.
-                        hold(&self.work).asked.merge |= pressing != Pressing::Usual;
+                        self.work.lock().asked.merge |= waste_limit != WasteLimit::Normal;
                         self.found_room(COMPACTOR, false);
                         break;
                     }
@@ -528,8 +528,8 @@ impl Work {
 
     /// Whether flushes and merges may take their time: there is little to merge, no call waits
     /// for a merge, and no thread lacks the disk space that merges free.
-    fn is_leisurely(&self, runs: u64) -> bool {
-        runs <= RUNS_LEISURELY && !self.is_awaited && !self.no_room.contains(&true)
+    fn is_background(&self, runs: u64) -> bool {
+        runs <= BACKGROUND_RUNS_MAX && !self.is_awaited && !self.no_room.contains(&true)
     }
 
     /// The backlog and the number of runs that the writer may have to wait for. A thread

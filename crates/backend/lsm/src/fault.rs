@@ -56,7 +56,7 @@ pub(crate) fn of_files(doing: &str, directory: &Path, files: &[File], error: &Er
 }
 
 /// Runs a function that may panic because of damaged files, and returns the text of the panic.
-pub(crate) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch_damage<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string))

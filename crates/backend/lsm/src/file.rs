@@ -4,14 +4,15 @@ use std::collections::HashSet;
 use std::fs;
 use std::ops::Deref;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use backend::Fault;
-use home::{Place, hold, is_of_content};
+use home::{ContentDir, is_damage};
 use lsm_tree::{Cache, Checksum, DescriptorTable, Table, TableId, TreeId};
+use parking_lot::Mutex;
 
-use crate::fault::{self, guarded};
+use crate::fault::{self, catch_damage};
 use crate::manifest::Listed;
 use crate::runs::{Extent, Size};
 use crate::vacated::{Vacated, free};
@@ -30,7 +31,7 @@ pub(crate) struct Folder {
     next: AtomicU64,
     vacated: Mutex<Vacated>,
     /// Declared last, so that the directory is removed after all files are closed.
-    pub(crate) place: Place,
+    pub(crate) place: ContentDir,
 }
 
 /// A file of records in ascending order. It never changes, and is cheap to clone.
@@ -47,7 +48,7 @@ pub(crate) struct Name {
 }
 
 impl Folder {
-    pub(crate) fn new(place: Place, cache: Arc<Cache>) -> Arc<Self> {
+    pub(crate) fn new(place: ContentDir, cache: Arc<Cache>) -> Arc<Self> {
         let tree = TREES.fetch_add(1, Ordering::Relaxed);
         let descriptors = Arc::new(DescriptorTable::new(OPEN_MAX));
         let vacated = Mutex::new(Vacated::new(place.path().join("empty-table")));
@@ -101,10 +102,10 @@ impl Name {
         let recover = || {
             Table::recover(path.clone(), checksum, base, *tree, cache, descriptors, false, false)
         };
-        match guarded(recover) {
+        match catch_damage(recover) {
             Ok(Ok(table)) if table.id() == self.id => Ok(File(Arc::new((table, self)))),
             Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),
-            Ok(Err(lsm_tree::Error::Io(error))) if !is_of_content(&error) => {
+            Ok(Err(lsm_tree::Error::Io(error))) if !is_damage(&error) => {
                 Err(home::Fault::reading(&path, &error).into())
             }
             Ok(Err(error)) => Err(fault::corrupt(&path, fault::in_words(&error))),
@@ -118,7 +119,7 @@ impl Drop for Name {
         self.folder.descriptors.remove_for_table(&(self.folder.tree, self.id).into());
         let path = self.path();
         if *self.is_retired.get_mut() {
-            hold(&self.folder.vacated).vacate(&path);
+            self.folder.vacated.lock().vacate(&path);
         } else if !*self.is_listed.get_mut() {
             // If this fails, the next opening of the tree removes the file.
             free(&path, || drop(fs::remove_file(&path)));

@@ -111,7 +111,7 @@ impl Manifest {
         let _ = fs::File::create(&next);
         runs.iter().flatten().for_each(File::keep);
         let former = self.number.replace(number);
-        renamed.and_then(|()| sync_directory(&self.tree)).map_err(home::Fault::for_good)?;
+        renamed.and_then(|()| sync_directory(&self.tree)).map_err(home::Fault::into_permanent)?;
         if let Some(former) = former {
             self.vacated.vacate(&self.list(former));
         }

@@ -12,11 +12,11 @@ use std::hint::black_box;
 use std::iter::successors;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use backend::{Direction, Table};
 use bytes::Bytes;
 use lsm_tree::{InternalValue, SeqNo, ValueType};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::bounds::Within;
 use crate::index::{Index, excerpt};
@@ -201,7 +201,7 @@ impl Memtable {
         self.bytes.fetch_add(size as u64, Ordering::Relaxed);
         let chunk = self.chunks.push(bytes.into());
         let (span, index) = &self.tables[usize::from(changes[0].0.id)];
-        let mut index = index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = index.write();
         let (bytes, chunk, mut start) = (&self.chunks[chunk][..], small(chunk), 0);
         for change @ (_, key, value) in changes {
             let (key, end) = (&bytes[start..=start + key.len()], start + length(change));
@@ -219,7 +219,7 @@ impl Memtable {
     }
 
     fn index(&self, table: u8) -> RwLockReadGuard<'_, Index> {
-        self.tables[usize::from(table)].1.read().unwrap_or_else(PoisonError::into_inner)
+        self.tables[usize::from(table)].1.read()
     }
 }
 

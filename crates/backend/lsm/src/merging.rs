@@ -1,19 +1,19 @@
 //! Merges files. A merge ends early if the engine is closed or the disk fills up.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use backend::Fault;
-use home::hold;
 use lsm_tree::merge::Merger;
 use lsm_tree::{InternalValue, UserKey};
+use parking_lot::Mutex;
 
 use crate::fault;
 use crate::file::{File, Folder};
 use crate::output::Output;
-use crate::pace::{Job, Leisure, Pace};
+use crate::pace::{Job, Pace, Throttle};
 use crate::plan::Plan;
 
 /// The disk space that merges leave to others, because merges can wait: for the log's next file (64
@@ -34,8 +34,8 @@ const REST: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(crate) struct Merging {
     pub(crate) stop: Stop,
-    pub(crate) room: Arc<Room>,
-    pub(crate) leisure: Leisure,
+    pub(crate) room: Arc<MergeSpace>,
+    pub(crate) throttle: Throttle,
     /// The size at which a file ends, in bytes.
     pub(crate) file_bytes: u64,
 }
@@ -58,7 +58,7 @@ impl Stop {
 pub(crate) type Spare = dyn Fn() -> u64 + Send + Sync;
 
 /// The disk space that is available to merges.
-pub(crate) struct Room {
+pub(crate) struct MergeSpace {
     spare: Box<Spare>,
     /// The newest merge that failed for lack of disk space.
     vain: Mutex<Option<Begin>>,
@@ -71,7 +71,7 @@ pub(crate) struct Begin {
     at: Instant,
 }
 
-impl Room {
+impl MergeSpace {
     /// The space on the disk that contains the path.
     pub(crate) fn on_disk_of(path: PathBuf) -> Self {
         Self::new(Box::new(move || spare(&path)))
@@ -91,7 +91,7 @@ impl Room {
     /// it.
     pub(crate) fn begin(&self) -> Option<Begin> {
         let begin = Begin { spare: (self.spare)(), at: Instant::now() };
-        let mut vain = hold(&self.vain);
+        let mut vain = self.vain.lock();
         if let Some(last) = *vain
             && begin.spare < last.spare.saturating_add(MORE_BYTES)
             && begin.at < last.at + REST
@@ -105,7 +105,7 @@ impl Room {
     /// Records that a merge ran out of disk space.
     pub(crate) fn ran_out(&self, begin: Begin) {
         let end = Begin { at: Instant::now(), ..begin };
-        hold(&self.vain).replace(end);
+        self.vain.lock().replace(end);
     }
 }
 
@@ -117,7 +117,7 @@ impl Merging {
         let doing = || "merging files".to_string();
         let mut output = Output::new(folder, self.file_bytes, &plan.cuts);
         let (mut pace, mut last, mut written) =
-            (Pace::new(Job::Merge, self.leisure.clone()), UserKey::default(), 0);
+            (Pace::new(Job::Merge, self.throttle.clone()), UserKey::default(), 0);
         let parts = plan.parts.iter().map(|part| part.iter().flat_map(records));
         for record in Merger::new(parts.collect()) {
             if self.stop.is_stopped() {

@@ -24,7 +24,7 @@ const LOOK_BYTES: usize = 4 << 10;
 const REST_MIN: Duration = Duration::from_micros(50);
 /// The ratio of rest to work if the work has time. A stretch takes longer if the processor or the
 /// disk is busy, and then the rest is longer, too.
-const LEISURE_TIMES: u32 = 3;
+const BACKGROUND_REST_TIMES: u32 = 3;
 /// The longest rest, before [`GENTLE_TIMES`]. A rest does not end early if a caller begins to wait
 /// for the merge.
 const REST_MAX: Duration = Duration::from_millis(2);
@@ -36,18 +36,18 @@ const LEAD_TIMES: u64 = 4;
 /// The written bytes that do not count for that, so that work has time at its beginning.
 const LEAD_BYTES: u64 = 256 << 10;
 
-/// The facts that decide whether work has time.
+/// Decides whether flushes and merges run in the background, with rests, or at full speed.
 #[derive(Clone, Default)]
-pub(crate) struct Leisure {
-    /// Whether nothing needs the result soon. The engine decides this in `set_leisure`.
-    is_allowed: Arc<AtomicBool>,
+pub(crate) struct Throttle {
+    /// Whether nothing needs the result soon. The engine decides this in `update_throttle`.
+    is_background: Arc<AtomicBool>,
     /// The bytes of all batches so far.
     written: Arc<AtomicU64>,
 }
 
-impl Leisure {
-    pub(crate) fn set(&self, is_allowed: bool) {
-        self.is_allowed.store(is_allowed, Ordering::Relaxed);
+impl Throttle {
+    pub(crate) fn set_background(&self, is_background: bool) {
+        self.is_background.store(is_background, Ordering::Relaxed);
     }
 
     /// Counts a batch of this size.
@@ -67,7 +67,7 @@ pub(crate) enum Job {
 /// The pace of one piece of work.
 pub(crate) struct Pace {
     job: Job,
-    leisure: Leisure,
+    throttle: Throttle,
     /// The bytes of all batches before the work began.
     written_before: u64,
     /// The size of the records up to the last look at the clock.
@@ -82,9 +82,9 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// Starts the first stretch.
-    pub(crate) fn new(job: Job, leisure: Leisure) -> Self {
-        let (written_before, began) = (leisure.written.load(Ordering::Relaxed), Instant::now());
-        Self { job, leisure, written_before, done: 0, has_time: true, bytes: 0, began }
+    pub(crate) fn new(job: Job, throttle: Throttle) -> Self {
+        let (written_before, began) = (throttle.written.load(Ordering::Relaxed), Instant::now());
+        Self { job, throttle, written_before, done: 0, has_time: true, bytes: 0, began }
     }
 
     /// Counts a record of this size. Rests if the current stretch is over.
@@ -109,19 +109,19 @@ impl Pace {
     }
 
     fn written(&self) -> u64 {
-        self.leisure.written.load(Ordering::Relaxed) - self.written_before
+        self.throttle.written.load(Ordering::Relaxed) - self.written_before
     }
 
     fn is_ahead(&self) -> bool {
         let written = self.written();
-        self.leisure.is_allowed.load(Ordering::Relaxed)
+        self.throttle.is_background.load(Ordering::Relaxed)
             && (written > 0 || self.job == Job::Merge)
             && written <= LEAD_BYTES + self.done / LEAD_TIMES
     }
 }
 
-fn rest(worked: Duration, is_leisurely: bool) -> Duration {
-    let times = if is_leisurely { LEISURE_TIMES } else { 0 };
+fn rest(worked: Duration, is_background: bool) -> Duration {
+    let times = if is_background { BACKGROUND_REST_TIMES } else { 0 };
     (worked * times).clamp(REST_MIN, REST_MAX)
 }
 
@@ -130,32 +130,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leisurely_work_rests_longer_than_it_works() {
-        assert_eq!(rest(STRETCH, true), STRETCH * LEISURE_TIMES);
+    fn background_work_rests_longer_than_it_works() {
+        assert_eq!(rest(STRETCH, true), STRETCH * BACKGROUND_REST_TIMES);
         assert_eq!(rest(STRETCH, false), REST_MIN);
     }
 
     #[test]
     fn work_hurries_until_it_is_ahead_of_the_writer() {
-        let leisure = Leisure::default();
-        leisure.set(true);
-        leisure.wrote(1 << 30);
-        let mut pace = Pace::new(Job::Flush, leisure.clone());
+        let throttle = Throttle::default();
+        throttle.set_background(true);
+        throttle.wrote(1 << 30);
+        let mut pace = Pace::new(Job::Flush, throttle.clone());
         assert!(!pace.is_ahead(), "there are no writes to disturb");
-        leisure.wrote(100);
+        throttle.wrote(100);
         assert!(pace.is_ahead());
-        leisure.wrote(1 << 20);
+        throttle.wrote(1 << 20);
         assert!(!pace.is_ahead());
         pace.worked(4 << 20);
         assert!(pace.is_ahead());
-        leisure.set(false);
+        throttle.set_background(false);
         assert!(!pace.is_ahead());
     }
 
     #[test]
     fn no_rest_is_long() {
-        for is_leisurely in [true, false] {
-            assert!(rest(Duration::from_secs(1), is_leisurely) <= REST_MAX);
+        for is_background in [true, false] {
+            assert!(rest(Duration::from_secs(1), is_background) <= REST_MAX);
         }
     }
 }

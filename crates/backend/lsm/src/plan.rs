@@ -27,12 +27,12 @@ const WASTE_LEFT: f64 = 1.0 / 32.0;
 
 /// How much waste, which is deleted and superseded records, the files may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pressing {
-    Usual,
+pub(crate) enum WasteLimit {
+    Normal,
     /// Less, because `merge_soon` was called.
-    Asked,
-    /// Nearly none.
-    Defragmenting,
+    Reduced,
+    /// Nearly none, during a defragmentation.
+    Minimal,
 }
 
 /// A merge.
@@ -55,7 +55,7 @@ pub(crate) struct Plan<'a, F> {
 pub(crate) fn choose<F: Extent>(
     runs: &[Vec<F>],
     file_bytes: u64,
-    pressing: Pressing,
+    waste_limit: WasteLimit,
 ) -> Option<Plan<'_, F>> {
     // Released versions wrote files with several tables. Writing such a file again splits it.
     for (lowest, run) in runs.iter().enumerate() {
@@ -73,17 +73,17 @@ pub(crate) fn choose<F: Extent>(
         return Some(plan);
     }
     let bytes: u64 = runs.iter().map(|run| Size::of(run).bytes).sum();
-    let least = match pressing {
+    let least = match waste_limit {
         // The files of a nearly empty tree are not worth a merge after each flush.
-        Pressing::Usual if bytes < file_bytes / 16 || waste(runs) < WASTE_USUAL => return None,
-        Pressing::Asked | Pressing::Defragmenting if bytes <= file_bytes => f64::MIN_POSITIVE,
-        Pressing::Usual | Pressing::Asked => WASTE_WORTHWHILE,
-        Pressing::Defragmenting if bytes <= part_bytes => f64::MIN_POSITIVE,
-        Pressing::Defragmenting => WASTE_LEFT,
+        WasteLimit::Normal if bytes < file_bytes / 16 || waste(runs) < WASTE_USUAL => return None,
+        WasteLimit::Reduced | WasteLimit::Minimal if bytes <= file_bytes => f64::MIN_POSITIVE,
+        WasteLimit::Normal | WasteLimit::Reduced => WASTE_WORTHWHILE,
+        WasteLimit::Minimal if bytes <= part_bytes => f64::MIN_POSITIVE,
+        WasteLimit::Minimal => WASTE_LEFT,
     };
     // The estimate misses a few large values among many small ones. A defragmentation must return
     // their space, so it merges every deletion.
-    let is_thorough = pressing == Pressing::Defragmenting;
+    let is_thorough = waste_limit == WasteLimit::Minimal;
     wasteful(&tables, part_bytes, |plan| plan.waste() >= least || is_thorough && plan.deletes())
 }
 

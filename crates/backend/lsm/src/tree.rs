@@ -3,22 +3,22 @@
 use std::collections::HashSet;
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 
 use backend::{Batch, Fault};
-use home::hold;
 use lsm_tree::{InternalValue, SeqNo, ValueType};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::bounds::FLAT;
 use crate::changes;
-use crate::fault::{self, guarded};
+use crate::fault::{self, catch_damage};
 use crate::file::{File, Folder};
 use crate::manifest::Manifest;
 use crate::memtable::Memtable;
 use crate::merging::Merging;
 use crate::output::Output;
-use crate::pace::{Job, Leisure, Pace};
-use crate::plan::{Plan, Pressing, affordable, choose};
+use crate::pace::{Job, Pace, Throttle};
+use crate::plan::{Plan, WasteLimit, affordable, choose};
 use crate::runs::{Extent, of_table, stack};
 use crate::view::{LsmView, State};
 
@@ -55,7 +55,7 @@ pub(crate) struct Tree {
     flushing: Mutex<()>,
     /// Locked during a merge. A flush only adds files, so those of the merge stay in their runs.
     merging: Mutex<Merging>,
-    leisure: Leisure,
+    throttle: Throttle,
     /// The size at which a file ends, in bytes.
     file_bytes: u64,
     disk_bytes: AtomicU64,
@@ -108,7 +108,7 @@ impl Tree {
             newest: Mutex::default(),
             flushing: Mutex::default(),
             file_bytes: merging.file_bytes,
-            leisure: merging.leisure.clone(),
+            throttle: merging.throttle.clone(),
             merging: Mutex::new(merging),
             disk_bytes: AtomicU64::new(folder.place.disk_bytes()),
             folder,
@@ -117,7 +117,7 @@ impl Tree {
 
     /// Returns a view of all visible data.
     pub(crate) fn view(&self) -> Arc<LsmView> {
-        let mut newest = hold(&self.newest);
+        let mut newest = self.newest.lock();
         // The state must be read before the number. Each state contains everything that was visible
         // when it was published. A newer state may lack versions that only lower sequence numbers
         // see.
@@ -132,15 +132,15 @@ impl Tree {
     }
 
     pub(crate) fn state(&self) -> Arc<State> {
-        hold(&self.state).clone()
+        self.state.lock().clone()
     }
 
     /// Inserts a batch and makes it visible. Must not be called concurrently.
     pub(crate) fn write(&self, batch: Batch) -> Result<(), Fault> {
-        self.leisure.wrote(batch.bytes());
+        self.throttle.wrote(batch.bytes());
         let changes = changes::of(batch, &*self.view())?;
-        let active = hold(&self.active);
-        assert!(hold(&self.state).shows(&active), "the published state lacks the active memtable");
+        let active = self.active.lock();
+        assert!(self.state.lock().shows(&active), "the published state lacks the active memtable");
         let seqno = self.visible.load(Ordering::Acquire);
         active.insert(&changes, seqno);
         self.visible.store(seqno + 1, Ordering::Release);
@@ -150,7 +150,7 @@ impl Tree {
     /// Writes all data in memory to files and syncs them. If the disk lacks space, the data stays
     /// in memory.
     pub(crate) fn flush(&self) -> Result<(), Fault> {
-        let _one = hold(&self.flushing);
+        let _one = self.flushing.lock();
         // An earlier attempt may have sealed a memtable without finding disk space for it.
         self.write_sealed()?;
         self.seal();
@@ -166,7 +166,7 @@ impl Tree {
             // The state must contain the new memtable before a batch is inserted into it.
             self.publish(&manifest, memtables, state.runs.clone());
             // This waits for the current batch, so the sealed memtable contains only whole batches.
-            *hold(&self.active) = next;
+            *self.active.lock() = next;
         }
     }
 
@@ -177,7 +177,7 @@ impl Tree {
         let ends = table_ends(&self.state().runs);
         let cuts: Vec<&[u8]> = ends.iter().map(Vec::as_slice).collect();
         let mut output = Output::new(&self.folder, self.file_bytes, &cuts);
-        let mut pace = Pace::new(Job::Flush, self.leisure.clone());
+        let mut pace = Pace::new(Job::Flush, self.throttle.clone());
         for record in sealed.newest() {
             pace.worked(record.key.user_key.len() + record.value.len());
             output.has_time = pace.spares_disk();
@@ -199,18 +199,18 @@ impl Tree {
     }
 
     /// Merges the few files that need it most.
-    pub(crate) fn merge(&self, pressing: Pressing) -> Result<Merged, Fault> {
-        let merging = hold(&self.merging);
+    pub(crate) fn merge(&self, waste_limit: WasteLimit) -> Result<Merged, Fault> {
+        let merging = self.merging.lock();
         // The runs are copied, because the state would keep its memtables during the merge.
         let runs = self.state().runs.clone();
-        let Some(plan) = choose(&runs, self.file_bytes, pressing) else {
+        let Some(plan) = choose(&runs, self.file_bytes, waste_limit) else {
             return Ok(Merged::Nothing);
         };
         let room = &merging.room;
-        let begin = if pressing == Pressing::Defragmenting { room.look() } else { room.begin() };
+        let begin = if waste_limit == WasteLimit::Minimal { room.look() } else { room.begin() };
         let Some(begin) = begin else { return Ok(Merged::NoRoom) };
         let plan = affordable(plan, &runs, self.file_bytes, begin.spare);
-        let files = guarded(|| merging.run(&self.folder, &plan))
+        let files = catch_damage(|| merging.run(&self.folder, &plan))
             .unwrap_or_else(|panic| Err(fault::corrupt(self.folder.place.path(), panic)));
         match files.and_then(|files| self.exchange(&plan, files)) {
             Err(Fault::Full { .. }) => {
@@ -244,7 +244,7 @@ impl Tree {
         // The limit ends the loop even if records are written faster than files are merged.
         let files: usize = self.state().runs.iter().map(Vec::len).sum();
         for _ in 0..MERGES_MIN + 2 * files {
-            match self.merge(Pressing::Defragmenting)? {
+            match self.merge(WasteLimit::Minimal)? {
                 Merged::Some => {}
                 ended => return Ok(ended),
             }
@@ -275,7 +275,7 @@ impl Tree {
 
     /// The size of the active memtable, in bytes.
     pub(crate) fn active_bytes(&self) -> u64 {
-        hold(&self.active).size()
+        self.active.lock().size()
     }
 
     pub(crate) fn disk_bytes(&self) -> u64 {
@@ -284,7 +284,7 @@ impl Tree {
 
     /// Returns the current state, which stays current until the manifest is unlocked.
     fn lock(&self) -> (MutexGuard<'_, Manifest>, Arc<State>) {
-        let manifest = hold(&self.manifest);
+        let manifest = self.manifest.lock();
         (manifest, self.state())
     }
 
@@ -292,19 +292,19 @@ impl Tree {
     fn publish(&self, _locked: &Manifest, memtables: Vec<Arc<Memtable>>, runs: Vec<Vec<File>>) {
         let visible = self.visible.load(Ordering::Acquire);
         let state = Arc::new(State::new(memtables, runs, visible, self.folder.clone()));
-        let before = std::mem::replace(&mut *hold(&self.state), state.clone());
-        hold(&self.former).push(before);
+        let before = std::mem::replace(&mut *self.state.lock(), state.clone());
+        self.former.lock().push(before);
         // As long as no batch is written, the newest view can use the new state, so it need not
         // keep the old files and memtables alive.
-        if let Some(view) = hold(&self.newest).upgrade() {
+        if let Some(view) = self.newest.lock().upgrade() {
             view.move_to(&state);
         }
     }
 
     /// Frees the states that no view holds. Returns whether views still hold earlier states.
     pub(crate) fn free_former(&self) -> bool {
-        let _freeing = self.freeing.read().unwrap_or_else(PoisonError::into_inner);
-        let mut former = hold(&self.former);
+        let _freeing = self.freeing.read();
+        let mut former = self.former.lock();
         // While the list is locked, a state that only the list refers to gets no new reference.
         let free = former.extract_if(.., |state| Arc::strong_count(state) == 1).collect::<Vec<_>>();
         let are_held = !former.is_empty();
@@ -321,7 +321,7 @@ impl Tree {
     /// free. The size on the disk then includes no file that nothing reads.
     pub(crate) fn settle(&self) {
         self.free_former();
-        let _alone = self.freeing.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.freeing.write();
         self.measure();
     }
 

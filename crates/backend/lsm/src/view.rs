@@ -1,11 +1,12 @@
 //! The state of a tree that views read.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{InternalValue, SeqNo, UserValue};
+use parking_lot::RwLock;
 
 use crate::bounds::{FLAT, Within};
 use crate::fault;
@@ -109,12 +110,12 @@ impl LsmView {
     /// Moves the view to a newer state, unless that state may lack versions that the view sees.
     pub(crate) fn move_to(&self, state: &Arc<State>) {
         if self.seqno >= state.since {
-            *self.state.write().unwrap_or_else(PoisonError::into_inner) = state.clone();
+            *self.state.write() = state.clone();
         }
     }
 
     pub(crate) fn state(&self) -> Arc<State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.state.read().clone()
     }
 }
 

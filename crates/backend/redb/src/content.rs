@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use backend::flat::Flat;
 use backend::{Batch, Operation, Records, Stats, View};
-use home::{Fault, Kind, Place, guarded};
+use home::{ContentDir, Fault, HomeKind, catch_damage};
 use redb::{
     Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinition,
     WriteTransaction,
@@ -49,17 +49,17 @@ pub(crate) struct Content {
     /// Whether the last sync found too little disk space.
     cramped: AtomicBool,
     /// Declared last, so that it is dropped after the file is closed.
-    place: Place,
+    place: ContentDir,
 }
 
 impl home::Content for Content {
     type Options = Setup;
 
-    const KIND: Kind =
-        Kind { owner: "backend-redb", format: 1, marker: "engine", content: "content" };
+    const KIND: HomeKind =
+        HomeKind { owner: "backend-redb", format: 1, marker: "engine", content: "content" };
 
     fn create(
-        place: Place,
+        place: ContentDir,
         setup: &Setup,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
@@ -76,13 +76,13 @@ impl home::Content for Content {
         Ok(this)
     }
 
-    fn open(place: Place, setup: &Setup) -> Result<Self, Fault> {
+    fn open(place: ContentDir, setup: &Setup) -> Result<Self, Fault> {
         let this = Self::over(place, setup, How::Existing)?;
         this.tree()?;
         Ok(this)
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &ContentDir {
         &self.place
     }
 
@@ -152,7 +152,7 @@ impl home::Content for Content {
 }
 
 impl Content {
-    fn over(place: Place, setup: &Setup, how: How) -> Result<Self, Fault> {
+    fn over(place: ContentDir, setup: &Setup, how: How) -> Result<Self, Fault> {
         let file = place.path().join(FILE);
         let failed = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::WouldBlock => {
@@ -166,7 +166,7 @@ impl Content {
             return Err(Fault::corrupt(&file, "the file is empty"));
         }
         let pages = Pages::over(medium).map_err(failed)?;
-        let database = guarded(&file, || {
+        let database = catch_damage(&file, || {
             let opened =
                 Database::builder().set_cache_size(setup.cache_bytes).create_with_backend(pages);
             opened.map_err(|error| fault::of_database("opening", &file, error))

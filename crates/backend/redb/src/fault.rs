@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use home::{Fault, is_of_content};
+use home::{Fault, is_damage};
 use redb::{CommitError, DatabaseError, StorageError, TableError, TransactionError};
 
 /// Converts an error of `redb` about its file.
@@ -15,7 +15,7 @@ pub(crate) fn of_storage(doing: &str, file: &Path, error: &StorageError) -> Faul
     match error {
         StorageError::Corrupted(what) => Fault::corrupt(file, what),
         // `Pages` reports wrong checksums as errors of this kind.
-        StorageError::Io(error) if is_of_content(error) => Fault::corrupt(file, error),
+        StorageError::Io(error) if is_damage(error) => Fault::corrupt(file, error),
         StorageError::Io(error) => Fault::io(doing, file, error),
         StorageError::PreviousIo => refused(&"an earlier operation on the file failed"),
         other => refused(other),

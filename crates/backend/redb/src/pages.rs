@@ -17,9 +17,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use home::Lockable;
+use parking_lot::Mutex;
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -135,11 +135,6 @@ impl Pages {
         };
         Ok(Self { medium, header: Mutex::new(header), dirty: AtomicBool::new(false) })
     }
-
-    fn header(&self) -> MutexGuard<'_, Header> {
-        // A thread can panic with this lock only during a write, and the engine stops afterwards.
-        self.header.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl StorageBackend for Pages {
@@ -154,7 +149,7 @@ impl StorageBackend for Pages {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         if offset < PAGE_BYTES as u64 {
             let at = usize::try_from(offset).expect("it is within a page");
-            let header = self.header();
+            let header = self.header.lock();
             let end = at.checked_add(out.len()).filter(|end| *end <= PAGE_BYTES);
             let end = end.ok_or_else(|| damaged("the header is longer than a page"))?;
             out.copy_from_slice(&header.page[at..end]);
@@ -181,7 +176,7 @@ impl StorageBackend for Pages {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut header = self.header();
+        let mut header = self.header.lock();
         // The flag is cleared before the sync, which may not cover pages that are written
         // meanwhile.
         self.dirty.store(false, Ordering::SeqCst);
@@ -192,7 +187,7 @@ impl StorageBackend for Pages {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         if offset < PAGE_BYTES as u64 {
-            let mut header = self.header();
+            let mut header = self.header.lock();
             // The new header may refer to these pages, so they must be durable before it is
             // written.
             if self.dirty.swap(false, Ordering::SeqCst) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use backend::flat::Within;
 use backend::{Batch, Operation, Records, Stats, View};
-use home::{Books, Fault, Kind, Place, sync_below};
+use home::{BatchCounter, ContentDir, Fault, HomeKind, sync_below};
 use rocksdb::properties::{BLOCK_CACHE_USAGE, CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, IngestExternalFileOptions, SstFileWriter,
@@ -73,41 +73,42 @@ impl Options {
 pub struct Content {
     database: DB,
     pub(crate) files: PathBuf,
-    books: Books,
+    books: BatchCounter,
     /// Declared last, so that it is dropped after all files are closed.
-    place: Place,
+    place: ContentDir,
 }
 
 impl home::Content for Content {
     type Options = Options;
 
-    const KIND: Kind =
-        Kind { owner: "backend-rocksdb", format: 1, marker: "engine", content: "content" };
+    const KIND: HomeKind =
+        HomeKind { owner: "backend-rocksdb", format: 1, marker: "engine", content: "content" };
 
     fn create(
-        place: Place,
+        place: ContentDir,
         options: &Options,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
         let files = place.path().join(FILES);
         let database = store_rocksdb::create(&files, options.of_rocksdb())?;
-        let books = Books::create(&place)?;
+        let books = BatchCounter::create(&place)?;
         let this = Self { database, files, books, place };
         this.fill(options, records)?;
         sync_below(&this.files)?;
         Ok(this)
     }
 
-    fn open(place: Place, options: &Options) -> Result<Self, Fault> {
-        let mut books = Books::open(&place)?;
+    fn open(place: ContentDir, options: &Options) -> Result<Self, Fault> {
+        let mut books = BatchCounter::open(&place)?;
         let files = place.path().join(FILES);
         let database = store_rocksdb::open(&files, &options.of_rocksdb())?;
-        let count = database.get(Books::COUNT).map_err(|error| fault("reading", &files, &error))?;
+        let count =
+            database.get(BatchCounter::COUNT).map_err(|error| fault("reading", &files, &error))?;
         books.check(&files, count.as_deref())?;
         Ok(Self { database, files, books, place })
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &ContentDir {
         &self.place
     }
 
@@ -119,10 +120,13 @@ impl home::Content for Content {
         let mut writes = WriteBatch::default();
         for (table, operation) in batch.into_operations() {
             match operation {
-                Operation::Put { key, value } => writes.put(Books::RECORDS.key(table, &key), value),
-                Operation::Delete { key } => writes.delete(Books::RECORDS.key(table, &key)),
+                Operation::Put { key, value } => {
+                    writes.put(BatchCounter::RECORDS.key(table, &key), value)
+                }
+                Operation::Delete { key } => writes.delete(BatchCounter::RECORDS.key(table, &key)),
                 Operation::DeleteRange { start, end } => {
-                    if let Some(within) = Books::RECORDS.range(table, &start, end.as_deref()) {
+                    if let Some(within) = BatchCounter::RECORDS.range(table, &start, end.as_deref())
+                    {
                         let (low, high) = ends(within);
                         writes.delete_range(low, high);
                     }
@@ -130,7 +134,7 @@ impl home::Content for Content {
             }
         }
         // The number is in the same batch, so the loss of a batch also loses its number.
-        writes.put(Books::COUNT, self.books.next());
+        writes.put(BatchCounter::COUNT, self.books.next());
         self.commit(writes)?;
         self.books.wrote();
         Ok(())
@@ -176,7 +180,7 @@ impl Content {
     fn fill(&self, options: &Options, records: &mut dyn Records) -> Result<(), backend::Fault> {
         let failed = |error| fault("writing", &self.files, &error);
         let (file_bytes, options) = (options.memtable_bytes as u64, options.of_rocksdb());
-        let mut records = Books::RECORDS.ascending(records);
+        let mut records = BatchCounter::RECORDS.ascending(records);
         let (mut record, mut paths) = (records.next()?, Vec::new());
         while record.is_some() {
             let path = self.place.path().join(format!("filling-{}.sst", paths.len()));
@@ -195,7 +199,7 @@ impl Content {
             self.database.ingest_external_file_opts(&moving, paths).map_err(failed)?;
         }
         let mut writes = WriteBatch::default();
-        writes.put(Books::COUNT, Books::FIRST.to_be_bytes());
+        writes.put(BatchCounter::COUNT, BatchCounter::FIRST.to_be_bytes());
         self.commit(writes)?;
         Ok(self.database.flush_wal(true).map_err(failed)?)
     }

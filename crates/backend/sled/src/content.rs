@@ -1,10 +1,11 @@
 //! A content of the engine: a store, the number of its last batch, and the history for views.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use backend::flat::Within;
 use backend::{Batch, Records, Stats, View};
-use home::{Books, Fault, Kind, Place, guarded, sync_below};
+use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_below};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use store_sled::{Store, fault};
 
 use crate::history::History;
@@ -52,21 +53,21 @@ impl Options {
 /// - While a thread holds the lock of `history`, the tree contains only complete batches.
 pub struct Content {
     store: Store,
-    books: Books,
+    books: BatchCounter,
     history: RwLock<History>,
     cache_bytes: u64,
     /// Declared last, so that it is dropped after all files are closed.
-    place: Place,
+    place: ContentDir,
 }
 
 impl home::Content for Content {
     type Options = Options;
 
-    const KIND: Kind =
-        Kind { owner: "backend-sled", format: 1, marker: "engine", content: "content" };
+    const KIND: HomeKind =
+        HomeKind { owner: "backend-sled", format: 1, marker: "engine", content: "content" };
 
     fn create(
-        place: Place,
+        place: ContentDir,
         options: &Options,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
@@ -75,17 +76,17 @@ impl home::Content for Content {
         fill(&store, &place, records)?;
         store.sync()?;
         sync_below(store.path())?;
-        let books = Books::create(&place)?;
-        let history = RwLock::new(History::since(Books::FIRST));
+        let books = BatchCounter::create(&place)?;
+        let history = RwLock::new(History::since(BatchCounter::FIRST));
         Ok(Self { store, books, history, cache_bytes, place })
     }
 
-    fn open(place: Place, options: &Options) -> Result<Self, Fault> {
+    fn open(place: ContentDir, options: &Options) -> Result<Self, Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
-        let mut books = Books::open(&place)?;
+        let mut books = BatchCounter::open(&place)?;
         let store = Store::open(&place.path().join(FILES), cache_bytes)?;
-        let count = guarded(store.path(), || {
-            let count = store.tree().get(Books::COUNT);
+        let count = catch_damage(store.path(), || {
+            let count = store.tree().get(BatchCounter::COUNT);
             count.map_err(|error| fault("reading", store.path(), &error))
         })?;
         books.check(store.path(), count.as_deref())?;
@@ -93,7 +94,7 @@ impl home::Content for Content {
         Ok(Self { store, books, history, cache_bytes, place })
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &ContentDir {
         &self.place
     }
 
@@ -105,18 +106,18 @@ impl home::Content for Content {
     fn write(&self, batch: Batch) -> Result<(), Fault> {
         let path = self.store.path();
         let failed = |error| fault("writing", path, &error);
-        let changes = Books::RECORDS.changes(batch, |within| self.keys(within))?;
+        let changes = BatchCounter::RECORDS.changes(batch, |within| self.keys(within))?;
         // The history stays locked until the whole batch is in the tree, so that no view sees half
         // of it.
         let mut history = self.history_mut();
-        guarded(path, || {
+        catch_damage(path, || {
             if history.is_watched() {
                 for key in changes.keys() {
                     history.remember(key, self.store.tree().get(key).map_err(failed)?);
                 }
             }
             let mut writes = sled::Batch::default();
-            writes.insert(Books::COUNT, &self.books.next());
+            writes.insert(BatchCounter::COUNT, &self.books.next());
             for (key, value) in changes {
                 match value {
                     Some(value) => writes.insert(key, &*value),
@@ -159,16 +160,16 @@ impl Content {
     /// Locks the history for reading. No batch is written while the lock is held.
     pub(crate) fn history(&self) -> RwLockReadGuard<'_, History> {
         // If a thread panicked while it held the lock, the engine has stopped.
-        self.history.read().unwrap_or_else(PoisonError::into_inner)
+        self.history.read()
     }
 
     pub(crate) fn history_mut(&self) -> RwLockWriteGuard<'_, History> {
-        self.history.write().unwrap_or_else(PoisonError::into_inner)
+        self.history.write()
     }
 
     fn keys(&self, within: &Within) -> Result<Vec<Vec<u8>>, Fault> {
         let path = self.store.path();
-        guarded(path, || {
+        catch_damage(path, || {
             let found = self.store.tree().range::<&[u8], _>(within.range()).keys();
             found
                 .map(|key| key.map(|key| key.to_vec()))
@@ -180,14 +181,18 @@ impl Content {
 
 /// Writes records in ascending order into an empty store, followed by the number of the first
 /// batch.
-fn fill(store: &Store, place: &Place, records: &mut dyn Records) -> Result<(), backend::Fault> {
+fn fill(
+    store: &Store,
+    place: &ContentDir,
+    records: &mut dyn Records,
+) -> Result<(), backend::Fault> {
     // If a write fails in `sled`'s threads, a flush can wait for ever. So the disk must not fill.
     let apply = |writes, bytes: usize| {
         place.check_room(SPARE_BYTES + WRITTEN_FACTOR * bytes as u64)?;
         store.apply(writes)
     };
     let (mut writes, mut bytes) = (sled::Batch::default(), 0);
-    let mut records = Books::RECORDS.ascending(records);
+    let mut records = BatchCounter::RECORDS.ascending(records);
     while let Some((key, value)) = records.next()? {
         bytes += key.len() + value.len();
         writes.insert(key, &*value);
@@ -196,6 +201,6 @@ fn fill(store: &Store, place: &Place, records: &mut dyn Records) -> Result<(), b
             bytes = 0;
         }
     }
-    writes.insert(Books::COUNT, &Books::FIRST.to_be_bytes());
+    writes.insert(BatchCounter::COUNT, &BatchCounter::FIRST.to_be_bytes());
     Ok(apply(writes, bytes)?)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use backend::flat::{Within, is_beyond};
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
-use home::{Books, guarded};
+use home::{BatchCounter, catch_damage};
 use sled::IVec;
 use store_sled::fault;
 
@@ -47,7 +47,7 @@ impl SledView {
 
     fn reading<T>(&self, read: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
         let path = self.content.store().path();
-        guarded(path, || Ok(read().map_err(|error| fault("reading", path, &error))?))
+        catch_damage(path, || Ok(read().map_err(|error| fault("reading", path, &error))?))
     }
 
     /// Reads up to `count` records within the bounds, in the direction of the scan.
@@ -98,7 +98,7 @@ impl Drop for SledView {
 
 impl View for SledView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let (key, history) = (Books::RECORDS.target(table, key), self.content.history());
+        let (key, history) = (BatchCounter::RECORDS.target(table, key), self.content.history());
         let value = match history.seen(&key, self.number) {
             Some(before) => before.clone(),
             None => self.reading(|| self.content.store().tree().get(&key))?,
@@ -114,19 +114,19 @@ impl View for SledView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (mut left, mut count) = (Books::RECORDS.within(table, bounds), CHUNK_MIN);
+        let (mut left, mut count) = (BatchCounter::RECORDS.within(table, bounds), CHUNK_MIN);
         while let Some(within) = left.take() {
             let Chunk { mut records, rest } = self.chunk(within, direction, count)?;
             (left, count) = (rest, CHUNK_MAX.min(2 * count));
             while let Some((key, value)) = records.pop_front() {
-                let key = &key[Books::RECORDS.prefix_bytes()..];
+                let key = &key[BatchCounter::RECORDS.prefix_bytes()..];
                 let step = match projection {
                     Projection::Keys => visit(key, &[]),
                     Projection::Records => visit(key, &value),
                 };
                 match step {
                     Step::Seek(sought) if is_beyond(&sought, key, direction) => {
-                        let sought = Books::RECORDS.target(table, &sought);
+                        let sought = BatchCounter::RECORDS.target(table, &sought);
                         let skipped =
                             |(next, _): &(IVec, IVec)| is_beyond(&sought, next, direction);
                         while records.front().is_some_and(skipped) {

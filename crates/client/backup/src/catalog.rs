@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use crate::bucket::Listed;
 use crate::error::Error;
-use crate::manifest::{Kind, Manifest};
+use crate::manifest::{BackupKind, Manifest};
 use crate::store::Store;
 
 /// Manifests that are requested at once. This hides most of the latency of a bucket.
@@ -17,7 +17,7 @@ const READS_MAX: usize = 16;
 
 /// The state of the cluster to restore.
 #[derive(Clone, Copy, Debug)]
-pub enum Moment {
+pub enum RestorePoint {
     /// The newest backup.
     Newest,
     /// The backup with this number.
@@ -86,7 +86,7 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error>
     };
     if pruned.deleted > 0 {
         // Only the content of the files shows that a backup remains that can be restored.
-        for backup in catalog.chain(Moment::Number(newest)).await? {
+        for backup in catalog.chain(RestorePoint::Number(newest)).await? {
             store
                 .open(&backup)
                 .await
@@ -150,7 +150,7 @@ impl<'a> Catalog<'a> {
 
     /// Whether the manifest with the number of `backup` names its data.
     pub(crate) async fn contains(&self, backup: &Manifest) -> Result<bool, Error> {
-        let stored = self.find(Moment::Number(backup.number)).await?;
+        let stored = self.find(RestorePoint::Number(backup.number)).await?;
         Ok(stored.is_some_and(|stored| stored.file == backup.file))
     }
 
@@ -169,7 +169,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// The backups that are needed to restore a moment. The first one is full.
-    pub(crate) async fn chain(&self, moment: Moment) -> Result<Vec<Manifest>, Error> {
+    pub(crate) async fn chain(&self, moment: RestorePoint) -> Result<Vec<Manifest>, Error> {
         let Some(last) = self.find(moment).await? else {
             return Err(Error(format!("{} has no {moment}", self.store.describe(""))));
         };
@@ -186,24 +186,24 @@ impl<'a> Catalog<'a> {
         Ok(chain)
     }
 
-    async fn find(&self, moment: Moment) -> Result<Option<Manifest>, Error> {
+    async fn find(&self, moment: RestorePoint) -> Result<Option<Manifest>, Error> {
         let newest_first = |last: u64| self.each(self.numbers.range(..=last).rev().copied());
         let (revision, last) = match moment {
-            Moment::Newest => return self.newest().await,
-            Moment::Number(number) => {
+            RestorePoint::Newest => return self.newest().await,
+            RestorePoint::Number(number) => {
                 return self.each(self.numbers.get(&number).copied()).try_next().await;
             }
-            Moment::Time(time) => {
+            RestorePoint::Time(time) => {
                 let in_time = |backup: &Manifest| std::future::ready(backup.time <= time);
                 return newest_first(u64::MAX).try_filter(in_time).try_next().await;
             }
-            Moment::Revision(revision, number) => (revision, number.unwrap_or(u64::MAX)),
+            RestorePoint::Revision(revision, number) => (revision, number.unwrap_or(u64::MAX)),
         };
         let mut backups = newest_first(last);
         // The oldest backup with the revision has the users and leases that are closest to it.
         let mut found = None;
         while let Some(backup) = backups.try_next().await? {
-            let is_last = backup.kind == Kind::NewHistory || backup.revision < revision;
+            let is_last = backup.kind == BackupKind::NewHistory || backup.revision < revision;
             if (backup.oldest_revision..=backup.revision).contains(&revision)
                 && (found.is_none() || self.is_complete(&backup))
             {
@@ -237,7 +237,7 @@ impl<'a> Catalog<'a> {
     }
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for RestorePoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Newest => write!(f, "backup"),
@@ -266,8 +266,8 @@ pub(crate) fn hold_name(number: u64) -> String {
     format!("backup-{number:010}.hold")
 }
 
-pub(crate) fn new_data_name(number: u64, kind: Kind) -> String {
-    let extension = if kind == Kind::Changes { "changes" } else { "snapshot" };
+pub(crate) fn new_data_name(number: u64, kind: BackupKind) -> String {
+    let extension = if kind == BackupKind::Changes { "changes" } else { "snapshot" };
     format!("backup-{number:010}-{:08x}.{extension}", fastrand::u32(..))
 }
 

@@ -1,10 +1,11 @@
 //! The error of all operations.
 
+use std::io;
 use std::path::Path;
-use std::{fmt, io};
 
 /// Why an operation failed. The message names the file or the object.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct Error(pub(crate) String);
 
 impl Error {
@@ -28,11 +29,3 @@ impl From<client::Error> for Error {
         }
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Error {}

@@ -10,7 +10,7 @@ use bolt::digest::{self, Hasher};
 use proto::mvccpb::KeyValue;
 use tokio::task::coop::consume_budget;
 
-use crate::catalog::{Catalog, Moment};
+use crate::catalog::{Catalog, RestorePoint};
 use crate::database::{Input, KEY};
 use crate::error::Error;
 use crate::manifest::Manifest;
@@ -36,7 +36,7 @@ pub(crate) async fn compare(
     backup: &Manifest,
 ) -> Result<Continuity, Error> {
     let mut comparison = Comparison::new(snapshot, backup.revision).await?;
-    for link in catalog.chain(Moment::Number(backup.number)).await? {
+    for link in catalog.chain(RestorePoint::Number(backup.number)).await? {
         comparison.read(&store.open(&link).await?).await?;
     }
     Ok(comparison.verdict())

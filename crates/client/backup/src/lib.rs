@@ -46,9 +46,9 @@ mod store;
 mod verify;
 
 pub use bucket::BucketOptions;
-pub use catalog::{Moment, Pruned, Retention, list, prune};
+pub use catalog::{Pruned, RestorePoint, Retention, list, prune};
 pub use error::Error;
-pub use manifest::{Kind, Manifest};
+pub use manifest::{BackupKind, Manifest};
 pub use pending::PendingFile;
 pub use restore::{Restored, restore};
 pub use save::{SaveOptions, Saved, save};

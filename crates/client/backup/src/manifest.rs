@@ -16,7 +16,7 @@ pub struct Manifest {
     /// Backups are numbered from 1, in the order of their creation.
     pub number: u64,
     /// Whether the backup is full, and why.
-    pub kind: Kind,
+    pub kind: BackupKind,
     /// The backup contains no change to a key that was made after this time.
     #[serde(with = "rfc3339")]
     pub time: Timestamp,
@@ -43,7 +43,7 @@ pub struct Manifest {
 /// The kind of a backup. All kinds except `Changes` are full backups, named by their reason.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum BackupKind {
     /// The changes since the previous backup.
     Changes,
     /// The store had no backup.
@@ -128,7 +128,7 @@ impl Manifest {
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for BackupKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Changes => "changes",

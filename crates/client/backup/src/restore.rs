@@ -10,7 +10,7 @@ use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
 use tokio::task::coop::consume_budget;
 
-use crate::catalog::{Catalog, Moment};
+use crate::catalog::{Catalog, RestorePoint};
 use crate::database::{
     Input, KEY, LEASE, Leases, META, Output, SCHEDULED_COMPACTION, revision_key,
 };
@@ -41,7 +41,7 @@ pub(crate) enum Auth {
 /// [Unknown leases](Restored::unknown_leases) get the TTL `lease_ttl_s`.
 pub async fn restore(
     store: &Store,
-    moment: Moment,
+    moment: RestorePoint,
     target: &Path,
     lease_ttl_s: i64,
 ) -> Result<Restored, Error> {
@@ -56,7 +56,7 @@ pub async fn restore(
 
 pub(crate) async fn merge(
     store: &Store,
-    moment: Moment,
+    moment: RestorePoint,
     file: &PendingFile,
     lease_ttl_s: i64,
     auth: Auth,
@@ -64,7 +64,7 @@ pub(crate) async fn merge(
     let chain = Catalog::read(store).await?.chain(moment).await?;
     let backup = chain.last().expect("a chain has a full backup").clone();
     let revision =
-        if let Moment::Revision(revision, _) = moment { revision } else { backup.revision };
+        if let RestorePoint::Revision(revision, _) = moment { revision } else { backup.revision };
     let snapshot = store.open(&chain[0]).await?;
     let mut buckets = BTreeSet::from_iter(snapshot.reader.buckets()?);
     buckets.extend([KEY, LEASE, META].map(Bytes::from_static));

@@ -9,7 +9,7 @@ use crate::commit::commit;
 use crate::database::{self, Input};
 use crate::error::Error;
 use crate::history::{self, Continuity};
-use crate::manifest::{Chain, Kind, Manifest};
+use crate::manifest::{BackupKind, Chain, Manifest};
 use crate::pending::PendingFile;
 use crate::source::{Contents, Source};
 use crate::store::Store;
@@ -51,14 +51,16 @@ pub async fn save(
     let data = store.stage()?;
     let catalog = Catalog::read(store).await?;
     let source = Source::choose(cluster).await?;
-    let (mut kind, mut unproven) = (Kind::First, None);
+    let (mut kind, mut unproven) = (BackupKind::First, None);
     if let Some(previous) = catalog.newest().await? {
         match source.continuity(&previous).await? {
             Continuity::Continues => kind = next_kind(&source, &catalog, &previous, options),
             Continuity::Differs => kind = new_history(store, &source, &previous, options)?,
-            Continuity::Unknown => (kind, unproven) = (Kind::Compacted, Some(previous.clone())),
+            Continuity::Unknown => {
+                (kind, unproven) = (BackupKind::Compacted, Some(previous.clone()))
+            }
         }
-        if kind == Kind::Changes {
+        if kind == BackupKind::Changes {
             if let Some(contents) = source.changes(&data, &previous).await? {
                 let mut backup = describe(catalog.next_number(), kind, source, contents, &data)?;
                 backup.chain = Chain {
@@ -69,7 +71,7 @@ pub async fn save(
                 return commit(store, backup, data, None).await;
             }
             data.clear()?;
-            kind = Kind::Compacted;
+            kind = BackupKind::Compacted;
         }
     }
     let contents = source.snapshot(&data, progress).await?;
@@ -98,9 +100,9 @@ fn new_history(
     source: &Source,
     previous: &Manifest,
     options: SaveOptions,
-) -> Result<Kind, Error> {
+) -> Result<BackupKind, Error> {
     if options.allow_new_cluster {
-        return Ok(Kind::NewHistory);
+        return Ok(BackupKind::NewHistory);
     }
     let (stored, current) = (&previous.origin.cluster_id, &source.origin.cluster_id);
     Err(Error(format!(
@@ -116,27 +118,27 @@ fn next_kind(
     catalog: &Catalog<'_>,
     previous: &Manifest,
     options: SaveOptions,
-) -> Kind {
+) -> BackupKind {
     let chain = &previous.chain;
     if !catalog.is_complete(previous) {
-        Kind::ChainIncomplete
+        BackupKind::ChainIncomplete
     } else if source.origin.auth.is_none() {
-        Kind::AuthUnknown
+        BackupKind::AuthUnknown
     } else if source.origin.auth != previous.origin.auth {
-        Kind::AuthChanged
+        BackupKind::AuthChanged
     } else if age(chain.began) >= options.full_every {
-        Kind::Due
+        BackupKind::Due
     } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_BYTES_ALLOWED) {
-        Kind::ChainTooLarge
+        BackupKind::ChainTooLarge
     } else {
-        Kind::Changes
+        BackupKind::Changes
     }
 }
 
 /// The manifest of a data file, as the beginning of a chain.
 fn describe(
     number: u64,
-    kind: Kind,
+    kind: BackupKind,
     source: Source,
     contents: Contents,
     data: &PendingFile,

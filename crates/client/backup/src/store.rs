@@ -18,9 +18,9 @@ use crate::pending::{PendingFile, sync_parent};
 pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
 
 /// A directory, or a prefix in a bucket.
-pub struct Store(Place);
+pub struct Store(StoreLocation);
 
-enum Place {
+enum StoreLocation {
     Directory(PathBuf),
     Bucket(Bucket),
 }
@@ -28,24 +28,24 @@ enum Place {
 impl Store {
     /// A store in a directory. The first backup creates the directory, but not its parents.
     pub fn directory(path: PathBuf) -> Self {
-        Self(Place::Directory(path))
+        Self(StoreLocation::Directory(path))
     }
 
     /// A store at `bucket` or `bucket/prefix`. The bucket must exist. The scheme is `s3`, or `gs`
     /// and `az` with the features `gcs` and `azure`.
     pub fn in_bucket(scheme: &str, location: &str, options: &BucketOptions) -> Result<Self, Error> {
-        Ok(Self(Place::Bucket(Bucket::new(scheme, location, options)?)))
+        Ok(Self(StoreLocation::Bucket(Bucket::new(scheme, location, options)?)))
     }
 
     pub(crate) fn bucket(&self) -> Option<&Bucket> {
-        if let Place::Bucket(bucket) = &self.0 { Some(bucket) } else { None }
+        if let StoreLocation::Bucket(bucket) = &self.0 { Some(bucket) } else { None }
     }
 
     /// The quoted address of a file, for messages.
     pub(crate) fn describe(&self, name: &str) -> String {
         match &self.0 {
-            Place::Directory(path) => format!("{:?}", path.join(name)),
-            Place::Bucket(bucket) => bucket.describe(name),
+            StoreLocation::Directory(path) => format!("{:?}", path.join(name)),
+            StoreLocation::Bucket(bucket) => bucket.describe(name),
         }
     }
 
@@ -56,42 +56,42 @@ impl Store {
             written_s: 0,
         };
         match &self.0 {
-            Place::Directory(path) => fs::read_dir(path)
+            StoreLocation::Directory(path) => fs::read_dir(path)
                 .and_then(|entries| entries.map(|entry| entry.map(listed)).collect())
                 .map_err(Error::file("list", path)),
-            Place::Bucket(bucket) => bucket.list().await,
+            StoreLocation::Bucket(bucket) => bucket.list().await,
         }
     }
 
     /// Reads a manifest.
     pub(crate) async fn read(&self, name: &str) -> Result<Bytes, Error> {
         match &self.0 {
-            Place::Directory(path) => {
+            StoreLocation::Directory(path) => {
                 let (path, mut bytes) = (path.join(name), Vec::new());
                 File::open(&path)
                     .and_then(|file| file.take(MANIFEST_BYTES_MAX as u64).read_to_end(&mut bytes))
                     .map_err(Error::file("read", &path))?;
                 Ok(bytes.into())
             }
-            Place::Bucket(bucket) => bucket.get(name).await,
+            StoreLocation::Bucket(bucket) => bucket.get(name).await,
         }
     }
 
     /// Writes a small file. Fails if it exists, except on a server without conditions.
     pub(crate) async fn create(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
         match &self.0 {
-            Place::Directory(path) => {
+            StoreLocation::Directory(path) => {
                 let file = PendingFile::beside(&path.join(name))?;
                 file.append(&bytes)?;
                 file.publish(&path.join(name))
             }
-            Place::Bucket(bucket) => bucket.create(name, bytes.into()).await,
+            StoreLocation::Bucket(bucket) => bucket.create(name, bytes.into()).await,
         }
     }
 
     /// Creates a local file for the data of the next backup.
     pub(crate) fn stage(&self) -> Result<PendingFile, Error> {
-        let Place::Directory(path) = &self.0 else { return PendingFile::temporary() };
+        let StoreLocation::Directory(path) = &self.0 else { return PendingFile::temporary() };
         if !path.is_dir() {
             let created = DirBuilder::new().mode(0o700).create(path);
             created.map_err(Error::file("create the directory", path))?;
@@ -103,8 +103,8 @@ impl Store {
     /// Stores a file from [`stage`](Self::stage) as the data of a backup.
     pub(crate) async fn put(&self, backup: &Manifest, data: PendingFile) -> Result<(), Error> {
         match &self.0 {
-            Place::Directory(path) => data.publish(&path.join(&backup.file)),
-            Place::Bucket(bucket) => bucket.upload(&backup.file, &data, backup.bytes).await,
+            StoreLocation::Directory(path) => data.publish(&path.join(&backup.file)),
+            StoreLocation::Bucket(bucket) => bucket.upload(&backup.file, &data, backup.bytes).await,
         }
     }
 
@@ -113,8 +113,8 @@ impl Store {
         // The reader keeps the copy open after its name has been removed.
         let copy;
         let path = match &self.0 {
-            Place::Directory(path) => path.join(&backup.file),
-            Place::Bucket(bucket) => {
+            StoreLocation::Directory(path) => path.join(&backup.file),
+            StoreLocation::Bucket(bucket) => {
                 copy = PendingFile::temporary()?;
                 bucket.download(&backup.file, &copy, backup.bytes).await?;
                 copy.path().to_owned()
@@ -135,11 +135,11 @@ impl Store {
     /// Deletes a file if it exists.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
         match &self.0 {
-            Place::Directory(path) => match fs::remove_file(path.join(name)) {
+            StoreLocation::Directory(path) => match fs::remove_file(path.join(name)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
                 removed => removed.map_err(Error::file("remove", &path.join(name))),
             },
-            Place::Bucket(bucket) => bucket.delete(name).await,
+            StoreLocation::Bucket(bucket) => bucket.delete(name).await,
         }
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use client::{Client, Get, Keys, Options};
 use tokio::time::{sleep, timeout};
 
-use crate::catalog::Moment;
+use crate::catalog::RestorePoint;
 use crate::error::Error;
 use crate::pending::PendingFile;
 use crate::restore::{Auth, Restored, merge};
@@ -54,7 +54,7 @@ pub struct Verified {
 ///
 /// The member runs without authentication. It listens only on Unix sockets in a temporary
 /// directory that other users cannot enter.
-pub async fn verify(store: &Store, moment: Moment) -> Result<Verified, Error> {
+pub async fn verify(store: &Store, moment: RestorePoint) -> Result<Verified, Error> {
     let etcdutl = find("etcdutl")?;
     let renamed = etcdutl.with_file_name("etcd");
     let etcdd = find("etcdd").or_else(|why| renamed.is_file().then_some(renamed).ok_or(why))?;

@@ -1,6 +1,5 @@
 //! Receives a snapshot, and verifies the SHA-256 at its end.
 
-use std::fmt;
 use std::io::{self, Write};
 
 use bolt::digest::{self, Hasher};
@@ -21,16 +20,20 @@ pub struct Download {
 }
 
 /// Why a download failed. The bytes that it has written are not a snapshot.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DownloadError {
     /// The member rejected the request, or the stream broke.
+    #[error("could not write snapshot: {0}")]
     Receive(Error),
     /// The output cannot be written.
+    #[error("could not write snapshot: {0}")]
     Write(io::Error),
     /// The stream ended after this many bytes, without a SHA-256.
+    #[error("sha256 checksum not found [bytes: {0}]")]
     NoDigest(u64),
     /// The stream has this many bytes, and they do not match its SHA-256.
+    #[error("sha256 checksum differs [bytes: {0}]")]
     WrongDigest(u64),
 }
 
@@ -63,19 +66,6 @@ impl Snapshot {
         Ok(download)
     }
 }
-
-impl fmt::Display for DownloadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Receive(error) => write!(f, "could not write snapshot: {error}"),
-            Self::Write(error) => write!(f, "could not write snapshot: {error}"),
-            Self::NoDigest(bytes) => write!(f, "sha256 checksum not found [bytes: {bytes}]"),
-            Self::WrongDigest(bytes) => write!(f, "sha256 checksum differs [bytes: {bytes}]"),
-        }
-    }
-}
-
-impl std::error::Error for DownloadError {}
 
 #[derive(Default)]
 struct Verifier {

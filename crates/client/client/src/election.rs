@@ -8,7 +8,7 @@ use proto::v3electionpb::LeaderResponse;
 use crate::client::Client;
 use crate::error::Error;
 use crate::keeper::Lost;
-use crate::session::{Place, Session};
+use crate::session::{HeldKey, Session};
 use crate::txn::Compare;
 
 /// The leadership of a session in an election. Dropping it resigns in the background.
@@ -19,7 +19,7 @@ use crate::txn::Compare;
 #[derive(Debug)]
 #[must_use = "the session resigns when this value is dropped"]
 pub struct Leadership {
-    place: Place,
+    place: HeldKey,
 }
 
 impl Session {
@@ -42,7 +42,7 @@ impl Session {
         let turn = self.turns(name).lock_owned().await;
         let campaign = locks::campaign(self.client(), name, self.lease(), value.into());
         let (ownership, _) = campaign.await?;
-        Ok(Leadership { place: Place::new(self, ownership, turn) })
+        Ok(Leadership { place: HeldKey::new(self, ownership, turn) })
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::keeper::Lost;
-use crate::session::{Place, Session};
+use crate::session::{HeldKey, Session};
 use crate::txn::Compare;
 
 /// A lock that a session holds. Dropping it releases the lock in the background.
@@ -15,7 +15,7 @@ use crate::txn::Compare;
 #[derive(Debug)]
 #[must_use = "the lock is released when this value is dropped"]
 pub struct Lock {
-    place: Place,
+    place: HeldKey,
     revision: i64,
 }
 
@@ -33,7 +33,7 @@ impl Session {
         let name = name.as_ref();
         let turn = self.turns(name).lock_owned().await;
         let (ownership, header) = locks::lock(self.client(), name, self.lease()).await?;
-        Ok(Lock { place: Place::new(self, ownership, turn), revision: header.revision })
+        Ok(Lock { place: HeldKey::new(self, ownership, turn), revision: header.revision })
     }
 
     /// Takes the lock with this name if it is free. Returns `None` if it is not.
@@ -46,7 +46,7 @@ impl Session {
         let Ok(turn) = self.turns(name).try_lock_owned() else { return Ok(None) };
         match locks::try_lock(self.client(), name, self.lease()).await {
             Ok((ownership, header)) => {
-                let place = Place::new(self, ownership, turn);
+                let place = HeldKey::new(self, ownership, turn);
                 Ok(Some(Lock { place, revision: header.revision }))
             }
             Err(locks::Error::Locked) => Ok(None),

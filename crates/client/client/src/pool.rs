@@ -1,8 +1,8 @@
 //! The connections to the members, and the choice of a member for each request.
 
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -109,7 +109,7 @@ impl Pool {
     /// whose last failure is the oldest.
     pub(crate) fn pick(&self) -> Link {
         let now = Instant::now();
-        let mut turns = self.turns();
+        let mut turns = self.turns.lock();
         let members = self.channels.len();
         let first = turns.next;
         let in_turn = (first..first + members).map(|position| position % members);
@@ -128,16 +128,12 @@ impl Pool {
 
     /// Records that a member has answered.
     pub(crate) fn record_success(&self, member: usize) {
-        self.turns().avoided_until[member] = None;
+        self.turns.lock().avoided_until[member] = None;
     }
 
     /// Records a failure that may not happen at other members.
     pub(crate) fn record_failure(&self, member: usize) {
-        self.turns().avoided_until[member] = Some(Instant::now() + AVOIDED_FOR);
-    }
-
-    fn turns(&self) -> MutexGuard<'_, Turns> {
-        self.turns.lock().expect("no code panics while it holds this lock")
+        self.turns.lock().avoided_until[member] = Some(Instant::now() + AVOIDED_FOR);
     }
 }
 

@@ -1,10 +1,11 @@
 //! Sessions: leases that are kept alive, for locks and elections.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use locks::{Keyspace, Ownership, Unfinished};
+use parking_lot::Mutex;
 use proto::etcdserverpb::{
     RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
 };
@@ -87,7 +88,7 @@ impl Session {
 
     /// The turns of the calls of this session for the lock or the election with this name.
     pub(crate) fn turns(&self, name: &[u8]) -> Arc<sync::Mutex<()>> {
-        let mut turns = self.0.turns.lock().expect("no code panics while it holds this lock");
+        let mut turns = self.0.turns.lock();
         if let Some(turns) = turns.get(name).and_then(Weak::upgrade) {
             return turns;
         }
@@ -101,13 +102,13 @@ impl Session {
 /// The key of a session that holds a lock or leads an election. Dropping this value deletes the key
 /// in the background.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct HeldKey {
     session: Session,
     /// None after the key was deleted.
     held: Option<(Ownership, sync::OwnedMutexGuard<()>)>,
 }
 
-impl Place {
+impl HeldKey {
     pub(crate) fn new(
         session: &Session,
         ownership: Ownership,
@@ -138,7 +139,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for HeldKey {
     fn drop(&mut self) {
         if let Some((ownership, turn)) = self.held.take() {
             let client = self.session.client().clone();

@@ -5,10 +5,11 @@
 //! have changed. The client then gets a new one.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::Reason;
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use tokio::sync;
@@ -190,7 +191,7 @@ impl fmt::Debug for Tokens {
 
 impl User {
     fn current(&self) -> MutexGuard<'_, Option<Token>> {
-        self.current.lock().expect("no code panics while it holds this lock")
+        self.current.lock()
     }
 }
 

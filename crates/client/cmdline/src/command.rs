@@ -3,7 +3,7 @@
 
 use crate::complete;
 use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, FlagError, Kind, Parsed};
+use crate::flags::{Flag, FlagError, FlagType, Parsed};
 use crate::help;
 
 #[cfg(test)]
@@ -26,7 +26,7 @@ pub struct Command<C: 'static> {
     /// The flags of this command and of all its subcommands.
     pub shared: &'static [Flag],
     /// What happens when the command is called.
-    pub does: Does<C>,
+    pub does: CommandAction<C>,
 }
 
 /// Groups of commands, each with its heading in the help.
@@ -36,7 +36,7 @@ pub type Groups<C> = &'static [(&'static str, &'static [Command<C>])];
 pub type Run<C> = fn(&C) -> Result<(), Failure>;
 
 /// What happens when a command is called.
-pub enum Does<C: 'static> {
+pub enum CommandAction<C: 'static> {
     /// The command only has subcommands. Called without one, it prints its help.
     Group(Groups<C>),
     /// The command prints the help of the command that its arguments name.
@@ -54,13 +54,21 @@ impl<C> Command<C> {
         about: &'static str,
         run: Run<C>,
     ) -> Self {
-        Self { name, arguments, about, flags: &[], shared: &[], short: "", does: Does::Run(run) }
+        Self {
+            name,
+            arguments,
+            about,
+            flags: &[],
+            shared: &[],
+            short: "",
+            does: CommandAction::Run(run),
+        }
     }
 
     /// A command that only has subcommands.
     #[must_use]
     pub const fn group(name: &'static str, about: &'static str, children: Groups<C>) -> Self {
-        let does = Does::Group(children);
+        let does = CommandAction::Group(children);
         Self { name, arguments: "", about, flags: &[], shared: &[], short: "", does }
     }
 
@@ -68,7 +76,7 @@ impl<C> Command<C> {
     #[must_use]
     pub const fn help() -> Self {
         let about = "Shows the help of a command.";
-        let does = Does::Help;
+        let does = CommandAction::Help;
         Self {
             name: "help",
             arguments: "[command]",
@@ -104,8 +112,8 @@ impl<C> Command<C> {
     /// The subcommands of all groups.
     pub(crate) fn children(&self) -> impl Iterator<Item = &'static Self> {
         let groups: Groups<C> = match self.does {
-            Does::Group(groups) => groups,
-            Does::Help | Does::Run(_) => &[],
+            CommandAction::Group(groups) => groups,
+            CommandAction::Help | CommandAction::Run(_) => &[],
         };
         groups.iter().flat_map(|(_, commands)| commands.iter())
     }
@@ -168,9 +176,9 @@ pub fn run<C: From<Parsed>>(
         }
     };
     match command.does {
-        Does::Group(_) => write_out(help::help(&path).as_bytes()),
-        Does::Help => help_with(root, &flags.arguments),
-        Does::Run(run) => run(&C::from(flags)),
+        CommandAction::Group(_) => write_out(help::help(&path).as_bytes()),
+        CommandAction::Help => help_with(root, &flags.arguments),
+        CommandAction::Run(run) => run(&C::from(flags)),
     }
 }
 
@@ -193,12 +201,12 @@ pub(crate) fn find<C>(root: &'static Command<C>, arguments: &[Vec<u8>]) -> (Path
 pub(crate) fn first_argument<C>(path: &Path<C>, arguments: &[Vec<u8>]) -> Option<usize> {
     let takes_value = |argument: &[u8]| match argument {
         [b'-', b'-', name @ ..] if !name.contains(&b'=') => {
-            !flags_of(path).any(|flag| flag.kind == Kind::Bool && flag.name.as_bytes() == name)
+            !flags_of(path).any(|flag| flag.kind == FlagType::Bool && flag.name.as_bytes() == name)
                 && name != b"help"
         }
         [b'-', letter] => {
             let letter = Some(char::from(*letter));
-            !flags_of(path).any(|flag| flag.kind == Kind::Bool && flag.short == letter)
+            !flags_of(path).any(|flag| flag.kind == FlagType::Bool && flag.short == letter)
                 && letter != Some('h')
         }
         _ => false,

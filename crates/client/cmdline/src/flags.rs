@@ -14,7 +14,7 @@ mod tests;
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Kind {
+pub enum FlagType {
     /// True or false. The flag alone means true; a value can only be given after an equals sign.
     Bool,
     /// A duration in Go's notation, such as `1m30s`.
@@ -35,7 +35,7 @@ pub struct Flag {
     /// The one-letter name, without `-`.
     pub short: Option<char>,
     /// The type of the value.
-    pub kind: Kind,
+    pub kind: FlagType,
     /// The default value as text. Empty means false, 0, or an empty string or list.
     pub default: &'static str,
     /// The description that help shows.
@@ -45,7 +45,7 @@ pub struct Flag {
 impl Flag {
     /// A flag without a short name, whose default is empty.
     #[must_use]
-    pub const fn new(name: &'static str, kind: Kind, about: &'static str) -> Self {
+    pub const fn new(name: &'static str, kind: FlagType, about: &'static str) -> Self {
         Self { name, short: None, kind, default: "", about }
     }
 
@@ -65,20 +65,20 @@ impl Flag {
 
     fn read(&self, text: &str) -> Result<Value, String> {
         match self.kind {
-            Kind::Bool => parse_bool(text).map(Value::Bool).map_err(|error| error.to_string()),
-            Kind::Duration => parse_duration(text).map(Value::Duration),
-            Kind::Int => {
+            FlagType::Bool => parse_bool(text).map(Value::Bool).map_err(|error| error.to_string()),
+            FlagType::Duration => parse_duration(text).map(Value::Duration),
+            FlagType::Int => {
                 parse_int(text, Base::AsWritten).map(Value::Int).map_err(|error| error.to_string())
             }
-            Kind::String => Ok(Value::String(text.to_owned())),
-            Kind::Strings => Ok(Value::Strings(split_list(text))),
+            FlagType::String => Ok(Value::String(text.to_owned())),
+            FlagType::Strings => Ok(Value::Strings(split_list(text))),
         }
     }
 
     fn default_value(&self) -> Value {
         let text = match (self.default, self.kind) {
-            ("", Kind::Bool) => "false",
-            ("", Kind::Duration | Kind::Int) => "0",
+            ("", FlagType::Bool) => "false",
+            ("", FlagType::Duration | FlagType::Int) => "0",
             (text, _) => text,
         };
         self.read(text).expect("the default of a flag is valid for its kind")
@@ -88,15 +88,15 @@ impl Flag {
 /// The value of a flag.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Value {
-    /// Of [`Kind::Bool`].
+    /// Of [`FlagType::Bool`].
     Bool(bool),
-    /// Of [`Kind::Duration`].
+    /// Of [`FlagType::Duration`].
     Duration(Duration),
-    /// Of [`Kind::Int`].
+    /// Of [`FlagType::Int`].
     Int(i64),
-    /// Of [`Kind::String`].
+    /// Of [`FlagType::String`].
     String(String),
-    /// Of [`Kind::Strings`].
+    /// Of [`FlagType::Strings`].
     Strings(Vec<String>),
 }
 
@@ -191,7 +191,7 @@ impl Parsed {
         };
         let value = match (value, setting.flag.kind) {
             (Some(value), _) => value,
-            (None, Kind::Bool) => "true".to_owned(),
+            (None, FlagType::Bool) => "true".to_owned(),
             (None, _) => {
                 let needed = || FlagError::Wrong(format!("flag needs an argument: --{name}"));
                 String::from_utf8_lossy(rest.next().ok_or_else(needed)?).into_owned()
@@ -223,7 +223,7 @@ impl Parsed {
                 return self.set(flag, value);
             }
             // Other flags may follow in the same argument, because this one takes no value.
-            if flag.kind == Kind::Bool {
+            if flag.kind == FlagType::Bool {
                 self.set(flag, "true")?;
                 continue;
             }
@@ -283,7 +283,7 @@ impl Parsed {
         self.setting(name).given
     }
 
-    /// The value of a flag of [`Kind::Bool`].
+    /// The value of a flag of [`FlagType::Bool`].
     ///
     /// # Panics
     ///
@@ -296,7 +296,7 @@ impl Parsed {
         }
     }
 
-    /// The value of a flag of [`Kind::Duration`].
+    /// The value of a flag of [`FlagType::Duration`].
     ///
     /// # Panics
     ///
@@ -309,7 +309,7 @@ impl Parsed {
         }
     }
 
-    /// The value of a flag of [`Kind::Int`].
+    /// The value of a flag of [`FlagType::Int`].
     ///
     /// # Panics
     ///
@@ -322,7 +322,7 @@ impl Parsed {
         }
     }
 
-    /// The value of a flag of [`Kind::String`].
+    /// The value of a flag of [`FlagType::String`].
     ///
     /// # Panics
     ///
@@ -335,7 +335,7 @@ impl Parsed {
         }
     }
 
-    /// The value of a flag of [`Kind::Strings`].
+    /// The value of a flag of [`FlagType::Strings`].
     ///
     /// # Panics
     ///

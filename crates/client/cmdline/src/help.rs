@@ -2,8 +2,8 @@
 
 use go::quote;
 
-use crate::command::{Command, Does, Path};
-use crate::flags::{Flag, Kind};
+use crate::command::{Command, CommandAction, Path};
+use crate::flags::{Flag, FlagType};
 
 /// The output of the command `version`: the release of etcd with which the program is compatible,
 /// and the version of the API, which is that release without its patch number.
@@ -13,7 +13,7 @@ pub fn version(program: &str, etcd: &str) -> String {
     format!("{program} version: {etcd}\nAPI version: {api}\n")
 }
 
-static HELP: Flag = Flag::new("help", Kind::Bool, "print help").short('h');
+static HELP: Flag = Flag::new("help", FlagType::Bool, "print help").short('h');
 
 /// The names of all commands of a path, as they are typed.
 #[must_use]
@@ -46,10 +46,10 @@ pub fn usage<C>(path: &Path<C>) -> String {
     let title = title(path);
     let arguments = command.arguments;
     let mut text = match command.does {
-        Does::Group(_) => format!("Usage:\n  {title} [command]\n\n"),
+        CommandAction::Group(_) => format!("Usage:\n  {title} [command]\n\n"),
         _ => format!("Usage:\n  {title} [options] {arguments}").trim_end().to_owned() + "\n\n",
     };
-    if let Does::Group(groups) = command.does {
+    if let CommandAction::Group(groups) = command.does {
         for (heading, commands) in groups {
             list_commands(&mut text, heading, commands);
         }
@@ -98,11 +98,11 @@ fn list_flags(flags: &[&Flag]) -> String {
 fn name_column(flag: &Flag) -> String {
     let short = flag.short.map_or("    ".to_owned(), |short| format!("-{short}, "));
     let kind = match flag.kind {
-        Kind::Bool => "",
-        Kind::Duration => " duration",
-        Kind::Int => " int",
-        Kind::String => " string",
-        Kind::Strings => " strings",
+        FlagType::Bool => "",
+        FlagType::Duration => " duration",
+        FlagType::Int => " int",
+        FlagType::String => " string",
+        FlagType::Strings => " strings",
     };
     format!("  {short}--{}{kind}", flag.name)
 }
@@ -110,8 +110,8 @@ fn name_column(flag: &Flag) -> String {
 fn default_remark(flag: &Flag) -> String {
     match (flag.default, flag.kind) {
         ("", _) => String::new(),
-        (default, Kind::String) => format!(" (default {})", quote(default.as_bytes())),
-        (default, Kind::Strings) => format!(" (default [{default}])"),
+        (default, FlagType::String) => format!(" (default {})", quote(default.as_bytes())),
+        (default, FlagType::Strings) => format!(" (default [{default}])"),
         (default, _) => format!(" (default {default})"),
     }
 }
@@ -119,13 +119,13 @@ fn default_remark(flag: &Flag) -> String {
 #[cfg(test)]
 mod tests {
     use crate::command::{Command, Path};
-    use crate::flags::{Flag, Kind, Parsed};
+    use crate::flags::{Flag, FlagType, Parsed};
     use crate::help::{help, usage};
 
     static FLAGS: [Flag; 3] = [
-        Flag::new("prefix", Kind::Bool, "match a prefix"),
-        Flag::new("interactive", Kind::Bool, "print prompts").short('i'),
-        Flag::new("lease", Kind::String, "lease ID").default("0"),
+        Flag::new("prefix", FlagType::Bool, "match a prefix"),
+        Flag::new("interactive", FlagType::Bool, "print prompts").short('i'),
+        Flag::new("lease", FlagType::String, "lease ID").default("0"),
     ];
     static CHILDREN: [Command<Parsed>; 1] =
         [Command::new("open", "<file>", "Opens a file.\n\nThe file must exist.", |_| Ok(()))

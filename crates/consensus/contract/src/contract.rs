@@ -1,7 +1,6 @@
 //! The trait that every consensus part implements, and the errors and changes that it names.
 
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -152,33 +151,24 @@ pub enum Transition {
 }
 
 /// Why a machine did not accept a proposal or a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The member that should become leader is not a voter.
+    #[error("the member cannot become leader")]
     BadTransferee,
     /// This member knows no leader.
+    #[error("no leader is known")]
     NoLeader,
     /// Only the leader can do this.
+    #[error("this member does not lead")]
     NotLeader,
     /// This member is not part of the configuration.
+    #[error("this member is not part of the cluster")]
     Removed,
     /// Too many bytes of proposals wait to be committed.
+    #[error("too many bytes wait for a quorum")]
     TooMuchUncommitted,
     /// The leader is transferring its leadership.
+    #[error("leadership is being handed over")]
     Transferring,
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::BadTransferee => "the member cannot become leader",
-            Self::NoLeader => "no leader is known",
-            Self::NotLeader => "this member does not lead",
-            Self::Removed => "this member is not part of the cluster",
-            Self::TooMuchUncommitted => "too many bytes wait for a quorum",
-            Self::Transferring => "leadership is being handed over",
-        })
-    }
-}
-
-impl core::error::Error for Refused {}

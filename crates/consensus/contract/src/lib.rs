@@ -47,8 +47,11 @@ pub use contract::{Change, ChangeStep, Consensus, Refused, Transition};
 pub use effect::{Effect, Leadership, ReadTicket, WriteTicket};
 pub use message::{Body, Message};
 pub use solo::Solo;
-pub use start::{Config, Limits, Misfit, ReadPolicy, Start};
+pub use start::{Config, Limits, ReadPolicy, Start, StartMismatch};
 pub use status::{PeerState, PeerStatus, Role, Status};
 
 // Re-exported because the trait's methods take them.
 pub use raftlog::{Marker, TermRun};
+
+// A released name, which programs may still use.
+pub use self::StartMismatch as Misfit;

@@ -75,13 +75,13 @@ pub struct Start {
     pub last: Position,
     /// The index up to which the engine has applied entries. It is not below the marker and not
     /// above `last`. A crash during the installation of a snapshot can break this; the caller must
-    /// repair that before it starts the machine, see [`Misfit`].
+    /// repair that before it starts the machine, see [`StartMismatch`].
     pub applied: Index,
 }
 
 /// Why a log and an engine cannot be started together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Misfit {
+pub enum StartMismatch {
     /// The engine contains a snapshot that the log does not know, because the member crashed
     /// between the two writes. Pass the snapshot to the log's `install` and open the log again.
     EngineAhead,
@@ -96,10 +96,10 @@ impl Start {
     ///
     /// If the log and the engine do not fit together. Then the member cannot start with them as
     /// they are.
-    pub fn of(opened: &Opened, engine: &Marker) -> Result<Self, Misfit> {
+    pub fn of(opened: &Opened, engine: &Marker) -> Result<Self, StartMismatch> {
         let (head, applied) = (opened.marker.position, engine.position);
         if applied.index < head.index {
-            return Err(Misfit::LogAhead);
+            return Err(StartMismatch::LogAhead);
         }
         // The log may still hold entries before the marker for other readers. A machine starts
         // after it.
@@ -114,7 +114,7 @@ impl Start {
         };
         // If the terms differ, the log holds an entry that the engine's snapshot has replaced.
         if applied.index > opened.last.index || applied.term != term {
-            return Err(Misfit::EngineAhead);
+            return Err(StartMismatch::EngineAhead);
         }
         Ok(Self {
             marker: Marker { position: head, conf_state: engine.conf_state.clone() },

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
-use consensus::kit::{Applying, Log, Random, Unapplied, Writes, first_state, is_plausible};
+use consensus::kit::{ApplyProgress, Log, Random, Unapplied, Writes, first_state, is_plausible};
 use consensus::{
     Body, Change, Config, Consensus, Effect, Leadership, Marker, Message, PeerStatus, ReadPolicy,
     ReadTicket, Refused, Role, Start, Status, WriteTicket,
@@ -41,7 +41,7 @@ pub struct Raft {
     pub(crate) log: Log,
     pub(crate) writes: Writes,
     pub(crate) outbox: Outbox,
-    pub(crate) applying: Applying,
+    pub(crate) applying: ApplyProgress,
     /// The snapshot that is being installed.
     pub(crate) installing: Option<Marker>,
     pub(crate) asked: LogReads,
@@ -92,7 +92,7 @@ impl Raft {
             log: Log::new(head, start.runs, last),
             writes: Writes::new(start.hard_state, last.index),
             outbox: Outbox::new(config.id),
-            applying: Applying::new(start.applied),
+            applying: ApplyProgress::new(start.applied),
             installing: None,
             asked: LogReads::default(),
             accepted: Position::default(),

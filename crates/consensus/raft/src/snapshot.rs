@@ -1,6 +1,6 @@
 //! Snapshots for peers that need trimmed entries (§5).
 
-use consensus::kit::{Applying, Unapplied};
+use consensus::kit::{ApplyProgress, Unapplied};
 use consensus::{Body, Effect, Marker};
 use units::{Index, NodeId, planted};
 
@@ -56,7 +56,7 @@ impl Raft {
         self.writes.reset(index);
         // The waiting acknowledgements refer to the replaced log.
         self.outbox.truncated(Index(0));
-        self.applying = Applying::new(index);
+        self.applying = ApplyProgress::new(index);
         self.unapplied = Unapplied::new(index);
         self.reconfigure(marker.conf_state.clone());
         if let Some(leader) = self.leader.filter(|leader| *leader != me) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::kit::{Applying, Log, Writes, first_state};
+use consensus::kit::{ApplyProgress, Log, Writes, first_state};
 use consensus::{
     Body, Change, Config, Consensus, Effect, Leadership, Marker, Message, PeerState, PeerStatus,
     ReadPolicy, ReadTicket, Refused, Role, Start, Status, WriteTicket,
@@ -46,7 +46,7 @@ pub struct Raftrs {
     /// The newest write of a term or a vote.
     promise: (WriteTicket, (Term, Option<NodeId>)),
     pub(crate) outbox: Outbox,
-    pub(crate) applying: Applying,
+    pub(crate) applying: ApplyProgress,
     /// The index up to which the log on disk is known to be committed.
     pub(crate) commit: Index,
     pub(crate) installing: Option<Installing>,
@@ -93,7 +93,7 @@ impl Raftrs {
             numbers: VecDeque::new(),
             promise: (WriteTicket(0), (start.hard_state.term, start.hard_state.vote)),
             outbox: Outbox::new(config.id),
-            applying: Applying::new(start.applied),
+            applying: ApplyProgress::new(start.applied),
             commit: state.commit,
             installing: None,
             former: None,

@@ -1,6 +1,6 @@
 //! Snapshots for peers that need trimmed entries, and the installation of a leader's snapshot.
 
-use consensus::kit::{Applying, Log, Unapplied};
+use consensus::kit::{ApplyProgress, Log, Unapplied};
 use consensus::{Body, Effect, Marker, Message};
 use raftrs::{ProgressState, Ready, SnapshotStatus};
 use units::{Index, NodeId, Position};
@@ -66,7 +66,7 @@ impl Raftrs {
         self.commit = index;
         self.former = None;
         self.writes.reset(index);
-        self.applying = Applying::new(index);
+        self.applying = ApplyProgress::new(index);
         self.raw.on_persist_ready(number);
         self.raw.advance_apply_to(index.0);
         held.into_iter().for_each(|message| self.outbox.send_after(None, message));

@@ -1,7 +1,5 @@
 //! The data of a lease that every member stores.
 
-use core::fmt;
-
 use units::LeaseId;
 
 /// The longest TTL that a client may request, in seconds. It is etcd's limit; larger TTLs could
@@ -21,24 +19,15 @@ pub struct Record {
 }
 
 /// Why a command about a lease is rejected. All members reject it for the same reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// A lease with this ID exists.
+    #[error("the lease already exists")]
     Exists,
     /// The lease does not exist.
+    #[error("there is no such lease")]
     NotFound,
     /// The TTL is above [`TTL_MAX_S`].
+    #[error("the TTL is too large")]
     TtlTooLarge,
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Exists => "the lease already exists",
-            Self::NotFound => "there is no such lease",
-            Self::TtlTooLarge => "the TTL is too large",
-        })
-    }
-}
-
-impl core::error::Error for Refusal {}

@@ -35,7 +35,7 @@ pub struct Changes {
 /// A revision with too many changes to keep their events in memory. They can be read from the
 /// engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unlisted {
+pub struct LargeRevision {
     /// The revision that the command made.
     pub revision: Revision,
     /// The lowest key that changed.

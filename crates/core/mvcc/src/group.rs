@@ -10,13 +10,13 @@ use units::{LeaseId, Revision, planted};
 
 use crate::arena::Arena;
 use crate::change::{
-    Changes, Event, EventKind, Previous, Unlisted, encode_delete, encode_put, key_of,
+    Changes, Event, EventKind, LargeRevision, Previous, encode_delete, encode_put, key_of,
 };
 use crate::fences::Turn;
 use crate::heads::Heads;
 use crate::interval::Interval;
 use crate::overlay::Overlay;
-use crate::reader::{Former, Reader, Refused};
+use crate::reader::{Reader, Refused, SupersededVersion};
 use crate::record::KeyValue;
 use crate::revision::RevisionKey;
 use crate::size;
@@ -64,7 +64,7 @@ pub struct Group {
     /// Whether a command is written in pieces. It is the last one of the group.
     has_pieces: bool,
     /// The changes of that command whose events are dropped.
-    unlisted: Option<Unlisted>,
+    unlisted: Option<LargeRevision>,
     pub(crate) operations: Operations,
 }
 
@@ -143,7 +143,7 @@ impl Group {
 
     /// The revision of the last command, if that was written in pieces.
     #[must_use]
-    pub fn unlisted(&self) -> Option<&Unlisted> {
+    pub fn unlisted(&self) -> Option<&LargeRevision> {
         self.unlisted.as_ref()
     }
 
@@ -196,7 +196,7 @@ impl Group {
         key: &Bytes,
         value: &[u8],
         lease: LeaseId,
-    ) -> Result<Option<Former>, Fault> {
+    ) -> Result<Option<SupersededVersion>, Fault> {
         assert!(!key.is_empty(), "a key must not be empty");
         self.store.has_long_keys |= key.len() > PLAIN_KEY_BYTES_MAX;
         self.operations.puts += 1;
@@ -239,7 +239,7 @@ impl Group {
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn delete_range(&mut self, keys: &Interval) -> Result<Vec<Former>, Fault> {
+    pub fn delete_range(&mut self, keys: &Interval) -> Result<Vec<SupersededVersion>, Fault> {
         Ok(self.delete_some(keys, usize::MAX)?.0)
     }
 
@@ -254,8 +254,8 @@ impl Group {
         &mut self,
         keys: &Interval,
         bytes_max: usize,
-    ) -> Result<(Vec<Former>, Option<Interval>), Fault> {
-        let (mut found, mut rest) = (Vec::<(Head, Former)>::new(), None);
+    ) -> Result<(Vec<SupersededVersion>, Option<Interval>), Fault> {
+        let (mut found, mut rest) = (Vec::<(Head, SupersededVersion)>::new(), None);
         if let Some(key) = keys.as_single() {
             let head = self.reader().head(key)?;
             found.extend(head.and_then(|head| Some((head, former(key, &head)?))));
@@ -398,7 +398,7 @@ impl Group {
     fn unlist(&mut self) {
         let revision = self.newest();
         for Event { key, .. } in self.events.drain(..) {
-            let alone = || Unlisted { revision, lowest: key.clone(), highest: key.clone() };
+            let alone = || LargeRevision { revision, lowest: key.clone(), highest: key.clone() };
             let unlisted = self.unlisted.get_or_insert_with(alone);
             if key < unlisted.lowest {
                 unlisted.lowest = key;
@@ -469,7 +469,7 @@ impl Group {
 }
 
 /// The version in a head; `None` if the key is deleted.
-fn former(key: &Bytes, head: &Head) -> Option<Former> {
+fn former(key: &Bytes, head: &Head) -> Option<SupersededVersion> {
     let lease = head.life?.lease;
-    Some(Former { key: key.clone(), at: head.at, lease })
+    Some(SupersededVersion { key: key.clone(), at: head.at, lease })
 }

@@ -65,7 +65,7 @@ mod tests;
 
 pub use arena::Arena;
 pub use backend::{Fault, Step};
-pub use change::{Changes, Event, EventKind, Previous, Selection, StoredChange, Unlisted};
+pub use change::{Changes, Event, EventKind, LargeRevision, Previous, Selection, StoredChange};
 pub use compaction::{Budget, Compaction};
 pub use counter::Counter;
 pub use crc::Crc32c;
@@ -76,7 +76,7 @@ pub use hash::{Hash, HashScope};
 pub use heads::Heads;
 pub use interval::Interval;
 pub use overlay::Overlay;
-pub use reader::{Former, Found, Reader, Refused, Walk};
+pub use reader::{Reader, Refused, ScannedRecord, SupersededVersion, Walk};
 pub use record::{Meta, Record};
 pub use revision::RevisionKey;
 pub use store::{Snapshot, Store};
@@ -97,3 +97,6 @@ pub use usage::Usage;
 pub use counter::Counter as Tally;
 /// The name in the first release.
 pub use tables::PLAIN_KEY_BYTES_MAX as KEY_BYTES_MAX;
+
+// Released names, which programs may still use.
+pub use self::{LargeRevision as Unlisted, ScannedRecord as Found, SupersededVersion as Former};

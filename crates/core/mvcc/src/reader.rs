@@ -1,8 +1,8 @@
 //! Reading keys and intervals, at the newest revision and at older ones.
 
 use alloc::vec::Vec;
+use core::mem;
 use core::ops::{Bound, ControlFlow};
-use core::{fmt, mem};
 
 use backend::{Direction, Fault, Projection, Step, View};
 use bytes::Bytes;
@@ -48,16 +48,18 @@ pub struct Walk {
 }
 
 /// Why a revision cannot be read or compacted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The revision has been compacted.
+    #[error("required revision has been compacted")]
     Compacted,
     /// The revision is higher than the newest.
+    #[error("required revision is a future revision")]
     Future,
 }
 
 /// A record that a scan passes to its visitor.
-pub struct Found<'a> {
+pub struct ScannedRecord<'a> {
     /// The fields of the record.
     pub meta: Meta,
     text: Text<'a>,
@@ -73,7 +75,7 @@ enum Text<'a> {
 /// A version that a put or a deletion has superseded, without its value. [`Reader::record`] reads
 /// the whole record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Former {
+pub struct SupersededVersion {
     /// The key.
     pub key: Bytes,
     /// The position of the version.
@@ -173,7 +175,7 @@ impl<'a> Reader<'a> {
         keys: &Interval,
         at: Revision,
         walk: Walk,
-        visit: &mut dyn FnMut(Found<'_>) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         if walk.projection == Projection::Keys {
             return self.scan_keys(keys, at, walk.order, visit);
@@ -191,7 +193,7 @@ impl<'a> Reader<'a> {
                 // The visitor gets the record without a copy, unless earlier ones still wait.
                 if stretch.is_empty() {
                     stretch.pass();
-                    flow = visit(Found { meta, text: Text::Lent(record) });
+                    flow = visit(ScannedRecord { meta, text: Text::Lent(record) });
                 } else {
                     stretch.hold(head.at, record);
                 }
@@ -216,20 +218,20 @@ impl<'a> Reader<'a> {
         keys: &Interval,
         at: Revision,
         order: Direction,
-        visit: &mut dyn FnMut(Found<'_>) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         let mut short = Vec::new();
         scan(self.view, HEADS, keys.bounds(), (order, Projection::Records), &mut |key, value| {
             let (head, whole) = read_head(value)?;
             let flow = if head.at.main > at {
-                self.past(key, at)?.map(|record| visit(Found::from(record)))
+                self.past(key, at)?.map(|record| visit(ScannedRecord::from(record)))
             } else if let Some(Whole { record, meta, .. }) = whole {
-                Some(visit(Found { meta, text: Text::Lent(record) }))
+                Some(visit(ScannedRecord { meta, text: Text::Lent(record) }))
             } else if let Some(life) = head.life {
                 short.clear();
                 life.without_value(key, head.at.main).write(&mut short);
                 let meta = Meta::read(&short).expect("it was just written");
-                Some(visit(Found { meta, text: Text::Short(&short, head.bytes) }))
+                Some(visit(ScannedRecord { meta, text: Text::Short(&short, head.bytes) }))
             } else {
                 None
             };
@@ -242,7 +244,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn record(&self, former: &Former) -> Result<Record, Fault> {
+    pub fn record(&self, former: &SupersededVersion) -> Result<Record, Fault> {
         self.version(former.at)
     }
 
@@ -297,7 +299,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-impl Found<'_> {
+impl ScannedRecord<'_> {
     /// The encoded `KeyValue`.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
@@ -356,19 +358,8 @@ impl Found<'_> {
     }
 }
 
-impl From<Record> for Found<'_> {
+impl From<Record> for ScannedRecord<'_> {
     fn from(record: Record) -> Self {
         Self { meta: record.meta, text: Text::Shared(record.bytes) }
     }
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Compacted => "required revision has been compacted",
-            Self::Future => "required revision is a future revision",
-        })
-    }
-}
-
-impl core::error::Error for Refused {}

@@ -7,7 +7,7 @@ use backend::{Direction, Fault, Projection, Step};
 use bytes::Bytes;
 
 use crate::arena::{Arena, OWN_BYTES};
-use crate::reader::{Found, Reader};
+use crate::reader::{Reader, ScannedRecord};
 use crate::revision::RevisionKey;
 use crate::tables::scan;
 use crate::tables::{REVISIONS, Version, damaged, record};
@@ -87,7 +87,7 @@ impl<'a> Stretch<'a> {
     /// Passes all collected records to the visitor, until it breaks.
     pub(crate) fn show(
         &mut self,
-        visit: &mut dyn FnMut(Found<'_>) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Fault> {
         self.fetch()?;
         self.wanted = self.wanted.saturating_sub(self.held.len());
@@ -100,7 +100,7 @@ impl<'a> Stretch<'a> {
                 Some(bytes) => record(REVISIONS, bytes)?,
                 None => self.reader.version(at)?,
             };
-            if visit(Found::from(record)).is_break() {
+            if visit(ScannedRecord::from(record)).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }

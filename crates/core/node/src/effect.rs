@@ -1,7 +1,6 @@
 //! The effects that a node asks its owner to carry out.
 
 use alloc::vec::Vec;
-use core::fmt;
 
 use bytes::Bytes;
 use consensus::{Body, Leadership, Marker, WriteTicket};
@@ -124,25 +123,34 @@ pub enum Effect {
 }
 
 /// Why a request was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The member that should become leader is not a voter.
+    #[error("the member cannot become leader")]
     BadTransferee,
     /// The read needs entries for which this member's disk has no room. Another member may answer.
+    #[error("the disk has no room for the newest entries")]
     Behind,
     /// Another leader was elected during the read. The client may retry it.
+    #[error("another leader was elected")]
     LeaderChanged,
     /// Leadership cannot be transferred, because this member knows no leader.
+    #[error("no leader is known")]
     NoLeader,
     /// This member's disk has no room for commands: its [`Intake`](crate::Intake) is closed.
+    #[error("the disk is full")]
     NoSpace,
     /// Only the leader can do this.
+    #[error("this member does not lead")]
     NotLeader,
     /// This member is not part of the cluster.
+    #[error("this member is not part of the cluster")]
     Removed,
     /// Too many requests wait already: in this node, for a quorum, or for the state machine.
+    #[error("too many requests")]
     TooManyRequests,
     /// The leader is transferring its leadership.
+    #[error("leadership is being handed over")]
     Transferring,
 }
 
@@ -158,24 +166,6 @@ impl From<consensus::Refused> for Refusal {
         }
     }
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::BadTransferee => "the member cannot become leader",
-            Self::Behind => "the disk has no room for the newest entries",
-            Self::LeaderChanged => "another leader was elected",
-            Self::NoLeader => "no leader is known",
-            Self::NoSpace => "the disk is full",
-            Self::NotLeader => "this member does not lead",
-            Self::Removed => "this member is not part of the cluster",
-            Self::TooManyRequests => "too many requests",
-            Self::Transferring => "leadership is being handed over",
-        })
-    }
-}
-
-impl core::error::Error for Refusal {}
 
 /// A class of messages. Messages of one lane never wait behind those of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,8 +9,8 @@
 //! that does not accept them sets `reject` in its messages to followers. etcd never sets and never
 //! reads that field in these messages.
 
+use alloc::format;
 use alloc::vec::Vec;
-use core::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 use consensus::{Body, Marker, Message, ReadTicket};
@@ -45,26 +45,31 @@ const ENTRIES_FIELD: u32 = 7;
 const RESPONSES_FIELD: u32 = 14;
 
 /// Why a frame was rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The frame is for another member, which may have had this address before.
+    #[error("the message is for member {to:x}")]
     ForAnother {
         /// The receiver in the frame.
         to: u64,
     },
     /// The sender in the frame is not the member that sent it.
+    #[error("the message claims to be from member {from:x}")]
     FromAnother {
         /// The sender in the frame.
         from: u64,
     },
     /// The frame does not contain a raft message.
+    #[error("the frame does not contain a raft message")]
     Malformed,
     /// The frame contains a message that no member sends.
+    #[error("no member sends this: {what}")]
     Nonsense {
         /// What is wrong with the message.
         what: &'static str,
     },
     /// The frame has an unknown version.
+    #[error("the frame is {}", .version.map_or("empty".into(), |n| format!("of version {n}")))]
     UnknownVersion {
         /// The version; `None` if the frame is empty.
         version: Option<u8>,
@@ -468,25 +473,6 @@ fn nodes_from_wire(mut wire: Vec<u64>) -> Result<Vec<NodeId>, FrameError> {
     }
     Ok(wire.into_iter().map(NodeId).collect())
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ForAnother { to } => write!(f, "the message is for member {to:x}"),
-            Self::FromAnother { from } => {
-                write!(f, "the message claims to be from member {from:x}")
-            }
-            Self::Malformed => f.write_str("the frame does not contain a raft message"),
-            Self::Nonsense { what } => write!(f, "no member sends this: {what}"),
-            Self::UnknownVersion { version: Some(version) } => {
-                write!(f, "the frame is of version {version}")
-            }
-            Self::UnknownVersion { version: None } => f.write_str("the frame is empty"),
-        }
-    }
-}
-
-impl core::error::Error for FrameError {}
 
 #[cfg(test)]
 mod tests;

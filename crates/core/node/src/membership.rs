@@ -2,7 +2,6 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::fmt;
 
 use bytes::Bytes;
 use consensus::{Change, ChangeStep, Transition};
@@ -17,16 +16,9 @@ use crate::Verdict;
 const CHANGE_STEPS_MAX: usize = 128;
 
 /// The error for an entry whose data is not a configuration change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the entry does not hold a configuration change")]
 pub struct MalformedChange;
-
-impl fmt::Display for MalformedChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the entry does not hold a configuration change")
-    }
-}
-
-impl core::error::Error for MalformedChange {}
 
 /// Encodes the data of an entry of kind [`EntryKind::ConfChange`].
 #[must_use]

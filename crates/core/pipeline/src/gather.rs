@@ -31,18 +31,18 @@ impl Gathering {
     }
 
     /// Whether to keep back entries for which no client waits. If not, they count as applied.
-    pub(crate) fn keeps(&mut self, now: Time) -> bool {
+    pub(crate) fn holds_back(&mut self, now: Time) -> bool {
         if now > self.applied_at + GAP_MAX {
             self.flows_since = now;
         }
         let has_lasted = self.after.is_some_and(|after| now >= self.flows_since + after);
-        let keeps = has_lasted && now < self.applied_at + PERIOD;
-        if keeps {
+        let holds_back = has_lasted && now < self.applied_at + PERIOD;
+        if holds_back {
             self.is_timed = true;
         } else {
             self.applied_at = now;
         }
-        keeps
+        holds_back
     }
 
     /// Records that work was passed on because it could not wait. That ends the flow.
@@ -69,14 +69,14 @@ mod tests {
     fn only_a_lasting_flow_is_gathered_and_only_for_a_period() {
         let at = |millis| Time::ZERO + Duration::from_millis(millis);
         let mut gathering = Gathering::new(Some(Duration::from_millis(100)));
-        assert!((1000..1100).all(|millis| !gathering.keeps(at(millis))));
-        assert!(gathering.keeps(at(1100)));
+        assert!((1000..1100).all(|millis| !gathering.holds_back(at(millis))));
+        assert!(gathering.holds_back(at(1100)));
         assert_eq!(gathering.deadline(), Some(at(1101)));
-        assert!(!gathering.keeps(at(1101)));
+        assert!(!gathering.holds_back(at(1101)));
         gathering.idle(at(1103));
         assert_eq!(gathering.deadline(), None);
-        assert!(!gathering.keeps(at(1104)) && gathering.keeps(at(1105)));
+        assert!(!gathering.holds_back(at(1104)) && gathering.holds_back(at(1105)));
         gathering.interrupt(at(1105));
-        assert!(!gathering.keeps(at(1106)) && gathering.deadline().is_none());
+        assert!(!gathering.holds_back(at(1106)) && gathering.deadline().is_none());
     }
 }

@@ -280,7 +280,7 @@ impl Orderer {
         }
         if !self.may_gather() || environment.awaits_entries() {
             self.gathering.interrupt(now);
-        } else if self.gathering.keeps(now) {
+        } else if self.gathering.holds_back(now) {
             return Ok(false);
         }
         let applier = if inline.apply && apply::Work::is_short(&self.state_work) {

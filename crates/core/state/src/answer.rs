@@ -6,7 +6,7 @@
 
 use backend::Fault;
 use bytes::Bytes;
-use mvcc::{Former, Reader};
+use mvcc::{Reader, SupersededVersion};
 use proto::etcdserverpb::RangeRequest;
 use proto::spliced::RangeResponse;
 use units::Revision;
@@ -63,7 +63,7 @@ impl Answering {
     pub(crate) fn previous(
         &mut self,
         reader: &Reader<'_>,
-        former: &Former,
+        former: &SupersededVersion,
     ) -> Result<Option<Bytes>, Fault> {
         if !matches!(self, Self::Collected(_)) {
             return Ok(None);

@@ -1,59 +1,52 @@
 //! Checks of requests before they are executed: those of etcd's API, in the same order.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use core::fmt;
 
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
+// A released name, which programs may still use.
+pub use self::InvalidRequest as Invalid;
+
 /// Why a request is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Invalid {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidRequest {
     /// A transaction puts a key twice, or puts and deletes it.
+    #[error("a key is changed twice")]
     DuplicateKey,
     /// The key is missing.
+    #[error("the key is missing")]
     EmptyKey,
     /// An operation of a transaction is empty. etcd answers "key not found".
+    #[error("an operation is empty")]
     EmptyOperation,
     /// The request contains a lease and asks to ignore it.
+    #[error("the request contains a lease and asks to ignore it")]
     LeaseProvided,
     /// The sort order or the sort target is unknown.
+    #[error("the sort order or the sort target is unknown")]
     SortOption,
     /// A transaction has too many comparisons or operations.
+    #[error("the transaction has too many comparisons or operations")]
     TooManyOperations,
     /// The request contains a value and asks to ignore it.
+    #[error("the request contains a value and asks to ignore it")]
     ValueProvided,
 }
-
-impl fmt::Display for Invalid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::DuplicateKey => "a key is changed twice",
-            Self::EmptyKey => "the key is missing",
-            Self::EmptyOperation => "an operation is empty",
-            Self::LeaseProvided => "the request contains a lease and asks to ignore it",
-            Self::SortOption => "the sort order or the sort target is unknown",
-            Self::TooManyOperations => "the transaction has too many comparisons or operations",
-            Self::ValueProvided => "the request contains a value and asks to ignore it",
-        })
-    }
-}
-
-impl core::error::Error for Invalid {}
 
 /// Checks a range.
 ///
 /// # Errors
 ///
 /// The key is missing, or the order is unknown.
-pub fn range(request: &RangeRequest) -> Result<(), Invalid> {
+pub fn range(request: &RangeRequest) -> Result<(), InvalidRequest> {
     if request.key.is_empty() {
-        return Err(Invalid::EmptyKey);
+        return Err(InvalidRequest::EmptyKey);
     }
     let known = SortOrder::try_from(request.sort_order).is_ok()
         && SortTarget::try_from(request.sort_target).is_ok();
-    if known { Ok(()) } else { Err(Invalid::SortOption) }
+    if known { Ok(()) } else { Err(InvalidRequest::SortOption) }
 }
 
 /// Checks a put.
@@ -61,13 +54,13 @@ pub fn range(request: &RangeRequest) -> Result<(), Invalid> {
 /// # Errors
 ///
 /// The key is missing, or the request contains a value or a lease and asks to ignore it.
-pub fn put(request: &PutRequest) -> Result<(), Invalid> {
+pub fn put(request: &PutRequest) -> Result<(), InvalidRequest> {
     if request.key.is_empty() {
-        Err(Invalid::EmptyKey)
+        Err(InvalidRequest::EmptyKey)
     } else if request.ignore_value && !request.value.is_empty() {
-        Err(Invalid::ValueProvided)
+        Err(InvalidRequest::ValueProvided)
     } else if request.ignore_lease && request.lease != 0 {
-        Err(Invalid::LeaseProvided)
+        Err(InvalidRequest::LeaseProvided)
     } else {
         Ok(())
     }
@@ -78,8 +71,8 @@ pub fn put(request: &PutRequest) -> Result<(), Invalid> {
 /// # Errors
 ///
 /// The key is missing.
-pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), Invalid> {
-    if request.key.is_empty() { Err(Invalid::EmptyKey) } else { Ok(()) }
+pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), InvalidRequest> {
+    if request.key.is_empty() { Err(InvalidRequest::EmptyKey) } else { Ok(()) }
 }
 
 /// Checks a transaction with both branches, and the transactions nested in it. `operations_max`
@@ -89,7 +82,7 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), Invalid> {
 /// # Errors
 ///
 /// The first problem in etcd's order of checks.
-pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), Invalid> {
+pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), InvalidRequest> {
     operations(request, operations_max)?;
     changes(&request.success)?;
     changes(&request.failure)?;
@@ -97,11 +90,11 @@ pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), Invalid> {
 }
 
 /// Checks the number of operations and each operation by itself.
-fn operations(request: &TxnRequest, operations_max: usize) -> Result<(), Invalid> {
+fn operations(request: &TxnRequest, operations_max: usize) -> Result<(), InvalidRequest> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
-    let left = operations_max.checked_sub(longest).ok_or(Invalid::TooManyOperations)?;
+    let left = operations_max.checked_sub(longest).ok_or(InvalidRequest::TooManyOperations)?;
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
-        return Err(Invalid::EmptyKey);
+        return Err(InvalidRequest::EmptyKey);
     }
     for op in request.success.iter().chain(&request.failure) {
         match &op.request {
@@ -109,7 +102,7 @@ fn operations(request: &TxnRequest, operations_max: usize) -> Result<(), Invalid
             Some(Request::RequestPut(request)) => put(request)?,
             Some(Request::RequestRange(request)) => range(request)?,
             Some(Request::RequestTxn(request)) => operations(request, left)?,
-            None => return Err(Invalid::EmptyOperation),
+            None => return Err(InvalidRequest::EmptyOperation),
         }
     }
     Ok(())
@@ -126,7 +119,7 @@ struct Changes<'a> {
 /// conflicts with every put in the branch, also in nested transactions. A deletion in a nested
 /// transaction conflicts with the puts of the branch itself and of later nested transactions, but
 /// not with those of earlier ones.
-fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, Invalid> {
+fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, InvalidRequest> {
     let mut all = Changes::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(delete)) = &op.request {
@@ -159,9 +152,9 @@ fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, Invalid> {
 }
 
 impl<'a> Changes<'a> {
-    fn put(&mut self, key: &'a [u8]) -> Result<(), Invalid> {
+    fn put(&mut self, key: &'a [u8]) -> Result<(), InvalidRequest> {
         if self.deletes.cover(key) || !self.puts.insert(key) {
-            return Err(Invalid::DuplicateKey);
+            return Err(InvalidRequest::DuplicateKey);
         }
         Ok(())
     }

@@ -19,15 +19,15 @@ use crate::attached::Attached;
 use crate::downgrade;
 use crate::keys::{check_put, revision};
 use crate::level::Version;
-use crate::level::{Common, Level, known_from, raised_by};
+use crate::level::{CommonVersion, Level, known_from, raised_by};
 use crate::machine::Config;
-use crate::management::{Managed, TokenChange, is_about_users};
+use crate::management::{AuthCommandReport, TokenChange, is_about_users};
 use crate::members::{Members, apply_attributes};
 use crate::outcome::{Outcome, Refusal, header};
 use crate::permit::{self, Writers};
 use crate::quota::{self, Quota, cost, txn_cost};
 use crate::tables::{CLUSTER, CLUSTER_VERSION};
-use crate::tally::{Kind, Tally};
+use crate::tally::{CommandKind, Tally};
 
 /// The state while a group of entries is applied.
 pub(crate) struct Work<'a> {
@@ -51,7 +51,7 @@ pub(crate) struct Work<'a> {
     /// See [`Applied`](crate::Applied::tokens).
     pub(crate) tokens: Vec<TokenChange>,
     /// See [`Applied`](crate::Applied::managed).
-    pub(crate) managed: Vec<Managed>,
+    pub(crate) managed: Vec<AuthCommandReport>,
     /// The position of the current entry.
     pub(crate) position: Position,
     pub(crate) cluster_version: Option<Version>,
@@ -73,7 +73,7 @@ impl Work<'_> {
     pub(crate) fn command(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
         let before = self.group.operations();
         let result = self.chain(command)?;
-        self.tally.count(Kind::of(command), result.is_ok(), before, self.group.operations());
+        self.tally.count(CommandKind::of(command), result.is_ok(), before, self.group.operations());
         match self.answering {
             Answering::Collected(bytes) => self.answered_bytes += bytes,
             Answering::TooLarge => return Ok(result.and(Err(Refusal::AnswerDropped))),
@@ -214,8 +214,9 @@ impl Work<'_> {
 
     /// Sets the cluster's version. Raises the level, but never lowers it.
     fn set_cluster_version(&mut self, text: &str) -> Result<Outcome, Refusal> {
-        let Common { version, level } = Common::read(text).ok_or(Refusal::Unsupported)?;
-        let common = Common { version, level: level.max(self.level) };
+        let CommonVersion { version, level } =
+            CommonVersion::read(text).ok_or(Refusal::Unsupported)?;
+        let common = CommonVersion { version, level: level.max(self.level) };
         (self.cluster_version, self.level) = (Some(common.version), common.level);
         let tables = self.group.tables_mut();
         tables.put(CLUSTER, CLUSTER_VERSION, format!("{common}").into_bytes());

@@ -79,14 +79,14 @@ impl fmt::Display for Level {
 
 /// The version and the level that all members of a cluster know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Common {
+pub struct CommonVersion {
     /// The lowest version of a member.
     pub version: Version,
     /// The highest level that all members know.
     pub level: Level,
 }
 
-impl Common {
+impl CommonVersion {
     /// The command that sets this in the whole cluster.
     #[must_use]
     pub fn command(self) -> Command {
@@ -105,7 +105,7 @@ impl Common {
     }
 }
 
-impl fmt::Display for Common {
+impl fmt::Display for CommonVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.level {
             Level::FIRST => self.version.fmt(f),
@@ -119,7 +119,7 @@ impl Published {
     /// stands for a member that does not answer. Returns `None` if nothing has to change. Only a
     /// downgrade lowers the version. The level is never lowered.
     #[must_use]
-    pub fn agreed(&self, known: &[Option<Common>]) -> Option<Common> {
+    pub fn agreed(&self, known: &[Option<CommonVersion>]) -> Option<CommonVersion> {
         // A member that does not answer may know only the current level, so nothing is raised then.
         let all = known.iter().all(Option::is_some) || planted!(LevelUnasked);
         let known = || known.iter().flatten().filter(|_| all);
@@ -132,7 +132,7 @@ impl Published {
         };
         let level = known().map(|one| one.level).min().unwrap_or_default().max(self.level);
         let is_new = self.cluster_version != Some(version) || self.level != level;
-        is_new.then_some(Common { version, level })
+        is_new.then_some(CommonVersion { version, level })
     }
 }
 
@@ -173,7 +173,7 @@ pub(crate) fn known_from(command: &Command) -> Level {
 /// The level to which the command raises the cluster; [the first](Level::FIRST) if it does not
 /// raise it.
 pub(crate) fn raised_by(command: &Command) -> Level {
-    let common = command.cluster_version_set.as_ref().and_then(|set| Common::read(&set.ver));
+    let common = command.cluster_version_set.as_ref().and_then(|set| CommonVersion::read(&set.ver));
     common.map_or(Level::FIRST, |common| common.level)
 }
 

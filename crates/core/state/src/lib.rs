@@ -80,17 +80,17 @@ pub use backend::Fault;
 pub use downgrade::downgrade_to;
 pub use export::{Export, TABLES};
 pub use leases::TimeToLive;
-pub use level::{Common, Level, Version, decode, encode, needed_by};
+pub use level::{CommonVersion, Level, Version, decode, encode, needed_by};
 pub use machine::{Applied, Compacted, Config, Halt, Machine};
-pub use management::{Managed, TokenChange};
+pub use management::{AuthCommandReport, TokenChange};
 pub use members::{Member, MemberChange, Members, bootstrap, foresee};
 pub use outcome::{Completion, Outcome, Refusal};
 pub use published::Published;
 pub use quota::{Quota, cost};
-pub use rest::{RangePiece, RangeRest, Together};
+pub use rest::{JoinParallel, RangePiece, RangeRest};
 pub use retention::Retention;
 pub use stream::{RangeStream, StreamRefusal};
-pub use tally::{Kind, Tally};
+pub use tally::{CommandKind, Tally};
 pub use txn::{is_read_only, is_serializable};
 
 /// A command, as a log entry holds it.
@@ -100,3 +100,9 @@ pub use proto::etcdserverpb::InternalRaftRequest as Command;
 pub use auth::{self, Auth};
 pub use lease::{Config as LeaseConfig, Remaining, Renewal};
 pub use mvcc::{Budget, Snapshot};
+
+// Released names, which programs may still use.
+pub use self::{
+    AuthCommandReport as Managed, CommandKind as Kind, CommonVersion as Common,
+    JoinParallel as Together,
+};

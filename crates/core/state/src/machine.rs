@@ -8,7 +8,7 @@ use core::{fmt, mem};
 
 use backend::{Backend, Fault, View};
 use lease::Lessor;
-use mvcc::{Budget, Changes, Compaction, Group, Heads, Snapshot, Unlisted};
+use mvcc::{Budget, Changes, Compaction, Group, Heads, LargeRevision, Snapshot};
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
@@ -22,8 +22,8 @@ use crate::attached::Attached;
 use crate::command::Work;
 use crate::downgrade;
 use crate::leases;
-use crate::level::{Common, Level, decode, raised_by};
-use crate::management::{self, Managed, TokenChange};
+use crate::level::{CommonVersion, Level, decode, raised_by};
+use crate::management::{self, AuthCommandReport, TokenChange};
 use crate::members::{MemberChange, Members, apply_change};
 use crate::outcome::{Completion, Outcome, Refusal};
 use crate::permit::Writers;
@@ -86,7 +86,7 @@ pub struct Applied {
     /// The events for watchers, one element for each new revision, without gaps.
     pub events: Vec<Arc<Changes>>,
     /// The revision after these, if it has too many events to keep them in memory.
-    pub unlisted: Option<Unlisted>,
+    pub unlisted: Option<LargeRevision>,
     /// The state after the group. It is written to the engine, but not yet durable.
     pub published: Arc<Published>,
     /// The revision of a compaction in the group, below which reads are refused. If it is present,
@@ -102,7 +102,7 @@ pub struct Applied {
     /// The changes of the tokens that members accept, in the order of the log.
     pub tokens: Vec<TokenChange>,
     /// The commands about users and roles, in the order of the log.
-    pub managed: Vec<Managed>,
+    pub managed: Vec<AuthCommandReport>,
     /// What the entries have done, for metrics.
     pub tally: Tally,
 }
@@ -119,11 +119,16 @@ pub struct Compacted {
 }
 
 /// Why a machine must stop.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Halt {
     /// The engine cannot be trusted, or an entry is malformed.
-    Fault(Fault),
+    #[error(transparent)]
+    Fault(#[from] Fault),
     /// The cluster uses commands or rules that this program does not know.
+    #[error(
+        "this version of etcdd is too old for its cluster: the cluster uses command level \
+         {level}, and this version knows levels up to {known}; install a newer version"
+    )]
     TooOld {
         /// The cluster's level.
         level: Level,
@@ -131,27 +136,6 @@ pub enum Halt {
         known: Level,
     },
 }
-
-impl From<Fault> for Halt {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
-    }
-}
-
-impl fmt::Display for Halt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Fault(fault) => fault.fmt(f),
-            Self::TooOld { level, known } => write!(
-                f,
-                "this version of etcdd is too old for its cluster: the cluster uses command level \
-                 {level}, and this version knows levels up to {known}; install a newer version"
-            ),
-        }
-    }
-}
-
-impl core::error::Error for Halt {}
 
 impl Machine {
     /// Opens the state in an engine. An empty engine has the state before the first entry. If a
@@ -511,11 +495,11 @@ fn unreadable(entry: &Entry, error: &prost::DecodeError) -> Fault {
     Fault::Corrupt { file: format!("log entry {}", entry.index), what: format!("{error}") }
 }
 
-fn read_common(view: &dyn View) -> Result<Option<Common>, Fault> {
+fn read_common(view: &dyn View) -> Result<Option<CommonVersion>, Fault> {
     let Some(text) = view.get(CLUSTER, CLUSTER_VERSION)? else {
         return Ok(None);
     };
-    let common = str::from_utf8(&text).ok().and_then(Common::read);
+    let common = str::from_utf8(&text).ok().and_then(CommonVersion::read);
     common.map(Some).ok_or_else(|| damaged(CLUSTER, "the version cannot be read"))
 }
 

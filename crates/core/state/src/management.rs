@@ -54,7 +54,7 @@ impl fmt::Debug for TokenChange {
 
 /// A command about users and roles that was applied, for log lines.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Managed {
+pub struct AuthCommandReport {
     /// The command.
     pub command: Command,
     /// The roles that the user had before, if the command changes or deletes a user.
@@ -133,7 +133,7 @@ impl Work<'_> {
         let former_roles = roles(&self.auth, command);
         let auth = Arc::make_mut(&mut self.auth);
         let changes = change(auth, command);
-        self.managed.push(Managed {
+        self.managed.push(AuthCommandReport {
             command: command.clone(),
             former_roles,
             roles: roles(auth, command),

@@ -1,7 +1,6 @@
 //! The results of commands.
 
 use alloc::sync::Arc;
-use core::fmt;
 
 use proto::etcdserverpb::{
     AlarmResponse, AuthenticateResponse, CompactionResponse, LeaseGrantResponse,
@@ -55,86 +54,71 @@ pub enum Outcome {
 
 /// Why a valid command was refused. Every member refuses it for the same reason, except for
 /// [`NoSpace`](Self::NoSpace) and [`AnswerDropped`](Self::AnswerDropped).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Refusal {
     /// The alarm request has an unknown action.
+    #[error("the alarm request has an unknown action")]
     AlarmAction,
     /// The command has taken effect, but its answer exceeds
     /// [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX).
+    #[error("the request was executed, but its answer is too large")]
     AnswerDropped,
     /// The answer would exceed [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX). Nothing has changed.
+    #[error("the answer would be too large")]
     AnswerTooLarge,
     /// The caller has no permission, or a change of users or roles is refused.
-    Auth(auth::Refusal),
+    #[error(transparent)]
+    Auth(#[from] auth::Refusal),
     /// The revision has been compacted.
+    #[error("the revision has been compacted")]
     Compacted,
     /// An alarm says that the cluster's data is corrupt.
+    #[error("an alarm says that the cluster's data is corrupt")]
     Corrupt,
     /// The revision is higher than the newest.
+    #[error("the revision is higher than the newest")]
     Future,
     /// The key is empty.
+    #[error("the key is empty")]
     KeyLength,
     /// The key whose value or lease is to be kept does not exist.
+    #[error("the key does not exist")]
     KeyNotFound,
     /// The last voter cannot be removed, because the cluster would have no quorum.
+    #[error("the last voter cannot be removed")]
     LastVoter,
     /// The lease's id is in use.
+    #[error("the lease already exists")]
     LeaseExists,
     /// There is no such lease.
+    #[error("there is no such lease")]
     LeaseNotFound,
     /// The TTL is too large.
+    #[error("the TTL is too large")]
     LeaseTtlTooLarge,
     /// The member already exists.
+    #[error("the member already exists")]
     MemberExists,
     /// There is no such member, or it was removed. A removed member cannot be added again.
+    #[error("there is no such member")]
     MemberNotFound,
     /// The member to promote is not a learner.
+    #[error("the member is not a learner")]
     MemberNotLearner,
     /// The stored data has reached the quota, or would exceed it with this command. If an alarm
     /// refused the command, it changed nothing. If this member found the quota exceeded while it
     /// applied the command, the command's changes are kept.
+    #[error("the stored data has reached its quota")]
     NoSpace,
     /// A peer URL belongs to another member.
+    #[error("a peer URL belongs to another member")]
     PeerUrlExists,
     /// The cluster would have too many learners.
+    #[error("the cluster would have too many learners")]
     TooManyLearners,
     /// The command is unknown, or the cluster's level does not include it yet.
+    #[error("the command is not supported")]
     Unsupported,
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Auth(refusal) => return refusal.fmt(f),
-            Self::AlarmAction => "the alarm request has an unknown action",
-            Self::AnswerDropped => "the request was executed, but its answer is too large",
-            Self::AnswerTooLarge => "the answer would be too large",
-            Self::Compacted => "the revision has been compacted",
-            Self::Corrupt => "an alarm says that the cluster's data is corrupt",
-            Self::Future => "the revision is higher than the newest",
-            Self::KeyLength => "the key is empty",
-            Self::KeyNotFound => "the key does not exist",
-            Self::LastVoter => "the last voter cannot be removed",
-            Self::LeaseExists => "the lease already exists",
-            Self::LeaseNotFound => "there is no such lease",
-            Self::LeaseTtlTooLarge => "the TTL is too large",
-            Self::MemberExists => "the member already exists",
-            Self::MemberNotFound => "there is no such member",
-            Self::MemberNotLearner => "the member is not a learner",
-            Self::NoSpace => "the stored data has reached its quota",
-            Self::PeerUrlExists => "a peer URL belongs to another member",
-            Self::TooManyLearners => "the cluster would have too many learners",
-            Self::Unsupported => "the command is not supported",
-        })
-    }
-}
-
-impl core::error::Error for Refusal {}
-
-impl From<auth::Refusal> for Refusal {
-    fn from(refusal: auth::Refusal) -> Self {
-        Self::Auth(refusal)
-    }
 }
 
 impl From<mvcc::Refused> for Refusal {

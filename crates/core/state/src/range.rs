@@ -7,7 +7,7 @@ use core::ops::ControlFlow;
 
 use backend::{Direction, Fault, Projection};
 use bytes::Bytes;
-use mvcc::{Arena, Counter, Found, Interval, Meta, Reader, Record, Walk};
+use mvcc::{Arena, Counter, Interval, Meta, Reader, Record, ScannedRecord, Walk};
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::spliced::{RangeResponse, Records};
@@ -255,7 +255,7 @@ impl<'a> Query<'a> {
         at: Revision,
     ) -> Result<(usize, usize, bool), Fault> {
         let (mut records, mut bytes, mut more) = (0, 0, Ok(false));
-        let length = |found: &Found<'_>| match found.whole_length() {
+        let length = |found: &ScannedRecord<'_>| match found.whole_length() {
             _ if self.request.keys_only => Ok(found.key_only().len()),
             Some(length) => Ok(length),
             None => Ok(reader.get(found.key(), at)?.map_or(0, |record| record.bytes.len())),
@@ -343,7 +343,7 @@ impl<'a> Query<'a> {
     }
 
     /// Adds the record to the answer, in the form in which it is sent.
-    fn keep(&self, found: &Found<'_>, kvs: &mut Records) {
+    fn keep(&self, found: &ScannedRecord<'_>, kvs: &mut Records) {
         if self.request.keys_only {
             kvs.push(found.key_only());
         } else if let Some(shared) = found.shared() {

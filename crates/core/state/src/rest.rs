@@ -24,7 +24,7 @@ use crate::range::{Page, Query, Rest, beginning};
 const HALVED_KEYS: Range<u64> = if cfg!(test) { 100..2000 } else { 10_000..500_000 };
 
 /// Runs two functions, at the same time if that is possible.
-pub type Together = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
+pub type JoinParallel = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 
 /// The part of an answer that is not read yet. It keeps a view of the engine.
 pub struct RangeRest {
@@ -52,11 +52,11 @@ impl RangeRest {
         published: &Published,
         request: &RangeRequest,
         bytes_max: usize,
-        together: Together,
+        join_parallel: JoinParallel,
     ) -> Result<Result<RangePiece, Refusal>, Fault> {
         let reader = published.snapshot.reader();
         let begun = match middle(&reader, request) {
-            Some(middle) => in_halves(&reader, request, middle, bytes_max, together)?,
+            Some(middle) => in_halves(&reader, request, middle, bytes_max, join_parallel)?,
             None => beginning(&reader, request, bytes_max)?,
         };
         let (RangeResponse { header, kvs, count, .. }, request) = match begun {
@@ -123,13 +123,13 @@ fn in_halves(
     request: &RangeRequest,
     middle: Bytes,
     bytes_max: usize,
-    together: Together,
+    join_parallel: JoinParallel,
 ) -> Result<Result<(RangeResponse, Rest), Refusal>, Fault> {
     let lower = RangeRequest { range_end: middle.clone(), ..request.clone() };
     let upper = RangeRequest { key: middle, ..request.clone() };
     let read = |half| Some(beginning(reader, half, bytes_max.div_ceil(2)));
     let (mut low, mut high) = (None, None);
-    together(&mut || high = read(&upper), &mut || low = read(&lower));
+    join_parallel(&mut || high = read(&upper), &mut || low = read(&lower));
     let (low, high) = low.zip(high).expect("both functions have run");
     let ((mut low, low_rest), (high, high_rest)) = match (low?, high?) {
         (Ok(low), Ok(high)) => (low, high),

@@ -12,7 +12,7 @@ macro_rules! kinds {
     ($($field:ident $kind:ident,)*) => {
         /// The kind of a command. The names are those in etcd's metrics.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Kind {
+        pub enum CommandKind {
             $(
                 #[doc = concat!("A command with the field `", stringify!($field), "`.")]
                 $kind,
@@ -21,7 +21,7 @@ macro_rules! kinds {
             Unknown,
         }
 
-        impl Kind {
+        impl CommandKind {
             /// All kinds. The position of a kind is `kind as usize`.
             pub const ALL: &[Self] = &[$(Self::$kind,)* Self::Unknown];
 
@@ -84,8 +84,8 @@ kinds! {
 /// What a group of entries has done.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
-    /// For each [`Kind`], how many commands were refused, and how many succeeded.
-    pub commands: [[u32; 2]; Kind::ALL.len()],
+    /// For each [`CommandKind`], how many commands were refused, and how many succeeded.
+    pub commands: [[u32; 2]; CommandKind::ALL.len()],
     /// The operations on keys, also those in transactions and of revoked leases.
     pub operations: Operations,
     /// The commands with more than one operation on keys.
@@ -99,7 +99,13 @@ pub struct Tally {
 impl Tally {
     /// Counts a command. `before` are the operations of the group before it, and `after` those with
     /// it.
-    pub(crate) fn count(&mut self, kind: Kind, is_ok: bool, before: Operations, after: Operations) {
+    pub(crate) fn count(
+        &mut self,
+        kind: CommandKind,
+        is_ok: bool,
+        before: Operations,
+        after: Operations,
+    ) {
         self.commands[kind as usize][usize::from(is_ok)] += 1;
         self.transactions += u64::from(after.count() > before.count() + 1);
         self.operations = after;

@@ -5,7 +5,7 @@ use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use mvcc::{Changes, EventKind, Interval, Snapshot, Unlisted};
+use mvcc::{Changes, EventKind, Interval, LargeRevision, Snapshot};
 use units::Revision;
 
 use crate::{Response, Span};
@@ -88,7 +88,7 @@ pub enum Event {
     /// Like [`Changed`](Self::Changed), for a revision whose events are only in the engine.
     Unlisted {
         /// The revision.
-        unlisted: Unlisted,
+        unlisted: LargeRevision,
         /// The state at that revision.
         snapshot: Snapshot,
     },
@@ -156,7 +156,7 @@ pub struct ReadRequest {
     /// Identifies the request in [`Event::ReadDone`].
     pub token: u64,
     /// The changes that are needed, sorted by their first revision.
-    pub wanted: Vec<Wanted>,
+    pub wanted: Vec<WantedChanges>,
     /// The snapshot to read instead of the newest one, if it still exists.
     pub kept: Weak<Snapshot>,
     /// The first revision.
@@ -172,7 +172,7 @@ pub struct ReadRequest {
 
 /// The changes that one watcher needs from a read.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct WantedChanges {
     /// Identifies the watcher in [`ReadOutcome::Large`].
     pub token: u64,
     /// The first revision.
@@ -200,7 +200,7 @@ pub enum ReadOutcome {
     },
     /// The first requested revision is too large for memory.
     Large {
-        /// The positions of the events of each watcher that has some, by [`Wanted::token`].
+        /// The positions of the events of each watcher that has some, by [`WantedChanges::token`].
         spans: BTreeMap<u64, Span>,
     },
 }

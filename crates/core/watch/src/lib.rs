@@ -51,11 +51,14 @@ mod watcher;
 mod tests;
 
 pub use event::{
-    Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, Wanted, WatchId,
+    Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId,
 };
 pub use hub::{Config, Hub, Numbers};
-pub use response::{Body, Delivery, Picked, Refusal, Response};
+pub use response::{Body, Delivery, Refusal, Response, RevisionEvents};
 pub use stored::{Span, StoredEvents};
 
 /// The change of one key in a [`Delivery`].
 pub use mvcc::Event as KeyEvent;
+
+// Released names, which programs may still use.
+pub use self::{RevisionEvents as Picked, WantedChanges as Wanted};

@@ -46,7 +46,7 @@ pub enum Body {
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// In order of revisions.
-    pub picked: Vec<Picked>,
+    pub picked: Vec<RevisionEvents>,
     /// The events of a large revision. If there are some, `picked` is empty.
     pub stored: Option<Arc<StoredEvents>>,
     /// Whether to include the previous value of each key.
@@ -57,7 +57,7 @@ pub struct Delivery {
 
 /// Events of one revision.
 #[derive(Clone, Debug)]
-pub struct Picked {
+pub struct RevisionEvents {
     /// The revision with its events. Those of other watchers may be missing.
     pub changes: Arc<Changes>,
     /// The indexes of the events that concern the watcher, ascending; `None` if all of them do.
@@ -103,17 +103,17 @@ impl Delivery {
     #[must_use]
     pub fn count(&self) -> usize {
         let stored = self.stored.as_ref().map_or(0, |stored| stored.span.count);
-        stored + self.picked.iter().map(Picked::count).sum::<usize>()
+        stored + self.picked.iter().map(RevisionEvents::count).sum::<usize>()
     }
 
     /// The memory of the events in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.picked.iter().flat_map(Picked::events).map(mvcc::Event::memory).sum()
+        self.picked.iter().flat_map(RevisionEvents::events).map(mvcc::Event::memory).sum()
     }
 }
 
-impl Picked {
+impl RevisionEvents {
     /// The number of events that concern the watcher.
     #[must_use]
     pub fn count(&self) -> usize {

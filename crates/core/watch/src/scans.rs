@@ -15,7 +15,7 @@ use units::Revision;
 use crate::hub::CATCH_UP_BYTES_MAX;
 use crate::matching::Matching;
 use crate::watcher::{Watcher, WatcherKey};
-use crate::{ReadOutcome, ReadRequest, Span, StreamId, Wanted, WatchId};
+use crate::{ReadOutcome, ReadRequest, Span, StreamId, WantedChanges, WatchId};
 
 /// Watchers that share a read. This bounds the time for which the hub prepares it.
 const SHARING_MAX: usize = 4_096;
@@ -95,7 +95,7 @@ impl Scans {
         let wanted = turns.filter_map(|turn| {
             let watcher = waiting(turn)?;
             let (interval, filters) = (watcher.interval.clone(), watcher.filters);
-            Some(Wanted { token: turn.token, from: turn.next, interval, filters })
+            Some(WantedChanges { token: turn.token, from: turn.next, interval, filters })
         });
         let mut wanted: Vec<_> = wanted.collect();
         wanted.sort_by_key(|wanted| wanted.from);

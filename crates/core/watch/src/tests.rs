@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use backend::{Backend, MemBackend, MemDisk};
 use bytes::Bytes;
-use mvcc::{Changes, EventKind, Interval, Previous, Snapshot, Unlisted};
+use mvcc::{Changes, EventKind, Interval, LargeRevision, Previous, Snapshot};
 use units::{Revision, Time};
 
 use crate::{
@@ -131,7 +131,10 @@ impl World {
         store.revision = revision;
         let snapshot = Snapshot::new(view, Arc::new(store));
         let store = Arc::downgrade(snapshot.store());
-        self.handle(Event::Unlisted { unlisted: Unlisted { revision, lowest, highest }, snapshot });
+        self.handle(Event::Unlisted {
+            unlisted: LargeRevision { revision, lowest, highest },
+            snapshot,
+        });
         store
     }
 

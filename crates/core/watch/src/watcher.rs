@@ -8,7 +8,7 @@ use units::{Revision, planted};
 
 use crate::hub::CATCH_UP_BYTES_MAX;
 use crate::stored::contains;
-use crate::{Delivery, Filters, Picked, Span, StoredEvents, StreamId, WatchId};
+use crate::{Delivery, Filters, RevisionEvents, Span, StoredEvents, StreamId, WatchId};
 
 /// Revisions in one catch-up response, as in etcd.
 const CATCH_UP_REVISIONS_MAX: usize = 1_000;
@@ -62,7 +62,7 @@ pub(crate) enum Phase {
 
 impl Watcher {
     /// Selects the events of a revision that concern the watcher. Returns `None` if there are none.
-    pub(crate) fn pick(&self, changes: &Arc<Changes>) -> Option<Picked> {
+    pub(crate) fn pick(&self, changes: &Arc<Changes>) -> Option<RevisionEvents> {
         let concerns = |event: &mvcc::Event| {
             self.interval.contains(&event.key) && self.filters.pass(event.kind)
         };
@@ -73,16 +73,16 @@ impl Watcher {
             return None;
         }
         if count == changes.events.len() {
-            return Some(Picked { changes: changes.clone(), places: None });
+            return Some(RevisionEvents { changes: changes.clone(), places: None });
         }
         if 2 * bytes >= changes.events.iter().map(mvcc::Event::memory).sum() {
             let places = concerning().map(|(place, _)| place).collect::<Vec<u32>>();
-            return Some(Picked { changes: changes.clone(), places: Some(places) });
+            return Some(RevisionEvents { changes: changes.clone(), places: Some(places) });
         }
         // A response that waits must not keep many more events in memory than it counts.
         let events = concerning().map(|(_, event)| event.clone()).collect();
         let changes = Arc::new(Changes { revision: changes.revision, events });
-        Some(Picked { changes, places: None })
+        Some(RevisionEvents { changes, places: None })
     }
 
     /// Selects the events for one step of catching up. If the step ends before the last of the
@@ -90,7 +90,7 @@ impl Watcher {
     pub(crate) fn pick_step<'a>(
         &self,
         all: impl Iterator<Item = &'a Arc<Changes>>,
-    ) -> (Vec<Picked>, Option<Revision>) {
+    ) -> (Vec<RevisionEvents>, Option<Revision>) {
         let (mut picked, mut bytes) = (Vec::new(), 0);
         for (read, changes) in all.enumerate() {
             let is_full = picked.len() == CATCH_UP_REVISIONS_MAX || bytes >= CATCH_UP_BYTES_MAX;
@@ -112,7 +112,7 @@ impl Watcher {
         is_live && self.start <= revision
     }
 
-    pub(crate) fn delivery(&self, picked: Vec<Picked>) -> Delivery {
+    pub(crate) fn delivery(&self, picked: Vec<RevisionEvents>) -> Delivery {
         Delivery { picked, stored: None, previous: self.previous, fragment: self.fragment }
     }
 

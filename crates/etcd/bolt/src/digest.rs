@@ -28,7 +28,7 @@ pub struct Hasher(Context);
 
 /// Whether a file ends with the digest of its other bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DigestCheck {
     /// The file is intact.
     Matches,
     /// The file has no digest. It is truncated, or was copied from a data directory.
@@ -48,7 +48,7 @@ pub fn is_present(length: u64) -> bool {
 }
 
 /// Reads a whole file, and compares it with its digest.
-pub fn verify(path: &Path) -> Result<Verdict, Error> {
+pub fn verify(path: &Path) -> Result<DigestCheck, Error> {
     let verdict =
         open_file(path).and_then(|(file, length)| compare(file, length).map_err(Problem::Io));
     verdict.map_err(|problem| Error::new(path, problem))
@@ -94,9 +94,9 @@ impl Write for Hasher {
     }
 }
 
-fn compare(file: File, length: u64) -> io::Result<Verdict> {
+fn compare(file: File, length: u64) -> io::Result<DigestCheck> {
     if !is_present(length) {
-        return Ok(Verdict::Missing);
+        return Ok(DigestCheck::Missing);
     }
     let mut hasher = Hasher::new();
     let database = (&file).take(length - BYTES as u64);
@@ -104,5 +104,9 @@ fn compare(file: File, length: u64) -> io::Result<Verdict> {
     let mut stored = [0; BYTES];
     (&file).read_exact(&mut stored)?;
     let computed = hasher.finish();
-    Ok(if stored == computed { Verdict::Matches } else { Verdict::Differs { stored, computed } })
+    Ok(if stored == computed {
+        DigestCheck::Matches
+    } else {
+        DigestCheck::Differs { stored, computed }
+    })
 }

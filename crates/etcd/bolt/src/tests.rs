@@ -12,7 +12,7 @@ use fastrand::Rng;
 use tempfile::NamedTempFile;
 
 use crate::{
-    digest::{Hasher, Verdict},
+    digest::{DigestCheck, Hasher},
     format::{BRANCH, FREELIST, Header, LEAF, Meta},
     *,
 };
@@ -257,8 +257,8 @@ fn the_digest_covers_the_database() {
     let sum = hasher.finish();
     let snapshot = [&database[..], &sum].concat();
     let verify = |bytes: &[u8]| digest::verify(file(bytes).path()).unwrap();
-    assert_eq!(verify(&snapshot), Verdict::Matches);
-    assert_eq!(verify(&database), Verdict::Missing);
+    assert_eq!(verify(&snapshot), DigestCheck::Matches);
+    assert_eq!(verify(&database), DigestCheck::Missing);
     let damaged = verify(&patched(&snapshot, database.len() - 1, &[1]));
-    assert!(matches!(damaged, Verdict::Differs { stored, .. } if stored == sum));
+    assert!(matches!(damaged, DigestCheck::Differs { stored, .. } if stored == sum));
 }

@@ -1,7 +1,5 @@
 //! Reads numbers as Go's `strconv` does, and writes sizes as etcd's tables do.
 
-use std::fmt;
-
 use super::quote::quote;
 
 /// The base in which a number is written.
@@ -16,7 +14,8 @@ pub enum Base {
 }
 
 /// Why a text is not a number. It is displayed like Go's error.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("strconv.{function}: parsing {}: {why}", quote(.text.as_bytes()))]
 pub struct NumberError {
     function: &'static str,
     text: String,
@@ -36,13 +35,6 @@ const RANGE: &str = "value out of range";
 
 /// Each unit is a thousand of the previous one.
 const SIZE_UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
-
-impl fmt::Display for NumberError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { function, text, why } = self;
-        write!(f, "strconv.{function}: parsing {}: {why}", quote(text.as_bytes()))
-    }
-}
 
 /// Reads a signed 64-bit number.
 ///

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::keyspace::Keyspace;
 
@@ -49,7 +50,7 @@ impl Unfinished {
 
     fn keys(&self) -> MutexGuard<'_, BTreeMap<Bytes, Requests>> {
         // A panic cannot leave the map inconsistent, because each change is a single step.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

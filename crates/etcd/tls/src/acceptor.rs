@@ -1,6 +1,5 @@
 //! TLS for servers: accepts connections and verifies the certificates of clients.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,7 +32,8 @@ pub struct Acceptor {
 }
 
 /// Why a connection was rejected.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
 pub struct Rejected {
     /// The server name that the client asked for, if it sent one.
     pub server_name: String,
@@ -44,14 +44,6 @@ pub struct Rejected {
     /// Whether the client sent nothing. A monitor that checks whether the port is open does that.
     pub was_silent: bool,
 }
-
-impl fmt::Display for Rejected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)
-    }
-}
-
-impl std::error::Error for Rejected {}
 
 impl Acceptor {
     /// An acceptor for these application protocols, the preferred one first. It does not read the

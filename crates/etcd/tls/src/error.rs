@@ -1,14 +1,15 @@
 //! Errors of the files with certificates and keys.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use rustls::pki_types::pem;
 
 /// Why the files are not usable for TLS. Each error is displayed in one line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The contents of a file are not usable.
+    #[error("{}: {why}", .path.display())]
     Content {
         /// The file.
         path: PathBuf,
@@ -16,8 +17,10 @@ pub enum Error {
         why: String,
     },
     /// A server needs a certificate, but the settings have none.
+    #[error("KeyFile and CertFile are not presented")]
     NoCertificate,
     /// A file cannot be read or created.
+    #[error("open {}: {why}", .path.display())]
     Open {
         /// The file.
         path: PathBuf,
@@ -25,21 +28,9 @@ pub enum Error {
         why: String,
     },
     /// The contents of the files do not match, or their kind is not supported.
+    #[error("{0}")]
     Tls(String),
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Content { path, why } => write!(f, "{}: {why}", path.display()),
-            Self::NoCertificate => f.write_str("KeyFile and CertFile are not presented"),
-            Self::Open { path, why } => write!(f, "open {}: {why}", path.display()),
-            Self::Tls(why) => f.write_str(why),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl Error {
     pub(crate) fn open(path: &Path, error: &io::Error) -> Self {

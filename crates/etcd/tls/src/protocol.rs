@@ -1,6 +1,5 @@
 //! The enabled versions of TLS and cipher suites.
 
-use std::fmt;
 use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::{CipherSuiteCommon, CryptoProvider, aws_lc_rs};
@@ -102,9 +101,10 @@ pub struct Protocol {
 }
 
 /// Why a choice of versions and cipher suites is invalid. The texts are etcd's where etcd has one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadProtocol {
     /// The minimum version is greater than the maximum version.
+    #[error("min version ({min}) is greater than max version ({max})")]
     MinAboveMax {
         /// The minimum.
         min: String,
@@ -112,39 +112,21 @@ pub enum BadProtocol {
         max: String,
     },
     /// Go has these cipher suites, but `rustls` has none of them.
+    #[error(
+        "etcdd supports none of the TLS cipher suites {0}: name one with ECDHE and GCM or \
+         ChaCha20, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
+    )]
     OnlyGosSuite(String),
     /// The cipher suite does not exist.
+    #[error("unexpected TLS cipher suite {0:?}")]
     Suite(String),
     /// Cipher suites are chosen, but only for TLS 1.2, and that version is disabled.
+    #[error("cipher suites cannot be configured when only TLS1.3 is enabled")]
     SuitesOf13,
     /// The version does not exist or is not supported.
+    #[error("unexpected TLS version {0:?} (must be one of: {all})", all = NAMES.join(", "))]
     Version(String),
 }
-
-impl fmt::Display for BadProtocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::MinAboveMax { min, max } => {
-                write!(f, "min version ({min}) is greater than max version ({max})")
-            }
-            Self::OnlyGosSuite(names) => write!(
-                f,
-                "etcdd supports none of the TLS cipher suites {}: name one with ECDHE and GCM or \
-                 ChaCha20, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
-                names
-            ),
-            Self::Suite(name) => write!(f, "unexpected TLS cipher suite {name:?}"),
-            Self::SuitesOf13 => {
-                f.write_str("cipher suites cannot be configured when only TLS1.3 is enabled")
-            }
-            Self::Version(name) => {
-                write!(f, "unexpected TLS version {name:?} (must be one of: {})", NAMES.join(", "))
-            }
-        }
-    }
-}
-
-impl std::error::Error for BadProtocol {}
 
 impl Default for Protocol {
     fn default() -> Self {

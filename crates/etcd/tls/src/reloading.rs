@@ -2,10 +2,11 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fmt, fs};
 
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use crate::Error;
@@ -64,7 +65,7 @@ impl<T> Reloading<T> {
     }
 
     fn current_at(&self, now: SystemTime) -> Result<Arc<T>, Error> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let looks: Vec<_> = self.files.iter().map(|file| Look::at(file)).collect();
         let is_same = looks == state.looks;
         if let Some(made) = state.made.as_ref().filter(|_| is_same && state.is_settled) {

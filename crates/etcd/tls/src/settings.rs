@@ -57,9 +57,13 @@ pub enum Allowed {
 }
 
 /// Why settings are invalid. The texts are etcd's.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSettings {
     /// Both common names and hosts are given.
+    #[error(
+        "AllowedCNs and AllowedHostnames are mutually exclusive (cns={}, hostnames={})",
+        quote_each(.common_names), quote_each(.host_names)
+    )]
     Allowed {
         /// The common names.
         common_names: Vec<String>,
@@ -67,6 +71,10 @@ pub enum BadSettings {
         host_names: Vec<String>,
     },
     /// For clients, a certificate is given without a key, or a key without a certificate.
+    #[error(
+        "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: \
+         {certificate}]"
+    )]
     HalfAClientPair {
         /// The path of the key, or an empty string.
         key: String,
@@ -74,6 +82,7 @@ pub enum BadSettings {
         certificate: String,
     },
     /// A certificate is given without a key, or a key without a certificate.
+    #[error("KeyFile and CertFile must both be present[key: {key}, cert: {certificate}]")]
     HalfAPair {
         /// The path of the key, or an empty string.
         key: String,
@@ -81,31 +90,6 @@ pub enum BadSettings {
         certificate: String,
     },
 }
-
-impl fmt::Display for BadSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Allowed { common_names, host_names } => write!(
-                f,
-                "AllowedCNs and AllowedHostnames are mutually exclusive (cns={}, \
-                 hostnames={})",
-                quote_each(common_names),
-                quote_each(host_names)
-            ),
-            Self::HalfAClientPair { key, certificate } => write!(
-                f,
-                "ClientKeyFile and ClientCertFile must both be present or both absent: key: \
-                 {key}, cert: {certificate}]"
-            ),
-            Self::HalfAPair { key, certificate } => write!(
-                f,
-                "KeyFile and CertFile must both be present[key: {key}, cert: {certificate}]"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for BadSettings {}
 
 impl Pair {
     /// A pair of files, or `None` if both paths are empty.

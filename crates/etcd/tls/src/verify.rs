@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
-use std::{error, fmt};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -14,21 +13,14 @@ use crate::x509::{self, Authorities, Certificate, Problem, Usage, Version};
 use crate::{Allowed, Error, Names, Settings, read};
 
 /// A refused certificate, and the reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
 pub struct Refused {
     /// The reason, in etcd's words.
     pub why: String,
     /// The names in the certificate. Empty if the certificate cannot be read.
     pub names: Names,
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)
-    }
-}
-
-impl error::Error for Refused {}
 
 impl From<Refused> for rustls::Error {
     fn from(refused: Refused) -> Self {

@@ -85,17 +85,22 @@ impl fmt::Display for Scheme {
 pub struct Urls(Vec<Url>);
 
 /// Why a text is not a list of URLs of members. The messages are etcd's.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadUrl {
     /// The list is empty.
+    #[error("no valid URLs given")]
     Empty,
     /// A URL has no host and port.
+    #[error("URL address does not have the form \"host:port\": {0}")]
     NoAddress(String),
     /// A URL has a path.
+    #[error("URL must not contain a path: {0}")]
     Path(String),
     /// The scheme of a URL is unknown or missing.
+    #[error("URL scheme must be http, https, unix, or unixs: {0}")]
     Scheme(String),
     /// A text is not a URL.
+    #[error("parse {}: {why}", quote(.url.as_bytes()))]
     Syntax {
         /// The text.
         url: String,
@@ -103,24 +108,6 @@ pub enum BadUrl {
         why: String,
     },
 }
-
-impl fmt::Display for BadUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("no valid URLs given"),
-            Self::NoAddress(url) => {
-                write!(f, "URL address does not have the form \"host:port\": {url}")
-            }
-            Self::Path(url) => write!(f, "URL must not contain a path: {url}"),
-            Self::Scheme(url) => {
-                write!(f, "URL scheme must be http, https, unix, or unixs: {url}")
-            }
-            Self::Syntax { url, why } => write!(f, "parse {}: {why}", quote(url.as_bytes())),
-        }
-    }
-}
-
-impl std::error::Error for BadUrl {}
 
 impl FromStr for Url {
     type Err = BadUrl;

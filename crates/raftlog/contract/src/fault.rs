@@ -1,15 +1,15 @@
 //! Errors: faults, after which the log cannot be used, and errors that concern only one read.
 
 use alloc::string::String;
-use core::fmt;
 
 use units::Index;
 
 /// The log cannot be trusted, and the member must stop. Operations are not retried, because
 /// after a failed sync the state of the disk is unknown.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The data that was read is not the data that was written.
+    #[error("{file} is damaged at offset {offset}: {what}")]
     Corrupt {
         /// The file.
         file: String,
@@ -19,6 +19,7 @@ pub enum Fault {
         what: String,
     },
     /// The directory holds something else than a log of this kind and of this member.
+    #[error("{directory} does not hold a log of this kind: {what}")]
     Foreign {
         /// The directory.
         directory: String,
@@ -26,6 +27,7 @@ pub enum Fault {
         what: String,
     },
     /// The operating system reported an error.
+    #[error("{doing}: {error}")]
     Io {
         /// The operation that failed, with its path.
         doing: String,
@@ -33,6 +35,7 @@ pub enum Fault {
         error: String,
     },
     /// The log is already open.
+    #[error("{path} is in use by another process")]
     Locked {
         /// The directory or file.
         path: String,
@@ -40,52 +43,21 @@ pub enum Fault {
 }
 
 /// A read failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The log cannot be trusted, and the member must stop.
-    Fault(Fault),
+    #[error(transparent)]
+    Fault(#[from] Fault),
     /// The log has no such entry: it was never appended, or it was truncated.
+    #[error("the log ends at index {last}")]
     Missing {
         /// The index of the last entry.
         last: Index,
     },
     /// The entry was trimmed.
+    #[error("the log begins at index {first}")]
     Trimmed {
         /// The lowest index that can be read.
         first: Index,
     },
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Corrupt { file, offset, what } => {
-                write!(f, "{file} is damaged at offset {offset}: {what}")
-            }
-            Self::Foreign { directory, what } => {
-                write!(f, "{directory} does not hold a log of this kind: {what}")
-            }
-            Self::Io { doing, error } => write!(f, "{doing}: {error}"),
-            Self::Locked { path } => write!(f, "{path} is in use by another process"),
-        }
-    }
-}
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Fault(fault) => fault.fmt(f),
-            Self::Missing { last } => write!(f, "the log ends at index {last}"),
-            Self::Trimmed { first } => write!(f, "the log begins at index {first}"),
-        }
-    }
-}
-
-impl core::error::Error for Fault {}
-impl core::error::Error for ReadError {}
-
-impl From<Fault> for ReadError {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
-    }
 }

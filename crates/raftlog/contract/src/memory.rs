@@ -11,15 +11,16 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use core::panic::AssertUnwindSafe;
 
+use parking_lot::{Mutex, MutexGuard};
 use units::{Entry, HardState, Index, Position, Term};
 
 use crate::{Fault, Identity, LogReader, Marker, Opened, RaftLog, ReadError, TermRun};
 
 /// A simulated disk that holds at most one log. Clones refer to the same disk.
 #[derive(Clone, Debug, Default)]
-pub struct Disk(Arc<Mutex<State>>);
+pub struct Disk(Arc<AssertUnwindSafe<Mutex<State>>>);
 
 /// # Invariants
 ///
@@ -140,9 +141,7 @@ impl Disk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A failed assertion can poison the lock. The state is consistent even then, because each
-        // step is applied as a whole.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,14 +5,14 @@ use raftlog::Fault;
 /// Converts a fault and adds advice for the operator. The offset is 0, because stores do not
 /// provide one.
 pub(crate) fn log_fault(fault: home::Fault) -> Fault {
-    match fault.for_good() {
+    match fault.into_permanent() {
         home::Fault::Corrupt { file, what } => Fault::Corrupt {
             file,
             offset: 0,
             what: format!("{what}; replace this member with a new one"),
         },
         home::Fault::Foreign { directory, what } => Fault::Foreign { directory, what },
-        // `for_good` has already converted this variant, but the match must name it.
+        // `into_permanent` has already converted this variant, but the match must name it.
         home::Fault::Full { doing } => {
             Fault::Io { doing, error: "there is no room on the disk".to_string() }
         }

@@ -1,11 +1,12 @@
 //! The log's owner: groups and markers.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
 use home::{Home, Watermark};
+use parking_lot::{Mutex, MutexGuard};
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
 use units::{Entry, HardState, Index, Position};
 
@@ -64,7 +65,7 @@ impl<S: Store> KeyedLog<S> {
     /// [`Fault::Foreign`] if the directory contains something else, [`Fault::Corrupt`] or
     /// [`Fault::Io`] if its marker cannot be read.
     pub fn exists(directory: &Path) -> Result<bool, Fault> {
-        Home::is_furnished(directory, S::KIND).map_err(log_fault)
+        Home::has_content(directory, S::KIND).map_err(log_fault)
     }
 
     /// Creates an empty log and opens it. The directory must be empty or not exist.
@@ -187,7 +188,7 @@ impl<S> Shared<S> {
     pub(crate) fn contents(&self) -> MutexGuard<'_, Contents> {
         // If the owner panicked while it held the lock, the member stops. Readers may continue
         // until then.
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contents.lock()
     }
 }
 

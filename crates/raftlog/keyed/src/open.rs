@@ -61,7 +61,7 @@ pub(crate) fn create<S: Store>(
 /// Opens a log and checks it.
 pub(crate) fn open<S: Store>(directory: &Path, options: &S::Options) -> Result<Start<S>, Fault> {
     // `Home::open` would create a missing directory.
-    if !Home::is_furnished(directory, S::KIND)? {
+    if !Home::has_content(directory, S::KIND)? {
         return Err(foreign(directory, "it contains no log"));
     }
     let home = Home::open(directory, S::KIND)?;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use home::{Fault, Kind};
+use home::{Fault, HomeKind};
 
 use crate::codec::KEY_BYTES;
 
@@ -33,7 +33,7 @@ pub trait Store: Send + Sync + Sized + 'static {
     type Options;
 
     /// The owner of the directory, and the names in it.
-    const KIND: Kind;
+    const KIND: HomeKind;
 
     /// Creates an empty store. Neither its files nor their names have to be durable.
     ///

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use home::{Fault, Kind};
+use home::{Fault, HomeKind};
 use keyedlog::{Group, Key, Visit};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, ReadOptions, WriteBatch, WriteOptions,
@@ -58,8 +58,8 @@ pub struct RocksdbStore {
 impl keyedlog::Store for RocksdbStore {
     type Options = Options;
 
-    const KIND: Kind =
-        Kind { owner: "raftlog-rocksdb", format: 1, marker: "log", content: "content" };
+    const KIND: HomeKind =
+        HomeKind { owner: "raftlog-rocksdb", format: 1, marker: "log", content: "content" };
 
     fn create(directory: &Path, options: &Options) -> Result<Self, Fault> {
         let database = store_rocksdb::create(directory, options.of_rocksdb())?;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use home::{Fault, Kind, guarded};
+use home::{Fault, HomeKind, catch_damage};
 use keyedlog::{Group, Key, Visit};
 use sled::Batch;
 use store_sled::{Store, fault};
@@ -44,7 +44,8 @@ pub struct SledStore(Store);
 impl keyedlog::Store for SledStore {
     type Options = Options;
 
-    const KIND: Kind = Kind { owner: "raftlog-sled", format: 2, marker: "log", content: "content" };
+    const KIND: HomeKind =
+        HomeKind { owner: "raftlog-sled", format: 2, marker: "log", content: "content" };
 
     fn create(directory: &Path, options: &Options) -> Result<Self, Fault> {
         Self::open(directory, options)
@@ -97,6 +98,6 @@ impl SledStore {
 
     fn reading<T>(&self, read: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
         let path = self.0.path();
-        guarded(path, || read().map_err(|error| fault("reading", path, &error)))
+        catch_damage(path, || read().map_err(|error| fault("reading", path, &error)))
     }
 }

@@ -2,8 +2,9 @@
 //! bytes for each entry on disk, and the entries themselves until they are written.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use raftlog::{ReadError, TermRun};
 use units::{Entry, Index, Position, Term};
 
@@ -11,7 +12,7 @@ use crate::segment::Segment;
 
 /// The position of an entry on disk. It is small because there is one for each entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct EntryLocation {
     /// The segment's sequence number.
     segment: u32,
     /// The offset of the entry's frame.
@@ -33,7 +34,7 @@ pub(crate) struct Contents {
     first: Index,
     /// The position directly before `first`.
     before: Position,
-    places: VecDeque<Place>,
+    places: VecDeque<EntryLocation>,
     /// Entries that are appended and not yet on disk.
     group: Vec<Entry>,
     runs: VecDeque<TermRun>,
@@ -47,12 +48,12 @@ pub(crate) struct Shared(Arc<Mutex<Contents>>);
 pub(crate) struct Span {
     pub(crate) segment: Arc<Segment>,
     /// The place of each entry, and the index and term that it must have.
-    pub(crate) entries: Vec<(Place, Position)>,
+    pub(crate) entries: Vec<(EntryLocation, Position)>,
     /// The end of the last entry, or slightly more.
     pub(crate) end: u64,
 }
 
-impl Place {
+impl EntryLocation {
     /// Returns `None` if the sequence number or the offset does not fit into 32 bits.
     pub(crate) fn new(sequence: u64, offset: u64, checksum: u32) -> Option<Self> {
         let (segment, offset) = (u32::try_from(sequence).ok()?, u32::try_from(offset).ok()?);
@@ -80,7 +81,7 @@ impl Shared {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Contents> {
         // If the owner panicked while it held the lock, the member stops. Readers may continue
         // until then.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -183,7 +184,7 @@ impl Contents {
 
     /// Adds an entry that is on disk, while a log is being opened. Truncates the entries from its
     /// index on.
-    pub(crate) fn add_written(&mut self, position: Position, place: Place) {
+    pub(crate) fn add_written(&mut self, position: Position, place: EntryLocation) {
         assert!(self.group.is_empty(), "while a log is being opened, all entries are on disk");
         self.truncate(position.index);
         self.places.push_back(place);
@@ -204,7 +205,7 @@ impl Contents {
 
     /// Records that the group is on disk at `places`, and that the last segment is written up to
     /// `end`.
-    pub(crate) fn mark_written(&mut self, places: &[Place], end: u64) {
+    pub(crate) fn mark_written(&mut self, places: &[EntryLocation], end: u64) {
         assert_eq!(places.len(), self.group.len(), "a group is written as a whole");
         self.places.extend(places);
         self.group.clear();

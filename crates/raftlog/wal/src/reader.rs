@@ -4,8 +4,8 @@ use bytes::Bytes;
 use raftlog::{LogReader, ReadError};
 use units::{Entry, Index, Position, planted};
 
-use crate::contents::{Place, Shared, Span};
-use crate::record::{self, Frame, Kind};
+use crate::contents::{EntryLocation, Shared, Span};
+use crate::record::{self, Frame, RecordType};
 
 /// The least number of bytes read at once, so that small entries do not need a system call each.
 const READ_BYTES_MIN: usize = 64 << 10;
@@ -99,10 +99,10 @@ impl Found {
 }
 
 /// Decodes the entry at an offset. Returns `None` if it is not the entry that was written there.
-fn entry(image: &Bytes, at: usize, place: Place, position: Position) -> Option<Entry> {
+fn entry(image: &Bytes, at: usize, place: EntryLocation, position: Position) -> Option<Entry> {
     let frame = Frame::parse(image, at).ok()?;
     let follows = frame.follows(place.checksum()) || planted!(UncheckedRead);
-    if frame.kind != Kind::Entry || !follows {
+    if frame.kind != RecordType::Entry || !follows {
         return None;
     }
     let entry = record::entry(&frame.data)?;

@@ -27,7 +27,7 @@ const LENGTH_MASK: u64 = (1 << 56) - 1;
 /// The kinds of records. The numbers are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum RecordType {
     /// The member and the cluster that the log belongs to.
     Metadata = 1,
     /// An entry.
@@ -75,10 +75,10 @@ impl Encoder {
     /// Writes the records that every segment begins with.
     pub(crate) fn head(&mut self, identity: Identity) {
         self.data.clear();
-        self.frame(Kind::Checksum);
+        self.frame(RecordType::Checksum);
         let (node, cluster) = (identity.node.0, identity.cluster.0);
         self.record(
-            Kind::Metadata,
+            RecordType::Metadata,
             &etcdserverpb::Metadata { node_id: Some(node), cluster_id: Some(cluster) },
         );
     }
@@ -91,7 +91,7 @@ impl Encoder {
             index: Some(entry.index.0),
             data,
         };
-        self.record(Kind::Entry, &message);
+        self.record(RecordType::Entry, &message);
     }
 
     pub(crate) fn hard_state(&mut self, hard_state: HardState) {
@@ -100,7 +100,7 @@ impl Encoder {
             vote: Some(hard_state.vote.map_or(0, |node| node.0)),
             commit: Some(hard_state.commit.0),
         };
-        self.record(Kind::State, &message);
+        self.record(RecordType::State, &message);
     }
 
     pub(crate) fn marker(&mut self, marker: &Marker) {
@@ -119,10 +119,10 @@ impl Encoder {
             term: Some(marker.position.term.0),
             conf_state,
         };
-        self.record(Kind::Marker, &message);
+        self.record(RecordType::Marker, &message);
     }
 
-    fn record(&mut self, kind: Kind, message: &impl Message) {
+    fn record(&mut self, kind: RecordType, message: &impl Message) {
         self.data.clear();
         message.encode(&mut self.data).expect("a Vec grows as needed");
         self.checksum = crc32c::crc32c_append(self.checksum, &self.data);
@@ -130,20 +130,20 @@ impl Encoder {
     }
 
     /// Writes the frame of a record with the current data and checksum.
-    fn frame(&mut self, kind: Kind) {
+    fn frame(&mut self, kind: RecordType) {
         const KIND_KEY: u8 = 1 << 3;
         const CHECKSUM_KEY: u8 = 2 << 3;
         const DATA_KEY: u8 = 3 << 3 | 2;
         let checksum = u64::from(self.checksum);
         let mut length = 2 + 1 + encoded_len_varint(checksum);
-        if kind != Kind::Checksum {
+        if kind != RecordType::Checksum {
             length += 1 + encoded_len_varint(self.data.len() as u64) + self.data.len();
         }
         self.bytes.extend_from_slice(&length_field(length).to_le_bytes());
         let begin = self.bytes.len();
         self.bytes.extend_from_slice(&[KIND_KEY, kind as u8, CHECKSUM_KEY]);
         encode_varint(checksum, &mut self.bytes);
-        if kind != Kind::Checksum {
+        if kind != RecordType::Checksum {
             self.bytes.push(DATA_KEY);
             encode_varint(self.data.len() as u64, &mut self.bytes);
             self.bytes.extend_from_slice(&self.data);
@@ -157,7 +157,7 @@ impl Encoder {
 /// A record as read from a segment. Its checksum has not been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
-    pub(crate) kind: Kind,
+    pub(crate) kind: RecordType,
     pub(crate) checksum: u32,
     pub(crate) data: Bytes,
     /// The offset of the next frame.
@@ -186,11 +186,11 @@ impl Frame {
             return Err(Stop::Garbled("the record cannot be decoded"));
         };
         let kind = match message.r#type {
-            Some(1) => Kind::Metadata,
-            Some(2) => Kind::Entry,
-            Some(3) => Kind::State,
-            Some(4) => Kind::Checksum,
-            Some(5) => Kind::Marker,
+            Some(1) => RecordType::Metadata,
+            Some(2) => RecordType::Entry,
+            Some(3) => RecordType::State,
+            Some(4) => RecordType::Checksum,
+            Some(5) => RecordType::Marker,
             _ => return Err(Stop::Garbled("the record has an unknown kind")),
         };
         let Some(checksum) = message.crc else {
@@ -316,7 +316,7 @@ mod tests {
     use bytes::Bytes;
     use flate2::read::GzDecoder;
 
-    use super::{Encoder, Frame, Kind, Stop, entry, hard_state, identity, marker};
+    use super::{Encoder, Frame, RecordType, Stop, entry, hard_state, identity, marker};
 
     #[test]
     fn records_are_written_as_etcd_writes_them() {
@@ -336,11 +336,11 @@ mod tests {
             let data = &frame.data;
             match frame.kind {
                 // `head` writes it together with the metadata.
-                Kind::Checksum => {}
-                Kind::Metadata => encoder.head(identity(data).expect("an identity")),
-                Kind::Entry => encoder.entry(&entry(data).expect("an entry")),
-                Kind::State => encoder.hard_state(hard_state(data).expect("a hard state")),
-                Kind::Marker => encoder.marker(&marker(data).expect("a marker")),
+                RecordType::Checksum => {}
+                RecordType::Metadata => encoder.head(identity(data).expect("an identity")),
+                RecordType::Entry => encoder.entry(&entry(data).expect("an entry")),
+                RecordType::State => encoder.hard_state(hard_state(data).expect("a hard state")),
+                RecordType::Marker => encoder.marker(&marker(data).expect("a marker")),
             }
             kinds[frame.kind as usize] += 1;
             offset = frame.end;

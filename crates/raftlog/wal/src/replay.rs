@@ -6,8 +6,8 @@ use bytes::Bytes;
 use raftlog::{Fault, Identity, Marker};
 use units::{Entry, EntryKind, HardState, Position, planted};
 
-use crate::contents::Place;
-use crate::record::{self, Frame, Kind, Stop};
+use crate::contents::EntryLocation;
+use crate::record::{self, Frame, RecordType, Stop};
 use crate::segment::Segment;
 
 /// The records of the segments read so far.
@@ -27,7 +27,7 @@ pub(crate) struct Replay {
 #[derive(Clone)]
 pub(crate) enum Item {
     /// An entry's position in the log, and its place on disk.
-    Entry(Position, Place),
+    Entry(Position, EntryLocation),
     /// A position from which the log can start.
     Marker(Box<Marker>),
 }
@@ -57,12 +57,12 @@ impl Replay {
                 Ok(frame) => frame,
                 Err(stop) => break stop,
             };
-            if (offset == 0) != (frame.kind == Kind::Checksum) {
+            if (offset == 0) != (frame.kind == RecordType::Checksum) {
                 let what = "a checksum record is missing here or out of place: it must be the \
                             first record of a segment and nowhere else";
                 return Err(segment.corrupt(offset, what));
             }
-            if frame.kind == Kind::Checksum {
+            if frame.kind == RecordType::Checksum {
                 // Earlier segments may have been removed, so the first remaining one may begin with
                 // any checksum.
                 if self.checksum != 0 && self.checksum != frame.checksum {
@@ -74,7 +74,7 @@ impl Replay {
             } else if !frame.follows(self.checksum) && !planted!(UncheckedRead) {
                 break Stop::Garbled("the checksum does not match");
             } else {
-                if frame.kind == Kind::Metadata {
+                if frame.kind == RecordType::Metadata {
                     identity = record::identity(&frame.data);
                 } else if identity.is_none() {
                     return Err(segment.corrupt(offset, "the record comes before the metadata"));
@@ -83,7 +83,7 @@ impl Replay {
                     .map_err(|what| segment.corrupt(offset, what))?;
                 self.checksum = frame.checksum;
             }
-            if frame.kind == Kind::State {
+            if frame.kind == RecordType::State {
                 (synced, last_group) = (last_group, frame.end);
             }
             offset = frame.end;
@@ -112,24 +112,24 @@ impl Replay {
             "the record is complete but invalid; perhaps a newer version wrote it";
         let data = &frame.data;
         match frame.kind {
-            Kind::Checksum => unreachable!("the caller handles checksum records"),
-            Kind::Metadata => {
+            RecordType::Checksum => unreachable!("the caller handles checksum records"),
+            RecordType::Metadata => {
                 let identity = record::identity(data).ok_or(NONSENSE)?;
                 if *self.identity.get_or_insert(identity) != identity {
                     return Err("the segment belongs to another log than the previous one");
                 }
             }
-            Kind::State => {
+            RecordType::State => {
                 let hard_state = record::hard_state(data).ok_or(NONSENSE)?;
                 let before = mem::replace(&mut self.hard_state, hard_state);
                 if hard_state.term < before.term || hard_state.commit < before.commit {
                     return Err("the hard state is older than the previous one");
                 }
             }
-            Kind::Marker => {
+            RecordType::Marker => {
                 self.items.push(Item::Marker(Box::new(record::marker(data).ok_or(NONSENSE)?)));
             }
-            Kind::Entry => {
+            RecordType::Entry => {
                 let entry = record::entry(data).ok_or(NONSENSE)?;
                 let position = record::position(&entry);
                 let Entry { kind, index, data, .. } = entry;
@@ -142,7 +142,7 @@ impl Replay {
                 if index <= self.hard_state.commit {
                     return Err("the entry replaces a committed one");
                 }
-                let place = Place::new(sequence, offset as u64, self.checksum);
+                let place = EntryLocation::new(sequence, offset as u64, self.checksum);
                 self.items.push(Item::Entry(position, place.ok_or(NONSENSE)?));
             }
         }

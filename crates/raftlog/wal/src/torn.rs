@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use units::Position;
 
-use crate::record::{self, Frame, Kind, LENGTH_BYTES, Stop, bounds};
+use crate::record::{self, Frame, LENGTH_BYTES, RecordType, Stop, bounds};
 
 /// The smallest unit that disks write atomically.
 const SECTOR_BYTES: usize = 512;
@@ -83,13 +83,13 @@ fn was_synced(image: &Bytes, offset: usize, last: Position) -> bool {
         };
         for record in [&frame, &next] {
             let entry = match record.kind {
-                Kind::Entry => record::entry(&record.data),
+                RecordType::Entry => record::entry(&record.data),
                 _ => None,
             };
             if entry.is_some_and(|entry| after_state || record::position(&entry) == next_entry) {
                 return true;
             }
-            after_state |= record.kind == Kind::State;
+            after_state |= record.kind == RecordType::State;
         }
         at = frame.end;
     }

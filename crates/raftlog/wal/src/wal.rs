@@ -10,7 +10,7 @@ use std::time::Instant;
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
 use units::{Entry, HardState, Position, planted};
 
-use crate::contents::{Contents, Place, Shared};
+use crate::contents::{Contents, EntryLocation, Shared};
 use crate::directory::Directory;
 use crate::files::Files;
 use crate::open;
@@ -72,7 +72,7 @@ pub struct Wal {
     group: Vec<Entry>,
     group_bytes: usize,
     /// The places of a group's entries. Kept to reuse its memory.
-    places: Vec<Place>,
+    places: Vec<EntryLocation>,
     /// Receives the next segment from the background task that prepares it, if there is one.
     prepared: Option<Receiver<Segment>>,
     /// What the last write has cost, until it is reported.
@@ -244,7 +244,7 @@ impl Wal {
         self.places.clear();
         for entry in &self.group {
             let offset = begin + self.encoder.bytes().len() as u64;
-            let place = Place::new(segment.name.sequence, offset, self.encoder.checksum());
+            let place = EntryLocation::new(segment.name.sequence, offset, self.encoder.checksum());
             self.places.push(place.expect("sequence numbers and offsets are far below 2^32"));
             self.encoder.entry(entry);
         }

@@ -8,10 +8,11 @@ mod watchers;
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use prost::Message;
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
@@ -71,7 +72,7 @@ pub(crate) fn sent(bytes: usize) -> Traffic {
 
 impl Activity {
     pub(crate) fn record(self: &Arc<Self>, grouping: Grouping) -> Result<Recording, Status> {
-        let mut periods = lock(&self.periods);
+        let mut periods = self.periods.lock();
         if periods.len() == RECORDINGS_MAX {
             let message = format!("this member already serves {RECORDINGS_MAX} calls of top");
             return Err(Status::resource_exhausted(message));
@@ -86,7 +87,7 @@ impl Activity {
     pub(crate) fn count_client(&self, connection: &Connection, traffic: impl FnOnce() -> Traffic) {
         if self.is_recording() {
             let traffic = traffic();
-            for period in lock(&self.periods).values_mut() {
+            for period in self.periods.lock().values_mut() {
                 period.clients.add(period.grouping.client(connection).as_bytes(), traffic);
             }
         }
@@ -96,7 +97,7 @@ impl Activity {
     pub(crate) fn count_key(&self, key: &[u8], traffic: impl FnOnce() -> Traffic) {
         if self.is_recording() {
             let traffic = traffic();
-            for period in lock(&self.periods).values_mut() {
+            for period in self.periods.lock().values_mut() {
                 period.prefixes.add(period.grouping.prefix(key), traffic);
             }
         }
@@ -146,12 +147,12 @@ impl Recording {
     /// The traffic since the last report, and the present watchers.
     pub(crate) fn report(&self) -> TopResponse {
         let Period { grouping, began, mut prefixes, mut clients } = {
-            let mut periods = lock(&self.activity.periods);
+            let mut periods = self.activity.periods.lock();
             let period = periods.get_mut(&self.id).expect("a recording has a period");
             mem::replace(period, Period::new(period.grouping))
         };
         let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let streams: Vec<_> = lock(&self.activity.streams).values().cloned().collect();
+        let streams: Vec<_> = self.activity.streams.lock().values().cloned().collect();
         let watcher = Traffic { watchers: 1, ..Traffic::default() };
         for stream in streams {
             let client = grouping.client(&stream.connection);
@@ -167,7 +168,7 @@ impl Recording {
 
 impl Drop for Recording {
     fn drop(&mut self) {
-        let mut periods = lock(&self.activity.periods);
+        let mut periods = self.activity.periods.lock();
         periods.remove(&self.id);
         self.activity.is_recording.store(!periods.is_empty(), Ordering::Relaxed);
     }
@@ -204,11 +205,6 @@ impl Grouping {
             None => address,
         }
     }
-}
-
-/// Counts remain usable after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderValue};
 
-use crate::room::Room;
+use crate::budget::ConnectionBudget;
 use crate::trace::Traces;
 
 /// Facts about a connection that are known before its first request.
@@ -19,7 +19,7 @@ pub struct Connection {
     /// Whether the connection uses TLS.
     pub is_secure: bool,
     /// The memory that its requests and answers take.
-    pub room: Room,
+    pub budget: ConnectionBudget,
 }
 
 /// The client that makes a call. It is created for each call.

@@ -21,11 +21,11 @@ use tracing::warn;
 
 use crate::access::Access;
 use crate::activity::{received, sent};
+use crate::budget::{PayloadKind, Unsent};
 use crate::caller::{Caller, Connection};
 use crate::calls::{Streams, streams};
 use crate::codec::Counted;
 use crate::messages::Messages;
-use crate::room::{Kind, Unsent};
 use crate::service::{Answers, Service};
 use crate::trace::Traces;
 use crate::unary::{self, Body};
@@ -38,13 +38,13 @@ use crate::{error, gate, http, words};
 #[derive(Clone)]
 pub struct Clients {
     routes: Arc<Routes>,
-    offer: Offer,
+    offer: ServedRequests,
     connection: Arc<Connection>,
 }
 
 /// Which requests are answered at an address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Offer {
+pub enum ServedRequests {
     /// All requests.
     #[default]
     All,
@@ -69,12 +69,12 @@ pub(crate) struct Routes {
 impl Clients {
     pub(crate) fn new(service: Service, access: Access, rest: Router) -> Self {
         let routes = Arc::new(Routes { service, access, rest });
-        Self { routes, offer: Offer::All, connection: Arc::default() }
+        Self { routes, offer: ServedRequests::All, connection: Arc::default() }
     }
 
     /// The same service for an address with other requests.
     #[must_use]
-    pub fn offering(&self, offer: Offer) -> Self {
+    pub fn offering(&self, offer: ServedRequests) -> Self {
         Self { offer, ..self.clone() }
     }
 
@@ -102,9 +102,9 @@ where
         let routes = Arc::clone(&self.routes);
         let is_call = gate::is_grpc(request.headers());
         let is_offered = match self.offer {
-            Offer::All => true,
-            Offer::Calls => is_call,
-            Offer::Pages => !is_call,
+            ServedRequests::All => true,
+            ServedRequests::Calls => is_call,
+            ServedRequests::Pages => !is_call,
         };
         if !is_offered {
             let request = boxed(request);
@@ -138,7 +138,7 @@ pub(crate) async fn encoded(
     let bytes = answer.encoded_len();
     // The answer counts while it waits for a thread. Otherwise reads that are faster than the
     // encoding would find room for any number of answers.
-    let _unsent = Unsent::new(connection, Kind::Answer, bytes);
+    let _unsent = Unsent::new(connection, PayloadKind::Answer, bytes);
     on_suitable_thread(bytes, move || unary::response(&answer)).await
 }
 
@@ -187,7 +187,7 @@ impl Routes {
         let admitted = gate::admit(method, caller, request.headers(), self.service.standing());
         let answer = match admitted {
             Ok(()) => {
-                caller.connection.room.to_send(Kind::Answer).await;
+                caller.connection.budget.to_send(PayloadKind::Answer).await;
                 self.serve(method, caller, request).await
             }
             Err(status) => Err(status),
@@ -236,7 +236,7 @@ impl Routes {
         unary::check_encoding(request.headers())?;
         let bytes_max = self.service.options.message_bytes_max();
         let (message, bytes) =
-            unary::request(request.into_body(), bytes_max, &caller.connection.room).await?;
+            unary::request(request.into_body(), bytes_max, &caller.connection.budget).await?;
         self.service.monitor.received(method, bytes);
         self.service.activity.count_client(&caller.connection, || received(bytes));
         self.service.admit(method, caller).await?;
@@ -350,7 +350,8 @@ mod tests {
             let (release, released) = mpsc::channel::<()>();
             let busy = spawn_blocking(move || released.recv().is_err());
             let connection = Arc::<Connection>::default();
-            let has_room = || connection.room.to_send(Kind::Answer).now_or_never().is_some();
+            let has_room =
+                || connection.budget.to_send(PayloadKind::Answer).now_or_never().is_some();
             let answer = KeyValue { value: vec![0; 32 << 20].into(), ..KeyValue::default() };
             let mut encoding = Box::pin(encoded(answer, &connection));
             assert!((&mut encoding).now_or_never().is_none() && !has_room());

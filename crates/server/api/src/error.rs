@@ -5,7 +5,7 @@
 
 use host::TimeoutCause;
 use proto::Reason;
-use state::check::Invalid;
+use state::check::InvalidRequest;
 use state::{Refusal, auth};
 use tonic::{Code, Status};
 
@@ -170,17 +170,17 @@ fn of_auth(refusal: auth::Refusal) -> Status {
 }
 
 /// The status for an invalid request.
-pub(crate) fn of_invalid(invalid: Invalid) -> Status {
+pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
     match invalid {
-        Invalid::DuplicateKey => duplicate_key(),
-        Invalid::EmptyKey => empty_key(),
+        InvalidRequest::DuplicateKey => duplicate_key(),
+        InvalidRequest::EmptyKey => empty_key(),
         // etcd's text for an operation without content.
-        Invalid::EmptyOperation => key_not_found(),
+        InvalidRequest::EmptyOperation => key_not_found(),
         // etcd accepts such a key.
-        Invalid::LeaseProvided => lease_provided(),
-        Invalid::SortOption => invalid_sort_option(),
-        Invalid::TooManyOperations => too_many_operations(),
-        Invalid::ValueProvided => value_provided(),
+        InvalidRequest::LeaseProvided => lease_provided(),
+        InvalidRequest::SortOption => invalid_sort_option(),
+        InvalidRequest::TooManyOperations => too_many_operations(),
+        InvalidRequest::ValueProvided => value_provided(),
     }
 }
 

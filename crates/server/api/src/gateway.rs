@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A request becomes a gRPC request, and passes the same checks and limits as all others. Its text
-//! and that of the answer take room in the connection, too; see `room.rs`. Each message of a stream
-//! is a line, or a message of a websocket.
+//! and that of the answer take room in the connection, too; see `budget.rs`. Each message of a
+//! stream is a line, or a message of a websocket.
 
 mod deadline;
 mod json;
@@ -29,11 +29,11 @@ use tonic::{Code, Status};
 
 use self::deadline::Deadline;
 use self::messages::{Messages, Objects, framed, too_long};
+use crate::budget::{ConnectionBudget, PayloadKind, Unsent};
 use crate::caller::{Caller, Connection};
 use crate::clients::{Routes, on_suitable_thread};
 use crate::http::{failure, skip_body};
 use crate::redirect::redirect;
-use crate::room::{Kind, Room, Unsent};
 use crate::unary;
 
 /// The paths of the gateway begin with the first one. The second one is its name in an early
@@ -116,7 +116,7 @@ impl Routes {
         let body = if described.is_client_streaming() {
             stream_of(described.input(), Objects::new(body, bytes_max, connection)).await?
         } else {
-            let text = text_of(body, bytes_max, &connection.room).await?;
+            let text = text_of(body, bytes_max, &connection.budget).await?;
             framed(&json::read(described.input(), &text)?).into()
         };
         let answers = deadline.limit(self.call(connection, method, &head.headers, body)).await?;
@@ -137,7 +137,7 @@ impl Routes {
         let mut call = Request::new(body);
         *call.headers_mut() = headers;
         let answer = self.answer(method, &mut caller, Box::new(call)).await;
-        let collected = Unsent::new(connection, Kind::Answer, answer.body().message_bytes());
+        let collected = Unsent::new(connection, PayloadKind::Answer, answer.body().message_bytes());
         let (messages, kind) = (Messages::of(method, answer), json::described(method).output());
         let (connection, deadline) = (Arc::clone(connection), Deadline::default());
         Answers { messages, collected, kind, connection, deadline }
@@ -177,7 +177,11 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 /// The text of a request. Reads all of it even if it is too long, because a client that is still
 /// sending would not get the answer. If it arrives in several pieces, this function waits for room
 /// for the longest text that it can be.
-async fn text_of(body: Body, bytes_max: usize, room: &Room) -> Result<BytesMut, Status> {
+async fn text_of(
+    body: Body,
+    bytes_max: usize,
+    budget: &ConnectionBudget,
+) -> Result<BytesMut, Status> {
     let expected = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let expected = expected.map_or(bytes_max, |bytes| bytes.min(bytes_max));
     let mut body = body.into_data_stream();
@@ -188,7 +192,7 @@ async fn text_of(body: Body, bytes_max: usize, room: &Room) -> Result<BytesMut, 
             text.put(data);
         }
         if taken.is_none() && bytes < expected {
-            taken = Some(room.for_a_message(expected).await?);
+            taken = Some(budget.for_a_message(expected).await?);
         }
     }
     if bytes > bytes_max { Err(too_long(bytes_max)) } else { Ok(text) }
@@ -248,7 +252,7 @@ impl Answers {
             }
         };
         let (kind, bytes) = (self.kind.clone(), message.len());
-        let count = || Unsent::new(&self.connection, Kind::Answer, bytes);
+        let count = || Unsent::new(&self.connection, PayloadKind::Answer, bytes);
         let _unsent = self.collected.take().or_else(count);
         let text = on_suitable_thread(bytes, move || json::write(&kind, &message)).await;
         Some(text.map(|text| Text { text, _unsent }))

@@ -19,10 +19,10 @@ use tonic::Status;
 use units::Revision;
 
 use crate::activity::{received, sent};
+use crate::budget::{PayloadKind, Unsent};
 use crate::caller::Caller;
 use crate::error;
 use crate::identify::Identity;
-use crate::room::{Kind, Unsent};
 use crate::service::{Answers, Service, expect_outcome};
 use crate::slow::Reading;
 
@@ -81,12 +81,12 @@ impl Service {
             async move {
                 // The former chunk counts until the client has room for the next one.
                 drop(unsent);
-                let _place = connection.room.for_a_long_answer().await;
+                let _place = connection.budget.for_a_long_answer().await;
                 let Some((chunk, rest)) = service.chunk(range, unchecked).await? else {
                     return Ok(None);
                 };
                 service.activity.count_key(&key, || sent(chunk.encoded_len()));
-                let unsent = Unsent::new(&connection, Kind::Answer, chunk.encoded_len());
+                let unsent = Unsent::new(&connection, PayloadKind::Answer, chunk.encoded_len());
                 Ok(Some((chunk, (rest, unsent))))
             }
         });
@@ -201,12 +201,12 @@ impl Service {
                 Err(refusal) => Ok(Err(refusal)),
             }
         };
-        let room = &caller.connection.room;
+        let budget = &caller.connection.budget;
         let (began, answer) = if request.range_end.is_empty() {
-            room.to_send(Kind::Answer).await;
+            budget.to_send(PayloadKind::Answer).await;
             (Instant::now(), self.glance(|state| read(state, request, &identity)))
         } else {
-            let _place = room.for_a_long_answer().await;
+            let _place = budget.for_a_long_answer().await;
             let (began, request) = (Instant::now(), request.clone());
             // Boxed, because it would enlarge the future of every call.
             let read = Box::pin(self.read(move |state| read(state, &request, &identity)));
@@ -221,7 +221,7 @@ impl Service {
             self.linearize().await?;
         }
         let (identity, request) = (self.identify(caller).await?, request.clone());
-        let _place = caller.connection.room.for_a_long_answer().await;
+        let _place = caller.connection.budget.for_a_long_answer().await;
         let read = move |state: &Published| match permit::txn(state, identity.caller(), &request)?
             .and(identity.check_read(state))
         {

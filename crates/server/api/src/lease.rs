@@ -1,10 +1,11 @@
 //! `etcdserverpb.Lease`: leases.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use host::LeaseKeys;
+use parking_lot::RwLock;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -215,14 +216,14 @@ const RENEWABLE_MAX: usize = 1 << 18;
 impl Renewable {
     /// Whether the user has a permit for this lease that still holds.
     fn has(&self, published: &Published, identity: &Identity, id: LeaseId) -> bool {
-        let permits = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let permits = self.0.read();
         permits.get(&id).is_some_and(|(user, permit)| {
             **user == *identity.user() && permit.holds(published, identity.caller())
         })
     }
 
     fn add(&self, id: LeaseId, user: Box<str>, permit: LeasePermit) {
-        let mut permits = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut permits = self.0.write();
         if permits.len() >= RENEWABLE_MAX {
             permits.clear();
         }

@@ -19,8 +19,8 @@
 //! - A request is checked before the member receives it, in etcd's order.
 //! - Reads that may wait for the disk run on threads for blocking calls. Only reads of a few
 //!   records run on the connection's thread.
-//! - What the requests and answers of one connection take is limited, see `room.rs`. A client that
-//!   does not read only delays itself.
+//! - What the requests and answers of one connection take is limited, see `budget.rs`. A client
+//!   that does not read only delays itself.
 //!
 //! # What it does not know
 //!
@@ -32,6 +32,7 @@
 
 mod access;
 mod activity;
+mod budget;
 mod caller;
 mod calls;
 mod clients;
@@ -58,7 +59,6 @@ mod monitor;
 mod peer_pages;
 mod redirect;
 mod repair;
-mod room;
 pub mod secrets;
 mod service;
 mod slow;
@@ -70,15 +70,15 @@ mod watch;
 mod words;
 
 pub use access::{Access, Allowed, Gateway};
+pub use budget::ConnectionBudget;
 pub use caller::{Caller, Connection};
 pub use calls::{Permission, needed};
-pub use clients::{Clients, Offer};
+pub use clients::{Clients, ServedRequests};
 pub use debug::{CallLog, profile_pages};
 pub use identify::Logins;
-pub use metrics_page::{Facts, Feature};
-pub use monitor::Extent;
+pub use metrics_page::{Feature, ProgramInfo};
+pub use monitor::MetricsLevel;
 pub use proto::ETCD_VERSION as VERSION;
-pub use room::Room;
 pub use service::{Api, Options};
 pub use tonic::Code;
 pub use trace::{Attribute, Step, Trace, Tracer};

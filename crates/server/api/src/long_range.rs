@@ -12,9 +12,9 @@ use tokio::time::timeout;
 use tonic::Status;
 use tracing::warn;
 
+use crate::budget::{PayloadKind, Unsent};
 use crate::caller::{Caller, Connection};
 use crate::error;
-use crate::room::{Kind, Unsent};
 use crate::service::Service;
 use crate::unary::{self, Body, Data};
 
@@ -67,7 +67,7 @@ impl Service {
             let read = self.handle.read_on(move || rest.read(PIECE_BYTES));
             (piece, next) = read.await.map_err(error::of_read)?;
             let mut data = Data::from(piece.into_pieces(BytesMut::new()));
-            data.count(Unsent::new(connection, Kind::Answer, data.remaining()));
+            data.count(Unsent::new(connection, PayloadKind::Answer, data.remaining()));
             place.send(data);
         }
         Ok(())

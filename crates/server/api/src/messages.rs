@@ -2,7 +2,7 @@
 //!
 //! The gRPC library puts the messages of a stream together. A client could open many streams and
 //! leave a large message unfinished on each. So this module follows the messages on their way to
-//! the library, and takes room for each that is large and incomplete; see `room.rs`.
+//! the library, and takes room for each that is large and incomplete; see `budget.rs`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use bytes::Bytes;
 use http_body::Frame;
 use tonic::Status;
 
+use crate::budget::Taken;
 use crate::caller::Connection;
-use crate::room::Taken;
 use crate::unary::PREFIX_BYTES;
 
 /// Shorter messages are not counted: requests for watchers and leases are shorter, and must not

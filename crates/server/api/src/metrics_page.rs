@@ -20,7 +20,7 @@ const FORMAT: HeaderValue =
 
 /// Facts about the program that the page shows.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct ProgramInfo {
     /// The feature gates.
     pub features: Vec<Feature>,
     /// The version of the language's runtime, as `--version` shows it.
@@ -38,7 +38,7 @@ pub struct Feature {
     pub is_on: bool,
 }
 
-impl Facts {
+impl ProgramInfo {
     fn show(&self, page: &mut Page) {
         for Feature { name, stage, is_on } in &self.features {
             let labels = [("name", *name), ("stage", *stage)];

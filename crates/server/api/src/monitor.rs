@@ -1,10 +1,11 @@
 //! Counts calls and requests of pages, for metrics.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
 use metrics::{Buckets, Counter, Gauge, Histogram, Page, PerThread};
+use parking_lot::Mutex;
 use proto::Method;
 use tonic::{Code, Status};
 use watch::{Body, Response};
@@ -15,7 +16,7 @@ use crate::trace::Traces;
 
 /// Which figures are shown: `--metrics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Extent {
+pub enum MetricsLevel {
     /// All except those of [`Extensive`](Self::Extensive).
     #[default]
     Basic,
@@ -192,10 +193,10 @@ impl Version {
 }
 
 impl Monitor {
-    pub(crate) fn new(extent: Extent) -> Self {
+    pub(crate) fn new(extent: MetricsLevel) -> Self {
         let bounds = CALL_MS.map(Duration::from_millis);
         let took =
-            || (extent == Extent::Extensive).then(|| Histogram::new(Buckets::up_to(&bounds)));
+            || (extent == MetricsLevel::Extensive).then(|| Histogram::new(Buckets::up_to(&bounds)));
         let calls = |_| Calls { counts: PerThread::default(), took: took() };
         Self {
             methods: Method::all().map(calls).collect(),
@@ -263,7 +264,7 @@ impl Monitor {
 
     /// Counts the result of a health check. `page` is the page that the check belongs to.
     pub(crate) fn checked(&self, page: &'static str, name: &'static str, is_ok: bool) {
-        let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checks = self.checks.lock();
         let known = checks.iter().position(|check| (check.page, check.name) == (page, name));
         let at = known.unwrap_or_else(|| {
             checks.push(Check { page, name, is_ok, counts: [0; 2] });
@@ -363,7 +364,7 @@ impl Monitor {
     fn show_health(&self, page: &mut Page) {
         page.add("etcd_server_health_success", &[], &self.healthy);
         page.add("etcd_server_health_failures", &[], &self.unhealthy);
-        let checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
+        let checks = self.checks.lock();
         for Check { page: kind, name, is_ok, counts } in &*checks {
             page.add("etcd_server_healthcheck", &[("name", name), ("type", kind)], *is_ok);
             for (status, count) in ["error", "success"].into_iter().zip(counts) {

@@ -23,8 +23,8 @@ use crate::ends::Ends;
 use crate::identify::Logins;
 use crate::lease::Renewable;
 use crate::locks::Locks;
-use crate::metrics_page::Facts;
-use crate::monitor::{Extent, Monitor};
+use crate::metrics_page::ProgramInfo;
+use crate::monitor::{MetricsLevel, Monitor};
 use crate::snapshot::DOWNLOADS_MAX;
 use crate::trace::Tracer;
 use crate::{error, gate, http};
@@ -48,7 +48,7 @@ pub struct Options {
     /// The schemes of URLs that the members' transport can connect to.
     pub peer_schemes: &'static [Scheme],
     /// Which figures `/metrics` shows: `--metrics`.
-    pub metrics: Extent,
+    pub metrics: MetricsLevel,
 }
 
 /// The bytes that a message may have in addition to its command. etcd's value.
@@ -76,7 +76,7 @@ pub(crate) struct Service {
     pub(crate) renewable: Renewable,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) activity: Arc<Activity>,
-    pub(crate) facts: Arc<Facts>,
+    pub(crate) facts: Arc<ProgramInfo>,
     pub(crate) tracers: Arc<[Arc<dyn Tracer>]>,
 }
 
@@ -247,7 +247,7 @@ impl Api {
 
     /// The same API, whose metrics show these facts.
     #[must_use]
-    pub fn with_facts(self, facts: Facts) -> Self {
+    pub fn with_facts(self, facts: ProgramInfo) -> Self {
         let Self(service) = self;
         Self(Service { facts: Arc::new(facts), ..service })
     }

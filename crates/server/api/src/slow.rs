@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use host::Metrics;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use proto::spliced::{Response, TxnResponse};
-use state::{Kind, RangePiece, describe};
+use state::{CommandKind, RangePiece, describe};
 use tonic::Status;
 use tracing::warn;
 
@@ -25,7 +25,7 @@ impl<'a> Reading<'a> {
     /// Ends the read of a range.
     pub(crate) fn end_range(self, request: &RangeRequest, answer: &Result<RangePiece, Status>) {
         let took = self.begin.elapsed();
-        self.metrics.requests.took(Kind::Range, answer.is_ok(), took);
+        self.metrics.requests.took(CommandKind::Range, answer.is_ok(), took);
         self.metrics.range_reads.add(1);
         self.end(took, "read-only range ", || {
             let answer = answer.as_ref().map(|(first, rest)| {

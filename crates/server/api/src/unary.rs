@@ -22,10 +22,10 @@ use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
 pub use self::data::Data;
+use crate::budget::{ConnectionBudget, PayloadKind, Unsent};
 use crate::caller::{Connection, metadata};
 use crate::error;
 use crate::monitor::{Call, Monitor};
-use crate::room::{Kind, Room, Unsent};
 
 mod data;
 
@@ -88,7 +88,7 @@ impl Body {
             Payload::Begun(begun) => &mut begun.first,
             _ => return self,
         };
-        data.count(Unsent::new(connection, Kind::Answer, data.remaining()));
+        data.count(Unsent::new(connection, PayloadKind::Answer, data.remaining()));
         self
     }
 
@@ -225,7 +225,7 @@ pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
 pub(crate) async fn request<M: Message + Default>(
     body: impl HttpBody<Data = Bytes>,
     bytes_max: usize,
-    room: &Room,
+    budget: &ConnectionBudget,
 ) -> Result<(M, usize), Status> {
     let mut body = pin!(body);
     let mut message = Arriving::default();
@@ -244,7 +244,7 @@ pub(crate) async fn request<M: Message + Default>(
         if taken.is_none()
             && let Some(length) = message.length_if_unfinished()
         {
-            taken = Some(room.for_a_message(length).await?);
+            taken = Some(budget.for_a_message(length).await?);
         }
     }
     let message = message.whole()?;

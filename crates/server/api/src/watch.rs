@@ -26,12 +26,12 @@ use watch::{Create, Filters, WatchId};
 use self::encode::{Encoding, Limits, Piece};
 use self::frames::Frames;
 use crate::activity::{Watchers, received, sent};
+use crate::budget::{PayloadKind, Unsent};
 use crate::caller::Caller;
 use crate::codec::Counted;
 use crate::ends::StreamEnd;
 use crate::messages::Messages;
 use crate::monitor::{Sent, note_broken};
-use crate::room::{Kind, Unsent};
 use crate::service::{Answers, Service};
 use crate::unary::{self, Body};
 use crate::{error, words};
@@ -235,13 +235,13 @@ impl Watching {
         limits: Limits,
     ) -> Result<Piece, Status> {
         let (handle, connection) = (&self.service.handle, &self.caller.connection);
-        connection.room.to_send(Kind::Changes).await;
+        connection.budget.to_send(PayloadKind::Changes).await;
         let (began, id) = (Instant::now(), WatchId(encoding.watch_id()));
         let is_long = encoding.reads_more_than(READS_INLINE_MAX);
         let read = move |state: &Published| encoding.piece(limits, state);
         let encoded = if is_long {
             // Other streams must not find the same room meanwhile.
-            let _reserved = Unsent::new(connection, Kind::Changes, PIECE_BYTES);
+            let _reserved = Unsent::new(connection, PayloadKind::Changes, PIECE_BYTES);
             handle.read(read).await
         } else {
             handle.glance(read)
@@ -253,7 +253,7 @@ impl Watching {
         })?;
         let (bytes, took) = (piece.fields.encoded_len(), took + began.elapsed());
         self.watchers.count_sent(id, bytes);
-        self.unsent = Unsent::new(connection, Kind::Changes, bytes);
+        self.unsent = Unsent::new(connection, PayloadKind::Changes, bytes);
         match rest {
             Some(rest) => self.encoding = Some((rest, sent, took)),
             None => self.service.monitor.watching.sent(sent, took),

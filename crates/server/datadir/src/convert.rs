@@ -16,18 +16,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backend::Backend;
-use consensus::{Misfit, Start};
+use consensus::{Start, StartMismatch};
 use raftlog::Opened;
 use state::Published;
 
 use self::keyspace::Keyspace;
-use crate::directory::{Names, log_folder};
+use crate::directory::{PartNames, log_folder};
 use crate::etcd::separate;
 use crate::log::Log;
 use crate::progress::Tell;
 use crate::source::Source;
 use crate::target::Target;
-use crate::{Chosen, Error, LogSite, Parts, Progress, Step, machine};
+use crate::{ChosenStores, Error, LogSite, Parts, Progress, Step, machine};
 
 /// A data directory to convert, its destination, and the new parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl Conversion {
         let parts = parts.into();
         let stopped = Stopped::find(&parts, &self.data_dir, self.wal_dir.as_deref())?;
         let from = stopped.chosen.names.clone();
-        let to = Names {
+        let to = PartNames {
             log: self.raft_log.clone().unwrap_or_else(|| from.log.clone()),
             engine: self.backend.clone().unwrap_or_else(|| from.engine.clone()),
         };
@@ -131,7 +131,7 @@ pub(crate) struct Stopped {
     /// The data directory.
     pub(crate) root: PathBuf,
     /// The parts that wrote it.
-    pub(crate) chosen: Chosen,
+    pub(crate) chosen: ChosenStores,
     log: PathBuf,
     pub(crate) engine: PathBuf,
 }
@@ -143,7 +143,7 @@ impl Stopped {
             Some(separate) => (separate, None),
             None => (root.to_owned(), wal_dir),
         };
-        let (member, names) = (root.join("member"), Names::of(&root)?);
+        let (member, names) = (root.join("member"), PartNames::of(&root)?);
         let log = wal_dir.map_or_else(|| member.join(log_folder(&names.log)), Path::to_owned);
         separate::check_log(&member, &member.join(log_folder(&names.log)), &log)?;
         Ok(Self { chosen: choose(parts, &names)?, log, engine: member.join(&names.engine), root })
@@ -175,7 +175,7 @@ fn keeps_nothing(part: &str) -> Error {
     Error::DataDir(format!("{part} stores nothing on disk, and cannot be converted from or to"))
 }
 
-fn choose(parts: &Parts, names: &Names) -> Result<Chosen, Error> {
+fn choose(parts: &Parts, names: &PartNames) -> Result<ChosenStores, Error> {
     // The in-memory parts may not be compiled in. Then `Parts::choose` would recommend their
     // feature, but this would not help.
     if names.log == IN_MEMORY && parts.logs.get(IN_MEMORY).is_none() {
@@ -187,9 +187,9 @@ fn choose(parts: &Parts, names: &Names) -> Result<Chosen, Error> {
     Ok(parts.choose(Some(&names.log), Some(&names.engine))?)
 }
 
-pub(crate) fn check_keeps(chosen: &Chosen) -> Result<(), Error> {
-    let Names { log, engine } = &chosen.names;
-    let forgets = match (chosen.log.keeps(), chosen.engine.keeps()) {
+pub(crate) fn check_keeps(chosen: &ChosenStores) -> Result<(), Error> {
+    let PartNames { log, engine } = &chosen.names;
+    let forgets = match (chosen.log.is_durable(), chosen.engine.is_durable()) {
         (false, _) => format!("--raft-log={log}"),
         (_, false) => format!("--backend={engine}"),
         _ => return Ok(()),
@@ -197,7 +197,7 @@ pub(crate) fn check_keeps(chosen: &Chosen) -> Result<(), Error> {
     Err(keeps_nothing(&forgets))
 }
 
-fn check_there(chosen: &Chosen, log: &Path, engine: &Path) -> Result<(), Error> {
+fn check_there(chosen: &ChosenStores, log: &Path, engine: &Path) -> Result<(), Error> {
     let missing = if !chosen.log.is_there(&site(log)).map_err(Error::Raftlog)? {
         format!(
             "the raft log in {} is missing: if it is in another directory, set --wal-dir to that",
@@ -212,7 +212,11 @@ fn check_there(chosen: &Chosen, log: &Path, engine: &Path) -> Result<(), Error> 
 }
 
 /// Opens the raft log and the engine. This locks both.
-fn open(chosen: &Chosen, log: &Path, engine: &Path) -> Result<(Opened, Arc<dyn Backend>), Error> {
+fn open(
+    chosen: &ChosenStores,
+    log: &Path,
+    engine: &Path,
+) -> Result<(Opened, Arc<dyn Backend>), Error> {
     let opened = chosen.log.open(&site(log)).map_err(Error::Raftlog)?;
     let backend = chosen.engine.open_for_tools(engine).map_err(Error::Engine)?;
     Ok((opened, backend))
@@ -258,8 +262,8 @@ pub(crate) fn site(directory: &Path) -> LogSite<'_> {
 pub(crate) fn check_fit(opened: &Opened, published: &Published) -> Result<(), Error> {
     Start::of(opened, &machine::marker(published)).map_err(|misfit| {
         let how = match misfit {
-            Misfit::EngineAhead => "ends before",
-            Misfit::LogAhead => "begins after",
+            StartMismatch::EngineAhead => "ends before",
+            StartMismatch::LogAhead => "begins after",
         };
         Error::DataDir(format!(
             "the raft log {how} entry {}, the last one that the engine has applied: start the \

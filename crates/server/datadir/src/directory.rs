@@ -25,10 +25,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::owner::check_ours;
 use crate::etcd::separate;
-use crate::{Chosen, Error, LogSite};
+use crate::{ChosenStores, Error, LogSite};
 
 pub(crate) use self::note::FILE as NOTE;
-pub use self::note::Names;
+pub use self::note::PartNames;
 pub(crate) use self::owner::{CONVERTING, Owner, write_placeholder};
 pub(crate) use home::sync_names as sync_directory;
 
@@ -70,7 +70,7 @@ impl DataDir {
     /// # Errors
     ///
     /// When other parts or etcd wrote the directory, or when it has a log but no engine.
-    pub fn look(site: &Site<'_>, chosen: &Chosen) -> Result<Self, Error> {
+    pub fn look(site: &Site<'_>, chosen: &ChosenStores) -> Result<Self, Error> {
         let data = Self::look_for_repair(site, chosen)?;
         if data.has_log && !data.has_engine {
             return Err(Error::DataDir(format!(
@@ -86,7 +86,7 @@ impl DataDir {
     /// # Errors
     ///
     /// When other parts or etcd wrote the directory.
-    pub fn look_for_repair(site: &Site<'_>, chosen: &Chosen) -> Result<Self, Error> {
+    pub fn look_for_repair(site: &Site<'_>, chosen: &ChosenStores) -> Result<Self, Error> {
         let member = site.root.join("member");
         let in_member = || member.join(log_folder(&chosen.names.log));
         let log = site.wal_dir.map_or_else(in_member, Path::to_path_buf);
@@ -108,11 +108,11 @@ impl DataDir {
     ///
     /// When the file system reports an error, or when another process has noted other parts
     /// meanwhile.
-    pub fn make(&self, chosen: &Chosen) -> Result<(), Error> {
+    pub fn make(&self, chosen: &ChosenStores) -> Result<(), Error> {
         make(&self.root, "cannot access data directory")?;
         make(&self.member, "cannot access member directory")?;
         // An existing directory waits for the cluster's level, so that older versions can return.
-        if Names::read(&self.member)?.is_none() {
+        if PartNames::read(&self.member)?.is_none() {
             // This folder comes first, because a lone placeholder counts as a failed restore.
             make(&self.spool, "cannot access the directory for snapshots")?;
             self.write_placeholder()?;

@@ -39,7 +39,10 @@ mod source;
 mod target;
 
 pub use convert::{Conversion, Converted};
-pub use directory::{DataDir, Names, Site, raise_descriptors_max};
+pub use directory::{DataDir, PartNames, Site, raise_descriptors_max};
 pub use error::{Error, Unavailable};
-pub use parts::{Choices, Chosen, EnginePart, Kind, LogPart, LogSite, Parts};
+pub use parts::{Choices, ChosenStores, EnginePart, LogPart, LogSite, PartKind, Parts};
 pub use progress::{Progress, Step, throttled};
+
+// A released name, which programs may still use.
+pub use self::PartKind as Kind;

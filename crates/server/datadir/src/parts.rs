@@ -7,10 +7,10 @@ mod log;
 use std::fmt;
 use std::sync::Arc;
 
-pub use self::choices::{Choices, Kind};
+pub use self::choices::{Choices, PartKind};
 pub use self::engine::EnginePart;
 pub use self::log::{LogPart, LogSite};
-use crate::{Names, Unavailable};
+use crate::{PartNames, Unavailable};
 
 /// The available engines and raft logs.
 #[derive(Clone, Debug)]
@@ -23,13 +23,13 @@ pub struct Parts {
 
 /// The chosen raft log and engine, with their names.
 #[derive(Clone)]
-pub struct Chosen {
+pub struct ChosenStores {
     /// The raft log.
     pub log: Arc<dyn LogPart>,
     /// The engine.
     pub engine: Arc<dyn EnginePart>,
     /// Their names.
-    pub names: Names,
+    pub names: PartNames,
 }
 
 impl Parts {
@@ -44,14 +44,18 @@ impl Parts {
     /// # Errors
     ///
     /// When a part with this name is not available.
-    pub fn choose(&self, log: Option<&str>, engine: Option<&str>) -> Result<Chosen, Unavailable> {
+    pub fn choose(
+        &self,
+        log: Option<&str>,
+        engine: Option<&str>,
+    ) -> Result<ChosenStores, Unavailable> {
         let (log_name, log) = self.logs.choose(log)?;
         let (engine_name, engine) = self.engines.choose(engine)?;
-        Ok(Chosen { log, engine, names: Names { log: log_name, engine: engine_name } })
+        Ok(ChosenStores { log, engine, names: PartNames { log: log_name, engine: engine_name } })
     }
 }
 
-impl fmt::Debug for Chosen {
+impl fmt::Debug for ChosenStores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.names.fmt(f)
     }

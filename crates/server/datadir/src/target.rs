@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use home::Lockable;
 
 use crate::Error;
-use crate::directory::{MODE, Names, refused, sync, write_placeholder};
+use crate::directory::{MODE, PartNames, refused, sync, write_placeholder};
 
 /// The folder for temporary files. etcd does not know the note in an unfinished directory, but it
 /// refuses a directory that has a folder of this name beside `member`.
@@ -34,7 +34,7 @@ impl Target {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
             entries => entries.map_err(|error| refused("reading", root, &error))?,
         };
-        let is_interrupted = Names::is_unfinished(&root.join("member"));
+        let is_interrupted = PartNames::is_unfinished(&root.join("member"));
         let is_ours =
             |entry: fs::DirEntry| ["member", SCRATCH].iter().any(|name| entry.file_name() == *name);
         Ok(entries.all(|entry| is_interrupted && entry.is_ok_and(is_ours)))
@@ -60,7 +60,7 @@ impl Target {
         target.undo_on_error(|| {
             make(&target.member)?;
             target.clear()?;
-            Names::begin(&target.member)?;
+            PartNames::begin(&target.member)?;
             make(&target.scratch)
         })?;
         Ok(target)
@@ -81,7 +81,7 @@ impl Target {
     }
 
     /// Marks the directory as finished and written by these parts.
-    pub(crate) fn finish(&self, names: &Names) -> Result<(), Error> {
+    pub(crate) fn finish(&self, names: &PartNames) -> Result<(), Error> {
         write_placeholder(&self.member)?;
         self.remove_scratch()?;
         names.finish(&self.member)
@@ -92,7 +92,7 @@ impl Target {
         // Removing the copies takes long, and a later attempt needs the note if it is interrupted.
         remove_folders(&self.scratch)?;
         // The note goes next. Otherwise etcd could use a directory that a later attempt removes.
-        Names::withdraw(&self.member)?;
+        PartNames::withdraw(&self.member)?;
         self.remove_scratch()
     }
 

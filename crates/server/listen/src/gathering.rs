@@ -14,10 +14,11 @@ use std::convert::Infallible;
 use std::future;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
@@ -120,7 +121,7 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
 
     /// The lock is always free, because only one task uses the socket.
     fn wire(&self) -> MutexGuard<'_, Wire<S>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

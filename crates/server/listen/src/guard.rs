@@ -8,14 +8,14 @@ use tokio::sync::watch;
 
 /// Performs handshakes with clients or peers. Clones share the contents of the TLS files.
 #[derive(Clone, Debug)]
-pub struct Guard {
+pub struct Handshaker {
     /// Performs the handshakes.
     pub acceptor: Acceptor,
     /// The message of the log line for a rejected connection, in etcd's words.
     pub complaint: &'static str,
 }
 
-impl Guard {
+impl Handshaker {
     /// Performs the handshake, unless the server stops first. Also returns the common name in the
     /// client's certificate, if the client has presented one.
     pub(crate) async fn admit<S>(

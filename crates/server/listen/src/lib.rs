@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Bound ──► Listening ──► serve: a task per connection
-//!                             socket ─► Guard (TLS) ─► Gathering ─► Tolerant ─► hyper ─► service
+//!                           socket ─► Handshaker ─► Gathering ─► Tolerant ─► hyper ─► service
 //! ```
 //!
 //! The caller passes the URLs at which to listen, and a function that makes a service for each
@@ -34,7 +34,10 @@ mod socket;
 mod streams;
 mod workers;
 
-pub use guard::Guard;
+pub use guard::Handshaker;
 pub use serve::{Bound, Client, Keepalive, Listening, Options, for_all_clients};
-pub use socket::{Passage, Ports, Unbound, Visitors};
+pub use socket::{BindError, IncomingTunnels, Ports, Tunnel};
 pub use workers::Workers;
+
+// Released names, which programs may still use.
+pub use self::{IncomingTunnels as Visitors, Tunnel as Passage};

@@ -42,7 +42,7 @@ struct Counts {
 }
 
 /// Counts one request until this is dropped.
-pub(crate) struct Place(Share);
+pub(crate) struct RequestPermit(Share);
 
 impl Requests {
     pub(crate) fn new(max: usize) -> Self {
@@ -56,11 +56,11 @@ impl Requests {
 }
 
 impl Share {
-    pub(crate) fn enter(&self) -> Place {
+    pub(crate) fn enter(&self) -> RequestPermit {
         let Self(counts) = self;
         counts.own.fetch_add(1, Ordering::Relaxed);
         counts.all.count.fetch_add(1, Ordering::Relaxed);
-        Place(self.clone())
+        RequestPermit(self.clone())
     }
 
     /// Whether there are too many requests, including the one that is about to be served.
@@ -71,7 +71,7 @@ impl Share {
     }
 }
 
-impl Drop for Place {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
         let Self(Share(counts)) = self;
         counts.own.fetch_sub(1, Ordering::Relaxed);

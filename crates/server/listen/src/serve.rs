@@ -22,10 +22,10 @@ use urls::Urls;
 
 use crate::authority::Tolerant;
 use crate::gathering::{Gathering, TURN_BYTES_MAX};
-use crate::guard::Guard;
+use crate::guard::Handshaker;
 use crate::head_timer::HeadTimer;
 use crate::requests::{Limited, REQUESTS_MAX, Requests};
-use crate::socket::{Encryption, Listener, Ports, Socket, Stream, Unbound, Visitors};
+use crate::socket::{BindError, Encryption, IncomingTunnels, Listener, Ports, Socket, Stream};
 use crate::streams::Streams;
 use crate::workers::{Key, Workers};
 
@@ -103,7 +103,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Authenticates clients on listeners with TLS.
-    pub guard: Option<Guard>,
+    pub guard: Option<Handshaker>,
     /// The most concurrent HTTP/2 streams of a connection.
     pub streams_max: u32,
     /// When an idle HTTP/2 connection is tested.
@@ -130,7 +130,7 @@ impl Options {
     #[must_use]
     pub fn peers(acceptor: Option<Acceptor>) -> Self {
         let complaint = "rejected connection on peer endpoint";
-        let guard = acceptor.map(|acceptor| Guard { acceptor, complaint });
+        let guard = acceptor.map(|acceptor| Handshaker { acceptor, complaint });
         Self { guard, ..Self::PEERS }
     }
 
@@ -139,7 +139,7 @@ impl Options {
     pub fn clients(streams_max: u32, keepalive: Keepalive, acceptor: Option<Acceptor>) -> Self {
         let complaint = "rejected connection on client endpoint";
         Self {
-            guard: acceptor.map(|acceptor| Guard { acceptor, complaint }),
+            guard: acceptor.map(|acceptor| Handshaker { acceptor, complaint }),
             streams_max,
             keepalive,
             stream_window_bytes: STREAM_WINDOW_BYTES,
@@ -173,7 +173,7 @@ impl Bound {
     /// # Errors
     ///
     /// When an address cannot be bound.
-    pub async fn bind(urls: &Urls, ports: Ports) -> Result<Self, Unbound> {
+    pub async fn bind(urls: &Urls, ports: Ports) -> Result<Self, BindError> {
         let mut sockets: Vec<Socket> = Vec::new();
         for url in urls.iter() {
             if !sockets.iter_mut().any(|socket| socket.serves_too(url)) {
@@ -198,7 +198,7 @@ impl Bound {
     /// # Errors
     ///
     /// When the system refuses to listen on one of them.
-    pub fn listen(self) -> Result<Listening, Unbound> {
+    pub fn listen(self) -> Result<Listening, BindError> {
         let listeners = self.sockets.into_iter().map(Socket::listen).collect::<Result<_, _>>()?;
         Ok(Listening { listeners })
     }
@@ -207,10 +207,10 @@ impl Bound {
 impl Listening {
     /// Serves the HTTP connections inside a transport's own connections as well.
     #[must_use]
-    pub fn and(mut self, visitors: Option<Visitors>) -> Self {
-        let listener = |visitors| Listener::Visits(Mutex::new(visitors));
-        let visits = visitors.map(|visitors| (listener(visitors), Encryption::Never));
-        self.listeners.extend(visits);
+    pub fn and(mut self, incoming: Option<IncomingTunnels>) -> Self {
+        let listener = |incoming| Listener::Tunnels(Mutex::new(incoming));
+        let tunnels = incoming.map(|incoming| (listener(incoming), Encryption::Never));
+        self.listeners.extend(tunnels);
         self
     }
 
@@ -360,7 +360,7 @@ struct Connection {
 
 /// How a client is admitted that may use TLS.
 struct Admission {
-    guard: Guard,
+    guard: Handshaker,
     encryption: Encryption,
     from: Option<SocketAddr>,
 }
@@ -411,7 +411,8 @@ impl Connection {
         let Self { mut builder, streams, watcher, _held } = self;
         let outgoing = Gathering::new(stream);
         builder.http1().timer(HeadTimer::new(outgoing.clone()));
-        let stream = TokioIo::new(Tolerant::new(outgoing.clone()));
+        let stream =
+            TokioIo::new(tokio::io::join(Tolerant::new(outgoing.clone()), outgoing.clone()));
         let service = TowerToHyperService::new(Limited::new(service, streams.share()));
         let connection = builder.serve_connection_with_upgrades(stream, service);
         let connection = watcher.watch(connection.into_owned());

@@ -4,7 +4,6 @@
 //! same clients as with etcd. If a name has an IPv4 address, that one is used. A wildcard address
 //! accepts IPv4 and IPv6.
 
-use std::fmt;
 use std::fs;
 use std::future::pending;
 use std::io::{self, IoSlice};
@@ -73,12 +72,12 @@ impl Encryption {
 pub(crate) struct Socket {
     /// Network and address, for error messages.
     address: String,
-    kind: Kind,
+    kind: BoundSocket,
     encryption: Encryption,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum BoundSocket {
     Tcp(TcpSocket),
     Unix(UnixSocket, SocketFile),
     /// One socket, or one for each address family.
@@ -86,29 +85,22 @@ enum Kind {
 }
 
 /// Why an address cannot be bound or listened on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unbound {
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("listen {address}: bind: {error}")]
+pub struct BindError {
     /// The kind of network, and then the host and port or the path.
     pub address: String,
     /// The error of the operating system.
     pub error: String,
 }
 
-impl fmt::Display for Unbound {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "listen {}: bind: {}", self.address, self.error)
-    }
-}
-
-impl std::error::Error for Unbound {}
-
 /// A bidirectional stream of bytes inside a connection of a transport.
-pub trait Passage: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub trait Tunnel: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Passage for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Tunnel for T {}
 
 /// Incoming HTTP connections inside the connections of a transport.
-pub type Visitors = Pin<Box<dyn futures_util::Stream<Item = Box<dyn Passage>> + Send>>;
+pub type IncomingTunnels = Pin<Box<dyn futures_util::Stream<Item = Box<dyn Tunnel>> + Send>>;
 
 /// An address that accepts connections.
 pub(crate) enum Listener {
@@ -119,7 +111,7 @@ pub(crate) enum Listener {
         _file: SocketFile,
     },
     /// HTTP connections inside a transport's own connections.
-    Visits(Mutex<Visitors>),
+    Tunnels(Mutex<IncomingTunnels>),
 }
 
 /// The file of a Unix socket. It is removed when this is dropped.
@@ -130,23 +122,23 @@ pub(crate) struct SocketFile(PathBuf);
 pub(crate) enum Stream {
     Tcp(TcpStream),
     Unix(UnixStream),
-    Visit(Box<dyn Passage>),
+    Tunnel(Box<dyn Tunnel>),
 }
 
 impl Socket {
-    pub(crate) async fn bind(url: &Url, ports: Ports) -> Result<Self, Unbound> {
+    pub(crate) async fn bind(url: &Url, ports: Ports) -> Result<Self, BindError> {
         let bound = match url.scheme() {
-            Scheme::Http | Scheme::Https => bind_tcp(url, ports).await.map(Kind::Tcp),
+            Scheme::Http | Scheme::Https => bind_tcp(url, ports).await.map(BoundSocket::Tcp),
             Scheme::Unix | Scheme::Unixs => {
                 let bound = bind_unix(Path::new(url.host()));
-                bound.map(|(socket, file)| Kind::Unix(socket, file))
+                bound.map(|(socket, file)| BoundSocket::Unix(socket, file))
             }
-            Scheme::Quic => bind_udp(url, ports).await.map(Kind::Udp),
+            Scheme::Quic => bind_udp(url, ports).await.map(BoundSocket::Udp),
         };
         let address = address(url);
         match bound {
             Ok(kind) => Ok(Self { address, kind, encryption: Encryption::of(url) }),
-            Err(error) => Err(Unbound { address, error: go::system_words(&error) }),
+            Err(error) => Err(BindError { address, error: go::system_words(&error) }),
         }
     }
 
@@ -163,25 +155,27 @@ impl Socket {
     /// Returns the sockets if they are UDP sockets, or else this value.
     pub(crate) fn into_udp(self) -> Result<Vec<UdpSocket>, Self> {
         match self {
-            Self { kind: Kind::Udp(sockets), .. } => Ok(sockets),
+            Self { kind: BoundSocket::Udp(sockets), .. } => Ok(sockets),
             other => Err(other),
         }
     }
 
     /// Starts to listen. Returns the listener, and which of its connections use TLS.
-    pub(crate) fn listen(self) -> Result<(Listener, Encryption), Unbound> {
+    pub(crate) fn listen(self) -> Result<(Listener, Encryption), BindError> {
         let listener = match self.kind {
-            Kind::Tcp(socket) => socket.listen(BACKLOG).map(Listener::Tcp),
-            Kind::Unix(socket, file) => {
+            BoundSocket::Tcp(socket) => socket.listen(BACKLOG).map(Listener::Tcp),
+            BoundSocket::Unix(socket, file) => {
                 let listener = socket.listen(BACKLOG);
                 listener.map(|listener| Listener::Unix { listener, _file: file })
             }
-            Kind::Udp(_) => Err(io::Error::other("the transport between members does not use UDP")),
+            BoundSocket::Udp(_) => {
+                Err(io::Error::other("the transport between members does not use UDP"))
+            }
         };
         let Self { address, encryption, .. } = self;
         match listener {
             Ok(listener) => Ok((listener, encryption)),
-            Err(error) => Err(Unbound { address, error: go::system_words(&error) }),
+            Err(error) => Err(BindError { address, error: go::system_words(&error) }),
         }
     }
 }
@@ -321,8 +315,8 @@ impl Listener {
                 let (stream, _) = listener.accept().await?;
                 Ok((Stream::Unix(stream), None))
             }
-            Self::Visits(visitors) => match visitors.lock().await.next().await {
-                Some(visitor) => Ok((Stream::Visit(visitor), None)),
+            Self::Tunnels(incoming) => match incoming.lock().await.next().await {
+                Some(tunnel) => Ok((Stream::Tunnel(tunnel), None)),
                 // The transport has ended, so the member is about to stop this listener.
                 None => pending().await,
             },
@@ -332,7 +326,7 @@ impl Listener {
     pub(crate) fn tcp_address(&self) -> Option<SocketAddr> {
         match self {
             Self::Tcp(listener) => listener.local_addr().ok(),
-            Self::Unix { .. } | Self::Visits(_) => None,
+            Self::Unix { .. } | Self::Tunnels(_) => None,
         }
     }
 }
@@ -359,7 +353,7 @@ impl Stream {
                 stream.async_io(Interest::READABLE, peek).await
             }
             // Only listeners for URLs accept both kinds of connections.
-            Self::Visit(_) => return false,
+            Self::Tunnel(_) => return false,
         };
         // If there is no first byte, the next read has the same result.
         seen.is_ok() && first == [TLS_HANDSHAKE]
@@ -371,7 +365,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => TcpStream::from_std(stream.into_std()?).map(Self::Tcp),
             Self::Unix(stream) => UnixStream::from_std(stream.into_std()?).map(Self::Unix),
-            Self::Visit(stream) => Ok(Self::Visit(stream)),
+            Self::Tunnel(stream) => Ok(Self::Tunnel(stream)),
         }
     }
 }
@@ -388,7 +382,7 @@ macro_rules! with_stream {
                 let $stream = Pin::new(stream);
                 $act
             }
-            Stream::Visit(stream) => {
+            Stream::Tunnel(stream) => {
                 let $stream = Pin::new(stream);
                 $act
             }
@@ -426,7 +420,7 @@ impl AsyncWrite for Stream {
     fn is_write_vectored(&self) -> bool {
         match self {
             Self::Tcp(_) | Self::Unix(_) => true,
-            Self::Visit(stream) => stream.is_write_vectored(),
+            Self::Tunnel(stream) => stream.is_write_vectored(),
         }
     }
 

@@ -7,13 +7,14 @@
 
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{future, mem};
 
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::rt::Executor;
+use parking_lot::Mutex;
 
 use crate::requests::Share;
 
@@ -31,7 +32,7 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Streams {
         let place = self.share.enter();
         // A panic in one request ends that request, not the others of the connection.
         let stream = AssertUnwindSafe(stream).catch_unwind().map(move |_| drop(place));
-        self.begun().push(Box::pin(stream));
+        self.begun.lock().push(Box::pin(stream));
     }
 }
 
@@ -55,7 +56,7 @@ impl Streams {
                 if let Poll::Ready(ended) = connection.as_mut().poll(context) {
                     return Poll::Ready(ended);
                 }
-                under_way.extend(mem::take(&mut *self.begun()));
+                under_way.extend(mem::take(&mut *self.begun.lock()));
                 // If streams have ended, the connection is polled again to write their answers.
                 if !answered(&mut under_way, context) {
                     return Poll::Pending;
@@ -63,11 +64,6 @@ impl Streams {
             }
         })
         .await
-    }
-
-    fn begun(&self) -> std::sync::MutexGuard<'_, Vec<Stream>> {
-        // The list stays consistent even after a panic, so poisoning is ignored.
-        self.begun.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

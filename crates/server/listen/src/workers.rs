@@ -15,11 +15,12 @@
 
 use std::convert::Infallible;
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time;
@@ -89,8 +90,7 @@ impl Workers {
 
     /// Assigns a connection to the thread that has the fewest.
     pub(crate) fn enter(&self) -> io::Result<Key> {
-        // The list stays consistent even after a panic, so poisoning is ignored.
-        let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut workers = self.workers.lock();
         let any_is_empty = workers.iter().any(|worker| worker.connections() == 0);
         if !any_is_empty && workers.len() < self.workers_max.get() {
             match Worker::open(format!("clients-{}", workers.len())) {
@@ -108,7 +108,7 @@ impl Workers {
 
     /// Stops the threads with all their tasks, and waits until they have ended.
     pub async fn end(self) {
-        let workers = self.workers.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let workers = self.workers.into_inner();
         for Thread { open, ended } in workers.into_iter().filter_map(|worker| worker.thread) {
             drop(open);
             // This waits until the thread drops the sender. Nothing is ever sent.

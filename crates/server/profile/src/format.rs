@@ -10,7 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message;
 
-use crate::stack::{Place, Stack, forget_places, places};
+use crate::stack::{SourceLocation, Stack, forget_places, places};
 
 /// Stacks with measured values. Writing it reads the program's file, which can take seconds.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Profile {
                 text += &format!("{name}={value} ");
             }
             for number in locations {
-                let Place { function, file, line } = &places[number as usize - 1];
+                let SourceLocation { function, file, line } = &places[number as usize - 1];
                 text += &format!("\n#\t{function}\t{file}:{line}");
             }
             text += "\n\n";
@@ -86,8 +86,8 @@ impl Profile {
     }
 
     /// The samples, and the places whose numbers they contain.
-    fn resolve(&self) -> (Vec<Sample>, Vec<Place>) {
-        let mut all = Numbered::<Place>::default();
+    fn resolve(&self) -> (Vec<Sample>, Vec<SourceLocation>) {
+        let mut all = Numbered::<SourceLocation>::default();
         let mut known = HashMap::<usize, Vec<u64>>::new();
         let mut samples = Vec::new();
         for (position, (stack, values)) in self.samples.iter().enumerate() {
@@ -98,7 +98,8 @@ impl Profile {
             }
             if let Some(thread) = self.threads.get(position) {
                 let function = format!("thread {}", thread.escape_debug());
-                locations.push(all.number(Place { function, ..Place::default() }));
+                locations
+                    .push(all.number(SourceLocation { function, ..SourceLocation::default() }));
             }
             let is_hidden =
                 |number: &u64| (self.is_hidden)(&all.values[*number as usize - 1].function);

@@ -73,25 +73,25 @@ impl Stack {
 
 /// A place in the source code. Without debug information, only the function is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Place {
+pub(crate) struct SourceLocation {
     pub(crate) function: String,
     pub(crate) file: String,
     pub(crate) line: u32,
 }
 
 /// The places of a return address: those in inlined functions first. Reads the program's file.
-pub(crate) fn places(address: usize) -> Vec<Place> {
+pub(crate) fn places(address: usize) -> Vec<SourceLocation> {
     let mut places = Vec::new();
     unsampled(|| {
         backtrace::resolve(ptr::without_provenance_mut(address), |symbol| {
             let Some(name) = symbol.name().map(|name| format!("{name:#}")) else { return };
             let file = symbol.filename().map(|file| file.display().to_string()).unwrap_or_default();
             let function = with_module(&name, &file).unwrap_or(name);
-            places.push(Place { function, file, line: symbol.lineno().unwrap_or(0) });
+            places.push(SourceLocation { function, file, line: symbol.lineno().unwrap_or(0) });
         });
     });
     if places.is_empty() {
-        places.push(Place { function: UNKNOWN.to_owned(), ..Place::default() });
+        places.push(SourceLocation { function: UNKNOWN.to_owned(), ..SourceLocation::default() });
     }
     places
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datadir::etcd::{Adoption, adopt, former_files};
-use datadir::{Chosen, throttled};
+use datadir::{ChosenStores, throttled};
 use host::Handle;
 use state::Level;
 use tokio::sync::oneshot;
@@ -15,7 +15,7 @@ use crate::start::blocking;
 use crate::{Config, Error};
 
 /// Converts the data directory in place, if it is etcd's.
-pub(crate) async fn convert(config: &Config, chosen: &Chosen) -> Result<(), Error> {
+pub(crate) async fn convert(config: &Config, chosen: &ChosenStores) -> Result<(), Error> {
     let adoption = Adoption {
         data_dir: config.data_dir.clone(),
         wal_dir: config.wal_dir.clone(),

@@ -79,7 +79,7 @@ async fn members_of(url: &Url, reach: &Reach<'_>) -> Result<Membership, String> 
             get(stream.into_inner(), url, "/members").await?
         }
         Scheme::Quic => {
-            let stream = reach.transport.visit_from(reach.local_address, url, reach.tls).await;
+            let stream = reach.transport.open_tunnel(reach.local_address, url, reach.tls).await;
             get(stream.map_err(described)?, url, "/members").await?
         }
     };

@@ -22,7 +22,7 @@ use units::{Index, NodeId};
 
 use crate::ask::Reach;
 use crate::bootstrap::Origin;
-use crate::parts::{Carrier, Chosen, TransportOptions, TransportSite, Visitors};
+use crate::parts::{Carrier, Chosen, IncomingTunnels, TransportOptions, TransportSite};
 use crate::repair::Restart;
 use crate::security::Security;
 use crate::start::Begun;
@@ -96,7 +96,7 @@ pub(crate) struct Carried {
     /// Routes on the peer port, beside its other paths.
     pub(crate) served: Router,
     /// Connections that the transport accepts itself. They are served like those to the peer port.
-    pub(crate) visitors: Option<Visitors>,
+    pub(crate) visitors: Option<IncomingTunnels>,
 }
 
 impl Plan {

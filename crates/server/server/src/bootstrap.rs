@@ -1,7 +1,6 @@
 //! How a member without a log gets into its cluster: it founds the cluster or joins it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use api::ids;
@@ -40,47 +39,32 @@ impl Origin {
 }
 
 /// Why a member cannot get into its cluster. The messages are etcd's.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refused {
     /// The cluster exists, and this member has already taken part in it.
+    #[error("member {0} has already been bootstrapped")]
     AlreadyBootstrapped(NodeId),
     /// No member of the cluster answers.
+    #[error(
+        "cannot fetch cluster info from peer urls: could not retrieve cluster information from \
+         the given URLs"
+    )]
     ClusterUnknown,
     /// The flags list a URL twice.
+    #[error("initial cluster {0} has duplicate url")]
     DuplicateUrl(String),
     /// `--initial-cluster` and `--initial-advertise-peer-urls` differ for this member.
+    #[error("{0}")]
     Mismatch(String),
     /// The flags do not name this member.
+    #[error("couldn't find local name {0:?} in the initial cluster configuration")]
     NameUnknown(String),
     /// The members of the cluster are not those in the flags.
+    #[error("error validating peerURLs {members}: {why}")]
     OtherMembers { members: String, why: String },
     /// The cluster has more learners than `--max-learners` allows.
+    #[error("{}", BadConfig::TooManyLearners)]
     TooManyLearners,
-}
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::AlreadyBootstrapped(id) => {
-                write!(f, "member {id} has already been bootstrapped")
-            }
-            Self::ClusterUnknown => f.write_str(
-                "cannot fetch cluster info from peer urls: could not retrieve cluster \
-                 information from the given URLs",
-            ),
-            Self::DuplicateUrl(cluster) => {
-                write!(f, "initial cluster {cluster} has duplicate url")
-            }
-            Self::Mismatch(text) => f.write_str(text),
-            Self::NameUnknown(name) => {
-                write!(f, "couldn't find local name {name:?} in the initial cluster configuration")
-            }
-            Self::OtherMembers { members, why } => {
-                write!(f, "error validating peerURLs {members}: {why}")
-            }
-            Self::TooManyLearners => BadConfig::TooManyLearners.fmt(f),
-        }
-    }
 }
 
 /// Determines the identity of this member and the members of its cluster.

@@ -1,10 +1,9 @@
 //! The errors of a member.
 
-use std::fmt;
 use std::path::PathBuf;
 
 use host::Ending;
-use listen::Unbound;
+use listen::BindError;
 use state::Halt;
 
 use crate::bootstrap::Refused;
@@ -13,23 +12,31 @@ use crate::repair::with_remedy;
 
 /// Why a member does not start, or why it ended. The message is one line, with etcd's words where
 /// etcd has some.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The configuration is invalid.
-    Config(BadConfig),
+    #[error(transparent)]
+    Config(#[from] BadConfig),
     /// The member cannot found or join its cluster.
+    #[error("{0}")]
     Bootstrap(String),
     /// The data directory cannot be used.
+    #[error("{0}")]
     DataDir(String),
     /// The member has ended.
+    #[error("{}", if .0.is_outdated() { with_remedy(.0) } else { .0.to_string() })]
     Ended(Ending),
     /// The engine cannot be used.
+    #[error("{0}")]
     Engine(backend::Fault),
     /// The member's data differs from that of the other members.
+    #[error("{0}")]
     Inconsistent(String),
     /// Another process uses this file.
+    #[error("{} is in use by another process", .0.display())]
     InUse(PathBuf),
     /// The member cannot listen on an address.
+    #[error("{}", BindError { address: address.clone(), error: error.clone() })]
     Listen {
         /// The kind of network and the address: host and port, or a path.
         address: String,
@@ -37,46 +44,20 @@ pub enum Error {
         error: String,
     },
     /// An output of the log cannot be opened.
+    #[error("{0}")]
     Log(String),
     /// The raft log cannot be used.
+    #[error("{0}")]
     Raftlog(raftlog::Fault),
     /// The operating system rejects an operation that every member needs.
+    #[error("{0}")]
     System(String),
     /// The files with certificates or keys cannot be used.
+    #[error("{0}")]
     Tls(tls::Error),
     /// The flags cannot be read, or do not ask for a member.
+    #[error("{0}")]
     Usage(String),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Config(error) => error.fmt(f),
-            Self::InUse(path) => write!(f, "{} is in use by another process", path.display()),
-            Self::Listen { address, error } => {
-                Unbound { address: address.clone(), error: error.clone() }.fmt(f)
-            }
-            Self::Ended(ending) if ending.is_outdated() => f.write_str(&with_remedy(ending)),
-            Self::Ended(ending) => ending.fmt(f),
-            Self::Engine(fault) => fault.fmt(f),
-            Self::Raftlog(fault) => fault.fmt(f),
-            Self::Tls(error) => error.fmt(f),
-            Self::Bootstrap(text)
-            | Self::DataDir(text)
-            | Self::Inconsistent(text)
-            | Self::Log(text)
-            | Self::System(text)
-            | Self::Usage(text) => f.write_str(text),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
-
-impl From<BadConfig> for Error {
-    fn from(error: BadConfig) -> Self {
-        Self::Config(error)
-    }
 }
 
 impl From<datadir::Error> for Error {
@@ -91,8 +72,8 @@ impl From<datadir::Error> for Error {
     }
 }
 
-impl From<Unbound> for Error {
-    fn from(Unbound { address, error }: Unbound) -> Self {
+impl From<BindError> for Error {
+    fn from(BindError { address, error }: BindError) -> Self {
         Self::Listen { address, error }
     }
 }

@@ -61,8 +61,8 @@ pub use host::{Handle, Unrepaired};
 pub use listen::Keepalive;
 pub use member::Member;
 pub use parts::{
-    Carrier, ConsensusPart, Parts, Passage, TransportOptions, TransportPart, TransportSite,
-    Visiting, Visitors,
+    Carrier, ConsensusPart, IncomingTunnels, OpeningTunnel, Parts, TransportOptions, TransportPart,
+    TransportSite, Tunnel,
 };
 pub use profile::ProfiledAllocator;
 pub use run::{run, run_of};
@@ -70,3 +70,6 @@ pub use run::{run, run_of};
 pub use tls;
 /// The URLs that a [`TransportPart`] connects to.
 pub use urls::{Scheme, Url};
+
+// Released names, which programs may still use.
+pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};

@@ -11,9 +11,9 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::panic::Location;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -79,7 +79,7 @@ impl Log {
             LogFormat::Console => line.console(),
             LogFormat::Json => line.json(),
         };
-        for output in &mut *self.outputs.lock().unwrap_or_else(PoisonError::into_inner) {
+        for output in &mut *self.outputs.lock() {
             drop(match output {
                 Output::File(file) => file.write_all(text.as_bytes()),
                 Output::Journal(journal) => journal

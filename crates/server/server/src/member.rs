@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Access, Api, Clients, Connection, Extent, Facts, Gateway, Logins, Offer, Room};
+use api::{
+    Access, Api, Clients, Connection, ConnectionBudget, Gateway, Logins, MetricsLevel, ProgramInfo,
+    ServedRequests,
+};
 use datadir::DataDir;
 use host::{Ending, Handle};
 use identity::{AuthToken, Passwords};
@@ -128,11 +131,11 @@ impl Member {
         joined(&handle).await.inspect_err(note)?;
         let _placeholder = adoption::keep_etcd_out(&plan, &handle).await;
         announce_membership(&plan, &handle);
-        let offer = if pages.is_some() { Offer::Calls } else { Offer::All };
+        let offer = if pages.is_some() { ServedRequests::Calls } else { ServedRequests::All };
         let clients = serve_clients(clients, client_routes.offering(offer), &plan, stop);
         let pages = pages.map(|pages| {
             let stop = watch::Sender::new(false);
-            serve_clients(pages, client_routes.offering(Offer::Pages), &plan, stop)
+            serve_clients(pages, client_routes.offering(ServedRequests::Pages), &plan, stop)
         });
         info!("ready to serve client requests");
         announce(config);
@@ -245,7 +248,7 @@ fn introduce(config: &Config, chosen: &Chosen, data: &DataDir) {
             "quota exceeds the maximum value"
         );
     }
-    if !(chosen.stores.log.keeps() && chosen.stores.engine.keeps()) {
+    if !(chosen.stores.log.is_durable() && chosen.stores.engine.is_durable()) {
         warn!(
             "raft-log" = chosen.stores.names.log,
             "backend" = chosen.stores.names.engine,
@@ -292,7 +295,12 @@ fn serve_clients(
     let config = &plan.config;
     let options = clients_options(config, plan.security.clients.clone());
     let answers = move |Client { address, certificate, is_secure }| {
-        routes.on(Connection { address, certificate, is_secure, room: Room::default() })
+        routes.on(Connection {
+            address,
+            certificate,
+            is_secure,
+            budget: ConnectionBudget::default(),
+        })
     };
     let (told, drain) = (stop.subscribe(), config.request_timeout());
     let serving = listening.serve(answers, Workers::threads(), options, told, drain);
@@ -426,7 +434,7 @@ fn access(config: &HttpConfig) -> Access {
 
 /// The API of a member. Its metrics show facts about the program.
 fn api_of(handle: &Handle, plan: &Plan, logins: Logins, stopping: watch::Receiver<bool>) -> Api {
-    let facts = Facts { features: plan.config.features(), runtime: GO_VERSION };
+    let facts = ProgramInfo { features: plan.config.features(), runtime: GO_VERSION };
     Api::new(handle.clone(), api_options(plan), logins, stopping).with_facts(facts)
 }
 
@@ -439,6 +447,10 @@ fn api_options(Plan { config, chosen, .. }: &Plan) -> api::Options {
         slow_read: config.warning_apply_duration,
         slow_request: config.warning_request_duration,
         peer_schemes: chosen.transport.schemes(),
-        metrics: if config.extensive_metrics { Extent::Extensive } else { Extent::Basic },
+        metrics: if config.extensive_metrics {
+            MetricsLevel::Extensive
+        } else {
+            MetricsLevel::Basic
+        },
     }
 }

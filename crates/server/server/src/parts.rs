@@ -3,7 +3,7 @@
 //! ```text
 //!   features ──► Parts::compiled_in ─┐
 //!   custom parts ──► offer ──────────┴─► Parts ──┐
-//!   flags, environment ──► Config ───────────────┴─► Chosen ──► assemble
+//!   flags, environment ──► Config ───────────────┴─► ChosenParts ─► assemble
 //! ```
 
 mod consensus;
@@ -16,7 +16,7 @@ use urls::{Scheme, Url};
 
 pub use self::consensus::ConsensusPart;
 pub use self::transport::{
-    Carrier, Passage, TransportOptions, TransportPart, TransportSite, Visiting, Visitors,
+    Carrier, IncomingTunnels, OpeningTunnel, TransportOptions, TransportPart, TransportSite, Tunnel,
 };
 
 use crate::Config;
@@ -38,7 +38,7 @@ pub struct Parts {
 
 /// The chosen part of each kind.
 pub(crate) struct Chosen {
-    pub(crate) stores: datadir::Chosen,
+    pub(crate) stores: datadir::ChosenStores,
     pub(crate) transport: Arc<dyn TransportPart>,
     pub(crate) consensus: Arc<dyn ConsensusPart>,
 }

@@ -104,7 +104,7 @@ impl Start {
         let peers = others.map(peer).collect();
         blocking(plan, move |plan| {
             // A log in memory is empty at every start, and the start has warned of that.
-            if origin.has_started() && plan.chosen.stores.log.keeps() {
+            if origin.has_started() && plan.chosen.stores.log.is_durable() {
                 return Err(plan.refuse_emptied(&origin)?);
             }
             plan.data.make(&plan.chosen.stores)?;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use backend::flat::Flat;
 
-use crate::{Fault, Place, Watermark};
+use crate::{ContentDir, Fault, Watermark};
 
 /// The file with the number of the last synced batch.
 const SYNCED: &str = "synced";
@@ -14,12 +14,12 @@ const SYNCED: &str = "synced";
 /// beside the store contains the number of the last synced one. If the store has fewer batches than
 /// were synced, it is damaged.
 #[derive(Debug)]
-pub struct Books {
+pub struct BatchCounter {
     watermark: Watermark,
     written: AtomicU64,
 }
 
-impl Books {
+impl BatchCounter {
     /// The store's key for the number of the last batch. It sorts before all records.
     pub const COUNT: &'static [u8] = b"c";
 
@@ -34,7 +34,7 @@ impl Books {
     /// # Errors
     ///
     /// [`Fault::Full`], [`Fault::Io`].
-    pub fn create(place: &Place) -> Result<Self, Fault> {
+    pub fn create(place: &ContentDir) -> Result<Self, Fault> {
         let watermark = Watermark::create(&place.path().join(SYNCED), Self::FIRST)?;
         Ok(Self { watermark, written: AtomicU64::new(Self::FIRST) })
     }
@@ -45,7 +45,7 @@ impl Books {
     /// # Errors
     ///
     /// [`Fault::Corrupt`] if the file is missing or damaged, [`Fault::Io`].
-    pub fn open(place: &Place) -> Result<Self, Fault> {
+    pub fn open(place: &ContentDir) -> Result<Self, Fault> {
         let watermark = Watermark::open(&place.path().join(SYNCED))?;
         Ok(Self { watermark, written: AtomicU64::new(0) })
     }

@@ -7,12 +7,11 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::ops::Bound;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 
 use backend::{Batch, Direction, Fault, Projection, Records, Step, Table, View};
 use bytes::Bytes;
-
-use crate::engine::hold;
+use parking_lot::{Condvar, Mutex};
 
 /// The size of the records that are read from the view at once, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -49,13 +48,13 @@ struct State {
 impl Missed {
     /// Starts to keep batches for a copy.
     pub(crate) fn begin(&self, behind: Behind) {
-        *hold(&self.state) = State { batches: Some(Vec::new()), bytes: 0, behind };
+        *self.state.lock() = State { batches: Some(Vec::new()), bytes: 0, behind };
     }
 
     /// Ends the copy and returns the batches that it has not received. Returns `None` if the copy
     /// was cancelled, because other batches are then lost for it.
     pub(crate) fn end(&self) -> Option<Vec<Batch>> {
-        let state = mem::take(&mut *hold(&self.state));
+        let state = mem::take(&mut *self.state.lock());
         self.taken.notify_all();
         state.batches
     }
@@ -63,7 +62,7 @@ impl Missed {
     /// Returns the batches written since the last call, and their size in bytes. Returns `None` if
     /// the copy was cancelled.
     pub(crate) fn take(&self) -> Option<(Vec<Batch>, usize)> {
-        let mut state = hold(&self.state);
+        let mut state = self.state.lock();
         let bytes = mem::take(&mut state.bytes);
         let batches = state.batches.as_mut().map(mem::take);
         self.taken.notify_all();
@@ -73,21 +72,17 @@ impl Missed {
     /// Waits while too many batches are kept for a copy.
     pub(crate) fn wait_for_copy(&self) {
         let is_full = |state: &mut State| state.bytes >= MISSED_BYTES_MAX;
-        drop(
-            self.taken
-                .wait_while(hold(&self.state), is_full)
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+        self.taken.wait_while(&mut self.state.lock(), is_full);
     }
 
     /// Whether the next batch must be kept for a copy.
     pub(crate) fn is_under_way(&self) -> bool {
-        hold(&self.state).batches.is_some()
+        self.state.lock().batches.is_some()
     }
 
     /// Keeps a batch that was just written, if a copy is running.
     pub(crate) fn push(&self, batch: Batch) {
-        let mut state = hold(&self.state);
+        let mut state = self.state.lock();
         let bytes = batch.bytes();
         if let Some(batches) = &mut state.batches {
             batches.push(batch);

@@ -2,15 +2,16 @@
 //! content by creating the next one.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use backend::{Backend, Batch, Fault, Records, Stats, Table, View};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::copy::{Behind, Copied, Missed};
-use crate::home::{Home, Kind};
-use crate::place::Place;
+use crate::home::{Home, HomeKind};
+use crate::place::ContentDir;
 use crate::tidier::{Fresh, Tidier};
 
 /// The last batches for a copy are written while the writer waits. This is their greatest size in
@@ -27,7 +28,7 @@ pub trait Content: Send + Sync + Sized + 'static {
     type Options: Send + Sync;
 
     /// The owner of the directory, and the names in it.
-    const KIND: Kind;
+    const KIND: HomeKind;
 
     /// Creates a content with the given records, which must be in ascending order. It is durable,
     /// except for the names of its files.
@@ -36,7 +37,7 @@ pub trait Content: Send + Sync + Sized + 'static {
     ///
     /// A fault of the source or of the disk.
     fn create(
-        place: Place,
+        place: ContentDir,
         options: &Self::Options,
         records: &mut dyn Records,
     ) -> Result<Self, Fault>;
@@ -46,10 +47,10 @@ pub trait Content: Send + Sync + Sized + 'static {
     /// # Errors
     ///
     /// A fault.
-    fn open(place: Place, options: &Self::Options) -> Result<Self, crate::Fault>;
+    fn open(place: ContentDir, options: &Self::Options) -> Result<Self, crate::Fault>;
 
     /// The content's directory.
-    fn place(&self) -> &Place;
+    fn place(&self) -> &ContentDir;
 
     /// Returns a view of everything written so far.
     fn view(self: &Arc<Self>) -> Arc<dyn View>;
@@ -166,24 +167,24 @@ impl<C: Content> Drop for Engine<C> {
 
 impl<C: Content> Shared<C> {
     pub(crate) fn content(&self) -> Arc<C> {
-        hold(&self.content).clone()
+        self.content.lock().clone()
     }
 
     fn check(&self) -> Result<(), Fault> {
-        hold(&self.broken).clone().map_or(Ok(()), Err)
+        self.broken.lock().clone().map_or(Ok(()), Err)
     }
 
     /// Records a fault. Nothing is written afterwards, because the state of the files is unknown.
     fn break_with(&self, fault: crate::Fault) -> Fault {
         // The caller would take `Full` for a fault after which it can try again.
-        let fault = Fault::from(fault.for_good());
+        let fault = Fault::from(fault.into_permanent());
         self.end_with(fault.clone());
         fault
     }
 
     /// Makes later writes and syncs return this fault, unless there was an earlier one.
     pub(crate) fn end_with(&self, fault: Fault) {
-        hold(&self.broken).get_or_insert(fault);
+        self.broken.lock().get_or_insert(fault);
     }
 
     /// Whether a running copy must end before it is complete.
@@ -195,11 +196,11 @@ impl<C: Content> Shared<C> {
     /// and superseded ones. Writes continue and wait only briefly at the end. Returns `false` if
     /// the copy was cancelled.
     pub(crate) fn copy(&self, behind: Behind) -> Result<bool, Fault> {
-        let _making = hold(&self.making);
+        let _making = self.making.lock();
         self.check()?;
         let (place, view) = {
             // Writers wait for this lock, so each batch is either in the view or kept for the copy.
-            let home = hold(&self.home);
+            let home = self.home.lock();
             let place = home.make_next()?;
             // From here on, the place is removed if the copy does not become the content.
             place.retire();
@@ -212,7 +213,7 @@ impl<C: Content> Shared<C> {
         copied
     }
 
-    fn copy_into(&self, place: Place, view: Arc<dyn View>) -> Result<bool, Fault> {
+    fn copy_into(&self, place: ContentDir, view: Arc<dyn View>) -> Result<bool, Fault> {
         let is_given_up = || self.is_given_up() || !self.missed.is_under_way();
         let created = C::create(place, &self.options, &mut Copied::of(view, &is_given_up));
         let next = match created {
@@ -229,7 +230,7 @@ impl<C: Content> Shared<C> {
                 break;
             }
         }
-        let mut home = hold(&self.home);
+        let mut home = self.home.lock();
         // The writer waits for the lock, so these batches are the last ones.
         let Some(batches) = self.missed.end() else { return Ok(false) };
         batches.into_iter().try_for_each(|batch| next.write(batch))?;
@@ -244,7 +245,7 @@ impl<C: Content> Shared<C> {
         // opening removes it.
         next.place().keep();
         home.advance().map_err(|fault| self.break_with(fault))?;
-        let former = std::mem::replace(&mut *hold(&self.content), Arc::new(next));
+        let former = std::mem::replace(&mut *self.content.lock(), Arc::new(next));
         former.place().retire();
         Ok(())
     }
@@ -263,7 +264,7 @@ impl<C: Content> Backend for Engine<C> {
         }
         // The writer waits before it takes the lock, because the copy needs the lock to end.
         shared.missed.wait_for_copy();
-        let _writer = hold(&shared.home);
+        let _writer = shared.home.lock();
         let missed = shared.missed.is_under_way().then(|| batch.clone());
         shared.content().write(batch).map_err(|fault| shared.break_with(fault))?;
         if let Some(batch) = missed {
@@ -286,9 +287,9 @@ impl<C: Content> Backend for Engine<C> {
         shared.check()?;
         // This ends a running copy, which would otherwise hold the lock until it is complete.
         shared.replacements.fetch_add(1, Ordering::AcqRel);
-        let making = hold(&shared.making);
+        let making = shared.making.lock();
         shared.replacements.fetch_sub(1, Ordering::AcqRel);
-        let mut home = hold(&shared.home);
+        let mut home = shared.home.lock();
         let place = home.make_next()?;
         // From here on, the place is removed if this function fails.
         place.retire();
@@ -318,12 +319,6 @@ impl<C: Content> Backend for Engine<C> {
     fn stats(&self) -> Stats {
         self.shared.content().stats()
     }
-}
-
-/// Locks a mutex even if it is poisoned. This is only for values that are replaced as a whole,
-/// because a panic cannot leave them half changed.
-pub fn hold<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! Errors of the storage crates, with the directory or file that they concern.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 /// An error that stops a part. Each contract has its own type for such errors.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The data that was read is not the data that was written.
+    #[error("{file} is damaged: {what}")]
     Corrupt {
         /// The damaged file, or the directory if the file is unknown.
         file: String,
@@ -16,6 +17,7 @@ pub enum Fault {
         what: String,
     },
     /// The directory contains something else, or a format that this build does not know.
+    #[error("{directory} belongs to something else: {what}")]
     Foreign {
         /// The directory.
         directory: String,
@@ -23,11 +25,13 @@ pub enum Fault {
         what: String,
     },
     /// The disk has no room.
+    #[error("{doing}: there is no room on the disk")]
     Full {
         /// The operation that failed, with its path.
         doing: String,
     },
     /// The operating system reported an error.
+    #[error("{doing}: {error}")]
     Io {
         /// The operation that failed, with its path.
         doing: String,
@@ -35,6 +39,7 @@ pub enum Fault {
         error: String,
     },
     /// The directory is already open.
+    #[error("{directory} is in use by another process")]
     Locked {
         /// The directory.
         directory: String,
@@ -60,7 +65,7 @@ impl Fault {
     /// A fault for a failed read of a file that must exist and be complete.
     #[must_use]
     pub fn reading(file: &Path, error: &io::Error) -> Self {
-        match is_of_content(error) {
+        match is_damage(error) {
             true => Self::corrupt(file, error),
             false => Self::io("reading", file, error),
         }
@@ -69,7 +74,7 @@ impl Fault {
     /// Converts [`Full`](Self::Full) into [`Io`](Self::Io), for operations that must not be
     /// repeated because the state of the files is unknown.
     #[must_use]
-    pub fn for_good(self) -> Self {
+    pub fn into_permanent(self) -> Self {
         match self {
             Self::Full { doing } => {
                 Self::Io { doing, error: "there is no room on the disk".to_string() }
@@ -78,22 +83,6 @@ impl Fault {
         }
     }
 }
-
-impl Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Corrupt { file, what } => write!(f, "{file} is damaged: {what}"),
-            Self::Foreign { directory, what } => {
-                write!(f, "{directory} belongs to something else: {what}")
-            }
-            Self::Full { doing } => write!(f, "{doing}: there is no room on the disk"),
-            Self::Io { doing, error } => write!(f, "{doing}: {error}"),
-            Self::Locked { directory } => write!(f, "{directory} is in use by another process"),
-        }
-    }
-}
-
-impl std::error::Error for Fault {}
 
 /// Converts the fault into one of an engine, and adds advice for the operator.
 impl From<Fault> for backend::Fault {
@@ -116,7 +105,7 @@ impl From<Fault> for backend::Fault {
 
 /// Whether an error concerns the content of a file and not the access to it.
 #[must_use]
-pub fn is_of_content(error: &io::Error) -> bool {
+pub fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof)
 }
 
@@ -125,7 +114,7 @@ pub fn is_of_content(error: &io::Error) -> bool {
 /// # Errors
 ///
 /// The function's error, or [`Fault::Corrupt`] if it panics.
-pub fn guarded<T, F: From<Fault>>(
+pub fn catch_damage<T, F: From<Fault>>(
     files: &Path,
     run: impl FnOnce() -> Result<T, F>,
 ) -> Result<T, F> {

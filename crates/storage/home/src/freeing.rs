@@ -6,11 +6,10 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
-use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use crate::engine::hold;
+use parking_lot::Mutex;
 
 /// The bytes of one step. A disk discards them in about the time of a sync.
 const STEP_BYTES: u64 = 128 << 10;
@@ -52,7 +51,7 @@ pub fn free_gradually(file: &File, _: LastName) {
     if removed.len() <= STEP_BYTES || !has_room(file) {
         return;
     }
-    let mut waiting = hold(&WAITING);
+    let mut waiting = WAITING.lock();
     if waiting.is_none() && thread::Builder::new().name("free".into()).spawn(free_all).is_err() {
         return;
     }
@@ -76,7 +75,7 @@ fn free_all() {
 
 /// The next file. If there is none, records that the thread ends.
 fn next() -> Option<(File, u64)> {
-    let mut waiting = hold(&WAITING);
+    let mut waiting = WAITING.lock();
     waiting.take_if(|waiting| waiting.is_empty());
     waiting.as_mut()?.pop_front()
 }
@@ -110,7 +109,7 @@ mod tests {
                 free_gradually(file, name);
             }
         }
-        while hold(&WAITING).is_some() {
+        while WAITING.lock().is_some() {
             thread::yield_now();
         }
         let left = if has_room(&files[2]) { 0 } else { BYTES };

@@ -8,13 +8,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fault::Fault;
 use crate::lock::Lockable;
-use crate::place::{Place, sync_directory};
+use crate::place::{ContentDir, sync_directory};
 
 const LOCK: &str = "lock";
 
 /// The owner of a directory, and the names that are used in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kind {
+pub struct HomeKind {
     /// The part that owns the directory. The marker's first line contains it.
     pub owner: &'static str,
     /// The format that this build writes and reads.
@@ -35,7 +35,7 @@ pub struct Kind {
 ///   0 means that there is no content yet.
 #[derive(Debug)]
 pub struct Home {
-    kind: Kind,
+    kind: HomeKind,
     path: PathBuf,
     content: u64,
     _lock: Lockable,
@@ -48,7 +48,7 @@ impl Home {
     ///
     /// [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Corrupt`] if its
     /// marker is damaged, [`Fault::Io`].
-    pub fn is_furnished(path: &Path, kind: Kind) -> Result<bool, Fault> {
+    pub fn has_content(path: &Path, kind: HomeKind) -> Result<bool, Fault> {
         let is_there = path.try_exists().map_err(|error| Fault::io("looking for", path, &error))?;
         Ok(is_there && kind.read_marker(path)?.is_some_and(|content| content > 0))
     }
@@ -60,7 +60,7 @@ impl Home {
     ///
     /// [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Locked`] if it is in
     /// use, [`Fault::Corrupt`] if its marker is damaged, [`Fault::Full`], [`Fault::Io`].
-    pub fn open(path: &Path, kind: Kind) -> Result<Self, Fault> {
+    pub fn open(path: &Path, kind: HomeKind) -> Result<Self, Fault> {
         make_directory(path)?;
         // Check the owner before anything is changed. The marker is read again under the lock,
         // because another process may be creating it.
@@ -87,8 +87,8 @@ impl Home {
 
     /// The place of the current content, if there is one.
     #[must_use]
-    pub fn content(&self) -> Option<Place> {
-        (self.content > 0).then(|| Place::new(self.content_path(self.content)))
+    pub fn content(&self) -> Option<ContentDir> {
+        (self.content > 0).then(|| ContentDir::new(self.content_path(self.content)))
     }
 
     /// Creates an empty directory for the next content.
@@ -96,14 +96,15 @@ impl Home {
     /// # Errors
     ///
     /// [`Fault::Full`], [`Fault::Io`].
-    pub fn make_next(&self) -> Result<Place, Fault> {
+    pub fn make_next(&self) -> Result<ContentDir, Fault> {
         let path = self.content_path(self.content + 1);
-        // An earlier attempt may have left its directory, because `Place` ignores a failed removal.
+        // An earlier attempt may have left its directory, because `ContentDir` ignores a failed
+        // removal.
         if path.exists() {
             fs::remove_dir_all(&path).map_err(|error| Fault::io("removing", &path, &error))?;
         }
         fs::create_dir(&path).map_err(|error| Fault::io("creating", &path, &error))?;
-        Ok(Place::new(path))
+        Ok(ContentDir::new(path))
     }
 
     /// Makes the next content the current one. Everything in it must be durable, except the names
@@ -151,7 +152,7 @@ impl Home {
     }
 }
 
-impl Kind {
+impl HomeKind {
     /// The name of the marker while it is written.
     fn next(&self) -> String {
         format!("{}.next", self.marker)

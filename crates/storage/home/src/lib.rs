@@ -11,7 +11,8 @@
 //!                 content-8/   the next content while it is written, or a leftover of a crash
 //! ```
 //!
-//! A [`Kind`] and a path open a [`Home`], which is locked, and each content has a [`Place`].
+//! A [`HomeKind`] and a path open a [`Home`], which is locked, and each content has a
+//! [`ContentDir`].
 //!
 //! An engine implements [`Content`]: how a content is created, opened and written to. [`Engine`]
 //! turns that into a [`Backend`](backend::Backend) with one writer, which accepts no writes after a
@@ -50,11 +51,11 @@ pub mod testing;
 mod tidier;
 mod watermark;
 
-pub use books::Books;
-pub use engine::{Content, Engine, hold};
-pub use fault::{Fault, guarded, is_of_content};
+pub use books::BatchCounter;
+pub use engine::{Content, Engine};
+pub use fault::{Fault, catch_damage, is_damage};
 pub use freeing::{LastName, free_gradually};
-pub use home::{Home, Kind};
+pub use home::{Home, HomeKind};
 pub use lock::{Access, Lockable};
-pub use place::{Place, sync_below, sync_directory, sync_names};
+pub use place::{ContentDir, sync_below, sync_directory, sync_names};
 pub use watermark::Watermark;

@@ -10,12 +10,12 @@ use crate::fault::Fault;
 
 /// The directory of a content. If it is retired, it is removed when this value is dropped.
 #[derive(Debug)]
-pub struct Place {
+pub struct ContentDir {
     path: PathBuf,
     retired: AtomicBool,
 }
 
-impl Place {
+impl ContentDir {
     /// The place of a content in its own directory.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
@@ -59,7 +59,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ContentDir {
     fn drop(&mut self) {
         if self.retired.load(Ordering::Acquire) {
             // The next opening removes files that are left over.

@@ -27,7 +27,7 @@ pub use contents::{
 pub use copies::crash;
 #[cfg(target_os = "linux")]
 pub use full_disks::{
-    Disk, Many, a_defragmentation_without_room_changes_nothing,
+    Disk, RecordSource, a_defragmentation_without_room_changes_nothing,
     a_replacement_without_room_leaves_the_old_content, a_write_without_room_ends_the_engine, check,
     put,
 };

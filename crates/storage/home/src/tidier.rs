@@ -2,15 +2,16 @@
 //! worthwhile.
 
 use std::ops::Bound;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use backend::{Direction, Fault, Projection, Step, Table, View};
+use parking_lot::{Condvar, Mutex};
 
 use crate::copy::Behind;
-use crate::engine::{Content, Shared, hold};
-use crate::fault::guarded;
+use crate::engine::{Content, Shared};
+use crate::fault::catch_damage;
 
 /// After each run, the thread rests this many times as long as it worked. It reads all records to
 /// measure their size, and it may be asked to run every few seconds.
@@ -64,13 +65,13 @@ impl Tidier {
     }
 
     pub(crate) fn ask(&self) {
-        hold(&self.wanted.work).is_asked = true;
+        self.wanted.work.lock().is_asked = true;
         self.wanted.changed.notify_all();
     }
 
     /// Ends the thread and waits for it. A run in progress is completed.
     pub(crate) fn end(&mut self) {
-        hold(&self.wanted.work).is_over = true;
+        self.wanted.work.lock().is_over = true;
         self.wanted.changed.notify_all();
         if let Some(thread) = self.thread.take() {
             thread.join().expect("the thread catches its own panics");
@@ -82,16 +83,15 @@ impl Wanted {
     /// Waits for a request. Returns `false` once the thread must end.
     fn awaits_work(&self) -> bool {
         let is_idle = |work: &mut Work| !work.is_asked && !work.is_over;
-        let work = self.changed.wait_while(hold(&self.work), is_idle);
-        let mut work = work.unwrap_or_else(PoisonError::into_inner);
+        let mut work = self.work.lock();
+        self.changed.wait_while(&mut work, is_idle);
         work.is_asked = false;
         !work.is_over
     }
 
     fn rest(&self, begun: Instant) {
         let rest = begun.elapsed() * REST_TIMES;
-        let rested = self.changed.wait_timeout_while(hold(&self.work), rest, |work| !work.is_over);
-        drop(rested.unwrap_or_else(PoisonError::into_inner));
+        self.changed.wait_while_for(&mut self.work.lock(), |work| !work.is_over, rest);
     }
 }
 
@@ -119,7 +119,7 @@ impl<C: Content> Shared<C> {
     pub(crate) fn tidy(&self, fresh: &mut Fresh) {
         let content = self.content();
         let path = content.place().path();
-        let tidied = guarded(path, || {
+        let tidied = catch_damage(path, || {
             let Some(live_bytes) = self.live_bytes(&*content.view())? else { return Ok(()) };
             if fresh.shows_waste(content.place().disk_bytes(), live_bytes)
                 && self.copy(Behind::CopyEnds)?

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fault::Fault;
@@ -27,11 +27,11 @@ const SUM_BYTES: usize = 8;
 pub struct Watermark {
     path: PathBuf,
     file: File,
-    newest: Mutex<Place>,
+    newest: Mutex<WrittenSlot>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct WrittenSlot {
     nth: u64,
     number: u64,
 }
@@ -48,7 +48,7 @@ impl Watermark {
         let file = file.map_err(failed)?;
         // `open` reads both places, so both must exist.
         file.write_all_at(&vec![0; 2 * place(1)], 0).map_err(failed)?;
-        let newest = Mutex::new(Place { nth: 1, number: 0 });
+        let newest = Mutex::new(WrittenSlot { nth: 1, number: 0 });
         let this = Self { path: path.into(), file, newest };
         this.raise(number)?;
         Ok(this)
@@ -62,7 +62,7 @@ impl Watermark {
     pub fn open(path: &Path) -> Result<Self, Fault> {
         let failed = |error: io::Error| Fault::reading(path, &error);
         let file = File::options().read(true).write(true).open(path).map_err(failed)?;
-        let mut newest: Option<Place> = None;
+        let mut newest: Option<WrittenSlot> = None;
         for nth in 0..2 {
             let mut bytes = [0; NUMBER_BYTES + SUM_BYTES];
             file.read_exact_at(&mut bytes, nth * PLACE_STEP).map_err(failed)?;
@@ -70,7 +70,7 @@ impl Watermark {
             let is_whole = sum == xxh3_64(number).to_le_bytes();
             let number = u64::from_le_bytes(number.try_into().expect("it has eight bytes"));
             if is_whole && newest.is_none_or(|newest| newest.number < number) {
-                newest = Some(Place { nth, number });
+                newest = Some(WrittenSlot { nth, number });
             }
         }
         match newest {
@@ -82,7 +82,7 @@ impl Watermark {
     /// The number of batches that are certainly durable.
     #[must_use]
     pub fn number(&self) -> u64 {
-        self.newest().number
+        self.newest.lock().number
     }
 
     /// Returns the number of batches in a content. `last` is the number of its last batch, in eight
@@ -113,7 +113,7 @@ impl Watermark {
     ///
     /// [`Fault::Full`], [`Fault::Io`]. The recorded number is then unknown.
     pub fn raise(&self, number: u64) -> Result<(), Fault> {
-        let mut newest = self.newest();
+        let mut newest = self.newest.lock();
         if number > newest.number {
             self.write(&mut newest, number)?;
             let synced = self.file.sync_data();
@@ -133,23 +133,18 @@ impl Watermark {
     ///
     /// [`Fault::Full`], [`Fault::Io`]. The recorded number is then unknown.
     pub fn note(&self, number: u64) -> Result<(), Fault> {
-        let mut newest = self.newest();
+        let mut newest = self.newest.lock();
         if number > newest.number { self.write(&mut newest, number) } else { Ok(()) }
     }
 
-    fn write(&self, newest: &mut Place, number: u64) -> Result<(), Fault> {
+    fn write(&self, newest: &mut WrittenSlot, number: u64) -> Result<(), Fault> {
         let nth = 1 - newest.nth;
         let bytes = number.to_le_bytes();
         let bytes = [bytes, xxh3_64(&bytes).to_le_bytes()].concat();
         let written = self.file.write_all_at(&bytes, nth * PLACE_STEP);
         written.map_err(|error| Fault::io("writing", &self.path, &error))?;
-        *newest = Place { nth, number };
+        *newest = WrittenSlot { nth, number };
         Ok(())
-    }
-
-    fn newest(&self) -> MutexGuard<'_, Place> {
-        // A thread that panicked while it held the lock has not changed the value yet.
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

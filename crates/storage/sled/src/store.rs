@@ -4,11 +4,11 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use home::{Fault, Lockable, guarded, is_of_content, sync_directory};
+use home::{Fault, Lockable, catch_damage, is_damage, sync_directory};
+use parking_lot::Mutex;
 use sled::{Batch, Config, Db, Error, Tree};
 
 /// The file with `sled`'s log. `sled` also locks it.
@@ -40,7 +40,7 @@ impl Store {
     ///
     /// [`Fault::Locked`] if it is in use, [`Fault::Corrupt`] if it cannot be read, [`Fault::Io`].
     pub fn open(path: &Path, cache_bytes: u64) -> Result<Self, Fault> {
-        let database = guarded(path, || {
+        let database = catch_damage(path, || {
             // The option turns off the thread that flushes periodically. Unsynced data may be lost
             // anyway, and on a full disk a failed flush would stop a database that is only read.
             let config = Config::default().path(path).cache_capacity(cache_bytes);
@@ -62,7 +62,7 @@ impl Store {
         &self.path
     }
 
-    /// The database's records. A method may panic if the files are damaged: see [`guarded`].
+    /// The database's records. A method may panic if the files are damaged: see [`catch_damage`].
     #[must_use]
     #[expect(clippy::missing_panics_doc, reason = "the database is open until `drop`")]
     pub fn tree(&self) -> &Tree {
@@ -75,7 +75,7 @@ impl Store {
     ///
     /// A fault. It is then unknown what was written.
     pub fn apply(&self, batch: Batch) -> Result<(), Fault> {
-        guarded(&self.path, || {
+        catch_damage(&self.path, || {
             let applied = self.tree().apply_batch(batch);
             applied.map_err(|error| fault("writing", &self.path, &error))
         })
@@ -88,7 +88,7 @@ impl Store {
     ///
     /// A fault. It is then unknown which data is durable.
     pub fn sync(&self) -> Result<(), Fault> {
-        guarded(&self.path, || {
+        catch_damage(&self.path, || {
             let flushed = self.tree().flush();
             flushed.map(drop).map_err(|error| fault("syncing", &self.path, &error))
         })?;
@@ -106,7 +106,7 @@ impl Store {
         let names = names.collect::<Result<HashSet<_>, _>>().map_err(failed)?;
         // A thread that panicked while it held the lock may have recorded too few names, but not
         // too many.
-        let mut durable = self.durable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut durable = self.durable.lock();
         for name in names.difference(&durable) {
             match File::open(blobs.join(name)) {
                 Ok(blob) => blob.sync_all().map_err(failed)?,
@@ -128,7 +128,7 @@ impl Drop for Store {
     fn drop(&mut self) {
         let database = self.database.take();
         // If this fails, the next opening reports the damage.
-        let _reported_later: Result<(), Fault> = guarded(&self.path, || {
+        let _reported_later: Result<(), Fault> = catch_damage(&self.path, || {
             drop(database);
             Ok(())
         });
@@ -152,7 +152,7 @@ fn wait_until_closed(directory: &Path) {
 #[must_use]
 pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
     match error {
-        Error::Io(error) if is_of_content(error) => Fault::corrupt(directory, error),
+        Error::Io(error) if is_damage(error) => Fault::corrupt(directory, error),
         Error::Io(error) if error.to_string().starts_with("could not acquire lock") => {
             Fault::Locked { directory: directory.display().to_string() }
         }

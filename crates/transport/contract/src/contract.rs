@@ -3,7 +3,6 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -158,35 +157,20 @@ pub struct Peer {
 pub struct CallTicket(pub u64);
 
 /// Why a request has no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The peer received the request and gave no answer.
+    #[error("the peer gave no answer")]
     NoAnswer,
     /// The peer did not answer in time. It may have acted on the request.
+    #[error("the peer did not answer in time")]
     TimedOut,
     /// The peer could not be reached, or is not known.
+    #[error("the peer cannot be reached")]
     Unreachable,
 }
 
 /// Why a snapshot could not be read to its end or stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct UnreadableSnapshot(pub String);
-
-impl fmt::Display for CallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoAnswer => "the peer gave no answer",
-            Self::TimedOut => "the peer did not answer in time",
-            Self::Unreachable => "the peer cannot be reached",
-        })
-    }
-}
-
-impl fmt::Display for UnreadableSnapshot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl core::error::Error for CallError {}
-impl core::error::Error for UnreadableSnapshot {}

@@ -5,13 +5,15 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
+use core::panic::AssertUnwindSafe;
 use core::time::Duration;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use units::{ClusterId, NodeId};
 
 use crate::{
@@ -27,7 +29,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A network. Clones share its members and faults.
 #[derive(Clone, Default)]
 pub struct Network {
-    state: Arc<Mutex<State>>,
+    state: Arc<AssertUnwindSafe<Mutex<State>>>,
 }
 
 /// The transport of one member. Dropping it removes the member from the network.
@@ -126,7 +128,7 @@ impl Network {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

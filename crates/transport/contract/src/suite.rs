@@ -11,10 +11,11 @@ use alloc::vec::Vec;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use core::time::Duration;
 use std::eprintln;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use units::{ClusterId, NodeId};
 
 use crate::{
@@ -116,6 +117,10 @@ enum OnCall {
     Keep(Vec<Box<dyn Answer>>),
 }
 
+// The released type has these traits, and its locks do not.
+impl core::panic::RefUnwindSafe for Recorder {}
+impl core::panic::UnwindSafe for Recorder {}
+
 impl Recorder {
     /// A sink that has received nothing, and answers each request with the request.
     #[must_use]
@@ -152,14 +157,13 @@ impl Recorder {
             if left.is_zero() {
                 return false;
             }
-            heard =
-                self.changed.wait_timeout(heard, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut heard, left);
         }
         true
     }
 
     fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 
     fn note(&self, note: impl FnOnce(&mut Heard)) {
@@ -168,29 +172,25 @@ impl Recorder {
     }
 
     fn on_call(&self, what: OnCall) {
-        *self.on_call.lock().unwrap_or_else(PoisonError::into_inner) = what;
+        *self.on_call.lock() = what;
     }
 
     /// Blocks the transport's thread when it delivers a frame of this lane, until the next call of
     /// this function.
     fn hold(&self, lane: Option<Lane>) {
-        *self.held.lock().unwrap_or_else(PoisonError::into_inner) = lane;
+        *self.held.lock() = lane;
         self.let_go.notify_all();
     }
 }
 
 impl Sink for Recorder {
     fn frame(&self, from: NodeId, lane: Lane, frame: Bytes) {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        while *held == Some(lane) {
-            held = self.let_go.wait(held).unwrap_or_else(PoisonError::into_inner);
-        }
-        drop(held);
+        self.let_go.wait_while(&mut self.held.lock(), |held| *held == Some(lane));
         self.note(|heard| heard.frames.push((from, lane, frame)));
     }
 
     fn call(&self, _: NodeId, request: Bytes, answer: Box<dyn Answer>) {
-        match &mut *self.on_call.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &mut *self.on_call.lock() {
             OnCall::Echo => drop(std::thread::spawn(move || answer.give(request))),
             OnCall::Drop => drop(answer),
             OnCall::Keep(kept) => kept.push(answer),
@@ -563,14 +563,11 @@ impl Gate {
     }
 
     fn open(&self) {
-        *self.open.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.open.lock() = true;
         self.opened.notify_all();
     }
 
     fn wait(&self) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        while !*open {
-            open = self.opened.wait(open).unwrap_or_else(PoisonError::into_inner);
-        }
+        self.opened.wait_while(&mut self.open.lock(), |open| !*open);
     }
 }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use links::{Introduction, Refusal, lane_word};
+use links::{Introduction, Refusal, lane_name};
 use tls::{Connector, innermost};
 use tokio::time;
 use tonic::codegen::Service;
@@ -36,14 +36,14 @@ const WINDOW_BYTES: u32 = 4 << 20;
 pub(crate) struct Dialer(pub(crate) Connector);
 
 pub(crate) type Peers = links::Peers<Dialer>;
-pub(crate) type Line = links::Line<Dialer>;
+pub(crate) type PeerLink = links::PeerLink<Dialer>;
 
 impl links::Dialer for Dialer {
     type Kept = Option<Arc<Channel>>;
 }
 
 /// Keeps the lane connected until the task is dropped.
-pub(crate) async fn run(line: Arc<Line>, lane: Lane) {
+pub(crate) async fn run(line: Arc<PeerLink>, lane: Lane) {
     let queue = &line.queues[lane as usize];
     let mut complained = String::new();
     loop {
@@ -63,7 +63,7 @@ pub(crate) async fn run(line: Arc<Line>, lane: Lane) {
             warn!(
                 "local-member-id" = %line.local.options.id,
                 "remote-peer-id" = %line.peer.id,
-                "lane" = lane_word(lane),
+                "lane" = lane_name(lane),
                 "error" = why,
                 "lost TCP streaming connection with remote peer"
             );
@@ -74,7 +74,7 @@ pub(crate) async fn run(line: Arc<Line>, lane: Lane) {
 }
 
 /// Connects the lane and waits until the connection ends. Returns why it ended.
-async fn session(line: &Line, lane: Lane) -> String {
+async fn session(line: &PeerLink, lane: Lane) -> String {
     let mut answer = match line.attempt(open(line, lane)).await {
         Ok(answer) => answer,
         Err(why) => return why,
@@ -83,7 +83,7 @@ async fn session(line: &Line, lane: Lane) -> String {
     info!(
         "local-member-id" = %line.local.options.id,
         "remote-peer-id" = %line.peer.id,
-        "lane" = lane_word(lane),
+        "lane" = lane_name(lane),
         "established TCP streaming connection with remote peer"
     );
     match answer.message().await {
@@ -94,7 +94,7 @@ async fn session(line: &Line, lane: Lane) -> String {
 
 /// Connects and opens the lane's stream. The peer sends no messages on it, but it ends the stream
 /// to refuse this member.
-async fn open(line: &Line, lane: Lane) -> Result<Streaming<Nothing>, String> {
+async fn open(line: &PeerLink, lane: Lane) -> Result<Streaming<Nothing>, String> {
     let mut client = PeerClient::new(dial(line).await?);
     let batches = line.queues[lane as usize].outgoing().map(|frames| Batch { frames });
     let mut request = introduced(line, batches);
@@ -105,7 +105,7 @@ async fn open(line: &Line, lane: Lane) -> Result<Streaming<Nothing>, String> {
 }
 
 /// Why a stream ended. If the peer refuses this member as removed, reports that to the sink.
-fn reason(line: &Line, status: &Status) -> String {
+fn reason(line: &PeerLink, status: &Status) -> String {
     if wire::read_refusal(status) == Some(Refusal::Removed) {
         line.local.sink.removed(line.peer.id);
     }
@@ -115,7 +115,7 @@ fn reason(line: &Line, status: &Status) -> String {
 }
 
 /// The connection for requests. Opens it if there is none.
-pub(crate) async fn channel(line: &Line) -> Result<Arc<Channel>, String> {
+pub(crate) async fn channel(line: &PeerLink) -> Result<Arc<Channel>, String> {
     let connect = async {
         // Another request may have opened it while this one waited.
         if let Some(channel) = line.kept() {
@@ -129,8 +129,8 @@ pub(crate) async fn channel(line: &Line) -> Result<Arc<Channel>, String> {
 }
 
 /// Opens a connection to the peer at the current URL. Call this only within
-/// [`Line::attempt`](links::Line::attempt).
-pub(crate) async fn dial(line: &Line) -> Result<Channel, String> {
+/// [`PeerLink::attempt`](links::PeerLink::attempt).
+pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, String> {
     let url = line.url().ok_or("the peer has no URL")?;
     let in_vain = |why: &dyn ToString| format!("cannot connect to {url}: {}", why.to_string());
     let Target { uri, socket } = Target::parse(url, false).map_err(|why| in_vain(&why))?;
@@ -178,7 +178,7 @@ impl Service<Uri> for Once {
 }
 
 /// A request with this member's introduction.
-pub(crate) fn introduced<T>(line: &Line, message: T) -> Request<T> {
+pub(crate) fn introduced<T>(line: &PeerLink, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let introduction = Introduction::new(&line.local.options, line.peer.id);
     wire::write_introduction(&introduction, request.metadata_mut());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
-use links::{Arrivals, Meter, NoAnswer, Refusal};
+use links::{IncomingSnapshots, Meter, NoAnswer, Refusal};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use transport::Lane;
@@ -20,12 +20,12 @@ use crate::wire::generated::{Answer, Batch, Nothing, Piece, Question, Verdict};
 /// Serves `etcdd.peer.v1.Peer`.
 pub(crate) struct Service {
     peers: Arc<Peers>,
-    arrivals: Arrivals<Dialer>,
+    arrivals: IncomingSnapshots<Dialer>,
 }
 
 impl Service {
     pub(crate) fn new(peers: Arc<Peers>) -> Self {
-        Self { arrivals: Arrivals::new(Arc::clone(peers.local())), peers }
+        Self { arrivals: IncomingSnapshots::new(Arc::clone(peers.local())), peers }
     }
 
     fn admit(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {

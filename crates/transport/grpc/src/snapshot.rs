@@ -4,27 +4,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::{StreamExt, stream};
-use links::{Departing, Piece, SILENCE_MAX};
+use links::{OutgoingSnapshot, Piece, SILENCE_MAX};
 use tokio::sync::mpsc::Receiver;
 use tokio::time;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use transport::UnreadableSnapshot;
 
-use crate::link::{self, Line};
+use crate::link::{self, PeerLink};
 use crate::wire::generated;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{End, Verdict, piece};
 
 /// Sends a snapshot on a connection of its own and waits for the peer's verdict. Returns the length
 /// of the content.
-pub(crate) async fn transmit(line: Arc<Line>, departing: Departing) -> Result<u64, String> {
+pub(crate) async fn transmit(
+    line: Arc<PeerLink>,
+    departing: OutgoingSnapshot,
+) -> Result<u64, String> {
     let client = PeerClient::new(line.attempt(link::dial(&line)).await?);
     departing.carry(&line.local, |pieces| carry(&line, client, pieces)).await
 }
 
 async fn carry(
-    line: &Line,
+    line: &PeerLink,
     mut client: PeerClient<Channel>,
     pieces: Receiver<Piece>,
 ) -> Result<Result<(), String>, String> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
-use links::{BATCH_BYTES_MAX, Local, Meters, Options};
+use links::{BATCH_BYTES_MAX, LocalMember, Meters, Options};
 use tls::{Connector, Settings};
 use tokio::runtime::Handle;
 use tonic::transport::Channel;
@@ -14,7 +14,7 @@ use tonic::{ConnectError, Status};
 use transport::{CallError, CallTicket, Lane, Peer, Sink, Source, Traffic, Transport};
 use units::NodeId;
 
-use crate::link::{self, Dialer, Line, Peers};
+use crate::link::{self, Dialer, PeerLink, Peers};
 use crate::service::Service;
 use crate::wire::generated::Question;
 use crate::wire::generated::peer_client::PeerClient;
@@ -43,7 +43,7 @@ impl Grpc {
             .with_connect_timeout(options.connect_timeout)
             .with_local_address(options.local_address);
         let dialer = Dialer(connector);
-        let local = Local { options, dialer, runtime, sink, meters: Meters::default() };
+        let local = LocalMember { options, dialer, runtime, sink, meters: Meters::default() };
         let peers = Peers::new(local, |remote| {
             for lane in Lane::ALL {
                 remote.spawn(link::run(Arc::clone(&remote.line), lane));
@@ -98,7 +98,7 @@ impl Transport for Grpc {
 
 /// Sends a request on the connection of earlier requests. If that connection was lost before the
 /// request was sent, opens a new one and sends the request there.
-async fn ask(line: Arc<Line>, request: Bytes) -> Result<Bytes, CallError> {
+async fn ask(line: Arc<PeerLink>, request: Bytes) -> Result<Bytes, CallError> {
     if let Some(channel) = line.kept() {
         match ask_over(&channel, &line, request.clone()).await {
             // After any other error, the peer may have acted on the request, so it is not sent
@@ -113,7 +113,7 @@ async fn ask(line: Arc<Line>, request: Bytes) -> Result<Bytes, CallError> {
 
 async fn ask_over(
     channel: &Arc<Channel>,
-    line: &Line,
+    line: &PeerLink,
     request: Bytes,
 ) -> Result<Option<Bytes>, Status> {
     let mut client = PeerClient::new(Channel::clone(channel))

@@ -1,6 +1,6 @@
 //! The generated messages, and the metadata of requests: introductions, lanes and refusals.
 
-use links::{Introduction, Refusal, lane_word};
+use links::{Introduction, Refusal, lane_name};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Status};
 use transport::Lane;
@@ -63,12 +63,12 @@ fn refusal_word(refusal: Refusal) -> &'static str {
 }
 
 pub(crate) fn write_lane(metadata: &mut MetadataMap, lane: Lane) {
-    metadata.insert(LANE, AsciiMetadataValue::from_static(lane_word(lane)));
+    metadata.insert(LANE, AsciiMetadataValue::from_static(lane_name(lane)));
 }
 
 pub(crate) fn read_lane(metadata: &MetadataMap) -> Result<Lane, Status> {
     let word = text(metadata, LANE);
-    Lane::ALL.into_iter().find(|lane| word == Some(lane_word(*lane))).ok_or_else(|| {
+    Lane::ALL.into_iter().find(|lane| word == Some(lane_name(*lane))).ok_or_else(|| {
         Status::invalid_argument(format!("metadata {LANE}: missing or unknown lane"))
     })
 }

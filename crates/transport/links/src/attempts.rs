@@ -4,9 +4,9 @@
 //! peer that restarts would get a burst of connections, which overruns simple proxies and firewalls
 //! in front of it.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{self, Instant};
 
 /// The pause after the first failed attempt. etcd's members retry at this interval.
@@ -47,7 +47,7 @@ impl Attempts {
         }
         let outcome = connect.await;
         if let Err(reason) = &outcome {
-            let mut failure = self.failure();
+            let mut failure = self.failure.lock();
             let pause = match &*failure {
                 Some(former) => (former.pause * 2).min(PAUSE_MAX),
                 None => PAUSE_MIN,
@@ -61,12 +61,12 @@ impl Attempts {
     /// Makes the next pause a short one, because the peer has answered. A connection alone does not
     /// show that, because a proxy accepts connections for a peer that is away.
     pub(crate) fn succeeded(&self) {
-        *self.failure() = None;
+        *self.failure.lock() = None;
     }
 
     /// Waits before the next attempt.
     pub(crate) async fn pause(&self) {
-        let retry_at = self.failure().as_ref().map(|failure| failure.retry_at);
+        let retry_at = self.failure.lock().as_ref().map(|failure| failure.retry_at);
         // A pause is needed even if no attempt has failed. A peer that accepts every connection and
         // then closes it would otherwise keep both members busy.
         let lost = Instant::now() + PAUSE_MIN;
@@ -74,13 +74,9 @@ impl Attempts {
     }
 
     fn recent_failure(&self) -> Option<String> {
-        let failure = self.failure();
+        let failure = self.failure.lock();
         let recent = failure.as_ref().filter(|failure| Instant::now() < failure.retry_at);
         recent.map(|failure| failure.reason.clone())
-    }
-
-    fn failure(&self) -> MutexGuard<'_, Option<Failure>> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,5 @@
 //! How a connecting member introduces itself, and why it may be refused.
 
-use std::fmt;
-
 use transport::Lane;
 use units::{ClusterId, NodeId};
 
@@ -29,16 +27,22 @@ impl Introduction {
 }
 
 /// Why a caller is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+///
+/// The texts are etcd's where etcd has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The caller belongs to another cluster.
+    #[error("cluster ID mismatch")]
     AnotherCluster,
     /// The caller wants to reach another member.
+    #[error("cannot process message to mismatch member")]
     AnotherMember,
     /// The caller was removed from this cluster.
+    #[error("cannot process message from removed member")]
     Removed,
     /// The caller is not known here, and it has no URL for answers or there are too many such
     /// callers.
+    #[error("the sender is unknown")]
     Unknown,
 }
 
@@ -48,21 +52,9 @@ impl Refusal {
         [Self::AnotherCluster, Self::AnotherMember, Self::Removed, Self::Unknown];
 }
 
-/// The texts are etcd's where etcd has one.
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::AnotherCluster => "cluster ID mismatch",
-            Self::AnotherMember => "cannot process message to mismatch member",
-            Self::Removed => "cannot process message from removed member",
-            Self::Unknown => "the sender is unknown",
-        })
-    }
-}
-
 /// The name of a lane in messages and in the log.
 #[must_use]
-pub fn lane_word(lane: Lane) -> &'static str {
+pub fn lane_name(lane: Lane) -> &'static str {
     match lane {
         Lane::Heartbeat => "heartbeat",
         Lane::Append => "append",

@@ -29,7 +29,7 @@
 //!
 //! # Where to start
 //!
-//! [`Peers`], then [`Line`].
+//! [`Peers`], then [`PeerLink`].
 
 mod attempts;
 mod introduction;
@@ -44,11 +44,13 @@ mod snapshot;
 pub mod suite;
 mod verdicts;
 
-pub use self::introduction::{Introduction, Refusal, lane_word};
+pub use self::introduction::{Introduction, Refusal, lane_name};
 pub use self::meter::{Meter, Meters};
 pub use self::options::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
-pub use self::peers::{Dialer, Local, Peers};
+pub use self::peers::{Dialer, LocalMember, Peers};
 pub use self::question::{NoAnswer, answer};
 pub use self::queue::{BATCH_BYTES_MAX, Outgoing, Queue};
-pub use self::remote::{Line, Remote};
-pub use self::snapshot::{Arrivals, Departing, PIECE_BYTES_MAX, Piece, SILENCE_MAX};
+pub use self::remote::{PeerLink, Remote};
+pub use self::snapshot::{
+    IncomingSnapshots, OutgoingSnapshot, PIECE_BYTES_MAX, Piece, SILENCE_MAX,
+};

@@ -1,9 +1,10 @@
 //! Counts what is exchanged with each peer, for metrics.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use transport::Traffic;
 use units::NodeId;
 
@@ -25,16 +26,12 @@ impl Meters {
     /// The counts of this peer. Callers keep them for as long as they serve the peer, so that they
     /// need not look them up for each frame.
     pub fn of(&self, peer: NodeId) -> Arc<Meter> {
-        Arc::clone(self.all().entry(peer).or_default())
+        Arc::clone(self.0.lock().entry(peer).or_default())
     }
 
     /// What was exchanged with this peer, if anything ever was.
     pub(crate) fn traffic(&self, peer: NodeId) -> Option<Traffic> {
-        self.all().get(&peer).map(|meter| meter.traffic())
-    }
-
-    fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Meter>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().get(&peer).map(|meter| meter.traffic())
     }
 }
 

@@ -1,19 +1,20 @@
 //! The table of peers, and the decision which callers are admitted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 use transport::{CallError, CallTicket, Lane, Peer, Sink, Source, Traffic};
 use units::NodeId;
 
 use crate::question::Asked;
-use crate::snapshot::{self, Departing};
+use crate::snapshot::{self, OutgoingSnapshot};
 use crate::verdicts::Verdicts;
-use crate::{Introduction, Line, Meters, Options, Refusal, Remote};
+use crate::{Introduction, Meters, Options, PeerLink, Refusal, Remote};
 
 /// The most strangers: callers of this cluster that are not among this member's peers. A cluster
 /// does not gain more members than that while one member is away.
@@ -27,7 +28,7 @@ pub trait Dialer: Send + Sync + 'static {
 }
 
 /// This member, and everything that its peers share.
-pub struct Local<D> {
+pub struct LocalMember<D> {
     /// This member's identity, its limits and its timeouts.
     pub options: Options,
     /// Connects to peers.
@@ -42,7 +43,7 @@ pub struct Local<D> {
 
 /// All members that this member exchanges frames with.
 pub struct Peers<D: Dialer> {
-    local: Arc<Local<D>>,
+    local: Arc<LocalMember<D>>,
     begin: Begin<D>,
     table: RwLock<Table<D>>,
     verdicts: Mutex<Verdicts>,
@@ -71,7 +72,7 @@ impl<D: Dialer> Table<D> {
 impl<D: Dialer> Peers<D> {
     /// Starts without peers. Calls `begin` for each new peer, which starts the tasks that keep the
     /// peer connected.
-    pub fn new(local: Local<D>, begin: impl Fn(&Remote<D>) + Send + Sync + 'static) -> Self {
+    pub fn new(local: LocalMember<D>, begin: impl Fn(&Remote<D>) + Send + Sync + 'static) -> Self {
         let table =
             Table { peers: BTreeMap::new(), strangers: BTreeMap::new(), removed: BTreeSet::new() };
         Self {
@@ -83,13 +84,13 @@ impl<D: Dialer> Peers<D> {
     }
 
     /// This member.
-    pub fn local(&self) -> &Arc<Local<D>> {
+    pub fn local(&self) -> &Arc<LocalMember<D>> {
         &self.local
     }
 
     /// The peer or stranger with this id.
     pub fn get(&self, id: NodeId) -> Option<Arc<Remote<D>>> {
-        let table = self.read();
+        let table = self.table.read();
         table.peers.get(&id).or_else(|| table.strangers.get(&id)).cloned()
     }
 
@@ -115,7 +116,7 @@ impl<D: Dialer> Peers<D> {
         to: NodeId,
         ticket: CallTicket,
         request: Bytes,
-        ask: impl FnOnce(Arc<Line<D>>, Bytes) -> F + Send + 'static,
+        ask: impl FnOnce(Arc<PeerLink<D>>, Bytes) -> F + Send + 'static,
     ) where
         F: Future<Output = Result<Bytes, CallError>> + Send,
     {
@@ -133,12 +134,14 @@ impl<D: Dialer> Peers<D> {
         to: NodeId,
         header: Bytes,
         source: Box<dyn Source>,
-        transmit: impl FnOnce(Arc<Line<D>>, Departing) -> F + Send + 'static,
+        transmit: impl FnOnce(Arc<PeerLink<D>>, OutgoingSnapshot) -> F + Send + 'static,
     ) where
         F: Future<Output = Result<u64, String>> + Send,
     {
         match self.get(to) {
-            Some(remote) => snapshot::send(&remote, Departing::new(header, source), transmit),
+            Some(remote) => {
+                snapshot::send(&remote, OutgoingSnapshot::new(header, source), transmit)
+            }
             None => self.local.sink.snapshot_sent(to, false),
         }
     }
@@ -155,7 +158,7 @@ impl<D: Dialer> Peers<D> {
 
     /// See [`transport::Transport::set_peers`].
     pub fn set(&self, peers: &[Peer]) {
-        let mut table = self.write();
+        let mut table = self.table.write();
         let mut former = std::mem::take(&mut table.peers);
         for peer in peers.iter().filter(|peer| peer.id != self.local.options.id) {
             // A stranger that becomes a peer keeps its connections, so that frames on them are not
@@ -172,7 +175,7 @@ impl<D: Dialer> Peers<D> {
 
     /// See [`transport::Transport::set_removed`].
     pub fn remove(&self, members: &[NodeId]) {
-        let mut table = self.write();
+        let mut table = self.table.write();
         for id in members {
             table.peers.remove(id);
             table.strangers.remove(id);
@@ -188,7 +191,7 @@ impl<D: Dialer> Peers<D> {
     pub fn admit(&self, caller: &Introduction) -> Result<(), Refusal> {
         let verdict = self.refusal(caller);
         // Each change is logged once, because a refused peer retries and would fill the log.
-        let is_news = self.verdicts().is_news(caller, verdict);
+        let is_news = self.verdicts.lock().is_news(caller, verdict);
         if let (Err(refusal), true) = (verdict, is_news) {
             warn!(
                 "local-member-id" = %self.local.options.id,
@@ -233,14 +236,14 @@ impl<D: Dialer> Peers<D> {
             return Err(Refusal::AnotherMember);
         }
         // The lock is released here, because `welcome` would wait for it forever.
-        let known = self.read().verdict(caller.from);
+        let known = self.table.read().verdict(caller.from);
         known.unwrap_or_else(|| self.welcome(caller))
     }
 
     /// Admits a stranger. A member that is behind may not know the current leader yet. If it
     /// refused that leader, it would stay behind.
     fn welcome(&self, caller: &Introduction) -> Result<(), Refusal> {
-        let mut table = self.write();
+        let mut table = self.table.write();
         // The caller may have become a peer or been removed since the table was read.
         if let Some(verdict) = table.verdict(caller.from) {
             return verdict;
@@ -265,24 +268,12 @@ impl<D: Dialer> Peers<D> {
 
     /// Whether the member with this id was removed from the cluster.
     pub fn is_removed(&self, id: NodeId) -> bool {
-        self.read().removed.contains(&id)
+        self.table.read().removed.contains(&id)
     }
 
     fn start(&self, peer: Peer) -> Arc<Remote<D>> {
         let remote = Remote::new(Arc::clone(&self.local), peer);
         (self.begin)(&remote);
         Arc::new(remote)
-    }
-
-    fn verdicts(&self) -> MutexGuard<'_, Verdicts> {
-        self.verdicts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, Table<D>> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Table<D>> {
-        self.table.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

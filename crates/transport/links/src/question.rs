@@ -1,6 +1,5 @@
 //! Requests between members. Each has exactly one result, however it ends.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use tokio::time;
 use transport::{Answer, CallError, CallTicket, Sink};
 use units::NodeId;
 
-use crate::Local;
+use crate::LocalMember;
 
 /// How much longer than the call timeout this member waits for the sink's answer. After that, the
 /// peer has stopped waiting.
@@ -38,31 +37,26 @@ impl Drop for Asked {
 }
 
 /// Why a peer gets no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoAnswer {
     /// This member has no answer to the request.
+    #[error("there is no answer")]
     None,
     /// This member has no answer yet, and the peer has stopped waiting.
+    #[error("there is no answer yet")]
     Yet,
 }
-
-impl fmt::Display for NoAnswer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::None => "there is no answer",
-            Self::Yet => "there is no answer yet",
-        })
-    }
-}
-
-impl std::error::Error for NoAnswer {}
 
 /// Passes a peer's request to the sink and waits for the answer.
 ///
 /// # Errors
 ///
 /// When the sink gives no answer, or none in time.
-pub async fn answer<D>(local: &Local<D>, from: NodeId, request: Bytes) -> Result<Bytes, NoAnswer> {
+pub async fn answer<D>(
+    local: &LocalMember<D>,
+    from: NodeId,
+    request: Bytes,
+) -> Result<Bytes, NoAnswer> {
     let meter = local.meters.of(from);
     meter.received(request.len());
     let (give, given) = oneshot::channel();

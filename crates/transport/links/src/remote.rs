@@ -1,10 +1,11 @@
 //! One peer: its queues, its connection state and the tasks that serve it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time;
@@ -13,7 +14,7 @@ use transport::{CallError, Lane, Peer};
 
 use crate::attempts::Attempts;
 use crate::question::Asked;
-use crate::{Dialer, Local, Meter, Queue, lane_word};
+use crate::{Dialer, LocalMember, Meter, Queue, lane_name};
 
 /// The most requests to one peer that wait for an answer.
 const CALLS_MAX: usize = 1024;
@@ -21,15 +22,15 @@ const CALLS_MAX: usize = 1024;
 /// A peer and the tasks that serve it. Dropping it ends the tasks.
 pub struct Remote<D: Dialer> {
     /// The state that the tasks share.
-    pub line: Arc<Line<D>>,
+    pub line: Arc<PeerLink<D>>,
     tasks: Mutex<JoinSet<()>>,
 }
 
 /// The state that the tasks of a peer share. Tasks hold this and not the [`Remote`], because the
 /// [`Remote`] owns the tasks and would otherwise never be dropped.
-pub struct Line<D: Dialer> {
+pub struct PeerLink<D: Dialer> {
     /// This member.
-    pub local: Arc<Local<D>>,
+    pub local: Arc<LocalMember<D>>,
     /// The peer.
     pub peer: Peer,
     /// Counts what is exchanged with the peer.
@@ -47,9 +48,9 @@ pub struct Line<D: Dialer> {
 }
 
 impl<D: Dialer> Remote<D> {
-    pub(crate) fn new(local: Arc<Local<D>>, peer: Peer) -> Self {
+    pub(crate) fn new(local: Arc<LocalMember<D>>, peer: Peer) -> Self {
         let meter = local.meters.of(peer.id);
-        let line = Arc::new(Line {
+        let line = Arc::new(PeerLink {
             local,
             peer,
             queues: Lane::ALL.map(|_| Arc::new(Queue::new(Arc::clone(&meter)))),
@@ -66,7 +67,7 @@ impl<D: Dialer> Remote<D> {
 
     /// Runs a task for this peer. It ends at the latest when this [`Remote`] is dropped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         // A `JoinSet` stores the results of ended tasks until they are taken.
         while tasks.try_join_next().is_some() {}
         tasks.spawn_on(task, &self.line.local.runtime);
@@ -76,7 +77,7 @@ impl<D: Dialer> Remote<D> {
         &self,
         mut asked: Asked,
         request: Bytes,
-        ask: impl FnOnce(Arc<Line<D>>, Bytes) -> F + Send + 'static,
+        ask: impl FnOnce(Arc<PeerLink<D>>, Bytes) -> F + Send + 'static,
     ) where
         F: Future<Output = Result<Bytes, CallError>> + Send,
     {
@@ -102,15 +103,15 @@ impl<D: Dialer> Remote<D> {
     }
 }
 
-impl<D: Dialer> Line<D> {
+impl<D: Dialer> PeerLink<D> {
     /// For how long the peer has been connected, on the lanes that raft cannot do without.
     pub fn connected(&self) -> Option<Duration> {
-        connected_since(&self.lanes()).map(|since| since.elapsed())
+        connected_since(&self.open.lock()).map(|since| since.elapsed())
     }
 
     /// Whether this lane is connected.
     pub fn is_open(&self, lane: Lane) -> bool {
-        self.lanes()[lane as usize].is_some()
+        self.open.lock()[lane as usize].is_some()
     }
 
     /// Sets since when this lane is connected, or `None` if it is not.
@@ -119,7 +120,7 @@ impl<D: Dialer> Line<D> {
             self.attempts.succeeded();
         }
         // The lock is held for both checks, so that only one lane's task reports a change.
-        let mut open = self.lanes();
+        let mut open = self.open.lock();
         let was_connected = connected_since(&open).is_some();
         open[lane as usize] = since;
         let is_connected = connected_since(&open).is_some();
@@ -133,7 +134,7 @@ impl<D: Dialer> Line<D> {
             self.meter.disconnected();
             warn!(
                 "peer-id" = %self.peer.id,
-                "error" = format!("the connection of the lane {} was lost", lane_word(lane)),
+                "error" = format!("the connection of the lane {} was lost", lane_name(lane)),
                 "peer became inactive (message send to peer failed)"
             );
         }
@@ -200,10 +201,6 @@ impl<D: Dialer> Line<D> {
 
     pub(crate) fn end_snapshot(&self) {
         self.sends_snapshot.store(false, Ordering::Release);
-    }
-
-    fn lanes(&self) -> MutexGuard<'_, [Option<Instant>; Lane::ALL.len()]> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time;
@@ -14,7 +15,7 @@ use tracing::{info, warn};
 use transport::{Source, UnreadableSnapshot};
 use units::NodeId;
 
-use crate::{Dialer, Line, Local, Remote};
+use crate::{Dialer, LocalMember, PeerLink, Remote};
 
 /// The most content in one piece.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
@@ -50,8 +51,8 @@ pub enum Piece {
 /// Sends a snapshot. Reports it as not arrived if another one is being sent to this peer.
 pub(crate) fn send<D, F>(
     remote: &Remote<D>,
-    departing: Departing,
-    transmit: impl FnOnce(Arc<Line<D>>, Departing) -> F + Send + 'static,
+    departing: OutgoingSnapshot,
+    transmit: impl FnOnce(Arc<PeerLink<D>>, OutgoingSnapshot) -> F + Send + 'static,
 ) where
     D: Dialer,
     F: Future<Output = Result<u64, String>> + Send,
@@ -96,7 +97,7 @@ pub(crate) fn send<D, F>(
 /// Reports to the sink, when dropped, whether a snapshot arrived. So the sink gets one report,
 /// however the transfer ends.
 struct Departure<D: Dialer> {
-    line: Arc<Line<D>>,
+    line: Arc<PeerLink<D>>,
     arrived: bool,
 }
 
@@ -110,7 +111,7 @@ impl<D: Dialer> Drop for Departure<D> {
 }
 
 /// A snapshot to send.
-pub struct Departing {
+pub struct OutgoingSnapshot {
     header: Bytes,
     source: Box<dyn Source>,
 }
@@ -126,7 +127,7 @@ enum Break {
 /// The thread that reads a source.
 struct Pump(JoinHandle<Result<u64, Break>>);
 
-impl Departing {
+impl OutgoingSnapshot {
     pub(crate) fn new(header: Bytes, source: Box<dyn Source>) -> Self {
         Self { header, source }
     }
@@ -142,7 +143,7 @@ impl Departing {
     /// When the peer did not accept the whole snapshot.
     pub async fn carry<D: Dialer, F>(
         self,
-        local: &Local<D>,
+        local: &LocalMember<D>,
         carry: impl FnOnce(mpsc::Receiver<Piece>) -> F,
     ) -> Result<u64, String>
     where
@@ -215,15 +216,15 @@ impl Sum {
 }
 
 /// The snapshots that this member receives.
-pub struct Arrivals<D> {
-    local: Arc<Local<D>>,
+pub struct IncomingSnapshots<D> {
+    local: Arc<LocalMember<D>>,
     from: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
-impl<D: Dialer> Arrivals<D> {
+impl<D: Dialer> IncomingSnapshots<D> {
     /// Starts without any.
     #[must_use]
-    pub fn new(local: Arc<Local<D>>) -> Self {
+    pub fn new(local: Arc<LocalMember<D>>) -> Self {
         Self { local, from: Arc::default() }
     }
 
@@ -253,7 +254,7 @@ impl<D: Dialer> Arrivals<D> {
     }
 
     fn turn(&self, peer: NodeId) -> Result<Turn, UnreadableSnapshot> {
-        let mut from = self.from.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut from = self.from.lock();
         if from.len() == ARRIVALS_MAX || !from.insert(peer) {
             return Err(UnreadableSnapshot(format!(
                 "already receiving a snapshot from this peer, or {ARRIVALS_MAX} from other peers"
@@ -264,7 +265,7 @@ impl<D: Dialer> Arrivals<D> {
 }
 
 fn take_in<D: Dialer, N>(
-    local: &Local<D>,
+    local: &LocalMember<D>,
     from: NodeId,
     mut next: N,
 ) -> Result<(), UnreadableSnapshot>
@@ -326,7 +327,7 @@ struct Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.from.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.peer);
+        self.from.lock().remove(&self.peer);
     }
 }
 

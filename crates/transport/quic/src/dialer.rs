@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
+use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, Endpoint, TokioRuntime};
 use tls::{Connector, Settings};
@@ -31,7 +32,7 @@ pub(crate) struct Dialer {
 
 /// The peers, with one connection to each.
 pub(crate) type Peers = links::Peers<Dialer>;
-pub(crate) type Line = links::Line<Dialer>;
+pub(crate) type PeerLink = links::PeerLink<Dialer>;
 
 /// The state of the connection to a peer.
 #[derive(Clone, Default)]
@@ -112,14 +113,14 @@ impl Dialer {
 
     /// Closes all connections, so that peers notice at once that this member ends.
     pub(crate) fn close(&self) {
-        let endpoints = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        let endpoints = self.endpoints.lock();
         for endpoint in endpoints.iter().flatten() {
             endpoint.close(wire::GONE, b"");
         }
     }
 
     fn endpoint(&self, address: SocketAddr) -> io::Result<Endpoint> {
-        let mut endpoints = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut endpoints = self.endpoints.lock();
         let place = &mut endpoints[usize::from(address.is_ipv6())];
         if let Some(endpoint) = place {
             return Ok(endpoint.clone());

@@ -4,10 +4,10 @@
 //!   send ──► queue per lane ─┐                              ┌─► a stream per lane ─────► Sink
 //!   call ────────────────────┼─► one connection per peer ──┼─► a stream per question ─► Sink
 //!   send_snapshot ──► pump ──┘      (TLS 1.3 over UDP)      ├─► a stream, paced ───────► Sink
-//!   visit ─────────────────────► a connection of its own ───┴─► a stream ─► HTTP server
+//!   tunnel ────────────────────► a connection of its own ───┴─► a stream ─► HTTP server
 //! ```
 //!
-//! The caller passes bound UDP sockets, on which the transport accepts connections. A *visit* is a
+//! The caller passes bound UDP sockets, on which the transport accepts connections. A *tunnel* is a
 //! connection from a client that is not a member, or not yet. It carries HTTP, and the transport
 //! passes it on to the caller. `wire` defines the encoding of the streams.
 //!
@@ -46,7 +46,7 @@
 //!
 //! # What it does not know
 //!
-//! The contents of frames, and the HTTP requests and answers of visits.
+//! The contents of frames, and the HTTP requests and answers of tunnels.
 //!
 //! # Where to start
 //!
@@ -61,12 +61,12 @@ mod service;
 mod snapshot;
 mod transport;
 mod tuning;
-mod visit;
+mod tunnel;
 mod wire;
 mod words;
 
 pub use links::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
 
 pub use self::transport::Quic;
-pub use self::visit::{Visit, visit, visit_from};
+pub use self::tunnel::{QuicTunnel, open_tunnel};
 pub use self::wire::PROTOCOL;

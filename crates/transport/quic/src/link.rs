@@ -12,7 +12,7 @@ use tracing::{info, warn};
 use transport::Lane;
 use urls::Url;
 
-use crate::dialer::{Line, Way};
+use crate::dialer::{PeerLink, Way};
 use crate::wire::{self, Broken};
 use crate::words::in_words;
 
@@ -36,7 +36,7 @@ struct End {
 }
 
 /// Keeps the peer connected until the task is dropped. `life` is this member's own, see `wire`.
-pub(crate) async fn run(line: Arc<Line>, life: u64) {
+pub(crate) async fn run(line: Arc<PeerLink>, life: u64) {
     let mut complained = String::new();
     loop {
         let why = session(&line, life).await;
@@ -67,7 +67,7 @@ pub(crate) async fn run(line: Arc<Line>, life: u64) {
 }
 
 /// Connects to the peer and sends frames until the connection ends. Returns why it ended.
-async fn session(line: &Line, life: u64) -> String {
+async fn session(line: &PeerLink, life: u64) -> String {
     let connect = async {
         let connected = time::timeout(line.local.options.connect_timeout, connect(line, life));
         let connected = connected.await;
@@ -107,7 +107,7 @@ async fn session(line: &Line, life: u64) -> String {
 
 /// Connects to the peer's current URL and introduces this member. Returns the connection and the
 /// peer's life.
-async fn connect(line: &Line, life: u64) -> Result<(Connection, u64), End> {
+async fn connect(line: &PeerLink, life: u64) -> Result<(Connection, u64), End> {
     let Some(url) = line.url() else { return Err(End::of("the peer has no URL")) };
     let in_vain = |why: &dyn Display| End::of(format!("cannot connect to {url}: {why}"));
     let place: Url = url.parse().map_err(|error| in_vain(&error))?;
@@ -179,7 +179,7 @@ impl End {
     }
 
     /// The reason as text. If the peer refuses this member as removed, reports that to the sink.
-    fn reason(self, line: &Line) -> String {
+    fn reason(self, line: &PeerLink) -> String {
         if self.refusal == Some(Refusal::Removed) {
             line.local.sink.removed(line.peer.id);
         }
@@ -189,7 +189,7 @@ impl End {
 
 /// The connection to a peer, or `None` if the peer is not connected. If there was no attempt to
 /// connect yet, waits for the result of the first one.
-pub(crate) async fn connection(line: &Line) -> Option<Connection> {
+pub(crate) async fn connection(line: &PeerLink) -> Option<Connection> {
     let mut changes = line.changes();
     let tried = changes.wait_for(|way| !matches!(way, Way::Untried)).await;
     match tried.as_deref() {

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use transport::CallError;
 use units::NodeId;
 
-use crate::dialer::{Line, Peers};
+use crate::dialer::{PeerLink, Peers};
 use crate::link::{self, QUESTION_PRIORITY, lost};
 use crate::wire::{self, Broken};
 
@@ -18,7 +18,7 @@ const NONE: u8 = 0;
 const SOME: u8 = 1;
 
 /// Sends a request to the peer and returns the answer. Fails at once if the peer is not connected.
-pub(crate) async fn ask(line: Arc<Line>, request: Bytes) -> Result<Bytes, CallError> {
+pub(crate) async fn ask(line: Arc<PeerLink>, request: Bytes) -> Result<Bytes, CallError> {
     let bytes_max = line.local.options.frame_bytes_max;
     // The peer closes the whole connection, with all lanes, if a record is too long.
     if request.len() > bytes_max {

@@ -1,4 +1,4 @@
-//! Accepts connections, and receives frames, requests, snapshots and visits.
+//! Accepts connections, and receives frames, requests, snapshots and tunnels.
 
 use std::convert::Infallible;
 use std::io;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use links::{Arrivals, Refusal};
+use links::{IncomingSnapshots, Refusal};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connecting, VarInt};
 use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, ServerConfig, TokioRuntime};
@@ -22,13 +22,13 @@ use units::NodeId;
 
 use crate::dialer::{Dialer, Peers, Way};
 use crate::link::lost;
-use crate::visit::Visit;
+use crate::tunnel::QuicTunnel;
 use crate::wire::{self, Broken};
 use crate::words::handshake_in_words;
 use crate::{question, snapshot, tuning};
 
 /// The most incoming connections at a time, including those whose handshake is not complete. Each
-/// peer and each visit needs one. The limit protects this member against a flood of connections.
+/// peer and each tunnel needs one. The limit protects this member against a flood of connections.
 const CONNECTIONS_MAX: usize = 256;
 
 /// Up to this many connections are accepted without a check of the client's address. Above it, a
@@ -41,8 +41,8 @@ const CHUNKS_MAX: usize = 16;
 /// How long a client may take to introduce itself after the handshake.
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a visit may last: longer than a member may take for an answer.
-const VISIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a tunnel may last: longer than a member may take for an answer.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The TLS handshake with a client that connects.
 type Handshake = tls::Handshake<tls::rustls::ServerConfig>;
@@ -50,11 +50,11 @@ type Handshake = tls::Handshake<tls::rustls::ServerConfig>;
 /// The state that all incoming connections share.
 pub(crate) struct Service {
     pub(crate) peers: Arc<Peers>,
-    pub(crate) arrivals: Arrivals<Dialer>,
+    pub(crate) arrivals: IncomingSnapshots<Dialer>,
     pub(crate) acceptor: Acceptor,
     /// Whether a client's certificate must be valid for the address that the client connects from.
     pub(crate) checks_addresses: bool,
-    pub(crate) visitors: mpsc::Sender<Visit>,
+    pub(crate) tunnels: mpsc::Sender<QuicTunnel>,
     /// This member's life, see `wire`.
     pub(crate) life: u64,
     /// One permit for each connection that may still be accepted.
@@ -162,9 +162,9 @@ impl Service {
                 broken
             }
             Ok(None) => {
-                // The client closes the connection of a visit. If this side did, the end of the
+                // The client closes the connection of a tunnel. If this side did, the end of the
                 // last answer could be lost.
-                let ended = time::timeout(VISIT_TIMEOUT, connection.closed()).await;
+                let ended = time::timeout(TUNNEL_TIMEOUT, connection.closed()).await;
                 Broken::Lost(ended.map_or_else(|late| late.to_string(), |end| end.to_string()))
             }
             Err(broken) => broken,
@@ -190,15 +190,15 @@ impl Service {
     }
 
     /// Reads the first stream of a connection. Returns the member's id if it is an introduction
-    /// that is accepted, and `None` if it is a visit or if the member is refused.
+    /// that is accepted, and `None` if it is a tunnel or if the member is refused.
     async fn begin(&self, connection: &Connection) -> Result<Option<NodeId>, Broken> {
         let (mut send, mut recv) = connection.accept_bi().await.map_err(lost)?;
         match wire::read_kind(&mut recv).await? {
             wire::INTRODUCTION => {}
-            wire::VISIT => {
-                let visit = Visit::from(connection.clone(), (send, recv));
-                if self.visitors.try_send(visit).is_err() {
-                    connection.close(wire::BUSY, b"too many visits are waiting");
+            wire::TUNNEL => {
+                let tunnel = QuicTunnel::from(connection.clone(), (send, recv));
+                if self.tunnels.try_send(tunnel).is_err() {
+                    connection.close(wire::BUSY, b"too many tunnels are waiting");
                 }
                 return Ok(None);
             }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use links::{Arrivals, Departing, Piece, SILENCE_MAX};
+use links::{IncomingSnapshots, OutgoingSnapshot, Piece, SILENCE_MAX};
 use quinn::{RecvStream, SendStream};
 use tokio::sync::mpsc::Receiver;
 use tokio::time;
 use transport::UnreadableSnapshot;
 use units::NodeId;
 
-use crate::dialer::{Dialer, Line};
+use crate::dialer::{Dialer, PeerLink};
 use crate::link::{self, SNAPSHOT_PRIORITY};
 use crate::wire::{self, Broken};
 
@@ -19,7 +19,10 @@ const REFUSED: u8 = 0;
 const TAKEN: u8 = 1;
 
 /// Sends a snapshot and waits for the peer's verdict. Returns the length of the content.
-pub(crate) async fn transmit(line: Arc<Line>, departing: Departing) -> Result<u64, String> {
+pub(crate) async fn transmit(
+    line: Arc<PeerLink>,
+    departing: OutgoingSnapshot,
+) -> Result<u64, String> {
     let connection = link::connection(&line).await.ok_or("the peer is not connected")?;
     let opened = connection.open_bi().await.map_err(|error| error.to_string())?;
     departing.carry(&line.local, |pieces| carry(opened, pieces)).await
@@ -63,7 +66,7 @@ async fn read_verdict(recv: &mut RecvStream) -> Result<Result<(), String>, Broke
 
 /// Receives a snapshot and answers whether it was accepted.
 pub(crate) async fn receive(
-    arrivals: &Arrivals<Dialer>,
+    arrivals: &IncomingSnapshots<Dialer>,
     from: NodeId,
     header_bytes_max: usize,
     (mut send, mut recv): (SendStream, RecvStream),

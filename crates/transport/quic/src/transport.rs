@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use links::{Arrivals, Local, Meters, Options};
+use links::{IncomingSnapshots, LocalMember, Meters, Options};
 use tls::{Acceptor, Settings};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -16,12 +16,12 @@ use units::NodeId;
 
 use crate::dialer::{Dialer, Peers};
 use crate::service::{self, Service};
-use crate::visit::Visit;
+use crate::tunnel::QuicTunnel;
 use crate::wire::PROTOCOL;
 use crate::{link, question, snapshot};
 
-/// The most visits that wait for the HTTP server to accept them.
-const VISITORS_MAX: usize = 16;
+/// The most tunnels that wait for the HTTP server to accept them.
+const TUNNELS_MAX: usize = 16;
 
 /// Sends frames over QUIC. Its tasks run on the given Tokio runtime, and end when it is dropped.
 pub struct Quic {
@@ -31,7 +31,7 @@ pub struct Quic {
 
 impl Quic {
     /// A transport without peers, which accepts connections on these sockets. Returns it with a
-    /// channel that receives incoming visits.
+    /// channel that receives incoming tunnels.
     ///
     /// # Errors
     ///
@@ -43,21 +43,21 @@ impl Quic {
         sockets: Vec<UdpSocket>,
         runtime: Handle,
         sink: Arc<dyn Sink>,
-    ) -> io::Result<(Self, mpsc::Receiver<Visit>)> {
+    ) -> io::Result<(Self, mpsc::Receiver<QuicTunnel>)> {
         let life = life();
         let dialer = Dialer::new(settings, options.local_address)?;
         let meters = Meters::default();
-        let local = Local { options, dialer, runtime: runtime.clone(), sink, meters };
+        let local = LocalMember { options, dialer, runtime: runtime.clone(), sink, meters };
         let peers = Arc::new(Peers::new(local, move |remote| {
             remote.spawn(link::run(Arc::clone(&remote.line), life));
         }));
-        let (visitors, visits) = mpsc::channel(VISITORS_MAX);
+        let (tunnels, incoming) = mpsc::channel(TUNNELS_MAX);
         let service = Arc::new(Service {
             peers: Arc::clone(&peers),
-            arrivals: Arrivals::new(Arc::clone(peers.local())),
+            arrivals: IncomingSnapshots::new(Arc::clone(peers.local())),
             acceptor: Acceptor::new(settings, &[PROTOCOL]),
             checks_addresses: settings.checks_addresses,
-            visitors,
+            tunnels,
             life,
             places: service::places(),
         });
@@ -69,7 +69,7 @@ impl Quic {
             let endpoint = service.listen(socket)?;
             listening.spawn(Arc::clone(&service).run(endpoint));
         }
-        Ok((Self { peers, _listening: listening }, visits))
+        Ok((Self { peers, _listening: listening }, incoming))
     }
 }
 

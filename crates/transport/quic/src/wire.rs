@@ -2,7 +2,7 @@
 //!
 //! The first byte of a stream is its kind. A unidirectional stream is a lane and carries frames.
 //! Its first byte is the lane's number, counted from one. The first bidirectional stream of a
-//! connection is an introduction or a visit. After its introduction is accepted, a member opens
+//! connection is an introduction or a tunnel. After its introduction is accepted, a member opens
 //! further streams for requests and snapshots.
 //!
 //! ```text
@@ -11,7 +11,7 @@
 //!   question      record (a request)                         ─► 0, or 1 and a record (answer)
 //!   snapshot      1 record (header) · 2 record (content) …   ─► 0 and a record (the reason) if
 //!                 · 3, length of the content, checksum          rejected, or 1 and an empty one
-//!   visit         HTTP requests                              ─► HTTP answers
+//!   tunnel        HTTP requests                              ─► HTTP answers
 //!
 //!   record        length (4 bytes), bytes
 //! ```
@@ -20,8 +20,6 @@
 //!
 //! Numbers are big-endian. Ids, lives, the length of the content and the checksum have eight bytes.
 //! If a member refuses a caller, it closes the connection with a code that says why.
-
-use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use links::{Introduction, PIECE_BYTES_MAX, Piece, Refusal};
@@ -37,11 +35,11 @@ pub const PROTOCOL: &[u8] = b"etcdd-peer/1";
 pub(crate) const INTRODUCTION: u8 = 1;
 pub(crate) const QUESTION: u8 = 2;
 pub(crate) const SNAPSHOT: u8 = 3;
-pub(crate) const VISIT: u8 = 4;
+pub(crate) const TUNNEL: u8 = 4;
 
 /// Codes with which a connection is closed, beside those of refusals. `GONE`: the member or the
 /// connection has ended. `ANEW`: the peer has restarted. `BROKEN`: the other side violated the
-/// protocol. `BUSY`: too many visits are waiting.
+/// protocol. `BUSY`: too many tunnels are waiting.
 pub(crate) const GONE: VarInt = VarInt::from_u32(0);
 pub(crate) const ANEW: VarInt = VarInt::from_u32(5);
 pub(crate) const BROKEN: VarInt = VarInt::from_u32(6);
@@ -70,21 +68,14 @@ const CONTENT: u8 = 2;
 const END: u8 = 3;
 
 /// Why a stream cannot be read or written any further.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
     /// The other side violated the protocol.
+    #[error("{0}")]
     Nonsense(&'static str),
     /// The stream or its connection is lost.
+    #[error("{0}")]
     Lost(String),
-}
-
-impl fmt::Display for Broken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nonsense(what) => f.write_str(what),
-            Self::Lost(why) => f.write_str(why),
-        }
-    }
 }
 
 impl From<ReadError> for Broken {

@@ -11,22 +11,22 @@ use super::report::{Cell, Report, escape};
 use super::{explained, kubernetes, number, prefix};
 use crate::call::Call;
 use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, Kind, Parsed};
+use crate::flags::{Flag, FlagType, Parsed};
 use crate::global::{self, Settings};
 use crate::password;
 
 pub(crate) static FLAGS: [Flag; 11] = [
-    Flag::new("exit-code", Kind::Bool, "exit with 1 if there are differences"),
-    Flag::new("from-rev", Kind::Int, "revision of the old side; 0 means the current one"),
-    Flag::new("ignore-leases", Kind::Bool, "compare only keys and values"),
-    Flag::new("to-cacert", Kind::String, "like --cacert, for --to-endpoints"),
-    Flag::new("to-cert", Kind::String, "like --cert, for --to-endpoints"),
-    Flag::new("to-endpoints", Kind::String, "cluster of the new side; by default --endpoints"),
-    Flag::new("to-key", Kind::String, "like --key, for --to-endpoints"),
-    Flag::new("to-password", Kind::String, "like --password, for --to-endpoints"),
-    Flag::new("to-rev", Kind::Int, "revision of the new side; 0 means the current one"),
-    Flag::new("to-user", Kind::String, "like --user, for --to-endpoints"),
-    Flag::new("values", Kind::Bool, "also print the old and the new value"),
+    Flag::new("exit-code", FlagType::Bool, "exit with 1 if there are differences"),
+    Flag::new("from-rev", FlagType::Int, "revision of the old side; 0 means the current one"),
+    Flag::new("ignore-leases", FlagType::Bool, "compare only keys and values"),
+    Flag::new("to-cacert", FlagType::String, "like --cacert, for --to-endpoints"),
+    Flag::new("to-cert", FlagType::String, "like --cert, for --to-endpoints"),
+    Flag::new("to-endpoints", FlagType::String, "cluster of the new side; by default --endpoints"),
+    Flag::new("to-key", FlagType::String, "like --key, for --to-endpoints"),
+    Flag::new("to-password", FlagType::String, "like --password, for --to-endpoints"),
+    Flag::new("to-rev", FlagType::Int, "revision of the new side; 0 means the current one"),
+    Flag::new("to-user", FlagType::String, "like --user, for --to-endpoints"),
+    Flag::new("values", FlagType::Bool, "also print the old and the new value"),
 ];
 
 /// The global flags that have a twin for the other cluster.

@@ -11,14 +11,14 @@ use super::lines::{Lease, Record};
 use super::{number, prefix};
 use crate::call::Call;
 use crate::failure::{Failure, write_out};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::Format;
 
 pub(crate) static FLAGS: [Flag; 2] = [
-    Flag::new("output", Kind::String, "file to write when complete; - means standard output")
+    Flag::new("output", FlagType::String, "file to write when complete; - means standard output")
         .short('o')
         .default("-"),
-    Flag::new("rev", Kind::Int, "revision to export; 0 means the current one"),
+    Flag::new("rev", FlagType::Int, "revision to export; 0 means the current one"),
 ];
 
 /// Leases whose TTL is remembered. They take a few megabytes.

@@ -19,12 +19,12 @@ use super::report::{Cell, Report};
 use crate::call::Call;
 use crate::commands::path;
 use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 
 pub(crate) static FLAGS: [Flag; 3] = [
-    Flag::new("dry-run", Kind::Bool, "check the file and count the changes, but write nothing"),
-    Flag::new("ignore-leases", Kind::Bool, "write all keys without leases"),
-    Flag::new("keep-existing", Kind::Bool, "write only keys that do not exist"),
+    Flag::new("dry-run", FlagType::Bool, "check the file and count the changes, but write nothing"),
+    Flag::new("ignore-leases", FlagType::Bool, "write all keys without leases"),
+    Flag::new("keep-existing", FlagType::Bool, "write only keys that do not exist"),
 ];
 
 /// Keys in a transaction: the default of `--max-txn-ops`.

@@ -16,17 +16,19 @@ use super::{DEPTH_MAX, SEPARATOR, explained, is_unimplemented, limit, number, se
 use crate::call::Call;
 use crate::commands::{endpoint, text};
 use crate::failure::{Failure, write_out};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::print::Format;
 
 pub(crate) static FLAGS: [Flag; 7] = [
-    Flag::new("by-host", Kind::Bool, "count all connections from an IP address as one client"),
-    Flag::new("count", Kind::Int, "exit after this many reports; 0 means never"),
-    Flag::new("depth", Kind::Int, "number of levels in a prefix").default("2"),
-    Flag::new("interval", Kind::Duration, "time between reports, from 100ms to 1h").default("2s"),
-    Flag::new("limit", Kind::Int, "prefixes and clients to show; 0 means all").default("8"),
+    Flag::new("by-host", FlagType::Bool, "count all connections from an IP address as one client"),
+    Flag::new("count", FlagType::Int, "exit after this many reports; 0 means never"),
+    Flag::new("depth", FlagType::Int, "number of levels in a prefix").default("2"),
+    Flag::new("interval", FlagType::Duration, "time between reports, from 100ms to 1h")
+        .default("2s"),
+    Flag::new("limit", FlagType::Int, "prefixes and clients to show; 0 means all").default("8"),
     SEPARATOR,
-    Flag::new("sort-by", Kind::String, "sort by requests, bytes or watchers").default("requests"),
+    Flag::new("sort-by", FlagType::String, "sort by requests, bytes or watchers")
+        .default("requests"),
 ];
 
 const COLUMNS: [&str; 8] = [

@@ -12,16 +12,18 @@ use super::report::{Cell, Report, escape};
 use super::{DEPTH_MAX, SEPARATOR, is_unimplemented, kubernetes, limit, number, prefix, separator};
 use crate::call::Call;
 use crate::failure::Failure;
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 
 pub(crate) static DU_FLAGS: [Flag; 4] =
     [DEPTH.default("1"), EXACT, LIMIT.default("1000"), SEPARATOR];
 pub(crate) static TREE_FLAGS: [Flag; 4] =
     [DEPTH.default("3"), EXACT, LIMIT.default("50"), SEPARATOR];
 
-const DEPTH: Flag = Flag::new("depth", Kind::Int, "number of levels to show below [prefix]");
-const EXACT: Flag = Flag::new("exact", Kind::Bool, "read all values instead of estimating bytes");
-const LIMIT: Flag = Flag::new("limit", Kind::Int, "entries to show in each prefix; 0 means all");
+const DEPTH: Flag = Flag::new("depth", FlagType::Int, "number of levels to show below [prefix]");
+const EXACT: Flag =
+    Flag::new("exact", FlagType::Bool, "read all values instead of estimating bytes");
+const LIMIT: Flag =
+    Flag::new("limit", FlagType::Int, "entries to show in each prefix; 0 means all");
 
 const COLUMNS: [&str; 7] = ["name", "type", "depth", "keys", "bytes", "estimated", "object"];
 

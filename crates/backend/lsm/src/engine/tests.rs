@@ -42,14 +42,17 @@ fn merges_take_their_time_unless_they_are_waited_for() {
         delay: Duration::ZERO,
         broken: None,
     };
-    assert!(work.is_leisurely(0) && work.is_leisurely(RUNS_LEISURELY));
-    assert!(!work.is_leisurely(RUNS_LEISURELY + 1), "reads have to search more and more files");
-    assert!(!work.is_leisurely(RUNS_SLOW), "merges speed up before writes are delayed");
+    assert!(work.is_background(0) && work.is_background(BACKGROUND_RUNS_MAX));
+    assert!(
+        !work.is_background(BACKGROUND_RUNS_MAX + 1),
+        "reads have to search more and more files"
+    );
+    assert!(!work.is_background(RUNS_SLOW), "merges speed up before writes are delayed");
     work.is_awaited = true;
-    assert!(!work.is_leisurely(0), "a call of defragment waits for them");
+    assert!(!work.is_background(0), "a call of defragment waits for them");
     work.is_awaited = false;
     work.no_room[FLUSHER] = true;
-    assert!(!work.is_leisurely(0), "merges free disk space");
+    assert!(!work.is_background(0), "merges free disk space");
 }
 
 #[test]

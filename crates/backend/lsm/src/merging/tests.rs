@@ -2,17 +2,18 @@
 
 use std::collections::VecDeque;
 use std::fs;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use backend::{Batch, Table, View};
-use home::{Place, hold};
+use home::ContentDir;
 use lsm_tree::Cache;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use super::{MORE_BYTES, Merging, Room, Stop};
+use super::{MORE_BYTES, MergeSpace, Merging, Stop};
 use crate::file::Folder;
-use crate::pace::Leisure;
-use crate::plan::Pressing;
+use crate::pace::Throttle;
+use crate::plan::WasteLimit;
 use crate::tree::{Merged, Tree};
 
 /// Larger than everything that a test writes, so that only the number of files triggers merges.
@@ -37,13 +38,13 @@ impl Disk {
         let holder = tempfile::tempdir().expect("there is room for a directory");
         let looks = Arc::new(Mutex::new(VecDeque::new()));
         let found = Arc::clone(&looks);
-        let spare = move || hold(&found).pop_front().unwrap_or(u64::MAX);
-        let room = Arc::new(Room::new(Box::new(spare)));
-        let (stop, leisure) = (Stop::default(), Leisure::default());
-        let merging = Merging { stop, room, leisure, file_bytes: FILE_BYTES };
+        let spare = move || found.lock().pop_front().unwrap_or(u64::MAX);
+        let room = Arc::new(MergeSpace::new(Box::new(spare)));
+        let (stop, throttle) = (Stop::default(), Throttle::default());
+        let merging = Merging { stop, room, throttle, file_bytes: FILE_BYTES };
         let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
         let tree =
-            Tree::create(Folder::new(Place::new(holder.path().join("tree")), cache), merging);
+            Tree::create(Folder::new(ContentDir::new(holder.path().join("tree")), cache), merging);
         let this = Self { tree: tree.expect("the tree is created"), holder, looks };
         for round in 0..FLUSHES {
             this.write(round);
@@ -61,7 +62,7 @@ impl Disk {
     }
 
     fn will_find(&self, looks: &[u64]) {
-        *hold(&self.looks) = looks.iter().copied().collect();
+        *self.looks.lock() = looks.iter().copied().collect();
     }
 
     fn files(&self) -> Vec<String> {
@@ -102,8 +103,8 @@ fn a_merge_that_uses_up_the_room_leaves_everything_as_it_was() {
     let held = disk.tree.view();
     // There is enough space to begin, and none at the second check during the merge.
     disk.will_find(&[1 << 20, 1 << 10, 0]);
-    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom));
-    assert_eq!(hold(&disk.looks).len(), 0, "the merge had begun");
+    assert_eq!(disk.tree.merge(WasteLimit::Normal), Ok(Merged::NoRoom));
+    assert_eq!(disk.looks.lock().len(), 0, "the merge had begun");
     assert_eq!(disk.files(), before, "incomplete files are removed");
     disk.check(FLUSHES - 1);
     disk.write(FLUSHES);
@@ -119,15 +120,15 @@ fn a_merge_that_uses_up_the_room_leaves_everything_as_it_was() {
 fn a_merge_without_space_is_retried_when_space_is_free() {
     let disk = Disk::new();
     disk.will_find(&[5, 0]);
-    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom));
+    assert_eq!(disk.tree.merge(WasteLimit::Normal), Ok(Merged::NoRoom));
     disk.will_find(&[4 + MORE_BYTES]);
     assert_eq!(
-        disk.tree.merge(Pressing::Usual),
+        disk.tree.merge(WasteLimit::Normal),
         Ok(Merged::NoRoom),
         "there is not enough additional space"
     );
     disk.will_find(&[5 + MORE_BYTES]);
-    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::Some));
+    assert_eq!(disk.tree.merge(WasteLimit::Normal), Ok(Merged::Some));
     disk.check(FLUSHES - 1);
 }
 
@@ -136,7 +137,7 @@ fn no_merge_is_begun_without_room() {
     let disk = Disk::new();
     let before = disk.files();
     disk.will_find(&[0]);
-    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::NoRoom));
+    assert_eq!(disk.tree.merge(WasteLimit::Normal), Ok(Merged::NoRoom));
     assert_eq!(disk.files(), before);
-    assert_eq!(disk.tree.merge(Pressing::Usual), Ok(Merged::Some), "there is space again");
+    assert_eq!(disk.tree.merge(WasteLimit::Normal), Ok(Merged::Some), "there is space again");
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use fastrand::Rng;
 
-use super::{MERGED_FILES, Pressing, RUNS_MAX, affordable, choose};
+use super::{MERGED_FILES, RUNS_MAX, WasteLimit, affordable, choose};
 use crate::runs::{Extent, Size, stack};
 
 /// Each record counts as one byte.
@@ -61,9 +61,9 @@ impl World {
     }
 
     /// Makes one merge, during which `meanwhile` may flush. Returns whether one was due.
-    fn merge(&mut self, pressing: Pressing, meanwhile: impl FnOnce(&mut Self)) -> bool {
+    fn merge(&mut self, waste_limit: WasteLimit, meanwhile: impl FnOnce(&mut Self)) -> bool {
         let runs = self.runs.clone();
-        let Some(plan) = choose(&runs, FILE_BYTES, pressing) else { return false };
+        let Some(plan) = choose(&runs, FILE_BYTES, waste_limit) else { return false };
         for part in &plan.parts {
             assert!(part.len() == 1 || Size::of(part).bytes <= MERGED_FILES * FILE_BYTES);
         }
@@ -81,8 +81,8 @@ impl World {
         true
     }
 
-    fn settle(&mut self, pressing: Pressing) {
-        assert!((0..2000).any(|_| !self.merge(pressing, |_| {})), "the merges do not end");
+    fn settle(&mut self, waste_limit: WasteLimit) {
+        assert!((0..2000).any(|_| !self.merge(waste_limit, |_| {})), "the merges do not end");
         assert!(self.runs.len() <= RUNS_MAX);
         let lives = |record: &Record| record.1.is_some();
         let stored = newest(self.runs.iter().flatten()).into_iter().filter(lives);
@@ -108,15 +108,15 @@ fn merges_end_and_keep_the_newest_records() {
         };
         for _ in 0..200 {
             flush(&mut world, &mut random);
-            world.merge(Pressing::Usual, |world| flush(world, &mut random));
+            world.merge(WasteLimit::Normal, |world| flush(world, &mut random));
             match random.u8(..40) {
-                0 => world.settle(Pressing::Defragmenting),
-                1 => world.settle(Pressing::Asked),
-                2..6 => world.settle(Pressing::Usual),
+                0 => world.settle(WasteLimit::Minimal),
+                1 => world.settle(WasteLimit::Reduced),
+                2..6 => world.settle(WasteLimit::Normal),
                 _ => {}
             }
         }
-        world.settle(Pressing::Defragmenting);
+        world.settle(WasteLimit::Minimal);
         let live = world.model.values().flatten().count() as u64;
         assert!(world.bytes() <= live + live / 8, "seed {seed}: {} for {live}", world.bytes());
     }
@@ -127,11 +127,11 @@ fn appended_records_are_written_once_and_only_deleted_stretches_again() {
     let mut world = World::default();
     for file in 0..100 {
         world.flush((0..32).map(|at| (key(1, file * 32 + at), Some(0))));
-        world.settle(Pressing::Asked);
+        world.settle(WasteLimit::Reduced);
     }
     assert_eq!((world.rewritten, world.runs.len()), (0, 1));
     world.flush((2560..3200).chain([0]).map(|at| (key(1, at), None)));
-    world.settle(Pressing::Asked);
+    world.settle(WasteLimit::Reduced);
     assert!(world.bytes() <= 2561, "{} bytes", world.bytes());
     assert!(world.rewritten <= 641, "only deletions are written again: {}", world.rewritten);
 }
@@ -141,7 +141,7 @@ fn small_files_are_joined() {
     let mut world = World::default();
     for at in 0..640 {
         world.flush([(key(1, at), Some(0))]);
-        world.settle(Pressing::Usual);
+        world.settle(WasteLimit::Normal);
     }
     assert!(world.runs[0].len() <= 640 / 4, "{} files", world.runs[0].len());
     assert!(world.rewritten <= 3 * 640, "{} records", world.rewritten);
@@ -155,7 +155,7 @@ fn a_nearly_full_disk_first_loses_its_deleted_records() {
         world.flush((0..32).map(|at| (key(table, at), value)));
     }
     for (spare_bytes, table) in [(1000, 2), (10, 1)] {
-        let plan = choose(&world.runs, FILE_BYTES, Pressing::Usual).expect("a table is deep");
+        let plan = choose(&world.runs, FILE_BYTES, WasteLimit::Normal).expect("a table is deep");
         let plan = affordable(plan, &world.runs, FILE_BYTES, spare_bytes);
         assert_eq!(plan.parts[0][0].first()[0], table);
     }
@@ -169,6 +169,6 @@ fn a_defragmentation_removes_even_a_few_deleted_records() {
         world.flush((0..32).map(|at| (key(1, file * 32 + at), Some(0))));
     }
     world.flush([0, 300, 639].map(|at| (key(1, at), None)));
-    world.settle(Pressing::Defragmenting);
+    world.settle(WasteLimit::Minimal);
     assert_eq!(world.bytes(), 637);
 }

@@ -19,11 +19,11 @@ const LINES_MAX: usize = 128;
 pub(super) struct Unpacked {
     data: Slice,
     keys: Vec<u8>,
-    records: Vec<Place>,
+    records: Vec<RecordPosition>,
 }
 
 /// The position of a record in the buffers.
-struct Place {
+struct RecordPosition {
     key: Range<usize>,
     seqno: SeqNo,
     /// The range of the value in `data`, or `None` for a deletion.
@@ -46,7 +46,7 @@ impl Unpacked {
                 self.keys.extend_from_slice(&data[prefix.0..prefix.1]);
             }
             self.keys.extend_from_slice(&data[item.key.0..item.key.1]);
-            self.records.push(Place {
+            self.records.push(RecordPosition {
                 key: start..self.keys.len(),
                 seqno: item.seqno + base,
                 value: item.value.map(|value| value.0..value.1),

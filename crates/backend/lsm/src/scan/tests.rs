@@ -5,14 +5,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use backend::{Batch, Bounds, Direction, Projection, Step, Table, View};
-use home::Place;
+use home::ContentDir;
 use lsm_tree::Cache;
 use tempfile::TempDir;
 
 use crate::file::Folder;
-use crate::merging::{Merging, Room, Stop};
-use crate::pace::Leisure;
-use crate::plan::Pressing;
+use crate::merging::{MergeSpace, Merging, Stop};
+use crate::pace::Throttle;
+use crate::plan::WasteLimit;
 use crate::tree::{Merged, Tree};
 use crate::view::LsmView;
 
@@ -51,12 +51,12 @@ impl Random {
 impl World {
     fn new(seed: u64) -> Self {
         let holder = tempfile::tempdir().expect("there is room for a directory");
-        let room = Arc::new(Room::new(Box::new(|| u64::MAX)));
-        let (stop, leisure) = (Stop::default(), Leisure::default());
-        let merging = Merging { stop, room, leisure, file_bytes: FILE_BYTES };
+        let room = Arc::new(MergeSpace::new(Box::new(|| u64::MAX)));
+        let (stop, throttle) = (Stop::default(), Throttle::default());
+        let merging = Merging { stop, room, throttle, file_bytes: FILE_BYTES };
         let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
         let tree =
-            Tree::create(Folder::new(Place::new(holder.path().join("tree")), cache), merging);
+            Tree::create(Folder::new(ContentDir::new(holder.path().join("tree")), cache), merging);
         let tree = tree.expect("the tree is created");
         Self { tree, models: Default::default(), random: Random(seed), holder }
     }
@@ -203,7 +203,7 @@ fn scans_show_what_maps_hold_wherever_it_lies() {
         world.change(step);
         if step % FLUSH_EVERY == 0 {
             world.tree.flush().expect("it is flushed");
-            while world.tree.merge(Pressing::Usual) == Ok(Merged::Some) {
+            while world.tree.merge(WasteLimit::Normal) == Ok(Merged::Some) {
                 merged += 1;
             }
         }
@@ -254,7 +254,7 @@ fn merged_files_are_removed_without_further_writes() {
     }
     world.tree.flush().expect("it is flushed");
     let view = world.tree.view();
-    while world.tree.merge(Pressing::Usual).expect("it is merged") == Merged::Some {}
+    while world.tree.merge(WasteLimit::Normal).expect("it is merged") == Merged::Some {}
     world.tree.free_former();
     let files = world.holder.path().join("tree").join("tables");
     let files = std::fs::read_dir(files).expect("the directory exists").flatten();

@@ -8,16 +8,16 @@ use backend::{Direction, Projection, Step, Table, View};
 use lsm_tree::{AbstractTree, CompressionType, Config, Guard, SequenceNumberCounter};
 
 use super::*;
-use crate::merging::{Room, Stop};
+use crate::merging::{MergeSpace, Stop};
 
 const TABLES: [Table; 2] = [Table { id: 1, name: "one" }, Table { id: 2, name: "two" }];
 
 fn parts(path: &std::path::Path) -> (Arc<Folder>, Merging) {
-    let room = Arc::new(Room::new(Box::new(|| u64::MAX)));
-    let (stop, leisure) = (Stop::default(), Leisure::default());
+    let room = Arc::new(MergeSpace::new(Box::new(|| u64::MAX)));
+    let (stop, throttle) = (Stop::default(), Throttle::default());
     let cache = Arc::new(lsm_tree::Cache::with_capacity_bytes(1 << 20));
-    let folder = Folder::new(home::Place::new(path.join("tree")), cache);
-    (folder, Merging { stop, room, leisure, file_bytes: 1 << 20 })
+    let folder = Folder::new(home::ContentDir::new(path.join("tree")), cache);
+    (folder, Merging { stop, room, throttle, file_bytes: 1 << 20 })
 }
 
 #[test]
@@ -68,7 +68,8 @@ fn the_library_and_this_tree_take_turns_on_one_directory() {
                 }
             }
             ours.write(batch).and_then(|()| ours.flush()).expect("it is flushed");
-            while flush == 1 && ours.merge(Pressing::Usual).expect("it merges") == Merged::Some {}
+            while flush == 1 && ours.merge(WasteLimit::Normal).expect("it merges") == Merged::Some {
+            }
             assert_eq!(content(&ours), model);
         }
     }

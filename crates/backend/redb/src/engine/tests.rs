@@ -4,10 +4,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard};
 
 use backend::{Projection, Step, Table};
-use home::hold;
+use parking_lot::{Mutex, MutexGuard};
 use std::ops::Bound;
 use tempfile::TempDir;
 
@@ -61,7 +60,7 @@ impl PowerDisk {
     }
 
     fn power(&self) -> MutexGuard<'_, Power> {
-        hold(&self.0)
+        self.0.lock()
     }
 
     fn fail_after(&self, calls: u64) {

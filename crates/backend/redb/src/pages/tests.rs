@@ -1,5 +1,7 @@
 use std::io::ErrorKind;
 
+use parking_lot::MutexGuard;
+
 use super::*;
 
 /// A file in memory. Tests may change its bytes.
@@ -8,7 +10,7 @@ struct Memory(std::sync::Arc<Mutex<Vec<u8>>>);
 
 impl Memory {
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.lock().expect("no thread panics while it holds the lock")
+        self.0.lock()
     }
 
     fn open(&self) -> io::Result<Pages> {

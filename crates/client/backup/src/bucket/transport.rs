@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use std::{fmt, io, iter};
+use std::{io, iter};
 
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -69,7 +69,8 @@ impl HttpConnector for Transport {
 
 /// Why a request failed. It contains neither the URL nor the whole answer, because both can
 /// contain credentials.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
 pub(super) struct Failure {
     /// The status, if the server has answered.
     pub(super) status: Option<StatusCode>,
@@ -83,14 +84,6 @@ impl Failure {
         iter::successors(Some(error), |&error| error.source()).find_map(|it| it.downcast_ref())
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)
-    }
-}
-
-impl StdError for Failure {}
 
 /// `object_store` repeats a request after an error of this kind. All requests of this crate can be
 /// repeated.

@@ -98,13 +98,13 @@ struct Watched {
     responses: mpsc::Sender<Result<WatchResponse, Error>>,
     /// Present until a member creates the watch for the first time.
     created: Option<oneshot::Sender<Result<i64, Error>>>,
-    place: Place,
+    place: WatchState,
     /// How often in a row a member has rejected the token with which the watch was requested.
     rejections: usize,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Place {
+enum WatchState {
     /// Not on the stream.
     Away,
     /// Requested, but not answered yet.
@@ -164,7 +164,7 @@ impl Session {
 
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         loop {
-            let wanted = self.watches.values().any(|watch| watch.place != Place::Slow);
+            let wanted = self.watches.values().any(|watch| watch.place != WatchState::Slow);
             if !wanted {
                 self.stream = None;
             }
@@ -190,7 +190,7 @@ impl Session {
         match command {
             Command::Begin(Registration { id, request, responses, created }) => {
                 let created = Some(created);
-                let place = Place::Away;
+                let place = WatchState::Away;
                 let watch = Watched { request, responses, created, place, rejections: 0 };
                 self.watches.insert(id, watch);
                 self.begin(id);
@@ -199,16 +199,17 @@ impl Session {
                 if let Some(watch) = self.watches.get_mut(&id) {
                     assert_eq!(
                         watch.place,
-                        Place::Slow,
+                        WatchState::Slow,
                         "watch {id} has caught up, but was not slow"
                     );
-                    watch.place = Place::Away;
+                    watch.place = WatchState::Away;
                     self.begin(id);
                 }
             }
             Command::End(id) => {
                 // If the member has not created the watch yet, `take_beginning` cancels it later.
-                if let Some(Watched { place: Place::Running(name), .. }) = self.watches.remove(&id)
+                if let Some(Watched { place: WatchState::Running(name), .. }) =
+                    self.watches.remove(&id)
                 {
                     self.end_at_member(name);
                 }
@@ -267,8 +268,8 @@ impl Session {
     fn begin(&mut self, id: u64) {
         let Some(stream) = &mut self.stream else { return };
         let Some(watch) = self.watches.get_mut(&id) else { return };
-        if watch.place == Place::Away {
-            watch.place = Place::Beginning;
+        if watch.place == WatchState::Away {
+            watch.place = WatchState::Beginning;
             stream.beginning.push_back(id);
             stream.ask(RequestUnion::CreateRequest(watch.request.clone()));
         }
@@ -311,8 +312,8 @@ impl Session {
             self.tokens.forget(&open.token);
         }
         // Slow watches are on no stream. They return when their watchers have caught up.
-        for watch in self.watches.values_mut().filter(|watch| watch.place != Place::Slow) {
-            watch.place = Place::Away;
+        for watch in self.watches.values_mut().filter(|watch| watch.place != WatchState::Slow) {
+            watch.place = WatchState::Away;
         }
         stream.member
     }
@@ -380,7 +381,7 @@ impl Session {
         }
         watch.rejections = 0;
         let revision = answer.header.map_or(0, |header| header.revision);
-        watch.place = Place::Running(name);
+        watch.place = WatchState::Running(name);
         if watch.request.start_revision == 0 {
             watch.request.start_revision = revision + 1;
         }
@@ -394,7 +395,9 @@ impl Session {
 
     fn deliver(&mut self, id: u64, answer: WatchResponse) {
         let watch = self.watches.get_mut(&id).expect("watches on the stream are registered");
-        let Place::Running(name) = watch.place else { panic!("watch {id} is not on the stream") };
+        let WatchState::Running(name) = watch.place else {
+            panic!("watch {id} is not on the stream")
+        };
         let seen = match answer.events.last() {
             Some(event) => event.kv.as_ref().map_or(0, |kv| kv.mod_revision),
             None => answer.header.map_or(0, |header| header.revision),
@@ -409,7 +412,7 @@ impl Session {
             Err(TrySendError::Full(_)) => {
                 // This response is dropped, but not lost: the start revision is unchanged, so the
                 // member sends the response again when the watch is created again.
-                watch.place = Place::Slow;
+                watch.place = WatchState::Slow;
                 tokio::spawn(report(id, watch.responses.clone(), self.commands.clone()));
                 self.end_at_member(name);
             }

@@ -5,12 +5,13 @@ mod auth;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use client::{Client, Options};
 use futures_util::{Stream, stream};
+use parking_lot::Mutex;
 use prost::Message;
 use proto::etcdserverpb::auth_server::AuthServer;
 use proto::etcdserverpb::kv_server::{Kv, KvServer};
@@ -125,15 +126,11 @@ impl Member {
 
     /// Sets the answer to the next call that has none yet. Calls without a set answer succeed.
     pub(crate) fn will(&self, answer: Answer) {
-        self.script
-            .answers
-            .lock()
-            .expect("no code panics while it holds this lock")
-            .push_back(answer);
+        self.script.answers.lock().push_back(answer);
     }
 
     pub(crate) fn calls(&self) -> Vec<Call> {
-        self.script.calls.lock().expect("no code panics while it holds this lock").clone()
+        self.script.calls.lock().clone()
     }
 
     pub(crate) fn methods(&self) -> Vec<&'static str> {
@@ -247,13 +244,8 @@ impl Service {
             with_timeout: request.metadata().contains_key("grpc-timeout"),
             token: token(request),
         };
-        self.script.calls.lock().expect("no code panics while it holds this lock").push(call);
-        let answer = self
-            .script
-            .answers
-            .lock()
-            .expect("no code panics while it holds this lock")
-            .pop_front();
+        self.script.calls.lock().push(call);
+        let answer = self.script.answers.lock().pop_front();
         match answer {
             None | Some(Answer::Accept) => Ok(Response::new(R::default())),
             Some(Answer::Message(message)) => {

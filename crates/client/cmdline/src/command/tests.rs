@@ -1,12 +1,12 @@
 use crate::command::{Command, distance, find, unknown_command};
-use crate::flags::{Flag, Kind, Parsed};
+use crate::flags::{Flag, FlagType, Parsed};
 
 static SHARED: [Flag; 3] = [
-    Flag::new("debug", Kind::Bool, "tell more"),
-    Flag::new("hex", Kind::Bool, "in hexadecimal digits"),
-    Flag::new("write-out", Kind::String, "how").short('w'),
+    Flag::new("debug", FlagType::Bool, "tell more"),
+    Flag::new("hex", FlagType::Bool, "in hexadecimal digits"),
+    Flag::new("write-out", FlagType::String, "how").short('w'),
 ];
-static CLUSTER_FLAG: [Flag; 1] = [Flag::new("cluster", Kind::Bool, "all of them")];
+static CLUSTER_FLAG: [Flag; 1] = [Flag::new("cluster", FlagType::Bool, "all of them")];
 
 const fn plain(name: &'static str) -> Command<Parsed> {
     Command::new(name, "", "Does it.", |_| Ok(()))

@@ -1,10 +1,12 @@
 use crate::command::Command;
 use crate::complete::{candidates, script};
-use crate::flags::{Flag, Kind, Parsed};
+use crate::flags::{Flag, FlagType, Parsed};
 
-static FLAGS: [Flag; 2] =
-    [Flag::new("output", Kind::String, "where to"), Flag::new("open", Kind::Bool, "or not")];
-static SHARED: [Flag; 1] = [Flag::new("debug", Kind::Bool, "tell more")];
+static FLAGS: [Flag; 2] = [
+    Flag::new("output", FlagType::String, "where to"),
+    Flag::new("open", FlagType::Bool, "or not"),
+];
+static SHARED: [Flag; 1] = [Flag::new("debug", FlagType::Bool, "tell more")];
 static INNER: [Command<Parsed>; 1] = [Command::new("list", "", "Lists.", |_| Ok(()))];
 static CHILDREN: [Command<Parsed>; 3] = [
     Command::new("make", "<what>", "Makes it.", |_| Ok(())).flags(&FLAGS),

@@ -1,12 +1,12 @@
-use super::{Flag, FlagError, Kind, Parsed};
+use super::{Flag, FlagError, FlagType, Parsed};
 
 static FLAGS: [Flag; 6] = [
-    Flag::new("prefix", Kind::Bool, ""),
-    Flag::new("interactive", Kind::Bool, "").short('i'),
-    Flag::new("limit", Kind::Int, ""),
-    Flag::new("write-out", Kind::String, "").short('w').default("simple"),
-    Flag::new("endpoints", Kind::Strings, "").default("127.0.0.1:2379"),
-    Flag::new("command-timeout", Kind::Duration, "").default("5s"),
+    Flag::new("prefix", FlagType::Bool, ""),
+    Flag::new("interactive", FlagType::Bool, "").short('i'),
+    Flag::new("limit", FlagType::Int, ""),
+    Flag::new("write-out", FlagType::String, "").short('w').default("simple"),
+    Flag::new("endpoints", FlagType::Strings, "").default("127.0.0.1:2379"),
+    Flag::new("command-timeout", FlagType::Duration, "").default("5s"),
 ];
 
 fn read(arguments: &[&str]) -> Result<Parsed, FlagError> {

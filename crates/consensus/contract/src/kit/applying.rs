@@ -15,7 +15,7 @@ use super::log::{Log, fitting, weight};
 /// - `applied <= handed`, and `handed` advances without a gap.
 /// - `under_way` holds the groups of entries after `applied`, up to `handed`.
 #[derive(Clone, Debug)]
-pub struct Applying {
+pub struct ApplyProgress {
     handed: Index,
     applied: Index,
     /// The index of the last entry of each group, and the group's bytes.
@@ -25,7 +25,7 @@ pub struct Applying {
     reading: Option<(Index, Index)>,
 }
 
-impl Applying {
+impl ApplyProgress {
     /// The state machine has applied all entries up to `applied`.
     pub fn new(applied: Index) -> Self {
         Self { handed: applied, applied, under_way: VecDeque::new(), bytes: 0, reading: None }

@@ -145,7 +145,7 @@ fn no_more_is_read_ahead_than_is_wanted() {
             let mut seen: Vec<String> = Vec::new();
             let walk = Walk { order, projection: Projection::Records, ahead: limit };
             let every = Interval::all();
-            let mut visit = |found: crate::Found<'_>| {
+            let mut visit = |found: crate::ScannedRecord<'_>| {
                 assert_eq!(found.value(), large.as_bytes());
                 seen.push(String::from_utf8_lossy(found.key()).into_owned());
                 if seen.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -161,7 +161,7 @@ fn no_more_is_read_ahead_than_is_wanted() {
     }
     let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
     let mut all = 0;
-    let mut visit = |found: crate::Found<'_>| {
+    let mut visit = |found: crate::ScannedRecord<'_>| {
         all += usize::from(found.meta.version == 1 && found.value().is_empty());
         ControlFlow::Continue(())
     };

@@ -33,7 +33,7 @@
 
 use std::error::Error;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -43,6 +43,7 @@ use node::{
     Config, Effect, Event, Intake, Leadership, Marker, Node, ReadTicket, Role, SpoolTicket, Start,
     Ticket, TrimPolicy, Urgency, Verdict, WriteTicket, frame,
 };
+use parking_lot::Mutex;
 use units::{
     ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position,
     Term, Time,
@@ -81,14 +82,10 @@ impl Driver {
         Self { now: Time::ZERO, node, script, trims: Vec::new(), installs: Vec::new() }
     }
 
-    fn script(&self) -> MutexGuard<'_, Script> {
-        self.script.lock().expect("no code panics while it holds the lock")
-    }
-
     /// Queues an effect of consensus. The node takes it at once, because the scripted deadline has
     /// passed.
     fn consensus_wants(&mut self, effect: consensus::Effect) {
-        self.script().effects.push_back(effect);
+        self.script.lock().effects.push_back(effect);
         self.node.handle_timeout(self.now);
     }
 
@@ -102,7 +99,7 @@ impl Driver {
         let mut lines = Vec::new();
         loop {
             let effect = self.node.poll();
-            for call in self.script().calls.drain(..) {
+            for call in self.script.lock().calls.drain(..) {
                 lines.push(format!("        consensus: {call}\n"));
             }
             let Some(effect) = effect else { break };
@@ -196,7 +193,10 @@ impl Driver {
                 let spool = SpoolTicket(key(args, "spool")?);
                 let wanted = args.next_pos() == Some("wanted");
                 if wanted && let Body::Snapshot { marker } = message.body.clone() {
-                    self.script().effects.push_back(consensus::Effect::InstallSnapshot { marker });
+                    self.script
+                        .lock()
+                        .effects
+                        .push_back(consensus::Effect::InstallSnapshot { marker });
                 }
                 let header = match args.take_key("header") {
                     Some(other) => Bytes::copy_from_slice(other.as_bytes()),
@@ -263,12 +263,13 @@ impl Driver {
     fn set_consensus(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Answer<bool> {
         match name {
             "answers" => {
-                self.script().answer = answer(args.next_pos().ok_or("the answer is missing")?)?;
+                self.script.lock().answer =
+                    answer(args.next_pos().ok_or("the answer is missing")?)?;
             }
-            "takes" => self.script().commands_max = position(args)?,
+            "takes" => self.script.lock().commands_max = position(args)?,
             "lags" => {
                 let lag: u64 = position(args)?;
-                let mut script = self.script();
+                let mut script = self.script.lock();
                 script.status.commit = Index(script.status.applied.0 + lag);
             }
             "matches" => {
@@ -276,7 +277,7 @@ impl Driver {
                 while let Some((id, matched)) = args.next_key() {
                     peers.push(peer(NodeId(id.parse()?), Index(matched.parse()?)));
                 }
-                self.script().status.peers = peers;
+                self.script.lock().status.peers = peers;
             }
             _ => return Ok(false),
         }
@@ -296,7 +297,7 @@ impl Driver {
                 let role = if leads { Role::Leader } else { Role::Follower };
                 let leadership = Leadership { term, leader, role };
                 {
-                    let mut script = self.script();
+                    let mut script = self.script.lock();
                     (script.status.leader, script.status.role) = (leader, role);
                     script.status.term = term;
                 }
@@ -350,7 +351,7 @@ impl Driver {
         let last: u64 = position(args)?;
         let term = key(args, "term")?;
         let bytes: usize = optional_key(args, "bytes")?.unwrap_or(0);
-        let first = self.script().handed_out.0 + 1;
+        let first = self.script.lock().handed_out.0 + 1;
         let mut entries: Vec<_> = (first..=last).map(|at| entry(at, term, bytes)).collect();
         while let Some((at, what)) = args.next_key() {
             let place = usize::try_from(at.parse::<u64>()? - first)?;
@@ -368,7 +369,7 @@ impl Driver {
             }
         }
         {
-            let mut script = self.script();
+            let mut script = self.script.lock();
             script.handed_out = Index(last);
             script.status.commit = script.status.commit.max(Index(last));
         }

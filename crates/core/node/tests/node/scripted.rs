@@ -1,7 +1,7 @@
 //! A consensus machine that is controlled by a script.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use consensus::{
     Body, Change, Consensus, Effect, Marker, Message, ReadTicket, Refused, Role, Status,
     WriteTicket,
 };
+use parking_lot::Mutex;
 use units::{ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time};
 
 /// The state that the script and the machine share.
@@ -57,16 +58,12 @@ impl Scripted {
         })))
     }
 
-    fn script(&self) -> MutexGuard<'_, Script> {
-        self.0.lock().expect("no code panics while it holds the lock")
-    }
-
     fn call(&self, line: String) {
-        self.script().calls.push(line);
+        self.0.lock().calls.push(line);
     }
 
     fn request(&self, line: String) -> Result<(), Refused> {
-        let mut script = self.script();
+        let mut script = self.0.lock();
         let answer = script.answer;
         script.calls.push(match answer {
             Ok(()) => line,
@@ -90,7 +87,7 @@ impl Consensus for Scripted {
             }
             names => format!("propose {}", names.join(" ")),
         };
-        if commands.len() > self.script().commands_max {
+        if commands.len() > self.0.lock().commands_max {
             self.call(format!("{line} → {:?}", Refused::TooMuchUncommitted));
             return Err(Refused::TooMuchUncommitted);
         }
@@ -104,7 +101,7 @@ impl Consensus for Scripted {
 
     fn apply_change(&mut self, _: Time, change: &Change) -> ConfState {
         self.call(format!("apply_change {}", show(change)));
-        let mut script = self.script();
+        let mut script = self.0.lock();
         let conf_state = &mut script.status.conf_state;
         for step in &change.steps {
             conf_state.voters.retain(|voter| *voter != step.node);
@@ -140,7 +137,7 @@ impl Consensus for Scripted {
 
     fn applied(&mut self, _: Time, index: Index) {
         self.call(format!("applied {index}"));
-        let mut script = self.script();
+        let mut script = self.0.lock();
         script.status.applied = index;
         script.status.commit = script.status.commit.max(index);
     }
@@ -151,7 +148,7 @@ impl Consensus for Scripted {
 
     fn snapshot_started(&mut self, to: NodeId, marker: &Marker) {
         self.call(format!("snapshot_started to {to} at {}", marker.position.index));
-        let mut script = self.script();
+        let mut script = self.0.lock();
         let Status { id: from, term, leader, .. } = script.status;
         if leader == Some(from) {
             let body = Body::Snapshot { marker: marker.clone() };
@@ -166,7 +163,7 @@ impl Consensus for Scripted {
 
     fn snapshot_installed(&mut self, _: Time, marker: &Marker) {
         self.call(format!("snapshot_installed {}", marker.position.index));
-        let mut script = self.script();
+        let mut script = self.0.lock();
         script.status.applied = marker.position.index;
         script.status.commit = marker.position.index;
         script.handed_out = marker.position.index;
@@ -183,17 +180,17 @@ impl Consensus for Scripted {
 
     /// The deadline has passed whenever the script has queued effects.
     fn deadline(&self) -> Option<Time> {
-        (!self.script().effects.is_empty()).then_some(Time::ZERO)
+        (!self.0.lock().effects.is_empty()).then_some(Time::ZERO)
     }
 
     fn handle_timeout(&mut self, _: Time) {}
 
     fn poll(&mut self) -> Option<Effect> {
-        self.script().effects.pop_front()
+        self.0.lock().effects.pop_front()
     }
 
     fn status(&self) -> Status {
-        self.script().status.clone()
+        self.0.lock().status.clone()
     }
 }
 

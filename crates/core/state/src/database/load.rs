@@ -25,7 +25,7 @@ use super::{
     BUCKETS, CONF_STATE, FINISHED, KEY, MEMBERS, MEMBERS_REMOVED, META, Origin, SCHEDULED,
 };
 use crate::keys::attach;
-use crate::{Common, Export, Level, Member, Members, Version, tables};
+use crate::{CommonVersion, Export, Level, Member, Members, Version, tables};
 
 /// Limit of the records in one batch of the scratch engine, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -36,8 +36,8 @@ const RECORD_OVERHEAD: usize = 256;
 /// The version and the level of a loaded state. The level is the lowest that has users. It does not
 /// follow the newest level, because different versions of this program may load the members of one
 /// cluster.
-const LOADED: Common =
-    Common { version: Version { major: 3, minor: 7, patch: 0 }, level: Level(2) };
+const LOADED: CommonVersion =
+    CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level(2) };
 
 /// The records of a bucket, in ascending order.
 pub type Bucket<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + 'a>;

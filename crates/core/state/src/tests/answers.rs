@@ -8,7 +8,7 @@ use prost::Message;
 use serde_json::Value;
 
 use super::world::World;
-use crate::check::Invalid;
+use crate::check::InvalidRequest;
 use crate::{Command, Outcome, Refusal, check, is_read_only, read};
 
 /// Requests to an etcd 3.5.1, in order, and its responses. Each step contains the method, the
@@ -101,13 +101,13 @@ fn refused(refusal: Refusal) -> String {
     alloc::format!("etcdserver: {text}")
 }
 
-fn invalid(invalid: Invalid) -> String {
+fn invalid(invalid: InvalidRequest) -> String {
     let text = match invalid {
-        Invalid::DuplicateKey => "duplicate key given in txn request",
-        Invalid::EmptyKey => "key is not provided",
-        Invalid::EmptyOperation => "key not found",
-        Invalid::LeaseProvided => "lease is provided",
-        Invalid::ValueProvided => "value is provided",
+        InvalidRequest::DuplicateKey => "duplicate key given in txn request",
+        InvalidRequest::EmptyKey => "key is not provided",
+        InvalidRequest::EmptyOperation => "key not found",
+        InvalidRequest::LeaseProvided => "lease is provided",
+        InvalidRequest::ValueProvided => "value is provided",
         other => unreachable!("{other}"),
     };
     alloc::format!("etcdserver: {text}")

@@ -10,11 +10,13 @@ use proto::etcdserverpb::LeaseGrantRequest;
 use super::database::{Buckets, dumped, loaded};
 use super::users::{of, secured, written};
 use super::world::{World, put};
-use crate::{Command, Common, Level, Refusal, Version};
+use crate::{Command, CommonVersion, Level, Refusal, Version};
 
 fn raise(world: &mut World) {
     let version = Version { major: 3, minor: 7, patch: 0 };
-    world.run(Common { version, level: Level::IMPORTED }.command()).expect("the level is known");
+    world
+        .run(CommonVersion { version, level: Level::IMPORTED }.command())
+        .expect("the level is known");
 }
 
 /// A database in which `a`, `b` and `c` name the missing lease 5, and `d` has the lease 6.

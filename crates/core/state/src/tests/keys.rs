@@ -8,17 +8,17 @@ use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestHeader, TxnR
 use units::{EntryKind, Index, Revision};
 
 use super::world::{World, all, bytes, delete, op, put, range};
-use crate::check::{self, Invalid};
+use crate::check::{self, InvalidRequest};
 use crate::{Command, Level, Outcome, Refusal, needed_by};
 
 #[test]
 fn invalid_put_requests_are_refused() {
-    assert_eq!(check::put(&put("", "v")), Err(Invalid::EmptyKey));
+    assert_eq!(check::put(&put("", "v")), Err(InvalidRequest::EmptyKey));
     let keeps_value = |value: &str| PutRequest { ignore_value: true, ..put("k", value) };
-    assert_eq!(check::put(&keeps_value("v")), Err(Invalid::ValueProvided));
+    assert_eq!(check::put(&keeps_value("v")), Err(InvalidRequest::ValueProvided));
     assert_eq!(check::put(&keeps_value("")), Ok(()));
     let keeps_lease = |lease| PutRequest { ignore_lease: true, lease, ..put("k", "v") };
-    assert_eq!(check::put(&keeps_lease(5)), Err(Invalid::LeaseProvided));
+    assert_eq!(check::put(&keeps_lease(5)), Err(InvalidRequest::LeaseProvided));
     assert_eq!(check::put(&keeps_lease(0)), Ok(()));
 }
 

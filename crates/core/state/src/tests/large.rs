@@ -6,7 +6,7 @@ use alloc::{format, vec};
 use core::num::NonZeroUsize;
 
 use backend::{Backend, MemBackend, Records};
-use mvcc::{Selection, Unlisted, change_memory};
+use mvcc::{LargeRevision, Selection, change_memory};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{
     DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestHeader, TxnRequest,
@@ -85,7 +85,7 @@ fn a_command_in_pieces_has_the_same_result_and_the_same_events() {
         let (revision, events) = (whole.events[0].revision, &whole.events[0].events);
         let keys = || events.iter().map(|event| event.key.clone());
         let (lowest, highest) = keys().min().zip(keys().max()).expect("there are events");
-        assert_eq!(pieces.unlisted, Some(Unlisted { revision, lowest, highest }));
+        assert_eq!(pieces.unlisted, Some(LargeRevision { revision, lowest, highest }));
         let wants = &mut |_, _: &[u8]| true;
         let selection = Selection {
             wants,

@@ -10,13 +10,13 @@ use units::EntryKind;
 
 use super::world::{CONFIG, World};
 use crate::{
-    Command, Common, Config, Halt, Level, Machine, Outcome, Refusal, Version, decode, encode,
+    Command, CommonVersion, Config, Halt, Level, Machine, Outcome, Refusal, Version, decode, encode,
 };
 
 const VERSION: Version = Version { major: 3, minor: 7, patch: 0 };
 
 fn common(level: u16) -> Command {
-    Common { version: VERSION, level: Level(level) }.command()
+    CommonVersion { version: VERSION, level: Level(level) }.command()
 }
 
 fn of_level_1() -> Command {
@@ -69,7 +69,7 @@ fn programs_without_levels_cannot_read_what_needs_one() {
     let plain = common(0);
     assert_eq!(encode(&plain), plain.encode_to_vec());
     assert_eq!(plain.cluster_version_set.expect("it sets it").ver, "3.7.0");
-    let kept = Common { version: VERSION, level: Level(1) }.to_string();
+    let kept = CommonVersion { version: VERSION, level: Level(1) }.to_string();
     assert_eq!(kept, "3.7.0+1");
     // So the first release cannot open such a state either.
     assert_eq!("3.7.0+1".parse::<Version>(), Err(()));
@@ -78,10 +78,10 @@ fn programs_without_levels_cannot_read_what_needs_one() {
 #[test]
 fn the_level_is_raised_once_all_members_know_it() {
     let world = World::new();
-    let known = |level| Some(Common { version: VERSION, level: Level(level) });
+    let known = |level| Some(CommonVersion { version: VERSION, level: Level(level) });
     let agreed = |world: &World, known: &[_]| world.published().agreed(known);
     let unknown = Version { major: 3, minor: 0, patch: 0 };
-    let oldest = Common { version: unknown, level: Level::FIRST };
+    let oldest = CommonVersion { version: unknown, level: Level::FIRST };
     assert_eq!(agreed(&world, &[known(1), None, known(1)]), Some(oldest));
     assert_eq!(agreed(&world, &[known(1), known(0), known(2)]), known(0));
     assert_eq!(agreed(&world, &[known(3), known(1), known(2)]), known(1));

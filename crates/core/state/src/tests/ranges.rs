@@ -7,7 +7,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 
 use super::world::{World, delete, put, range};
-use crate::check::{self, Invalid};
+use crate::check::{self, InvalidRequest};
 use crate::{Refusal, read};
 
 /// Keys a, b and c with the values 3, 1 and 2. b is the last one written, and a has the most
@@ -30,13 +30,13 @@ fn sorted(target: SortTarget, order: SortOrder, limit: i64) -> RangeRequest {
 
 #[test]
 fn invalid_range_requests_are_refused() {
-    assert_eq!(check::range(&range("", "z")), Err(Invalid::EmptyKey));
+    assert_eq!(check::range(&range("", "z")), Err(InvalidRequest::EmptyKey));
     let order = RangeRequest { sort_order: 3, ..range("a", "") };
-    assert_eq!(check::range(&order), Err(Invalid::SortOption));
+    assert_eq!(check::range(&order), Err(InvalidRequest::SortOption));
     let target = RangeRequest { sort_target: 5, ..range("a", "") };
-    assert_eq!(check::range(&target), Err(Invalid::SortOption));
+    assert_eq!(check::range(&target), Err(InvalidRequest::SortOption));
     let both = RangeRequest { sort_target: 5, ..range("", "") };
-    assert_eq!(check::range(&both), Err(Invalid::EmptyKey), "the key is checked first");
+    assert_eq!(check::range(&both), Err(InvalidRequest::EmptyKey), "the key is checked first");
 }
 
 #[test]

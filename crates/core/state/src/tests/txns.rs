@@ -12,10 +12,10 @@ use proto::etcdserverpb::{Compare, RangeRequest, RequestOp, ResponseHeader, TxnR
 use proto::spliced::{Response, TxnResponse};
 
 use super::world::{World, all, bytes, delete, op, put, range};
-use crate::check::{self, Invalid};
+use crate::check::{self, InvalidRequest};
 use crate::{Command, Refusal, is_read_only, is_serializable, read};
 
-fn check(ops: impl IntoIterator<Item = RequestOp>) -> Result<(), Invalid> {
+fn check(ops: impl IntoIterator<Item = RequestOp>) -> Result<(), InvalidRequest> {
     let request = all(ops);
     let swapped = TxnRequest { failure: request.success.clone(), ..TxnRequest::default() };
     let checked = check::txn(&request, 128);
@@ -42,7 +42,7 @@ fn version(key: &str, version: i64) -> Compare {
     Compare { target_union, ..compare(key, "", CompareTarget::Version, CompareResult::Equal) }
 }
 
-const DUPLICATE: Result<(), Invalid> = Err(Invalid::DuplicateKey);
+const DUPLICATE: Result<(), InvalidRequest> = Err(InvalidRequest::DuplicateKey);
 
 #[test]
 fn two_puts_of_one_key_are_refused() {
@@ -104,22 +104,22 @@ fn too_many_operations_are_refused() {
         keys.map(|key| op(put(&key, ""))).collect::<Vec<_>>()
     };
     assert_eq!(check(puts(128)), Ok(()));
-    assert_eq!(check(puts(129)), Err(Invalid::TooManyOperations));
+    assert_eq!(check(puts(129)), Err(InvalidRequest::TooManyOperations));
     assert_eq!(check([branches(puts(127), [])]), Ok(()));
-    assert_eq!(check([branches(puts(128), [])]), Err(Invalid::TooManyOperations));
+    assert_eq!(check([branches(puts(128), [])]), Err(InvalidRequest::TooManyOperations));
     let compares = TxnRequest { compare: vec![version("k", 1); 129], ..TxnRequest::default() };
-    assert_eq!(check::txn(&compares, 128), Err(Invalid::TooManyOperations));
+    assert_eq!(check::txn(&compares, 128), Err(InvalidRequest::TooManyOperations));
 }
 
 #[test]
 fn empty_keys_and_empty_operations_are_refused() {
-    assert_eq!(check([RequestOp { request: None }]), Err(Invalid::EmptyOperation));
-    assert_eq!(check([op(put("", ""))]), Err(Invalid::EmptyKey));
-    assert_eq!(check([op(delete("", ""))]), Err(Invalid::EmptyKey));
-    assert_eq!(check([op(range("", ""))]), Err(Invalid::EmptyKey));
-    assert_eq!(check([branches([op(put("", ""))], [])]), Err(Invalid::EmptyKey));
+    assert_eq!(check([RequestOp { request: None }]), Err(InvalidRequest::EmptyOperation));
+    assert_eq!(check([op(put("", ""))]), Err(InvalidRequest::EmptyKey));
+    assert_eq!(check([op(delete("", ""))]), Err(InvalidRequest::EmptyKey));
+    assert_eq!(check([op(range("", ""))]), Err(InvalidRequest::EmptyKey));
+    assert_eq!(check([branches([op(put("", ""))], [])]), Err(InvalidRequest::EmptyKey));
     let compares = TxnRequest { compare: vec![version("", 1)], ..TxnRequest::default() };
-    assert_eq!(check::txn(&compares, 128), Err(Invalid::EmptyKey));
+    assert_eq!(check::txn(&compares, 128), Err(InvalidRequest::EmptyKey));
     let strange = Compare { result: 9, target: 9, ..version("k", 1) };
     let strange = TxnRequest { compare: vec![strange], ..TxnRequest::default() };
     assert_eq!(check::txn(&strange, 128), Ok(()), "unknown enum values are accepted");
@@ -348,7 +348,7 @@ fn transactions_may_lie_in_each_other() {
                 ..TxnRequest::default()
             });
             assert_eq!(check::txn(&txn, levels + 1), Ok(()));
-            assert_eq!(check::txn(&txn, levels), Err(Invalid::TooManyOperations));
+            assert_eq!(check::txn(&txn, levels), Err(InvalidRequest::TooManyOperations));
             assert!(!is_read_only(&txn));
             let mut world = World::new();
             let command = Command { txn: Some(txn.clone()), ..Command::default() };

@@ -3,11 +3,12 @@
 use std::future::poll_fn;
 use std::mem;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 use fastrand::Rng;
+use parking_lot::Mutex;
 
 /// Limit of polls in one run. The longest run of a test needs about a tenth.
 const POLLS_MAX: usize = 1_000_000;
@@ -20,7 +21,7 @@ pub(crate) struct Spawner(Arc<Mutex<Vec<Work>>>);
 
 impl Spawner {
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.0.lock().expect("no test panics here").push(Box::pin(work));
+        self.0.lock().push(Box::pin(work));
     }
 }
 
@@ -95,7 +96,7 @@ impl Driver {
 
     /// Polls one of the tasks that were woken. Returns whether there was one.
     fn step(&mut self) -> bool {
-        let spawned = mem::take(&mut *self.spawner.0.lock().expect("no test panics here"));
+        let spawned = mem::take(&mut *self.spawner.0.lock());
         self.tasks.extend(spawned.into_iter().map(|work| Task { work, woken: Woken::new() }));
         let is_woken = |&index: &usize| self.tasks[index].woken.0.load(Ordering::Relaxed);
         let ready: Vec<usize> = (0..self.tasks.len()).filter(is_woken).collect();

@@ -1,9 +1,10 @@
 //! Elections: candidates take turns, and observers learn who leads.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use locks::{Error, Keyspace, Ownership, campaign, leader, observe, proclaim, resign};
+use parking_lot::Mutex;
 use proto::mvccpb::KeyValue;
 
 use crate::driver::{Driver, within};
@@ -109,7 +110,7 @@ async fn follow(store: Store, seen: Arc<Mutex<Vec<KeyValue>>>) {
         let next = if call < 50 { within(patience, next).await } else { Some(next.await) };
         if let Some(response) = next {
             let kv = response.expect("the store does not fail").kv;
-            seen.lock().expect("no test panics here").extend(kv);
+            seen.lock().extend(kv);
         }
     }
 }
@@ -143,7 +144,7 @@ fn observers_see_the_last_leader() {
         });
         assert_eq!(driver.run(), seen.len());
         for seen in &seen {
-            let seen = seen.lock().expect("no test panics here");
+            let seen = seen.lock();
             assert_eq!(seen.last(), store.keys().first(), "seed {seed}");
             assert!(seen.windows(2).all(|pair| pair[0] != pair[1]), "seed {seed}: seen twice");
         }

@@ -1,8 +1,9 @@
 //! Locks: exclusion, order, and keys that are deleted when their callers go.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use locks::{Error, Keyspace, Ownership, lock, try_lock, unlock};
+use parking_lot::Mutex;
 
 use crate::driver::{Driver, within};
 use crate::store::{Fault, Store};
@@ -23,17 +24,17 @@ fn wait(driver: &Driver, store: &Store, lease: i64) -> Outcome {
     let (store, result) = (store.clone(), Arc::clone(&outcome));
     driver.spawn(async move {
         let locked = lock(&store, NAME, lease).await.map(|(lock, _)| lock);
-        *result.lock().expect("no test panics here") = Some(locked);
+        *result.lock() = Some(locked);
     });
     outcome
 }
 
 fn error(outcome: &Outcome) -> Option<Error<Fault>> {
-    outcome.lock().expect("no test panics here").clone()?.err()
+    outcome.lock().clone()?.err()
 }
 
 fn is_held(outcome: &Outcome) -> bool {
-    matches!(*outcome.lock().expect("no test panics here"), Some(Ok(_)))
+    matches!(*outcome.lock(), Some(Ok(_)))
 }
 
 /// Which session holds the lock, as the sessions themselves see it.
@@ -55,7 +56,7 @@ async fn compete(store: Store, lease: i64, turns: Arc<Mutex<Turns>>) {
         let Some(locked) = locked else { continue };
         let (lock, header) = locked.expect("the store does not fail");
         {
-            let mut turns = turns.lock().expect("no test panics here");
+            let mut turns = turns.lock();
             assert_eq!(turns.holder.replace(lease), None, "two sessions hold the lock");
             assert!(turns.last < lock.revision, "a session overtook another one");
             assert!(lock.revision <= header.revision);
@@ -64,7 +65,7 @@ async fn compete(store: Store, lease: i64, turns: Arc<Mutex<Turns>>) {
         store.pause().await;
         let oldest = store.keys().into_iter().min_by_key(|kv| kv.create_revision);
         assert_eq!(oldest.map(|kv| kv.key).as_ref(), Some(&lock.key));
-        turns.lock().expect("no test panics here").holder = None;
+        turns.lock().holder = None;
         // The request completes even if the session does not wait for it.
         let unlocked = within(1 + store.draw(20), unlock(&store, &lock)).await;
         assert!(unlocked.is_none_or(|unlocked| unlocked.is_ok()));

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use fastrand::Rng;
 use locks::{Keyspace, Unfinished};
+use parking_lot::{Mutex, MutexGuard};
 use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::range_request::SortOrder;
 use proto::etcdserverpb::request_op::Request;
@@ -71,7 +72,7 @@ impl Store {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no test panics here")
+        self.state.lock()
     }
 
     /// A random number below the limit.

@@ -1,6 +1,5 @@
 //! Builds and checks chains: from a certificate over intermediate ones to a trusted authority.
 
-use std::fmt;
 use std::ops::RangeInclusive;
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -31,8 +30,9 @@ pub(crate) enum Usage<'a> {
 }
 
 /// Why a certificate is not valid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Invalid {
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub(crate) struct InvalidCertificate {
     pub(crate) problem: Problem,
     /// The reason, in Go's words.
     pub(crate) why: String,
@@ -49,13 +49,7 @@ pub(crate) enum Problem {
     Other,
 }
 
-impl fmt::Display for Invalid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)
-    }
-}
-
-impl Invalid {
+impl InvalidCertificate {
     fn other(why: impl Into<String>) -> Self {
         Self { problem: Problem::Other, why: why.into() }
     }
@@ -69,7 +63,7 @@ pub(crate) struct Authorities {
 
 /// The place of an authority in a chain. Each place has its own rules.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ChainPosition {
     Trusted,
     Intermediate,
 }
@@ -93,7 +87,7 @@ impl Authorities {
         usage: Usage<'_>,
         now: UnixTime,
         algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<(), Invalid> {
+    ) -> Result<(), InvalidCertificate> {
         certificate.check_key()?;
         let is_too_large =
             |one: &Certificate| one.key.rsa_bits().is_some_and(|bits| bits > *RSA_BITS.end());
@@ -101,14 +95,14 @@ impl Authorities {
         // verifying signatures with large keys is slow.
         if others.iter().any(is_too_large) {
             let why = format!("tls: a certificate has an RSA key of over {} bits", RSA_BITS.end());
-            return Err(Invalid::other(why));
+            return Err(InvalidCertificate::other(why));
         }
         certificate.check_extensions()?;
         certificate.check_time(now)?;
         let purpose = match usage {
             Usage::Client => OF_CLIENTS,
             Usage::Server(host) => {
-                certificate.check_host(host).map_err(Invalid::other)?;
+                certificate.check_host(host).map_err(InvalidCertificate::other)?;
                 OF_SERVERS
             }
         };
@@ -128,7 +122,9 @@ impl Authorities {
                 Err(why) => reason = reason.or(Some(why)),
             }
         }
-        Err(Invalid::other(reason.unwrap_or_else(|| "x509: no valid chains built".to_owned())))
+        Err(InvalidCertificate::other(
+            reason.unwrap_or_else(|| "x509: no valid chains built".to_owned()),
+        ))
     }
 }
 
@@ -165,14 +161,17 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     /// Finds all chains that begin with this one and end with a trusted certificate, as Go's
     /// `buildChains` does.
-    fn complete(&mut self, chain: &[&'a Certificate]) -> Result<Vec<Chain<'a>>, Invalid> {
+    fn complete(
+        &mut self,
+        chain: &[&'a Certificate],
+    ) -> Result<Vec<Chain<'a>>, InvalidCertificate> {
         let last = chain[chain.len() - 1];
         let mut chains = Vec::new();
         // `invalid` is the problem of the last candidate that has signed. `hint` is the problem of
         // the first rejected candidate.
         let (mut invalid, mut hint) = (None, None);
-        let candidates = self.trusted.iter().map(|candidate| (Place::Trusted, candidate));
-        let others = self.others.iter().map(|other| (Place::Intermediate, other));
+        let candidates = self.trusted.iter().map(|candidate| (ChainPosition::Trusted, candidate));
+        let others = self.others.iter().map(|other| (ChainPosition::Intermediate, other));
         let candidates = candidates.chain(others);
         for (place, candidate) in candidates {
             if candidate.subject.der != last.issuer.der {
@@ -182,7 +181,7 @@ impl<'a> Search<'a> {
             if self.signatures > SIGNATURES_MAX {
                 let why = "x509: signature check attempts limit reached while verifying \
                            certificate chain";
-                invalid = Some(Invalid::other(why));
+                invalid = Some(InvalidCertificate::other(why));
                 break;
             }
             if !candidate.key.can_sign() || chain.iter().any(|known| candidate.is_same_as(known)) {
@@ -195,7 +194,7 @@ impl<'a> Search<'a> {
             let mut next = chain.to_vec();
             next.push(candidate);
             let more = match candidate.check_authority(place, chain.len() - 1, self.now) {
-                Ok(()) if place == Place::Trusted => Ok(vec![next]),
+                Ok(()) if place == ChainPosition::Trusted => Ok(vec![next]),
                 Ok(()) => self.complete(&next),
                 Err(invalid) => {
                     hint = hint.or_else(|| Some((invalid.why.clone(), candidate)));
@@ -211,7 +210,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn unknown_authority(hint: Option<(String, &Certificate)>) -> Invalid {
+fn unknown_authority(hint: Option<(String, &Certificate)>) -> InvalidCertificate {
     let mut why = "x509: certificate signed by unknown authority".to_owned();
     if let Some((reason, candidate)) = hint {
         why = format!(
@@ -220,7 +219,7 @@ fn unknown_authority(hint: Option<(String, &Certificate)>) -> Invalid {
             candidate.short_title()
         );
     }
-    Invalid { problem: Problem::UnknownAuthority, why }
+    InvalidCertificate { problem: Problem::UnknownAuthority, why }
 }
 
 impl Certificate {
@@ -244,46 +243,51 @@ impl Certificate {
 
     /// Checks the rules for an authority, as Go's `isValid` does. The chain has `below` other
     /// authorities before this one.
-    fn check_authority(&self, place: Place, below: usize, now: UnixTime) -> Result<(), Invalid> {
+    fn check_authority(
+        &self,
+        place: ChainPosition,
+        below: usize,
+        now: UnixTime,
+    ) -> Result<(), InvalidCertificate> {
         self.check_extensions()?;
         self.check_time(now)?;
-        if place == Place::Intermediate && self.extensions.is_authority != Some(true) {
+        if place == ChainPosition::Intermediate && self.extensions.is_authority != Some(true) {
             let why = "x509: certificate is not authorized to sign other certificates";
-            return Err(Invalid::other(why));
+            return Err(InvalidCertificate::other(why));
         }
         match self.extensions.authorities_below_max {
-            Some(max) if below as u64 > max => {
-                Err(Invalid::other("x509: too many intermediates for path length constraint"))
-            }
+            Some(max) if below as u64 > max => Err(InvalidCertificate::other(
+                "x509: too many intermediates for path length constraint",
+            )),
             _ => Ok(()),
         }
     }
 
     /// Checks that handshakes support the kind and size of the key.
-    fn check_key(&self) -> Result<(), Invalid> {
+    fn check_key(&self) -> Result<(), InvalidCertificate> {
         match self.key.rsa_bits() {
             Some(bits) if !RSA_BITS.contains(&bits) => {
                 let (least, most) = (RSA_BITS.start(), RSA_BITS.end());
                 let why = format!("the RSA key has {bits} bits instead of {least} to {most}");
-                Err(Invalid::other(why))
+                Err(InvalidCertificate::other(why))
             }
             None if !self.key.can_sign() => {
                 let why = "the public key is of an unsupported kind: it must be RSA, Ed25519, or \
                            on the curve P-256, P-384 or P-521";
-                Err(Invalid::other(why))
+                Err(InvalidCertificate::other(why))
             }
             _ => Ok(()),
         }
     }
 
-    fn check_extensions(&self) -> Result<(), Invalid> {
+    fn check_extensions(&self) -> Result<(), InvalidCertificate> {
         match self.extensions.has_unknown_critical {
-            true => Err(Invalid::other("x509: unhandled critical extension")),
+            true => Err(InvalidCertificate::other("x509: unhandled critical extension")),
             false => Ok(()),
         }
     }
 
-    fn check_time(&self, now: UnixTime) -> Result<(), Invalid> {
+    fn check_time(&self, now: UnixTime) -> Result<(), InvalidCertificate> {
         let (relation, limit) = if now < self.not_before {
             ("before", self.not_before)
         } else if now > self.not_after {
@@ -296,7 +300,7 @@ impl Certificate {
             shown(now),
             shown(limit)
         );
-        Err(Invalid { problem: Problem::Expired, why })
+        Err(InvalidCertificate { problem: Problem::Expired, why })
     }
 
     /// Whether both certificates have the same subject, names and key. A chain must not contain

@@ -2,12 +2,12 @@ use raftlog::{Marker, TermRun};
 use units::{ConfState, HardState, Index, Position, Term};
 
 use super::assemble;
-use crate::contents::Place;
+use crate::contents::EntryLocation;
 use crate::replay::Item;
 
 /// Entries of one term, from the first index to the last.
 fn entries(term: u64, first: u64, last: u64) -> Vec<Item> {
-    let place = |index| Place::new(1, index * 100, 0).expect("it is small");
+    let place = |index| EntryLocation::new(1, index * 100, 0).expect("it is small");
     (first..=last).map(|index| Item::Entry(position(term, index), place(index))).collect()
 }
 

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use watch::{Body, WatchId};
 
-use super::{Activity, lock, sent};
+use super::{Activity, sent};
 use crate::caller::Connection;
 
 /// The watchers of one stream. Reports include them until this value is dropped.
@@ -32,7 +33,7 @@ impl Watchers {
         let id = activity.next_id.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::clone(connection);
         let listed = Arc::new(Listed { connection, keys: Mutex::default() });
-        lock(&activity.streams).insert(id, Arc::clone(&listed));
+        activity.streams.lock().insert(id, Arc::clone(&listed));
         Self { activity: Arc::clone(activity), id, listed, requested: VecDeque::new() }
     }
 
@@ -51,10 +52,10 @@ impl Watchers {
         match body {
             Body::Created => {
                 let key = self.requested.pop_front().expect("the hub answers each request once");
-                lock(&self.listed.keys).insert(id, key);
+                self.listed.keys.lock().insert(id, key);
             }
             Body::Refused(_) => drop(self.requested.pop_front()),
-            Body::Canceled | Body::Compacted { .. } => drop(lock(&self.listed.keys).remove(&id)),
+            Body::Canceled | Body::Compacted { .. } => drop(self.listed.keys.lock().remove(&id)),
             Body::Events(_) | Body::Progress => {}
         }
     }
@@ -62,7 +63,7 @@ impl Watchers {
     /// Counts a message for the prefix of its watcher.
     pub(crate) fn count_sent(&self, id: WatchId, bytes: usize) {
         if self.activity.is_recording()
-            && let Some(key) = lock(&self.listed.keys).get(&id)
+            && let Some(key) = self.listed.keys.lock().get(&id)
         {
             self.activity.count_key(key, || sent(bytes));
         }
@@ -71,7 +72,7 @@ impl Watchers {
 
 impl Drop for Watchers {
     fn drop(&mut self) {
-        lock(&self.activity.streams).remove(&self.id);
+        self.activity.streams.lock().remove(&self.id);
     }
 }
 
@@ -81,7 +82,7 @@ impl Listed {
     pub(super) fn keys(&self) -> impl Iterator<Item = Bytes> {
         let mut after = Bound::Unbounded;
         iter::from_fn(move || {
-            let keys = lock(&self.keys);
+            let keys = self.keys.lock();
             let (id, key) = keys.range((after, Bound::Unbounded)).next()?;
             after = Bound::Excluded(*id);
             Some(key.clone())

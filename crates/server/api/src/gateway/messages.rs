@@ -12,9 +12,9 @@ use futures_util::StreamExt;
 use proto::Method;
 use tonic::{Code, Status};
 
+use crate::budget::Taken;
 use crate::caller::Connection;
 use crate::messages::COUNTED_BYTES_MIN;
-use crate::room::Taken;
 use crate::unary::{Body, PREFIX_BYTES};
 
 /// The longest message of a watch stream. The write of another client determines its length, and it

@@ -5,7 +5,7 @@ use std::vec;
 
 use bytes::{Buf, Bytes};
 
-use crate::room::Unsent;
+use crate::budget::Unsent;
 
 /// Bytes to be sent, in one piece or several. Each piece is freed when it has been sent.
 ///

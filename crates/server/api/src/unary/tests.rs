@@ -16,7 +16,7 @@ use proto::spliced::RangeResponse;
 use tonic::{Code, Status};
 
 use super::{Arriving, WHOLE_BYTES_MAX, check_encoding, range, request, response};
-use crate::room::Room;
+use crate::budget::ConnectionBudget;
 
 const BYTES_MAX: usize = 100;
 
@@ -47,8 +47,9 @@ fn framed(message: &impl Message) -> Vec<u8> {
 
 fn read(frames: &[&[u8]]) -> Result<PutRequest, (Code, String)> {
     let frames = Frames(frames.iter().map(|frame| Bytes::copy_from_slice(frame)).collect());
-    let read =
-        request(frames, BYTES_MAX, &Room::default()).now_or_never().expect("all frames are there");
+    let read = request(frames, BYTES_MAX, &ConnectionBudget::default())
+        .now_or_never()
+        .expect("all frames are there");
     let read = read.map(|(message, _)| message);
     read.map_err(|status: Status| (status.code(), status.message().to_owned()))
 }
@@ -108,8 +109,8 @@ fn a_transaction_that_is_nested_too_deep_is_refused() {
         let txn = (0..levels).fold(Vec::new(), |txn, _| embed(2, &embed(4, &txn)));
         let length = u32::try_from(txn.len()).expect("it is short");
         let frame = [&[0][..], &length.to_be_bytes(), &txn].concat();
-        let room = Room::default();
-        let read = request::<TxnRequest>(Frames([frame.into()].into()), usize::MAX, &room);
+        let budget = ConnectionBudget::default();
+        let read = request::<TxnRequest>(Frames([frame.into()].into()), usize::MAX, &budget);
         let read = read.now_or_never().expect("all frames are there");
         read.map_err(|status: Status| (status.code(), status.message().to_owned()))
     };

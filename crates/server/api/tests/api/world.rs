@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use api::{Access, Api, Clients, Extent, Logins, Options};
+use api::{Access, Api, Clients, Logins, MetricsLevel, Options};
 use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response};
@@ -96,7 +96,7 @@ impl World {
             slow_read: Duration::from_millis(100),
             slow_request: Duration::from_millis(300),
             peer_schemes: &[Scheme::Http, Scheme::Https],
-            metrics: Extent::Extensive,
+            metrics: MetricsLevel::Extensive,
         };
         let logins = Logins {
             tokens: AuthToken::Simple,

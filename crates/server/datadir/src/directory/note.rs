@@ -19,14 +19,14 @@ const UNFINISHED: &str = "etcdd data directory, not finished\n";
 /// The names of the parts that write a data directory. A part cannot read the data of another one.
 /// If it took the directory for an empty one, the member would lose its votes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Names {
+pub struct PartNames {
     /// The raft log.
     pub log: String,
     /// The engine.
     pub engine: String,
 }
 
-impl Names {
+impl PartNames {
     /// Reads the names of the parts that wrote a data directory.
     pub(crate) fn of(data_dir: &Path) -> Result<Self, Error> {
         let member = data_dir.join("member");
@@ -95,8 +95,8 @@ impl Names {
         lines.next().is_none().then_some(Self { log, engine })
     }
 
-    /// Marks the directory as unfinished, durably. No server opens it until [`Names::finish`] is
-    /// called.
+    /// Marks the directory as unfinished, durably. No server opens it until [`PartNames::finish`]
+    /// is called.
     pub(crate) fn begin(member: &Path) -> Result<(), Error> {
         replace(member, UNFINISHED)
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bolt::placeholder::{ADVICE, TITLE};
 
-use super::{Names, make, refused, sync};
+use super::{PartNames, make, refused, sync};
 use crate::Error;
 use crate::target::create;
 
@@ -38,10 +38,10 @@ enum Db {
 impl Owner {
     pub(crate) fn of(root: &Path) -> Result<Self, Error> {
         let member = root.join("member");
-        if !member.is_dir() || Names::is_unfinished(&member) {
+        if !member.is_dir() || PartNames::is_unfinished(&member) {
             return Ok(Self::Etcdd);
         }
-        let has_our_data = Names::is_noted(&member) || member.join("lsm").exists();
+        let has_our_data = PartNames::is_noted(&member) || member.join("lsm").exists();
         let is_etcds = || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
         Ok(match Db::of(&member)? {
             Db::Other if has_our_data => Self::Both,
@@ -76,7 +76,7 @@ fn has_only(directory: &Path, names: &[&str]) -> bool {
 pub(super) fn check_ours(root: &Path) -> Result<(), Error> {
     let member = root.join("member");
     // An unfinished directory can have both folders below, and its own error says more.
-    let names = Names::read(&member)?;
+    let names = PartNames::read(&member)?;
     if member.exists() && root.join("proxy").exists() {
         return Err(Error::DataDir(
             "invalid datadir; both member and proxy directories exist".to_owned(),

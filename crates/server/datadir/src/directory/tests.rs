@@ -3,13 +3,13 @@ use std::{fs, io};
 
 use super::note::name;
 use super::{DataDir, Site, sync_directory};
-use crate::{Chosen, Error, Parts};
+use crate::{ChosenStores, Error, Parts};
 
-fn usual() -> Chosen {
+fn usual() -> ChosenStores {
     Parts::compiled_in().choose(Some("wal"), Some("lsm")).expect("the parts are available")
 }
 
-fn look_with(root: &Path, chosen: &Chosen) -> Result<DataDir, Error> {
+fn look_with(root: &Path, chosen: &ChosenStores) -> Result<DataDir, Error> {
     DataDir::look(&Site { root, wal_dir: None, skips_syncs: false }, chosen)
 }
 
@@ -86,14 +86,14 @@ fn a_log_without_its_engine_is_refused() {
 fn a_directory_remembers_what_wrote_it() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let mut chosen = usual();
-    let look = |chosen: &Chosen| look_with(temporary.path(), chosen);
+    let look = |chosen: &ChosenStores| look_with(temporary.path(), chosen);
     let data = look(&chosen).expect("it is empty");
     data.make(&chosen).expect("it can be made");
     let note = temporary.path().join("member/parts");
     let text = fs::read_to_string(&note).expect("there is a note");
     assert_eq!(text, "etcdd data directory 1\nraft-log=wal\nbackend=lsm\n");
     look(&chosen).expect("it is ours").make(&chosen).expect("it is made");
-    let refused = |chosen: &Chosen| match look(chosen) {
+    let refused = |chosen: &ChosenStores| match look(chosen) {
         Err(Error::DataDir(text)) => text,
         other => panic!("{other:?}"),
     };

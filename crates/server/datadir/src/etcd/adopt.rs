@@ -12,7 +12,7 @@ use crate::directory::{Owner, log_folder, refused};
 use crate::progress::Tell;
 use crate::source::Source;
 use crate::target::{Target, lock, undone};
-use crate::{Chosen, Error, Names, Progress};
+use crate::{ChosenStores, Error, PartNames, Progress};
 
 /// The settings of a member that may find a directory of etcd.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub struct Adoption {
     /// `--max-learners`, with which etcd has applied its entries too.
     pub learners_max: usize,
     /// The parts of the member.
-    pub chosen: Chosen,
+    pub chosen: ChosenStores,
 }
 
 /// Converts the data directory if it is etcd's, or continues a conversion that was interrupted. If
@@ -76,7 +76,7 @@ impl Adoption {
             return Ok(Some(Task::Continue));
         }
         let converts =
-            owner == Owner::Etcd && self.chosen.log.keeps() && self.chosen.engine.keeps();
+            owner == Owner::Etcd && self.chosen.log.is_durable() && self.chosen.engine.is_durable();
         Ok(separate::find(&self.data_dir)?
             .map(Task::MoveBack)
             .or(converts.then_some(Task::Convert)))
@@ -109,7 +109,7 @@ impl Adoption {
 
     /// Locks the files of the separate directory, and those of etcd.
     fn hold_with(&self, separate: &Path) -> Result<Vec<Source>, Error> {
-        let (member, names) = (separate.join("member"), Names::of(separate)?);
+        let (member, names) = (separate.join("member"), PartNames::of(separate)?);
         let ours = [member.join(log_folder(&names.log)), member.join(&names.engine)];
         let theirs = [self.wal(), snap_folder(&self.data_dir)];
         // A repair can leave a member without an engine, and etcd's log may have been removed.

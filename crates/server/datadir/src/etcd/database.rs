@@ -14,7 +14,7 @@ use state::{Published, Version};
 use crate::directory::refused;
 use crate::progress::{TOLD_EVERY, Tell};
 use crate::target::{Target, create, remove};
-use crate::{Chosen, Error, Progress, Step, machine};
+use crate::{ChosenStores, Error, Progress, Step, machine};
 
 /// A release of etcd 3.
 pub(super) const fn release(minor: u16) -> Version {
@@ -120,7 +120,7 @@ impl Database {
     /// members yet.
     pub(super) fn load(
         &self,
-        chosen: &Chosen,
+        chosen: &ChosenStores,
         target: &Target,
         tell: Tell<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {

@@ -25,7 +25,7 @@ use super::separate::{self, ORIGIN};
 use super::{DB, snap_folder, wal_folder};
 use crate::directory::{CONVERTING, NOTE, log_folder, refused, sync, write_placeholder};
 use crate::target::{create, make, parent, remove};
-use crate::{Error, Names};
+use crate::{Error, PartNames};
 
 /// The folder in `member` that has etcd's files after a conversion. If it exists already, a number
 /// is appended.
@@ -66,7 +66,7 @@ pub fn remove_former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
             root.display()
         )));
     }
-    Names::of(root)?;
+    PartNames::of(root)?;
     let folders = former_files(root)?;
     folders.iter().try_for_each(|folder| remove(folder))?;
     Ok(folders)
@@ -116,7 +116,7 @@ impl<'a> Exchange<'a> {
 
     /// Does the steps after the commit that are not done yet.
     pub(super) fn finish(&self) -> Result<(), Error> {
-        if !Names::is_noted(&self.member) {
+        if !PartNames::is_noted(&self.member) {
             self.check_flags()?;
         }
         if self.former().exists() {
@@ -182,10 +182,10 @@ impl<'a> Exchange<'a> {
 
     /// Moves the new files from the folder `member` of another data directory to their places.
     fn take(&self, new: &Path) -> Result<(), Error> {
-        if Names::is_noted(&self.member) {
+        if PartNames::is_noted(&self.member) {
             return Ok(());
         }
-        let Some(parts) = Names::read(new)?.filter(|_| Names::is_noted(new)) else {
+        let Some(parts) = PartNames::read(new)?.filter(|_| PartNames::is_noted(new)) else {
             return Err(self.lost(&new.display().to_string()));
         };
         let log = log_folder(&parts.log);
@@ -205,7 +205,7 @@ impl<'a> Exchange<'a> {
                 // The directory stays if it is a mount point, or if it has files of the operator.
                 let _stays = fs::remove_dir(&separate);
             }
-            None if Names::is_noted(&self.member) => {}
+            None if PartNames::is_noted(&self.member) => {}
             None => return Err(self.lost("its folder etcdd, or beside it with the suffix .etcdd")),
         }
         // The version that wrote these files must be able to open them again. If `snap` is a mount

@@ -27,7 +27,7 @@ use crate::directory::{log_folder, refused, sync};
 use crate::progress::Tell;
 use crate::source::Source;
 use crate::target::Target;
-use crate::{Chosen, Error, Parts, log, machine};
+use crate::{ChosenStores, Error, Parts, log, machine};
 
 /// A new engine with the content of etcd's database, and a copy of etcd's log.
 pub(super) struct Import {
@@ -47,7 +47,7 @@ impl Import {
     pub(super) fn load(
         root: &Path,
         source: &Source,
-        (chosen, learners_max): (&Chosen, usize),
+        (chosen, learners_max): (&ChosenStores, usize),
         target: &Target,
         tell: Tell<'_>,
     ) -> Result<Self, Error> {
@@ -66,7 +66,11 @@ impl Import {
     }
 
     /// Applies the committed entries, and writes the target's log with the others.
-    pub(super) fn into_member(mut self, chosen: &Chosen, target: &Target) -> Result<(), Error> {
+    pub(super) fn into_member(
+        mut self,
+        chosen: &ChosenStores,
+        target: &Target,
+    ) -> Result<(), Error> {
         // etcd does not sync a new commit index, but it applies only committed entries.
         let commit = self.opened.hard_state.commit.max(self.stored);
         log::each_chunk(&self.opened, self.machine.published().applied.index, &mut |chunk| {

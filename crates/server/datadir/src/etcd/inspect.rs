@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use bolt::digest::{self, Verdict};
+use bolt::digest::{self, DigestCheck};
 use crc32c::{crc32c, crc32c_append};
 use state::Version;
 use state::database::{Compactions, File, KEY, META, STORAGE_VERSION, Stored};
@@ -71,9 +71,9 @@ pub fn status(path: &Path) -> Result<Status, Error> {
 pub(super) fn check_digest(path: &Path) -> Result<bool, Error> {
     let listed = |digest: [u8; 32]| digest.map(|byte| byte.to_string()).join(" ");
     match digest::verify(path)? {
-        Verdict::Matches => Ok(true),
-        Verdict::Missing => Ok(false),
-        Verdict::Differs { stored, computed } => Err(Error::DataDir(format!(
+        DigestCheck::Matches => Ok(true),
+        DigestCheck::Missing => Ok(false),
+        DigestCheck::Differs { stored, computed } => Err(Error::DataDir(format!(
             "expected sha256 [{}], got [{}] ({})",
             listed(stored),
             listed(computed),

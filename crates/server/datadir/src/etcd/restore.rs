@@ -15,7 +15,7 @@ use crate::convert::{check_keeps, site};
 use crate::directory::log_folder;
 use crate::progress::Tell;
 use crate::target::{Target, make, parent, remove};
-use crate::{Chosen, Error, Progress, log, machine};
+use crate::{ChosenStores, Error, Progress, log, machine};
 
 /// A snapshot file, and the member that is to start with its content. The fields are the flags of
 /// `etcdutl snapshot restore`.
@@ -63,7 +63,7 @@ impl Restore {
     /// # Errors
     ///
     /// The flags contradict each other, the file is damaged, a directory exists, or the disk fails.
-    pub fn run(&self, chosen: &Chosen, tell: &mut dyn FnMut(Progress)) -> Result<(), Error> {
+    pub fn run(&self, chosen: &ChosenStores, tell: &mut dyn FnMut(Progress)) -> Result<(), Error> {
         check_keeps(chosen)?;
         let (identity, members) = self.members()?;
         if Target::is_free(&self.data_dir) != Ok(true) {
@@ -100,7 +100,7 @@ impl Restore {
         &self,
         database: &Database,
         (identity, members): (Identity, &Members),
-        (chosen, target): (&Chosen, &Target),
+        (chosen, target): (&ChosenStores, &Target),
         tell: Tell<'_>,
     ) -> Result<(), Error> {
         let backend = database.load(chosen, target, tell)?;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use bolt::digest::Hasher;
-use consensus::{Misfit, Start};
+use consensus::{Start, StartMismatch};
 use state::Published;
 use units::{Index, Time};
 
@@ -79,8 +79,8 @@ impl Save {
                     Ok(())
                 })?,
                 // In a copy of a running member, the engine can be newer than the log.
-                Err(Misfit::EngineAhead) => {}
-                Err(Misfit::LogAhead) => {
+                Err(StartMismatch::EngineAhead) => {}
+                Err(StartMismatch::LogAhead) => {
                     return Err(Error::DataDir(format!(
                         "the raft log in {} begins after the engine's last entry: use a copy that \
                          was made while the member was stopped",

@@ -7,7 +7,7 @@ use crate::Unavailable;
 
 /// The available parts of one kind. A flag chooses one of them by its name. Clones share the parts.
 pub struct Choices<P: ?Sized> {
-    kind: Kind,
+    kind: PartKind,
     offered: Vec<(String, Arc<P>)>,
 }
 
@@ -16,7 +16,7 @@ const TAKEN: [&str; 6] = ["parts", "reserve", "snap", "spool", "tmp", "wal"];
 
 /// A kind of part, for flags and error messages.
 #[derive(Clone, Copy, Debug)]
-pub struct Kind {
+pub struct PartKind {
     /// The flag that chooses a part of this kind.
     pub flag: &'static str,
     /// What messages call a part of this kind.
@@ -28,7 +28,7 @@ pub struct Kind {
 impl<P: ?Sized> Choices<P> {
     /// These parts, with their names. The first one is the default.
     #[must_use]
-    pub fn of<const N: usize>(kind: Kind, parts: [(&str, Arc<P>); N]) -> Self {
+    pub fn of<const N: usize>(kind: PartKind, parts: [(&str, Arc<P>); N]) -> Self {
         let offered = parts.map(|(name, part)| (name.to_owned(), part)).into();
         Self { kind, offered }
     }
@@ -90,7 +90,7 @@ impl<P: ?Sized> Choices<P> {
 
     /// Explains why a part is not available, and which feature would compile it in.
     fn missing(&self, asked: Option<&str>) -> String {
-        let Kind { flag, noun, features } = self.kind;
+        let PartKind { flag, noun, features } = self.kind;
         let Some(asked) = asked else {
             let features: Vec<&str> = features.iter().map(|(_, feature)| *feature).collect();
             return format!(

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use backend::{Backend, Fault};
 
-use super::choices::{Choices, Kind};
+use super::choices::{Choices, PartKind};
 
-const KIND: Kind = Kind {
+const KIND: PartKind = PartKind {
     flag: "backend",
     noun: "engine",
     features: &[
@@ -46,6 +46,11 @@ pub trait EnginePart: Send + Sync {
     }
 
     /// Whether the engine's data survives the end of the process.
+    fn is_durable(&self) -> bool {
+        self.keeps()
+    }
+
+    /// The released name of [`is_durable`](Self::is_durable), which calls this method by default.
     fn keeps(&self) -> bool {
         true
     }

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use raftlog::{Fault, Identity, Opened};
 
-use super::choices::{Choices, Kind};
+use super::choices::{Choices, PartKind};
 
-const KIND: Kind = Kind {
+const KIND: PartKind = PartKind {
     flag: "raft-log",
     noun: "raft log",
     features: &[
@@ -41,6 +41,11 @@ pub trait LogPart: Send + Sync {
     fn open(&self, site: &LogSite<'_>) -> Result<Opened, Fault>;
 
     /// Whether the log survives the end of the process.
+    fn is_durable(&self) -> bool {
+        self.keeps()
+    }
+
+    /// The released name of [`is_durable`](Self::is_durable), which calls this method by default.
     fn keeps(&self) -> bool {
         true
     }

@@ -1,10 +1,11 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, duplex, join};
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -20,7 +21,7 @@ struct Socket {
 
 impl Socket {
     fn writes(&self) -> Vec<Vec<u8>> {
-        std::mem::take(&mut *self.writes.lock().expect("nothing panicked"))
+        std::mem::take(&mut *self.writes.lock())
     }
 }
 
@@ -33,7 +34,7 @@ impl AsyncWrite for Socket {
         if self.is_broken {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        self.writes.lock().expect("nothing panicked").push(bytes.to_vec());
+        self.writes.lock().push(bytes.to_vec());
         Poll::Ready(Ok(bytes.len()))
     }
 

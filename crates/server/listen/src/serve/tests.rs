@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use urls::Urls;
 
 use super::{Bound, Listening, Options, Workers, for_all_clients};
-use crate::{Keepalive, Ports, Unbound};
+use crate::{BindError, Keepalive, Ports};
 
 mod limits;
 mod secured;
@@ -18,7 +18,7 @@ async fn listening() -> Listening {
     listening_at("http://127.0.0.1:0").await.expect("a port is free")
 }
 
-async fn listening_at(url: &str) -> Result<Listening, Unbound> {
+async fn listening_at(url: &str) -> Result<Listening, BindError> {
     let urls = Urls::parse_list(url).expect("it is a list of URLs");
     Bound::bind(&urls, Ports::Exclusive).await.and_then(Bound::listen)
 }

@@ -5,7 +5,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use urls::Urls;
 
-use super::{Kind, Listener, Ports, Reach, Socket, Stream, TESTS, Unbound};
+use super::{BindError, BoundSocket, Listener, Ports, Reach, Socket, Stream, TESTS};
 
 fn reach(addresses: &[&str]) -> Option<Reach> {
     let addresses: Vec<SocketAddr> =
@@ -31,7 +31,7 @@ fn addresses_are_chosen_as_go_chooses_them() {
     }
 }
 
-async fn bind(url: &str, ports: Ports) -> Result<Socket, Unbound> {
+async fn bind(url: &str, ports: Ports) -> Result<Socket, BindError> {
     let urls = Urls::parse(&[url]).expect("it is a URL");
     Socket::bind(urls.iter().next().expect("there is one URL"), ports).await
 }
@@ -58,7 +58,9 @@ async fn a_wildcard_address_accepts_both_families() {
 
 #[tokio::test]
 async fn datagrams_to_a_wildcard_address_are_received_by_a_socket_for_each_family() {
-    let Kind::Udp(sockets) = bound("quic://0.0.0.0:0").await.kind else { panic!("QUIC uses UDP") };
+    let BoundSocket::Udp(sockets) = bound("quic://0.0.0.0:0").await.kind else {
+        panic!("QUIC uses UDP")
+    };
     let addresses: Vec<SocketAddr> =
         sockets.iter().map(|socket| socket.local_addr().expect("it is bound")).collect();
     let port = addresses[0].port();
@@ -96,7 +98,7 @@ async fn a_port_can_be_shared_if_both_sides_ask_for_it() {
     assert!(refused.ends_with("bind: address already in use"), "{refused}");
 
     let first = share("quic://127.0.0.1:0").await.expect("a port is free");
-    let Kind::Udp(sockets) = first.kind else { panic!("QUIC uses UDP") };
+    let BoundSocket::Udp(sockets) = first.kind else { panic!("QUIC uses UDP") };
     let address = sockets[0].local_addr().expect("it is bound");
     let url = format!("quic://{address}");
     share(&url).await.expect("the port is shared");

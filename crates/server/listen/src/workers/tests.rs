@@ -1,6 +1,7 @@
 use std::num::NonZeroUsize;
-use std::sync::Mutex;
 use std::thread::{self, ThreadId};
+
+use parking_lot::Mutex;
 
 use super::{Key, Workers};
 
@@ -40,7 +41,7 @@ async fn no_further_thread_starts_while_one_is_empty() {
     for _ in 0..3 {
         drop(workers.enter().expect("there is a thread"));
     }
-    assert_eq!(workers.workers.lock().expect("nothing panicked").len(), 1);
+    assert_eq!(workers.workers.lock().len(), 1);
 }
 
 #[tokio::test]

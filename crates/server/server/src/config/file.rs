@@ -7,7 +7,7 @@ use std::io::{self, Read};
 
 use super::flags::find;
 use super::table::Flag;
-use super::value::Kind;
+use super::value::SettingType;
 use super::yaml::{Yaml, parse};
 
 /// What a configuration file sets.
@@ -246,18 +246,20 @@ fn same(a: &str, b: &str) -> bool {
 /// The value as a user would write it on the command line, or `None` if the default holds. The
 /// error says what the value is instead of the expected type.
 fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, String> {
-    let keeps_default = matches!(flag.kind, Kind::Gates | Kind::OneOf(_) | Kind::Urls)
-        || NEVER_EMPTY.contains(&flag.name);
+    let keeps_default =
+        matches!(flag.kind, SettingType::Gates | SettingType::OneOf(_) | SettingType::Urls)
+            || NEVER_EMPTY.contains(&flag.name);
     Ok(match (flag.kind, value) {
         (_, Yaml::Null) => None,
-        (Kind::Bool, Yaml::Bool(value)) => Some(value.to_string()),
-        (Kind::Bool, other) => return Err(word(other).to_owned()),
-        (Kind::Duration | Kind::Int | Kind::Uint | Kind::Uint32, value) => {
-            Some(number(flag, value)?).filter(|text| !is_validity_of_zero(flag, text))
-        }
+        (SettingType::Bool, Yaml::Bool(value)) => Some(value.to_string()),
+        (SettingType::Bool, other) => return Err(word(other).to_owned()),
+        (
+            SettingType::Duration | SettingType::Int | SettingType::Uint | SettingType::Uint32,
+            value,
+        ) => Some(number(flag, value)?).filter(|text| !is_validity_of_zero(flag, text)),
         (_, Yaml::Text(text)) if text.is_empty() && keeps_default => None,
         // In a file, etcd accepts every value of `v2-deprecation`, the only flag of this kind.
-        (Kind::SomeOf(words), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
+        (SettingType::SomeOf(words), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
             words.first().map(|word| (*word).to_owned())
         }
         (_, Yaml::Text(text)) => Some(text.clone()),
@@ -278,7 +280,8 @@ fn number(flag: &Flag, value: &Yaml) -> Result<String, String> {
         Yaml::Text(text) if go::parse_int(text, go::Base::Ten).is_ok() => text,
         other => return Err(word(other).to_owned()),
     };
-    let text = if flag.kind == Kind::Duration { format!("{number}ns") } else { number.clone() };
+    let text =
+        if flag.kind == SettingType::Duration { format!("{number}ns") } else { number.clone() };
     match flag.kind.parse(&text) {
         Ok(_) => Ok(text),
         Err(_) => Err(format!("number {number}")),
@@ -305,18 +308,18 @@ fn go_type(flag: &Flag) -> &'static str {
     match (flag.kind, flag.name) {
         (_, "quota-backend-bytes") => "int64",
         (_, "snapshot-count" | "snapshot-catchup-entries") => "uint64",
-        (Kind::Bool, _) => "bool",
-        (Kind::Duration, _) => "time.Duration",
-        (Kind::Int, _) => "int",
-        (Kind::Uint, _) => "uint",
-        (Kind::Uint32, _) => "uint32",
+        (SettingType::Bool, _) => "bool",
+        (SettingType::Duration, _) => "time.Duration",
+        (SettingType::Int, _) => "int",
+        (SettingType::Uint, _) => "uint",
+        (SettingType::Uint32, _) => "uint32",
         (
-            Kind::Gates
-            | Kind::OneOf(_)
-            | Kind::Origins
-            | Kind::SomeOf(_)
-            | Kind::Text
-            | Kind::Urls,
+            SettingType::Gates
+            | SettingType::OneOf(_)
+            | SettingType::Origins
+            | SettingType::SomeOf(_)
+            | SettingType::Text
+            | SettingType::Urls,
             _,
         ) => "string",
     }

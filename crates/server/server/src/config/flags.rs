@@ -6,14 +6,13 @@
 //! name in capitals. With a configuration file, no other flag and no variable counts.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use api::secrets::{HIDDEN, SECRETS};
 
 use super::file::ConfigFile;
 use super::gates::Gates;
 use super::table::{FLAGS, Flag, Group, IGNORED, Support};
-use super::value::{Kind, Value};
+use super::value::{SettingType, Value};
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -80,23 +79,17 @@ pub(crate) enum Remark {
 }
 
 /// Why the arguments or variables are invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Misuse {
     /// An error of Go's `flag` package. The usage is shown with it.
+    #[error("{0}")]
     Syntax(String),
     /// An error of etcd itself.
+    #[error("{0}")]
     Refused(String),
     /// Both a flag and its environment variable are set. The text is the variable's name.
+    #[error("{SHADOWED}: {0}")]
     Shadowed(String),
-}
-
-impl fmt::Display for Misuse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Syntax(text) | Self::Refused(text) => f.write_str(text),
-            Self::Shadowed(name) => write!(f, "{SHADOWED}: {name}"),
-        }
-    }
 }
 
 /// etcd's message for a flag that is set together with its variable.
@@ -137,7 +130,8 @@ impl Settings {
         let values = FLAGS.iter().map(|flag| {
             // The default may be no valid value, for example an empty list of URLs. It is kept as
             // text.
-            let value = flag.kind.parse(flag.default).or_else(|_| Kind::Text.parse(flag.default));
+            let value =
+                flag.kind.parse(flag.default).or_else(|_| SettingType::Text.parse(flag.default));
             (flag.name, value.expect("any text is a text"))
         });
         Self {
@@ -159,8 +153,8 @@ impl Settings {
             let flag = find(name).expect("the file's keys are flags");
             settings.set(flag, &text, Origin::File).map_err(|error| {
                 Misuse::Refused(match flag.kind {
-                    Kind::Urls => format!("unexpected error setting up {name}: {error}"),
-                    Kind::OneOf(_) => format!("unexpected clusterState {text:?}"),
+                    SettingType::Urls => format!("unexpected error setting up {name}: {error}"),
+                    SettingType::OneOf(_) => format!("unexpected clusterState {text:?}"),
                     _ => error,
                 })
             })?;
@@ -205,14 +199,14 @@ impl Settings {
             };
             let value = match value {
                 Some(value) => value,
-                None if flag.kind == Kind::Bool => "true".to_owned(),
+                None if flag.kind == SettingType::Bool => "true".to_owned(),
                 None => arguments
                     .next()
                     .ok_or_else(|| Misuse::Syntax(format!("flag needs an argument: -{name}")))?,
             };
             self.set(flag, &value, Origin::Flag).map_err(|error| {
-                let kind = if flag.kind == Kind::Bool { "boolean value" } else { "value" };
-                let flag_word = if flag.kind == Kind::Bool { "" } else { "flag " };
+                let kind = if flag.kind == SettingType::Bool { "boolean value" } else { "value" };
+                let flag_word = if flag.kind == SettingType::Bool { "" } else { "flag " };
                 Misuse::Syntax(format!("invalid {kind} {value:?} for {flag_word}-{name}: {error}"))
             })?;
         }
@@ -258,7 +252,7 @@ impl Settings {
 
     fn set(&mut self, flag: &Flag, text: &str, origin: Origin) -> Result<(), String> {
         // etcd ignores an empty list of URLs, but treats the flag as given.
-        if flag.kind != Kind::Urls || !text.is_empty() {
+        if flag.kind != SettingType::Urls || !text.is_empty() {
             let value = match (flag.kind.parse(text)?, self.values.remove(flag.name)) {
                 (Value::Gates(later), Some(Value::Gates(former))) => {
                     Value::Gates(former.and(later))

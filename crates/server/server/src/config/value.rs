@@ -9,7 +9,7 @@ use super::gates::Gates;
 
 /// What a flag holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum SettingType {
     /// Needs no value: the flag alone means true.
     Bool,
     /// As in `1m30s`.
@@ -49,7 +49,7 @@ pub(crate) enum Value {
     Urls(Urls),
 }
 
-impl Kind {
+impl SettingType {
     /// Reads a value of this kind. The error is the reason that Go's message gives.
     pub(crate) fn parse(self, text: &str) -> Result<Value, String> {
         match self {

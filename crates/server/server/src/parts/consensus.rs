@@ -1,10 +1,10 @@
 //! The consensus implementations to choose from.
 
 use ::consensus::{Config, Consensus, Start};
-use datadir::{Choices, Kind};
+use datadir::{Choices, PartKind};
 use units::Time;
 
-const KIND: Kind = Kind {
+const KIND: PartKind = PartKind {
     flag: "consensus",
     noun: "consensus",
     features: &[("raft", "raft"), ("raftrs", "consensus-raftrs"), ("solo", "solo")],

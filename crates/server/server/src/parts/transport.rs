@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use ::transport::{Sink, Transport};
 use axum::Router;
-use datadir::{Choices, Kind};
+use datadir::{Choices, PartKind};
 pub use links::Options as TransportOptions;
-pub use listen::{Passage, Visitors};
+pub use listen::{IncomingTunnels, Tunnel};
 use tokio::runtime::Handle as Runtime;
 use urls::{Scheme, Url};
 
-const KIND: Kind = Kind {
+const KIND: PartKind = PartKind {
     flag: "peer-transport",
     noun: "transport",
     features: &[("grpc", "transport-grpc"), ("quic", "transport-quic")],
@@ -55,27 +55,37 @@ pub trait TransportPart: Send + Sync {
     }
 
     /// Connects to a member at a URL with one of this transport's own schemes, for an HTTP/1
-    /// request.
-    fn visit<'a>(&'a self, url: &'a Url, _tls: &'a tls::Settings) -> Visiting<'a> {
+    /// request. A transport that cannot choose its local address ignores `local_address`.
+    fn open_tunnel<'a>(
+        &'a self,
+        local_address: Option<IpAddr>,
+        url: &'a Url,
+        tls: &'a tls::Settings,
+    ) -> OpeningTunnel<'a> {
+        self.visit_from(local_address, url, tls)
+    }
+
+    /// The released form of [`open_tunnel`](Self::open_tunnel) without a local address.
+    /// [`visit_from`](Self::visit_from) calls it by default.
+    fn visit<'a>(&'a self, url: &'a Url, _tls: &'a tls::Settings) -> OpeningTunnel<'a> {
         let scheme = url.scheme();
         let why = format!("{url}: this transport cannot connect to URLs with the scheme {scheme}");
         Box::pin(async move { Err(io::Error::other(why)) })
     }
 
-    /// Like [`visit`](Self::visit), but connects from this local address, if there is one. A
-    /// transport that cannot choose the address ignores it.
+    /// The released name of [`open_tunnel`](Self::open_tunnel), which calls this method by default.
     fn visit_from<'a>(
         &'a self,
         _local_address: Option<IpAddr>,
         url: &'a Url,
         tls: &'a tls::Settings,
-    ) -> Visiting<'a> {
+    ) -> OpeningTunnel<'a> {
         self.visit(url, tls)
     }
 }
 
-/// A connection that [`TransportPart::visit`] is making.
-pub type Visiting<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Passage>>> + Send + 'a>>;
+/// A connection that [`TransportPart::open_tunnel`] is making.
+pub type OpeningTunnel<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Tunnel>>> + Send + 'a>>;
 
 /// What a transport needs to start.
 #[derive(Debug)]
@@ -100,7 +110,7 @@ pub struct Carrier {
     /// its own sockets.
     pub served: Router,
     /// Connections to the transport's own sockets that send HTTP requests, if it has such sockets.
-    pub visitors: Option<Visitors>,
+    pub visitors: Option<IncomingTunnels>,
 }
 
 /// The name of etcdd's own transport for URLs with this scheme, compiled in or not.
@@ -150,8 +160,8 @@ mod quic {
     use transport_quic::Quic;
 
     use super::{
-        Arc, Carrier, IpAddr, Passage, Router, Scheme, Sink, TransportPart, TransportSite, Url,
-        Visiting, io,
+        Arc, Carrier, IpAddr, OpeningTunnel, Router, Scheme, Sink, TransportPart, TransportSite,
+        Tunnel, Url, io,
     };
 
     pub(super) struct QuicPart;
@@ -159,10 +169,10 @@ mod quic {
     impl TransportPart for QuicPart {
         fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier> {
             let TransportSite { options, sockets, tls, runtime } = site;
-            let (quic, visits) = Quic::new(options, &tls, sockets, runtime, sink)?;
-            let visitors = stream::unfold(visits, |mut visits| async {
-                let visitor: Box<dyn Passage> = Box::new(visits.recv().await?);
-                Some((visitor, visits))
+            let (quic, incoming) = Quic::new(options, &tls, sockets, runtime, sink)?;
+            let visitors = stream::unfold(incoming, |mut incoming| async {
+                let tunnel: Box<dyn Tunnel> = Box::new(incoming.recv().await?);
+                Some((tunnel, incoming))
             });
             let visitors = Some(Box::pin(visitors) as _);
             Ok(Carrier { transport: Arc::new(quic), served: Router::new(), visitors })
@@ -172,7 +182,7 @@ mod quic {
             &[Scheme::Quic]
         }
 
-        fn visit<'a>(&'a self, url: &'a Url, tls: &'a tls::Settings) -> Visiting<'a> {
+        fn visit<'a>(&'a self, url: &'a Url, tls: &'a tls::Settings) -> OpeningTunnel<'a> {
             self.visit_from(None, url, tls)
         }
 
@@ -181,11 +191,11 @@ mod quic {
             local_address: Option<IpAddr>,
             url: &'a Url,
             tls: &'a tls::Settings,
-        ) -> Visiting<'a> {
+        ) -> OpeningTunnel<'a> {
             Box::pin(async move {
                 let (host, port) = (url.host(), url.port());
-                let visit = transport_quic::visit_from(local_address, tls, host, port).await?;
-                Ok(Box::new(visit) as Box<dyn Passage>)
+                let tunnel = transport_quic::open_tunnel(local_address, tls, host, port).await?;
+                Ok(Box::new(tunnel) as Box<dyn Tunnel>)
             })
         }
     }

@@ -12,7 +12,7 @@ const SOUND_SYNCS: u32 = 1;
 /// A content in memory.
 struct Memory {
     engine: Arc<MemBackend>,
-    place: Place,
+    place: ContentDir,
     faults: Faults,
 }
 
@@ -26,20 +26,25 @@ struct Faults {
 impl Content for Memory {
     type Options = Faults;
 
-    const KIND: Kind = Kind { owner: "tests", format: 1, marker: "engine", content: "memory" };
+    const KIND: HomeKind =
+        HomeKind { owner: "tests", format: 1, marker: "engine", content: "memory" };
 
-    fn create(place: Place, faults: &Faults, records: &mut dyn Records) -> Result<Self, Fault> {
+    fn create(
+        place: ContentDir,
+        faults: &Faults,
+        records: &mut dyn Records,
+    ) -> Result<Self, Fault> {
         let engine = MemBackend::open(&MemDisk::new())?;
         engine.replace(records)?;
         faults.syncs.store(0, Ordering::SeqCst);
         Ok(Self { engine: Arc::new(engine), place, faults: faults.clone() })
     }
 
-    fn open(_: Place, _: &Faults) -> Result<Self, crate::Fault> {
+    fn open(_: ContentDir, _: &Faults) -> Result<Self, crate::Fault> {
         unreachable!("no test opens an existing content")
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &ContentDir {
         &self.place
     }
 
@@ -54,7 +59,7 @@ impl Content for Memory {
 
     fn sync(&self) -> Result<(), crate::Fault> {
         let is_last = self.faults.syncs.fetch_add(1, Ordering::SeqCst) == SOUND_SYNCS;
-        let fault = if is_last { hold(&self.faults.fault).clone() } else { None };
+        let fault = if is_last { self.faults.fault.lock().clone() } else { None };
         fault.map_or(Ok(()), Err)
     }
 
@@ -80,7 +85,7 @@ fn failing(fault: crate::Fault) -> (tempfile::TempDir, Engine<Memory>, Faults) {
     let engine = Engine::open(&directory.path().join("engine"), faults.clone());
     let engine = engine.expect("the engine opens");
     engine.write(batch("before")).expect("it is written");
-    *hold(&faults.fault) = Some(fault);
+    *faults.fault.lock() = Some(fault);
     (directory, engine, faults)
 }
 
@@ -90,7 +95,7 @@ fn a_copy_that_cannot_be_synced_reports_a_full_disk_and_changes_nothing() {
     let (_directory, engine, faults) = failing(full);
     assert_eq!(engine.defragment(), Err(Fault::Full { doing: "syncing".to_string() }));
     assert!(has(&engine, "before"));
-    hold(&faults.fault).take();
+    faults.fault.lock().take();
     engine.write(batch("after")).expect("the fault concerned only the copy");
     engine.defragment().expect("there is room again");
     assert!(has(&engine, "before") && has(&engine, "after"));

@@ -4,7 +4,8 @@ use tempfile::TempDir;
 
 use super::*;
 
-const KIND: Kind = Kind { owner: "backend-x", format: 1, marker: "engine", content: "content" };
+const KIND: HomeKind =
+    HomeKind { owner: "backend-x", format: 1, marker: "engine", content: "content" };
 
 fn empty() -> (TempDir, PathBuf) {
     let holder = tempfile::tempdir().expect("there is room for a directory");
@@ -34,15 +35,15 @@ fn mark(path: &Path, body: &str) {
 #[test]
 fn the_marker_names_the_current_content() {
     let (_holder, path) = empty();
-    assert_eq!(Home::is_furnished(&path, KIND), Ok(false), "the directory does not exist");
+    assert_eq!(Home::has_content(&path, KIND), Ok(false), "the directory does not exist");
     assert!(!path.exists(), "the check creates nothing");
     let mut home = open(&path);
     assert!(home.content().is_none());
     let next = home.make_next().expect("there is room");
     fs::write(next.path().join("file"), "1").expect("there is room");
-    assert_eq!(Home::is_furnished(&path, KIND), Ok(false), "the content is not complete");
+    assert_eq!(Home::has_content(&path, KIND), Ok(false), "the content is not complete");
     home.advance().expect("there is room");
-    assert_eq!(Home::is_furnished(&path, KIND), Ok(true));
+    assert_eq!(Home::has_content(&path, KIND), Ok(true));
     drop(home);
     let home = open(&path);
     let content = home.content().expect("the content was completed");

@@ -133,7 +133,7 @@ pub fn a_replacement_without_room_leaves_the_old_content(disk: &Disk, open: Open
         check(&*engine, STORED);
     }
     disk.make_room();
-    engine.replace(&mut Many { next: 0, count: 100 }).expect("there is room");
+    engine.replace(&mut RecordSource { next: 0, count: 100 }).expect("there is room");
     check(&*engine, 100);
     assert_eq!(engine.view().get(TABLE, &200_u32.to_be_bytes()), Ok(None));
 }
@@ -162,14 +162,14 @@ pub fn a_defragmentation_without_room_changes_nothing(disk: &Disk, open: Open<'_
 }
 
 /// A source of records of a thousand bytes.
-pub struct Many {
+pub struct RecordSource {
     /// The number of the next record.
     pub next: u32,
     /// The number after the last record.
     pub count: u32,
 }
 
-impl backend::Records for Many {
+impl backend::Records for RecordSource {
     fn next(&mut self) -> Result<Option<(Table, bytes::Bytes, bytes::Bytes)>, Fault> {
         if self.next == self.count {
             return Ok(None);

@@ -11,7 +11,7 @@ use tls::authority::{Authority, Subject};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::Receiver;
 use transport::Sink;
-use transport_quic::{CONNECT_TIMEOUT, Options, Quic, SNAPSHOT_BYTES_PER_SECOND, Visit};
+use transport_quic::{CONNECT_TIMEOUT, Options, Quic, QuicTunnel, SNAPSHOT_BYTES_PER_SECOND};
 use units::{ClusterId, NodeId};
 
 /// The largest frame in these tests.
@@ -76,7 +76,7 @@ impl Place {
         id: NodeId,
         security: &tls::Settings,
         sink: Arc<dyn Sink>,
-    ) -> (Quic, Receiver<Visit>) {
+    ) -> (Quic, Receiver<QuicTunnel>) {
         self.try_start(cluster, id, security, sink).expect("a member can listen on a bound socket")
     }
 
@@ -86,7 +86,7 @@ impl Place {
         id: NodeId,
         security: &tls::Settings,
         sink: Arc<dyn Sink>,
-    ) -> io::Result<(Quic, Receiver<Visit>)> {
+    ) -> io::Result<(Quic, Receiver<QuicTunnel>)> {
         let runtime = Builder::new_multi_thread().worker_threads(4).enable_all().build();
         let runtime = runtime.expect("a runtime can be built");
         let options = Options {

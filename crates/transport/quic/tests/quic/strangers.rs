@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use transport::suite::Recorder;
 use transport::{Lane, Peer, Transport};
-use transport_quic::{PROTOCOL, Quic, visit};
+use transport_quic::{PROTOCOL, Quic, open_tunnel};
 use units::{ClusterId, NodeId};
 
 use crate::member::{FRAME_BYTES_MAX, Place, Security};
@@ -303,28 +303,28 @@ fn settings_without_tls_13_are_rejected() {
     let refused = place.try_start(CLUSTER, ONE, &settings, Recorder::new());
     assert_eq!(refused.err().expect("the transport does not start").to_string(), words);
     let port = place.address().port();
-    let refused = place.runtime().block_on(soon(visit(&settings, "127.0.0.1", port)));
+    let refused = place.runtime().block_on(soon(open_tunnel(None, &settings, "127.0.0.1", port)));
     assert_eq!(refused.err().expect("the client does not connect").to_string(), words);
 }
 
 #[test]
-fn a_visit_is_a_stream_to_the_server_of_visits() {
+fn a_tunnel_is_a_stream_to_the_server_of_tunnels() {
     let security = Security::self_made();
     let mut place = Place::new();
-    let (_one, mut visits) = place.start(CLUSTER, ONE, &security.settings, Recorder::new());
+    let (_one, mut tunnels) = place.start(CLUSTER, ONE, &security.settings, Recorder::new());
     place.runtime().block_on(soon(async {
         let port = place.address().port();
-        let visitor = visit(&security.settings, "127.0.0.1", port).await;
-        let mut visitor = visitor.expect("the member accepts the connection");
-        visitor.write_all(b"request").await.expect("the stream is open");
-        let mut visit = visits.recv().await.expect("the visit arrives");
+        let client = open_tunnel(None, &security.settings, "127.0.0.1", port).await;
+        let mut client = client.expect("the member accepts the connection");
+        client.write_all(b"request").await.expect("the stream is open");
+        let mut tunnel = tunnels.recv().await.expect("the tunnel arrives");
         let mut request = [0; 7];
-        visit.read_exact(&mut request).await.expect("the request arrives");
+        tunnel.read_exact(&mut request).await.expect("the request arrives");
         assert_eq!(&request, b"request");
-        visit.write_all(b"answer").await.expect("the stream is open");
-        visit.shutdown().await.expect("the stream is open");
+        tunnel.write_all(b"answer").await.expect("the stream is open");
+        tunnel.shutdown().await.expect("the stream is open");
         let mut answer = Vec::new();
-        visitor.read_to_end(&mut answer).await.expect("the answer arrives");
+        client.read_to_end(&mut answer).await.expect("the answer arrives");
         assert_eq!(answer, b"answer");
     }));
 }

@@ -24,7 +24,7 @@ impl Auth for Service {
         request: Request<AuthenticateRequest>,
     ) -> Result<Response<AuthenticateResponse>, Status> {
         let response: Response<AuthenticateResponse> = self.play("authenticate", &request).await?;
-        let calls = self.script.calls.lock().expect("no code panics while it holds this lock");
+        let calls = self.script.calls.lock();
         let number = calls.iter().filter(|call| call.method == "authenticate").count();
         let token = format!("token-{number}");
         Ok(response.map(|response| AuthenticateResponse { token, ..response }))

@@ -8,7 +8,7 @@ use crate::{Effect, TermRun};
 use bytes::Bytes;
 use units::{Entry, EntryKind, Index, Position, Term};
 
-use super::Applying;
+use super::ApplyProgress;
 use crate::kit::{Log, weight};
 
 fn entries(first: u64, last: u64) -> Vec<Entry> {
@@ -32,7 +32,7 @@ fn cold() -> Log {
 #[test]
 fn entries_that_are_read_beyond_the_request_are_not_applied() {
     let log = cold();
-    let mut applying = Applying::new(Index(1));
+    let mut applying = ApplyProgress::new(Index(1));
     let asked = applying.next(Index(3), &log, 1 << 20);
     let (first, last) = (Index(2), Index(3));
     assert_eq!(asked, Some(Effect::ReadLog { first, last, bytes_max: 1 << 20 }));
@@ -46,7 +46,7 @@ fn entries_that_are_read_beyond_the_request_are_not_applied() {
 #[test]
 fn an_unexpected_answer_is_ignored() {
     let log = cold();
-    let mut applying = Applying::new(Index(1));
+    let mut applying = ApplyProgress::new(Index(1));
     assert!(applying.next(Index(5), &log, 1 << 20).is_some());
     applying.stop();
     assert_eq!(applying.read(Index(2), &entries(2, 5)), None);
@@ -56,7 +56,7 @@ fn an_unexpected_answer_is_ignored() {
 #[test]
 fn an_empty_answer_is_asked_for_again() {
     let log = cold();
-    let mut applying = Applying::new(Index(1));
+    let mut applying = ApplyProgress::new(Index(1));
     let asked = applying.next(Index(5), &log, 1 << 20);
     assert_eq!(applying.read(Index(2), &[]), None);
     assert_eq!(applying.next(Index(5), &log, 1 << 20), asked);
@@ -67,7 +67,7 @@ fn groups_wait_for_room() {
     let mut log = Log::new(Position::default(), Vec::new(), Position::default());
     entries(1, 5).into_iter().for_each(|entry| log.push(entry));
     let two = 2 * weight(&entries(1, 1)[0]);
-    let mut applying = Applying::new(Index(0));
+    let mut applying = ApplyProgress::new(Index(0));
     let first = applying.next(Index(5), &log, two + 1);
     assert_eq!(first, Some(Effect::Apply { entries: entries(1, 2) }));
     assert_eq!(applying.next(Index(5), &log, two + 1), None);

@@ -9,7 +9,7 @@ use proto::etcdserverpb::{CompactionRequest, PutRequest, ResponseHeader, WatchRe
 use proto::mvccpb;
 use state::{Command, Machine, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
-use watch::{Body, Delivery, Picked, Refusal, Response, WatchId};
+use watch::{Body, Delivery, Refusal, Response, RevisionEvents, WatchId};
 
 use super::{Encoding, Limits, Piece};
 
@@ -87,7 +87,7 @@ fn event(kind: EventKind, value: &[u8]) -> Event {
 
 fn events(events: Vec<Event>, previous: bool, fragment: bool) -> Body {
     let changes = Arc::new(Changes { revision: Revision(9), events });
-    let picked = vec![Picked { changes, places: None }];
+    let picked = vec![RevisionEvents { changes, places: None }];
     Body::Events(Delivery { picked, stored: None, previous, fragment })
 }
 

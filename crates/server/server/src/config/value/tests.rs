@@ -1,4 +1,4 @@
-use super::{Kind, Value};
+use super::{SettingType, Value};
 
 #[test]
 fn numbers_are_read_as_go_reads_them() {
@@ -12,23 +12,23 @@ fn numbers_are_read_as_go_reads_them() {
         ("0x_1_0", 16),
         ("0_10", 8),
     ] {
-        assert_eq!(Kind::Uint.parse(text), Ok(Value::Uint(number)), "{text}");
+        assert_eq!(SettingType::Uint.parse(text), Ok(Value::Uint(number)), "{text}");
     }
-    assert_eq!(Kind::Int.parse("-1"), Ok(Value::Int(-1)));
-    assert_eq!(Kind::Int.parse("+1"), Ok(Value::Int(1)));
+    assert_eq!(SettingType::Int.parse("-1"), Ok(Value::Int(-1)));
+    assert_eq!(SettingType::Int.parse("+1"), Ok(Value::Int(1)));
     for text in
         ["", "x", "1x", "0x", "_1", "1_", "1__0", "0x_", " 1", "-1", "+1", "--1", "1.0", "1e3"]
     {
-        assert_eq!(Kind::Uint.parse(text), Err("parse error".to_owned()), "{text}");
+        assert_eq!(SettingType::Uint.parse(text), Err("parse error".to_owned()), "{text}");
     }
     for (text, why) in [("4294967296", "value out of range"), ("-1", "invalid syntax")] {
         let words = format!("strconv.ParseUint: parsing {text:?}: {why}");
-        assert_eq!(Kind::Uint32.parse(text), Err(words));
+        assert_eq!(SettingType::Uint32.parse(text), Err(words));
     }
     for (kind, text) in [
-        (Kind::Uint, "18446744073709551616"),
-        (Kind::Int, "9223372036854775808"),
-        (Kind::Int, "999999999999999999999999999999999999999999"),
+        (SettingType::Uint, "18446744073709551616"),
+        (SettingType::Int, "9223372036854775808"),
+        (SettingType::Int, "999999999999999999999999999999999999999999"),
     ] {
         assert_eq!(kind.parse(text), Err("value out of range".to_owned()), "{text}");
     }
@@ -46,16 +46,20 @@ fn durations_are_read_as_go_reads_them() {
         ("3us", 3_000),
         ("7ns", 7),
     ] {
-        assert_eq!(Kind::Duration.parse(text), Ok(Value::Duration { nanoseconds }), "{text}");
+        assert_eq!(
+            SettingType::Duration.parse(text),
+            Ok(Value::Duration { nanoseconds }),
+            "{text}"
+        );
     }
     for text in ["", "1", "s", "1x", "1s2", "..s", "1000000000h", "10 s"] {
-        assert!(Kind::Duration.parse(text).is_err(), "{text}");
+        assert!(SettingType::Duration.parse(text).is_err(), "{text}");
     }
 }
 
 #[test]
 fn booleans_are_read_as_go_reads_them() {
-    assert_eq!(Kind::Bool.parse("T"), Ok(Value::Bool(true)));
-    assert_eq!(Kind::Bool.parse("0"), Ok(Value::Bool(false)));
-    assert!(Kind::Bool.parse("yes").is_err());
+    assert_eq!(SettingType::Bool.parse("T"), Ok(Value::Bool(true)));
+    assert_eq!(SettingType::Bool.parse("0"), Ok(Value::Bool(false)));
+    assert!(SettingType::Bool.parse("yes").is_err());
 }

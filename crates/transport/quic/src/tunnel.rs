@@ -1,5 +1,5 @@
-//! Visits: connections for HTTP requests to a member's peer port, from clients that are not members
-//! or not yet.
+//! Tunnels: connections for HTTP requests to a member's peer port, from clients that are not
+//! members or not yet.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::wire;
 
 /// A bidirectional stream of bytes, between a client and a member. The connection lasts until this
 /// is dropped.
-pub struct Visit {
+pub struct QuicTunnel {
     send: SendStream,
     recv: RecvStream,
     connection: Connection,
@@ -23,34 +23,26 @@ pub struct Visit {
     _dialer: Option<Dialer>,
 }
 
-/// Connects to the member that listens at this host and port.
+/// Connects to the member that listens at this host and port, from `local_address` if there is
+/// one.
 ///
 /// # Errors
 ///
 /// When the member cannot be reached, or when one side does not trust the other's certificate.
-pub async fn visit(settings: &Settings, host: &str, port: u16) -> io::Result<Visit> {
-    visit_from(None, settings, host, port).await
-}
-
-/// Does the same as [`visit`], but connects from `local_address` if there is one.
-///
-/// # Errors
-///
-/// When the member cannot be reached, or when one side does not trust the other's certificate.
-pub async fn visit_from(
+pub async fn open_tunnel(
     local_address: Option<IpAddr>,
     settings: &Settings,
     host: &str,
     port: u16,
-) -> io::Result<Visit> {
+) -> io::Result<QuicTunnel> {
     let dialer = Dialer::new(settings, local_address)?;
     let connection = dialer.connect(host, port).await?;
     let (mut send, recv) = connection.open_bi().await?;
-    send.write_all(&[wire::VISIT]).await?;
-    Ok(Visit { send, recv, connection, _dialer: Some(dialer) })
+    send.write_all(&[wire::TUNNEL]).await?;
+    Ok(QuicTunnel { send, recv, connection, _dialer: Some(dialer) })
 }
 
-impl Visit {
+impl QuicTunnel {
     pub(crate) fn from(connection: Connection, (send, recv): (SendStream, RecvStream)) -> Self {
         Self { send, recv, connection, _dialer: None }
     }
@@ -62,7 +54,7 @@ impl Visit {
     }
 }
 
-impl AsyncRead for Visit {
+impl AsyncRead for QuicTunnel {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -72,7 +64,7 @@ impl AsyncRead for Visit {
     }
 }
 
-impl AsyncWrite for Visit {
+impl AsyncWrite for QuicTunnel {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -43,7 +43,7 @@ const OPEN: &str = "the semaphore is never closed";
 
 /// What the requests and answers of a connection take.
 #[derive(Debug)]
-pub struct Room {
+pub struct ConnectionBudget {
     answers: Sending,
     changes: Sending,
     reads: Semaphore,
@@ -62,7 +62,7 @@ struct Sending {
 
 /// What is sent to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum PayloadKind {
     Answer,
     /// Changes for a watcher.
     Changes,
@@ -72,7 +72,7 @@ pub(crate) enum Kind {
 #[derive(Debug)]
 pub(crate) struct Unsent {
     connection: Arc<Connection>,
-    kind: Kind,
+    kind: PayloadKind,
     bytes: usize,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct Taken {
     kib: u32,
 }
 
-impl Default for Room {
+impl Default for ConnectionBudget {
     fn default() -> Self {
         Self {
             answers: Sending::default(),
@@ -94,9 +94,9 @@ impl Default for Room {
     }
 }
 
-impl Room {
+impl ConnectionBudget {
     /// Waits while too many bytes of this kind are unsent.
-    pub(crate) async fn to_send(&self, kind: Kind) {
+    pub(crate) async fn to_send(&self, kind: PayloadKind) {
         let sending = self.sending(kind);
         if sending.is_full() {
             // Boxed, because it happens seldom and would enlarge the future of every request.
@@ -107,7 +107,7 @@ impl Room {
     /// The same for the answer of a long read. Keep the returned value until the answer is made.
     pub(crate) async fn for_a_long_answer(&self) -> SemaphorePermit<'_> {
         let read = self.reads.acquire().await.expect(OPEN);
-        self.to_send(Kind::Answer).await;
+        self.to_send(PayloadKind::Answer).await;
         read
     }
 
@@ -127,10 +127,10 @@ impl Room {
         Ok(permit.expect(OPEN))
     }
 
-    fn sending(&self, kind: Kind) -> &Sending {
+    fn sending(&self, kind: PayloadKind) -> &Sending {
         match kind {
-            Kind::Answer => &self.answers,
-            Kind::Changes => &self.changes,
+            PayloadKind::Answer => &self.answers,
+            PayloadKind::Changes => &self.changes,
         }
     }
 }
@@ -163,7 +163,7 @@ impl Taken {
     /// When there is none. The client's other streams must not wait for this one.
     pub(crate) fn new(connection: &Arc<Connection>, bytes: usize) -> Result<Self, Status> {
         let kib = kib(bytes);
-        let permit = connection.room.unfinished.try_acquire_many(kib);
+        let permit = connection.budget.unfinished.try_acquire_many(kib);
         permit.map_err(|_| error::too_many_requests())?.forget();
         Ok(Self { connection: Arc::clone(connection), kib })
     }
@@ -171,24 +171,28 @@ impl Taken {
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        self.connection.room.unfinished.add_permits(self.kib as usize);
+        self.connection.budget.unfinished.add_permits(self.kib as usize);
     }
 }
 
 impl Unsent {
     /// Counts bytes for this connection, unless they are few.
-    pub(crate) fn new(connection: &Arc<Connection>, kind: Kind, bytes: usize) -> Option<Self> {
+    pub(crate) fn new(
+        connection: &Arc<Connection>,
+        kind: PayloadKind,
+        bytes: usize,
+    ) -> Option<Self> {
         if bytes < COUNTED_BYTES_MIN {
             return None;
         }
-        connection.room.sending(kind).bytes.fetch_add(bytes, Ordering::Relaxed);
+        connection.budget.sending(kind).bytes.fetch_add(bytes, Ordering::Relaxed);
         Some(Self { connection: Arc::clone(connection), kind, bytes })
     }
 }
 
 impl Drop for Unsent {
     fn drop(&mut self) {
-        let sending = self.connection.room.sending(self.kind);
+        let sending = self.connection.budget.sending(self.kind);
         let before = sending.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         if before >= UNSENT_BYTES_MAX && !sending.is_full() {
             sending.sent.notify_one();
@@ -205,29 +209,29 @@ mod tests {
     #[test]
     fn requests_wait_until_answers_are_sent() {
         let connection = Arc::<Connection>::default();
-        let room = || connection.room.to_send(Kind::Answer);
-        let answer = || Unsent::new(&connection, Kind::Answer, UNSENT_BYTES_MAX / 2);
+        let room = || connection.budget.to_send(PayloadKind::Answer);
+        let answer = || Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX / 2);
         let first = answer();
         assert!(room().now_or_never().is_some());
         let second = answer();
-        assert!(connection.room.to_send(Kind::Changes).now_or_never().is_some());
+        assert!(connection.budget.to_send(PayloadKind::Changes).now_or_never().is_some());
         let (mut one, mut other) = (Box::pin(room()), Box::pin(room()));
         assert!((&mut one).now_or_never().is_none() && (&mut other).now_or_never().is_none());
         drop(first);
         assert!(one.now_or_never().is_some());
         assert!(other.now_or_never().is_some(), "the first one wakes the second one");
         drop(second);
-        assert_eq!(connection.room.answers.bytes.load(Ordering::Relaxed), 0);
-        assert!(Unsent::new(&connection, Kind::Answer, COUNTED_BYTES_MIN - 1).is_none());
+        assert_eq!(connection.budget.answers.bytes.load(Ordering::Relaxed), 0);
+        assert!(Unsent::new(&connection, PayloadKind::Answer, COUNTED_BYTES_MIN - 1).is_none());
     }
 
     #[test]
     fn only_some_large_messages_arrive_at_once() {
-        let room = Room::default();
-        let message = || room.for_a_message(2 << 20).now_or_never();
+        let budget = ConnectionBudget::default();
+        let message = || budget.for_a_message(2 << 20).now_or_never();
         let arriving: Vec<_> = (0..16).map(|_| message().expect("there is room")).collect();
         let mut waiting: Vec<_> =
-            (0..WAITING_MAX).map(|_| Box::pin(room.for_a_message(1 << 20))).collect();
+            (0..WAITING_MAX).map(|_| Box::pin(budget.for_a_message(1 << 20))).collect();
         assert!(waiting.iter_mut().all(|waiting| waiting.now_or_never().is_none()));
         let refused = message().expect("it does not wait").expect_err("too many wait");
         assert_eq!(refused.message(), "etcdserver: too many requests");
@@ -236,6 +240,6 @@ mod tests {
         drop(first.expect("there is room").expect("it is not refused"));
         // A message that is larger than the room takes all of it.
         drop(waiting);
-        assert!(room.for_a_message(usize::MAX).now_or_never().is_some());
+        assert!(budget.for_a_message(usize::MAX).now_or_never().is_some());
     }
 }
