@@ -7,8 +7,7 @@ use integration::Cluster;
 use proto::etcdserverpb::{CompactionRequest, SnapshotRequest};
 
 use crate::message::{bytes_of, number_of};
-use crate::plot::canvas::Axis;
-use crate::plot::{INK, PANEL, colour, frame, multiples, up_axis};
+use crate::plot::chart::{Panel, Scale, panels};
 use crate::request::{RANGE, get_any};
 use crate::snapshot::{Failure, MIB, PATIENCE, wait_until_idle};
 use crate::upkeep::COMPACT;
@@ -125,23 +124,12 @@ fn seconds(pool: &mut Pool, path: &'static str, request: &[u8]) -> Result<f64, F
 }
 
 fn draw(report: &Report, lines: &[Vec<Point>]) -> String {
-    let millions = |point: &Point| point.0 as f64 / 1e6;
-    let sizes = || lines.iter().flatten().map(millions);
-    let sizes = (sizes().fold(f64::MAX, f64::min), sizes().fold(0.0, f64::max));
-    let panels = MEASURES.iter().enumerate().map(|(at, title)| (title.to_string(), vec![at]));
+    let panel = |(measure, title): (usize, &&str)| {
+        let point = |(keys, values): &Point| (*keys as f64 / 1e6, values[measure]);
+        let lines = lines.iter().map(|line| line.iter().map(point).collect()).enumerate().collect();
+        Panel { title: title.to_string(), lines, marks: Vec::new(), scale: Scale::BothLogarithmic }
+    };
+    let all: Vec<Panel> = MEASURES.iter().enumerate().map(panel).collect();
     let title = "One member by millions of keys. Both axes are logarithmic.";
-    let plot = multiples(report, title, &panels.collect::<Vec<_>>(), |canvas, at, measure| {
-        let value = |point: &Point| point.1[measure[0]];
-        let up = up_axis(&lines.iter().flatten().map(value).collect::<Vec<_>>(), at);
-        let right = Axis::logarithmic(sizes, (at.0 + 45.0, at.0 + PANEL.0 - 15.0));
-        frame(canvas, at, &up);
-        for tick in right.ticks() {
-            canvas.text((right.place(tick) - 4.0, at.1 + PANEL.1 - 8.0), &tick.to_string(), INK);
-        }
-        for (server, line) in lines.iter().enumerate() {
-            let place = |point| (right.place(millions(point)), up.place(value(point)));
-            canvas.polyline(&line.iter().map(place).collect::<Vec<_>>(), colour(report, server));
-        }
-    });
-    plot.expect("there are measures")
+    panels(title, &report.servers, &all).expect("there are measures")
 }

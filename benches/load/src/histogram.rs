@@ -2,48 +2,41 @@
 
 use std::time::Duration;
 
-/// How many bits of a time in nanoseconds are kept after the highest one. The relative error is at
-/// most 1/128.
-const KEPT_BITS: u32 = 7;
+/// Longer times are counted as this one.
+const TIME_MAX: Duration = Duration::from_secs(3_600);
 
-/// Buckets for each power of two.
-const STEP: usize = 1 << KEPT_BITS;
+/// The decimal digits of a time that are kept.
+const DIGITS: u8 = 2;
 
-/// Enough buckets for times up to 2⁴¹ ns, more than half an hour. The last bucket also counts
-/// longer times.
-const BUCKETS: usize = (41 - KEPT_BITS as usize) * STEP;
-
-/// The frequencies of times. Each time below `2 * STEP` ns has a bucket of its own. Above, there
-/// are `STEP` buckets for each power of two.
-#[derive(Clone, Debug, Eq, PartialEq)]
+/// The frequencies of times.
+#[derive(Clone, Debug, PartialEq)]
 pub struct Histogram {
-    counts: Vec<u64>,
-    len: u64,
+    nanoseconds: hdrhistogram::Histogram<u64>,
     longest: Duration,
 }
 
 impl Default for Histogram {
     fn default() -> Self {
-        Self { counts: vec![0; BUCKETS], len: 0, longest: Duration::ZERO }
+        let nanoseconds = hdrhistogram::Histogram::new_with_max(TIME_MAX.as_nanos() as u64, DIGITS);
+        Self { nanoseconds: nanoseconds.expect("the limits are valid"), longest: Duration::ZERO }
     }
 }
 
 impl Histogram {
     /// Records a time.
     pub fn note(&mut self, time: Duration) {
-        self.counts[bucket(time.as_nanos() as u64)] += 1;
-        self.len += 1;
+        self.nanoseconds.saturating_record(time.as_nanos() as u64);
         self.longest = self.longest.max(time);
     }
 
     /// How many times were recorded.
     pub fn len(&self) -> u64 {
-        self.len
+        self.nanoseconds.len()
     }
 
     /// Whether no time was recorded.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.nanoseconds.is_empty()
     }
 
     /// The longest recorded time. It is exact.
@@ -54,38 +47,29 @@ impl Histogram {
     /// The time that this share of all recorded times does not exceed. Zero if the histogram is
     /// empty.
     pub fn quantile(&self, share: f64) -> Duration {
-        let rank = ((self.len as f64 * share).ceil() as u64).clamp(1, self.len.max(1));
-        let mut seen = 0;
-        for (at, count) in self.counts.iter().enumerate() {
-            seen += count;
-            if seen >= rank {
-                return Duration::from_nanos(highest(at)).min(self.longest);
-            }
-        }
-        self.longest
+        Duration::from_nanos(self.nanoseconds.value_at_quantile(share)).min(self.longest)
     }
 
     /// Adds the times of another histogram.
     pub fn merge(&mut self, other: &Self) {
-        self.counts.iter_mut().zip(&other.counts).for_each(|(count, more)| *count += more);
-        self.len += other.len;
+        self.nanoseconds.add(&other.nanoseconds).expect("all histograms have the same limits");
         self.longest = self.longest.max(other.longest);
     }
 }
 
-fn bucket(ns: u64) -> usize {
-    let shift = ns.checked_ilog2().unwrap_or(0).saturating_sub(KEPT_BITS);
-    (shift as usize * STEP + (ns >> shift) as usize).min(BUCKETS - 1)
-}
-
-/// The longest time of a bucket.
-fn highest(bucket: usize) -> u64 {
-    // Above the first `STEP` buckets, the kept bits are themselves at least `STEP`. They add one to
-    // this quotient.
-    let shift = (bucket / STEP).saturating_sub(1);
-    let kept = (bucket - shift * STEP) as u64;
-    ((kept + 1) << shift) - 1
-}
-
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_quantiles_are_close_and_the_longest_time_is_exact() {
+        let (mut all, mut long) = <(Histogram, Histogram)>::default();
+        assert_eq!(all.quantile(0.5), Duration::ZERO);
+        (1..100).for_each(|ms| all.note(Duration::from_millis(ms)));
+        let longest = Duration::from_nanos(1_234_567_891);
+        long.note(longest);
+        all.merge(&long);
+        assert!((50_000..50_500).contains(&all.quantile(0.5).as_micros()));
+        assert_eq!((all.len(), all.longest(), all.quantile(1.0)), (100, longest, longest));
+    }
+}

@@ -4,17 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::samples::{Sample, series};
-use crate::plot::canvas::{Axis, Canvas};
-use crate::plot::{FAINT, INK, PANEL, colour, frame, multiples, up_axis};
+use crate::plot::chart::{FAINT, Panel, Scale, panels};
 use crate::report::Report;
-
-/// How the values of a panel are drawn.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Scale {
-    /// The axis begins at zero.
-    Linear,
-    Logarithmic,
-}
 
 const BYTES_PER_MIB: f64 = 1_048_576.0;
 
@@ -32,66 +23,21 @@ const PANELS: [(&str, &str, f64, Scale); 9] = [
     ("CPU seconds since the start", series::CPU_SECONDS, 1.0, Scale::Linear),
 ];
 
-/// The values of one system, each with its time in minutes.
-struct Line {
-    system: usize,
-    points: Vec<(f64, f64)>,
-    scale: Scale,
-}
-
 /// Draws the samples of the report's servers. Values of members are the mean of all members. A
 /// vertical line marks each restart.
-pub(super) fn draw(
-    report: &Report,
-    samples: &[Sample],
-    duration: Duration,
-    interval: Duration,
-) -> Option<String> {
-    let minutes = duration.as_secs_f64() / 60.0;
+pub(super) fn draw(report: &Report, samples: &[Sample], interval: Duration) -> Option<String> {
     let restarts = samples.iter().filter(|sample| sample.series == series::RESTART);
-    let restarts: Vec<f64> = restarts.map(|sample| sample.at.as_secs_f64() / 60.0).collect();
-    let mut panels = Vec::new();
+    let marks = restarts.map(|sample| (sample.at.as_secs_f64() / 60.0, String::new(), FAINT));
+    let mut all = Vec::new();
     for (title, series, unit, scale) in PANELS {
-        let line = |system| Line {
-            system,
-            points: points(samples, system, series, unit, interval),
-            scale,
-        };
-        let lines = (0..report.servers.len()).map(line).filter(|line| !line.points.is_empty());
-        let lines: Vec<Line> = lines.collect();
-        if !lines.is_empty() {
-            panels.push((title.to_owned(), lines));
-        }
+        let line = |system| (system, points(samples, system, series, unit, interval));
+        let lines = (0..report.servers.len()).map(line).filter(|(_, points)| !points.is_empty());
+        let (lines, marks) = (lines.collect(), marks.clone().collect());
+        all.push(Panel { title: title.to_owned(), lines, marks, scale });
     }
+    all.retain(|panel| !panel.lines.is_empty());
     let title = "Each member in the course of the run (minutes); grey lines: a member restarts";
-    multiples(report, title, &panels, |canvas, at, lines: &[Line]| {
-        let right = Axis::linear((0.0, minutes), (at.0 + 45.0, at.0 + PANEL.0 - 15.0));
-        for &restart in &restarts {
-            let x = right.place(restart);
-            canvas.line((x, at.1 + 24.0), (x, at.1 + PANEL.1 - 22.0), FAINT);
-        }
-        panel(canvas, at, &right, lines, report);
-    })
-}
-
-fn panel(canvas: &mut Canvas, at: (f64, f64), right: &Axis, lines: &[Line], report: &Report) {
-    let values: Vec<f64> =
-        lines.iter().flat_map(|line| line.points.iter().map(|(_, value)| *value)).collect();
-    let up = if lines.iter().any(|line| line.scale == Scale::Logarithmic) {
-        up_axis(&values, at)
-    } else {
-        let most = values.iter().copied().fold(1.0, f64::max);
-        Axis::linear((0.0, most), (at.1 + PANEL.1 - 22.0, at.1 + 24.0))
-    };
-    frame(canvas, at, &up);
-    for tick in right.ticks() {
-        canvas.text((right.place(tick) - 4.0, at.1 + PANEL.1 - 8.0), &tick.to_string(), INK);
-    }
-    for line in lines {
-        let place = |(minute, value): &(f64, f64)| (right.place(*minute), up.place(*value));
-        let points: Vec<(f64, f64)> = line.points.iter().map(place).collect();
-        canvas.polyline(&points, colour(report, line.system));
-    }
+    panels(title, &report.servers, &all)
 }
 
 /// The mean of each interval, with its time in minutes.

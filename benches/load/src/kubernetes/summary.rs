@@ -52,7 +52,7 @@ impl Summary {
         let grown = (0..measured.len()).map(|system| growth::find(&samples, system, duration));
         Self {
             grown: grown.collect(),
-            picture: picture::draw(&report, &samples, duration, interval),
+            picture: picture::draw(&report, &samples, interval),
             report,
             measured,
         }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::cell::Cell;
 use super::table::{EMPTY, Table, failures, tables, words};
 use crate::measure::Measure;
-use crate::plot::canvas::{Axis, Canvas};
+use crate::plot::chart::{Bar, COLOURS, bars};
 use crate::report::{plural, readable};
 
 const STYLE: &str = "body{font:14px sans-serif;margin:2em;max-width:110em}\
@@ -13,7 +13,7 @@ const STYLE: &str = "body{font:14px sans-serif;margin:2em;max-width:110em}\
     td,th{border:1px solid #d4d4d4;padding:2px 8px;text-align:right;font-size:12px}\
     td:first-child,td:nth-child(2),th{text-align:left}\
     .g2{background:#86efac}.g1{background:#dcfce7}.b1{background:#fee2e2}.b2{background:#fca5a5}\
-    svg{display:inline-block;width:34em;margin:.5em}";
+    svg{display:inline-block;width:34em;height:auto;margin:.5em}";
 
 /// The measures that have plots.
 const PICTURED: [Measure; 5] =
@@ -72,26 +72,16 @@ fn class(gain: Option<f64>) -> &'static str {
 
 /// A plot with a bar for each combination.
 fn picture(table: &Table<'_>, row: (&str, Measure)) -> String {
-    const ROW: f64 = 15.0;
-    const TOP: f64 = 28.0;
-    const NAMES: f64 = 170.0;
-    const WIDTH: f64 = 480.0;
-    let numbers = table.columns.iter().map(|column| (column, column.number(row)));
-    let numbers: Vec<_> = numbers.filter_map(|(column, number)| Some((column, number?))).collect();
-    let most = numbers.iter().map(|(_, number)| *number).fold(f64::MIN_POSITIVE, f64::max);
-    let axis = Axis::linear((0.0, most), (NAMES, WIDTH - 60.0));
-    let mut canvas = Canvas::new(WIDTH, TOP + ROW * numbers.len() as f64 + 6.0);
-    let title = format!("{}: {}", row.0, row.1.name());
-    canvas.text((8.0, 16.0), &title, "#222222");
-    for (position, (column, number)) in numbers.iter().enumerate() {
-        let y = TOP + ROW * position as f64;
-        let colour = if position == 0 { "#c2410c" } else { "#1d4ed8" };
-        canvas.text((8.0, y + 10.0), &column.name, "#222222");
-        canvas.bar((NAMES, y + 1.0), (axis.place(*number) - NAMES, ROW - 3.0), colour);
-        let at = (axis.place(*number) + 4.0, y + 10.0);
-        canvas.text(at, &readable(Some(*number)), "#222222");
-    }
-    canvas.finish()
+    let numbers = table.columns.iter().filter_map(|column| Some((column, column.number(row)?)));
+    let rows = numbers.enumerate().map(|(position, (column, number))| Bar {
+        name: column.name.clone(),
+        span: 0.0..number,
+        label: readable(Some(number)),
+        colour: COLOURS[position.min(1)],
+    });
+    let rows: Vec<Bar> = rows.collect();
+    let most = rows.iter().map(|bar| bar.span.end).fold(0.001, f64::max);
+    bars(&format!("{}: {}", row.0, row.1.name()), &[], 0.0..most, &rows)
 }
 
 fn escaped(text: &str) -> String {

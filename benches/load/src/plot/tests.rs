@@ -1,6 +1,5 @@
 use std::time::Duration;
 
-use super::canvas::{Axis, Canvas};
 use super::{all, quantiles};
 use crate::histogram::Histogram;
 use crate::measure::Measure;
@@ -44,26 +43,9 @@ fn there_is_a_plot_for_each_kind_of_data() {
         assert!(!text.contains("NaN") && !text.contains("inf"), "{name}: {text}");
     }
     assert!(pictures[0].1.contains("put, 1000 clients, per second, 1 member"));
-    assert!(pictures[0].1.contains(">2.50</text>"));
-    assert_eq!(pictures[1].1.matches("<polyline").count(), 2);
-}
-
-#[test]
-fn a_logarithmic_axis_has_round_ticks_in_equal_steps() {
-    let axis = Axis::logarithmic((0.5, 50.0), (0.0, 200.0));
-    assert_eq!(axis.ticks(), [0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 50.0]);
-    assert!((axis.place(5.0) - 100.0).abs() < 1e-9);
-    let wide = Axis::logarithmic((0.01, 1_000.0), (0.0, 1.0));
-    assert_eq!(wide.ticks().len(), 6);
-    let point = Axis::logarithmic((3.0, 3.0), (0.0, 10.0));
-    assert_eq!(point.place(3.0), 5.0);
-}
-
-#[test]
-fn text_is_escaped() {
-    let mut canvas = Canvas::new(10.0, 10.0);
-    canvas.text((0.0, 0.0), "a < b & c", "black");
-    assert!(canvas.finish().contains("a &lt; b &amp; c"));
+    assert!(pictures[0].1.contains("\n2.50\n"));
+    // Each server's colour appears in its name and in its line.
+    assert_eq!(["#C2410C", "#1D4ED8"].map(|rgb| pictures[1].1.matches(rgb).count()), [2, 2]);
 }
 
 #[test]
@@ -81,14 +63,6 @@ fn long_bars_are_cut() {
     let mut report = report();
     report.samples[1].value = 1e6;
     let pictures = all(&report);
-    assert!(pictures[0].1.contains(">100000.00</text>"), "{}", pictures[0].1);
-    assert!(!pictures[0].1.contains(">50×</text>"));
-}
-
-#[test]
-fn a_linear_axis_has_few_round_ticks() {
-    let ticks = |most| Axis::linear((0.0, most), (0.0, 200.0)).ticks();
-    assert_eq!(ticks(30.0), [0.0, 10.0, 20.0, 30.0]);
-    assert_eq!(ticks(1_234.0), [0.0, 500.0, 1_000.0]);
-    assert_eq!(ticks(5.0), [0.0, 1.0, 2.0, 3.0, 4.0, 5.0]);
+    assert!(pictures[0].1.contains("\n100000.00\n"), "{}", pictures[0].1);
+    assert!(!pictures[0].1.contains("\n100\n"));
 }
