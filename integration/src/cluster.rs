@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::client::{Client, Status, User};
 use crate::etcdctl::Etcdctl;
-use crate::member::{Member, Place};
+use crate::member::{Member, MemberNetwork};
 use crate::tools::{Server, Tools};
 
 /// How many lines of each member's log a failing test prints.
@@ -61,7 +61,12 @@ impl Cluster {
 
     /// Prepares a cluster without starting it. The first members run in these places, and further
     /// members run in the network of this process.
-    pub fn prepare_at(places: &[Place], server: &Server, members: usize, flags: &[&str]) -> Self {
+    pub fn prepare_at(
+        places: &[MemberNetwork],
+        server: &Server,
+        members: usize,
+        flags: &[&str],
+    ) -> Self {
         Self::prepare_each(server, members, flags, |position, member| {
             if let Some(place) = places.get(position) {
                 member.move_to(place);

@@ -42,6 +42,6 @@ pub use cluster::{Cluster, Joining};
 pub use etcdctl::Etcdctl;
 pub use harness::{Missing, PATIENCE, Process, eventually, free_address, skip};
 pub use load::{Ledger, Load};
-pub use member::{Member, Place};
+pub use member::{Member, MemberNetwork};
 pub use script::run_script;
 pub use tools::{Release, Server, Tools};

@@ -24,7 +24,7 @@ pub struct Member {
     pub peer_url: String,
     server: Server,
     flags: Vec<String>,
-    /// The command that runs the server in its [`Place`]; empty if it has none.
+    /// The command that runs the server in its [`MemberNetwork`]; empty if it has none.
     prefix: Vec<String>,
     log: PathBuf,
     process: Option<Process>,
@@ -32,7 +32,7 @@ pub struct Member {
 
 /// A separate network for a member, such as a network namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Place {
+pub struct MemberNetwork {
     /// The command that runs another command in this network. That command is appended to it.
     pub prefix: Vec<String>,
     /// The address at which clients reach the member.
@@ -64,7 +64,7 @@ impl Member {
     }
 
     /// Moves the member to another network. Must be called before its first start.
-    pub(crate) fn move_to(&mut self, place: &Place) {
+    pub(crate) fn move_to(&mut self, place: &MemberNetwork) {
         self.prefix.clone_from(&place.prefix);
         let scheme = self.peer_url.split("://").next().unwrap_or_default();
         self.peer_url = format!("{scheme}://{}:{PEER_PORT}", place.peer_host);

@@ -19,7 +19,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use integration::Place;
+use integration::MemberNetwork;
 use parking_lot::{Condvar, Mutex};
 use tun::{Configuration, Device};
 
@@ -43,7 +43,7 @@ impl Weather {
 /// ended before.
 #[derive(Debug)]
 pub struct Link {
-    places: Vec<Place>,
+    places: Vec<MemberNetwork>,
     router: Arc<Router>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -83,7 +83,7 @@ impl Link {
     }
 
     /// The network and the addresses of each member.
-    pub fn places(&self) -> &[Place] {
+    pub fn places(&self) -> &[MemberNetwork] {
         &self.places
     }
 
@@ -95,7 +95,7 @@ impl Link {
         let prefix = ["ip", "netns", "exec", &name].map(str::to_owned).to_vec();
         let (client_host, peer_host) = (there.to_string(), far.to_string());
         // `drop` removes the networks in `places`, also if one of the following steps fails.
-        self.places.push(Place { prefix, client_host, peer_host });
+        self.places.push(MemberNetwork { prefix, client_host, peer_host });
         ip(&["-n", &name, "link", "set", "lo", "up"])?;
         ip(&["link", "add", &near, "type", "veth", "peer", "name", "near", "netns", &name])?;
         ip(&["addr", "add", &format!("{here}/30"), "dev", &near])?;

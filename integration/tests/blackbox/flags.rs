@@ -284,12 +284,12 @@ enum Way {
 }
 
 /// The folder and the addresses of a member.
-struct Place {
+struct MemberSetup {
     dir: TempDir,
     names: [(&'static str, String); 6],
 }
 
-impl Place {
+impl MemberSetup {
     fn new() -> Self {
         let dir = TempDir::with_prefix("etcdd-flags-").expect("a temporary folder");
         let authority = Authority::new("an authority");
@@ -390,7 +390,7 @@ fn every_flag_of_etcd_works_or_gets_a_warning() {
 
 #[test]
 fn discovery_excludes_a_list_of_members() {
-    let place = Place::new();
+    let place = MemberSetup::new();
     for way in [Way::Flags, Way::Variables, Way::File] {
         for (flag, error) in DISCOVERY {
             let rows = ROWS.iter().filter(|row| [flag, "initial-cluster"].contains(&row.flag));
@@ -402,7 +402,7 @@ fn discovery_excludes_a_list_of_members() {
 
 /// Starts a member with these settings, and checks what it logs about them.
 fn check_member(way: Way, rows: &[&Row], help: &str) {
-    let place = Place::new();
+    let place = MemberSetup::new();
     let process = place.start(way, rows);
     let ready = Server::under_test().ready_line();
     process.wait_for_line(ready, PATIENCE).unwrap_or_else(|why| panic!("{way:?}: {why}"));

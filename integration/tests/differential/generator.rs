@@ -19,10 +19,10 @@ use crate::answer::Answer;
 use crate::script::Step;
 
 /// A kind of step: its weight, and the function that generates it.
-type Kind = (u32, fn(&mut Generator));
+type StepKind = (u32, fn(&mut Generator));
 
 /// The kinds of steps of all scripts. The weights add up to 1000.
-const KINDS: [Kind; 14] = [
+const KINDS: [StepKind; 14] = [
     (240, Generator::put),
     (90, Generator::delete_range),
     (190, Generator::range),

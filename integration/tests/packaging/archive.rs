@@ -11,7 +11,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 39] = [
+const CONTENTS: [&str; 40] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",

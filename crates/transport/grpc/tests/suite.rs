@@ -24,7 +24,7 @@ use units::{ClusterId, NodeId};
 /// block the others.
 #[derive(Default)]
 struct Loopback {
-    places: BTreeMap<NodeId, Place>,
+    places: BTreeMap<NodeId, ReservedPort>,
     security: Option<Security>,
 }
 
@@ -51,7 +51,7 @@ impl Security {
     }
 }
 
-struct Place {
+struct ReservedPort {
     /// Stays open while the member is stopped, so that no other process gets the port.
     listener: TcpListener,
     runtime: Option<Runtime>,
@@ -62,11 +62,11 @@ impl Loopback {
         Self { places: BTreeMap::new(), security: Some(Security::new()) }
     }
 
-    fn place(&mut self, id: NodeId) -> &mut Place {
+    fn place(&mut self, id: NodeId) -> &mut ReservedPort {
         self.places.entry(id).or_insert_with(|| {
             let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
             listener.set_nonblocking(true).expect("a listener can be made nonblocking");
-            Place { listener, runtime: None }
+            ReservedPort { listener, runtime: None }
         })
     }
 }

@@ -13,13 +13,13 @@ use proto::etcdserverpb::{
     DefragmentRequest,
 };
 
-use super::{Generator, Kind};
+use super::{Generator, StepKind};
 use crate::answer::Answer;
 use crate::callers::Caller;
 use crate::script::Step;
 
 /// The kinds of steps about accounts. The weights are comparable to those of the other kinds.
-pub(super) const KINDS: [Kind; 8] = [
+pub(super) const KINDS: [StepKind; 8] = [
     (70, Generator::change_caller),
     (25, Generator::grant_permission),
     (12, Generator::revoke_permission),

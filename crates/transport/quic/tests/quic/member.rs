@@ -50,12 +50,12 @@ impl Security {
 }
 
 /// A member's address. It stays reserved until this is dropped.
-pub(crate) struct Place {
+pub(crate) struct ReservedSocket {
     socket: UdpSocket,
     runtime: Option<Runtime>,
 }
 
-impl Place {
+impl ReservedSocket {
     pub(crate) fn new() -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a loopback port is free");
         Self { socket, runtime: None }
@@ -118,7 +118,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ReservedSocket {
     fn drop(&mut self) {
         self.stop();
     }

@@ -9,7 +9,7 @@ use transport::{Lane, Peer, Transport};
 use transport_quic::Quic;
 use units::{ClusterId, NodeId};
 
-use crate::member::{Place, Security};
+use crate::member::{ReservedSocket, Security};
 use crate::network::{Faults, Network};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
@@ -23,7 +23,7 @@ struct Pair {
     heard_by_one: Arc<Recorder>,
     heard: Arc<Recorder>,
     _two: Quic,
-    _places: (Place, Place),
+    _places: (ReservedSocket, ReservedSocket),
     /// Its files must exist, because each handshake reads them.
     _security: Security,
 }
@@ -31,7 +31,7 @@ struct Pair {
 impl Pair {
     fn new(faults: Faults) -> Self {
         let security = Security::self_made();
-        let (mut here, mut there) = (Place::new(), Place::new());
+        let (mut here, mut there) = (ReservedSocket::new(), ReservedSocket::new());
         let network = Network::before(there.address(), faults);
         let (heard_by_one, heard) = (Recorder::new(), Recorder::new());
         let (one, _) = here.start(CLUSTER, ONE, &security.settings, heard_by_one.clone());

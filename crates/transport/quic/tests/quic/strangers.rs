@@ -17,7 +17,7 @@ use transport::{Lane, Peer, Transport};
 use transport_quic::{PROTOCOL, Quic, open_tunnel};
 use units::{ClusterId, NodeId};
 
-use crate::member::{FRAME_BYTES_MAX, Place, Security};
+use crate::member::{FRAME_BYTES_MAX, ReservedSocket, Security};
 use crate::network::{Faults, Network};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
@@ -80,7 +80,7 @@ fn introduction() -> Bytes {
 }
 
 struct World {
-    place: Place,
+    place: ReservedSocket,
     security: Security,
     heard: Arc<Recorder>,
     one: Quic,
@@ -88,7 +88,7 @@ struct World {
 
 impl World {
     fn new(security: Security) -> Self {
-        let (mut place, heard) = (Place::new(), Recorder::new());
+        let (mut place, heard) = (ReservedSocket::new(), Recorder::new());
         let (one, _) = place.start(CLUSTER, ONE, &security.settings, heard.clone());
         one.set_peers(&[Peer { id: TWO, urls: vec!["quic://127.0.0.1:1".to_owned()] }]);
         Self { place, security, heard, one }
@@ -299,7 +299,7 @@ fn settings_without_tls_13_are_rejected() {
     let protocol = tls::Protocol::of("", "TLS1.2", &[]).expect("the version exists");
     let settings = tls::Settings { protocol, ..Security::self_made().settings };
     let words = "QUIC needs TLS 1.3, but the TLS settings exclude it";
-    let mut place = Place::new();
+    let mut place = ReservedSocket::new();
     let refused = place.try_start(CLUSTER, ONE, &settings, Recorder::new());
     assert_eq!(refused.err().expect("the transport does not start").to_string(), words);
     let port = place.address().port();
@@ -310,7 +310,7 @@ fn settings_without_tls_13_are_rejected() {
 #[test]
 fn a_tunnel_is_a_stream_to_the_server_of_tunnels() {
     let security = Security::self_made();
-    let mut place = Place::new();
+    let mut place = ReservedSocket::new();
     let (_one, mut tunnels) = place.start(CLUSTER, ONE, &security.settings, Recorder::new());
     place.runtime().block_on(soon(async {
         let port = place.address().port();

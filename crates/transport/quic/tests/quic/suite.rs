@@ -8,10 +8,10 @@ use transport::suite::{self, World};
 use transport::{Peer, Sink, Transport};
 use units::{ClusterId, NodeId};
 
-use crate::member::{Place, Security};
+use crate::member::{ReservedSocket, Security};
 
 struct Loopback {
-    places: BTreeMap<NodeId, Place>,
+    places: BTreeMap<NodeId, ReservedSocket>,
     security: Security,
 }
 
@@ -23,16 +23,16 @@ impl Loopback {
 
 impl World for Loopback {
     fn peer(&mut self, id: NodeId) -> Peer {
-        Peer { id, urls: vec![self.places.entry(id).or_insert_with(Place::new).url()] }
+        Peer { id, urls: vec![self.places.entry(id).or_insert_with(ReservedSocket::new).url()] }
     }
 
     fn start(&mut self, cluster: ClusterId, id: NodeId, sink: Arc<dyn Sink>) -> Arc<dyn Transport> {
-        let place = self.places.entry(id).or_insert_with(Place::new);
+        let place = self.places.entry(id).or_insert_with(ReservedSocket::new);
         Arc::new(place.start(cluster, id, &self.security.settings, sink).0)
     }
 
     fn stop(&mut self, id: NodeId) {
-        self.places.entry(id).or_insert_with(Place::new).stop();
+        self.places.entry(id).or_insert_with(ReservedSocket::new).stop();
     }
 }
 
