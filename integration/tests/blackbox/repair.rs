@@ -338,6 +338,18 @@ fn older_members_are_named_as_the_reason() {
 }
 
 #[test]
+fn voters_of_the_second_release_send_a_copy() {
+    let former = Server::of_release(Release::Second);
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    cluster.members[1..].iter_mut().for_each(|member| member.replace_program(&former));
+    cluster.start_all();
+    let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 2);
+    load.wait_for_more(50);
+    eventually(PATIENCE, "the repair", || repair(&mut cluster));
+    check_intact(&mut cluster, load);
+}
+
+#[test]
 fn only_root_repairs() {
     let mut cluster = Cluster::start_with(3, &["--bcrypt-cost=4"]);
     let (id, etcdctl) = (format!("{:x}", cluster.member_id(0)), etcdctl(&cluster, 0));

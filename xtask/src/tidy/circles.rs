@@ -39,12 +39,11 @@ const RECORDED: &[(&str, usize)] = &[
     ("crates/raftlog/wal", 6),
     ("crates/server/api", 28),
     ("crates/server/datadir", 14),
-    ("crates/server/host", 7),
     ("crates/server/listen", 2),
     ("crates/server/metrics", 2),
     ("crates/server/server", 29),
     ("crates/sim", 22),
-    ("crates/storage/home", 7),
+    ("crates/storage/home", 6),
     ("crates/transport/links", 4),
 ];
 

@@ -82,8 +82,6 @@ pub enum Work {
         /// The request.
         ticket: Ticket,
     },
-    /// Replace the state with the copy of [`Environment::repair`].
-    Repair,
     /// See [`upkeep::Task::Replace`].
     Replace(TaskId),
     /// See [`upkeep::Task::ReportState`].
@@ -262,11 +260,6 @@ impl Applier {
                 self.renew_again(environment)?;
             }
             Work::Leases { ticket } => answer(ticket, Answer::Leases(self.machine.leases()))?,
-            Work::Repair => {
-                if let Some(machine) = environment.repair(self.machine.published())? {
-                    self.continue_with(environment, machine)?;
-                }
-            }
             Work::Replace(id) => {
                 let result = self.replace(environment)?.map(|()| Output::Done);
                 environment.notify_upkeep(upkeep::Event::Finished { id, result });
@@ -295,7 +288,7 @@ impl Applier {
         Ok(None)
     }
 
-    /// Applies entries in as few groups as the environment and their memory allow. There is one
+    /// Applies entries in as few groups as marks and their memory allow. There is one
     /// report for all, because consensus accepts none for a part of the entries that it has handed
     /// out together.
     fn apply<E: Environment>(
@@ -372,16 +365,7 @@ impl Applier {
             environment.perform(Effect::Completed(completions.clone()))?;
         }
         self.publish(environment, &published)?;
-        match entries.last().and_then(Mark::of) {
-            Some(mark) => {
-                environment.notify_upkeep(upkeep::Event::Marked { mark, state: published })
-            }
-            None if former.is_outdated_by(&published) => self.report_state(environment),
-            None => {}
-        }
-        if self.awaited.is_some_and(|awaited| awaited <= last) {
-            self.report_state(environment);
-        }
+        self.report_group(environment, entries, &former);
         // A client that has its answer must find its write in the published state.
         environment.perform(Effect::Completed(completions))?;
         for command in proposals {
@@ -415,23 +399,16 @@ impl Applier {
         Ok(order::Work::Installed { marker: wanted })
     }
 
-    /// Replaces the data with the copy of a repair. After an inner error, nothing has changed.
+    /// Continues with the copy of a repair, at the same applied position. After an inner error,
+    /// nothing has changed.
     fn replace<E: Environment>(
         &mut self,
         environment: &E,
     ) -> Result<Result<(), TaskError>, E::Ending> {
-        match environment.replace_with_copy(&marker(self.machine.published()))? {
-            Ok(machine) => self.continue_with(environment, machine).map(Ok),
-            Err(error) => Ok(Err(error)),
-        }
-    }
-
-    /// Continues with repaired data at the same applied position.
-    fn continue_with<E: Environment>(
-        &mut self,
-        environment: &E,
-        mut machine: Machine,
-    ) -> Result<(), E::Ending> {
+        let mut machine = match environment.replace_with_copy(&marker(self.machine.published()))? {
+            Ok(machine) => machine,
+            Err(error) => return Ok(Err(error)),
+        };
         if self.machine.is_primary() {
             machine.promote(environment.now());
         }
@@ -442,7 +419,23 @@ impl Applier {
         environment.perform(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish(environment, &published)?;
         environment.notify_upkeep(upkeep::Event::Replaced(published));
-        self.renew_again(environment)
+        self.renew_again(environment).map(Ok)
+    }
+
+    /// Reports the state after a group to upkeep, if that acts on it.
+    fn report_group<E: Environment>(
+        &mut self,
+        environment: &E,
+        group: &[Entry],
+        former: &ClusterFacts,
+    ) {
+        let state = self.machine.published();
+        let is_awaited = self.awaited.is_some_and(|awaited| awaited <= state.applied.index);
+        if let Some(mark) = group.last().and_then(Mark::of) {
+            environment.notify_upkeep(upkeep::Event::Marked { mark, state: Arc::clone(state) });
+        } else if is_awaited || former.is_outdated_by(state) {
+            self.report_state(environment);
+        }
     }
 
     /// Reports the published state to upkeep.

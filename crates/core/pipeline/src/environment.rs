@@ -1,8 +1,8 @@
 //! The interface between the pipeline and the program that runs it.
 
 use node::{Marker, SpoolTicket};
-use state::{Machine, Published};
-use units::{Entry, Time};
+use state::Machine;
+use units::Time;
 use upkeep::TaskError;
 
 use crate::apply::Applier;
@@ -85,23 +85,6 @@ pub trait Environment {
         _current: &Marker,
     ) -> Result<Result<Machine, TaskError>, Self::Ending> {
         Ok(Err(TaskError::Mismatch))
-    }
-
-    /// Whether the environment needs the state right after this entry. The entry is then the last
-    /// one of its [`Effect::Applied`].
-    fn ends_group(&self, _entry: &Entry) -> bool {
-        false
-    }
-
-    /// Durably replaces the engine's content with a copy that has the applied position of
-    /// `current`, and opens the state machine again. Returns `None` and changes nothing if
-    /// there is no such copy.
-    ///
-    /// # Errors
-    ///
-    /// When the member must stop.
-    fn repair(&self, _current: &Published) -> Result<Option<Machine>, Self::Ending> {
-        Ok(None)
     }
 }
 

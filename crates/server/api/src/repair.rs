@@ -20,7 +20,7 @@ impl Service {
             return Err(error::of_host(Refusal::MemberNotFound.into()));
         }
         let failed = |why| Status::failed_precondition(format!("etcdd: cannot repair {why}"));
-        self.handle.repair(id).await.map_err(failed)?;
+        self.handle.repair_member(id).await.map_err(failed)?;
         Ok(MemberRepairResponse { header: Some(self.header_without_revision()) })
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use node::TrimPolicy;
 use pipeline::Inline;
 use state::Version;
+use upkeep::Checks;
 
 use crate::disks::Scratch;
 
@@ -70,17 +71,4 @@ pub struct Config {
     pub scratch: Option<Scratch>,
     /// Whether the member repairs itself when the alarm CORRUPT names it.
     pub auto_repair: bool,
-}
-
-/// The pauses between the leader's checks of the cluster. `None` disables a check.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Checks {
-    /// Whether all members have the same keyspace.
-    pub keyspace: Option<Duration>,
-    /// Whether all members had the same keyspace at their last compactions.
-    pub compactions: Option<Duration>,
-    /// Whether all members have the version that a downgrade asks for.
-    pub downgrade: Option<Duration>,
-    /// Whether a learner has caught up. It is promoted then.
-    pub learners: Option<Duration>,
 }

@@ -1,14 +1,12 @@
 //! Work on the disks outside the way of a put: syncs, long reads, hashes, snapshots and free space.
 
-pub(crate) mod content;
 mod defragment;
 mod engine_sync;
 mod hashes;
 mod metered;
 mod pace;
 mod reads;
-mod replacement;
-mod scratch;
+mod second_engine;
 pub(crate) mod space;
 mod spool;
 mod stores;
@@ -22,7 +20,7 @@ pub(crate) use self::metered::{MeteredEngine, MeteredLog};
 pub use self::pace::Pace;
 pub(crate) use self::reads::Reads;
 pub use self::reads::join_parallel;
-pub(crate) use self::replacement::Replacement;
-pub use self::scratch::{OpenEngine, Scratch};
+pub(crate) use self::second_engine::SecondEngine;
+pub use self::second_engine::{OpenEngine, Scratch};
 pub(crate) use self::spool::{Chunks, Spool};
-pub(crate) use self::stores::{READ_BYTES_MAX, Stores};
+pub(crate) use self::stores::Stores;

@@ -1,115 +1,8 @@
 //! Why a request failed, and why a member has stopped.
 
-use pipeline::Rejected;
-use state::Refusal;
 use units::{Index, NodeId};
-
-/// Why a request failed, or why its outcome is unknown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    /// The member cannot become leader, because it is not a voter of the cluster.
-    #[error("the member cannot become leader: it is not a voter")]
-    BadTransferee,
-    /// Another leader was elected in the meantime. The request had no effect and can be retried.
-    #[error("another leader was elected")]
-    LeaderChanged,
-    /// The learner has too little of the leader's log to become a voter.
-    #[error("the learner is not in sync with the leader")]
-    LearnerNotReady,
-    /// No leader was known while the request waited.
-    #[error("no leader was known while the request waited")]
-    NoLeader,
-    /// This member's parts do not support the request, or older members of the cluster do not.
-    #[error("this member's parts or older members do not support this")]
-    NotCapable,
-    /// Too few members have ever started for the change to be safe.
-    #[error("too few members have started")]
-    NotEnoughStarted,
-    /// Only the leader can do this.
-    #[error("this member is not the leader")]
-    NotLeader,
-    /// This member cannot answer for the lease, because it may not be the leader any more.
-    #[error("this member may not be the leader any more")]
-    NotPrimary,
-    /// The state machine refused the command.
-    #[error("{0}")]
-    Refused(Refusal),
-    /// This member has stopped.
-    #[error("the member has stopped")]
-    Stopped,
-    /// No answer arrived in time. A write may have been applied, or may still be applied.
-    #[error("timed out{}", .0.suffix())]
-    TimedOut(TimeoutCause),
-    /// The command is larger than a request may be.
-    #[error("the command is too large")]
-    TooLarge,
-    /// Too many requests wait already.
-    #[error("too many requests wait already")]
-    TooManyRequests,
-    /// Too few members are connected for the change to be safe.
-    #[error("too few members are connected")]
-    Unhealthy,
-}
-
-/// The probable reason why a request was not answered in time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimeoutCause {
-    /// The state machine has not applied all committed entries.
-    Applying,
-    /// This member is not connected to the leader, or, if it leads, to a quorum.
-    ConnectionLost,
-    /// The leader failed while the request waited, and a new one was elected.
-    LeaderFailed,
-    /// Leadership was being transferred to another member.
-    Transfer,
-    /// The reason is not known.
-    Unknown,
-}
-
-impl TimeoutCause {
-    /// The end of the error's text.
-    fn suffix(self) -> &'static str {
-        match self {
-            Self::Applying => " waiting for the state machine",
-            Self::ConnectionLost => ": a connection may have been lost",
-            Self::LeaderFailed => ": the leader may have failed",
-            Self::Transfer => " while leadership was transferred",
-            Self::Unknown => "",
-        }
-    }
-}
-
-impl From<node::Refusal> for Error {
-    fn from(refusal: node::Refusal) -> Self {
-        match refusal {
-            node::Refusal::BadTransferee => Self::BadTransferee,
-            node::Refusal::Behind => Self::TimedOut(TimeoutCause::Applying),
-            node::Refusal::LeaderChanged => Self::LeaderChanged,
-            node::Refusal::NoLeader => Self::NoLeader,
-            node::Refusal::NoSpace => Self::Refused(Refusal::NoSpace),
-            node::Refusal::NotLeader => Self::NotLeader,
-            // A removed member stops a moment later.
-            node::Refusal::Removed => Self::Stopped,
-            node::Refusal::TooManyRequests => Self::TooManyRequests,
-            node::Refusal::Transferring => Self::TimedOut(TimeoutCause::Transfer),
-        }
-    }
-}
-
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
-    }
-}
-
-impl<W> From<Rejected<W>> for Error {
-    fn from(rejected: Rejected<W>) -> Self {
-        match rejected {
-            Rejected::Closed(_) => Self::Stopped,
-            Rejected::Full(_) => Self::TooManyRequests,
-        }
-    }
-}
+use upkeep::RepairError;
+pub use upkeep::{RequestError as Error, TimeoutCause};
 
 /// Why a member has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -240,7 +133,7 @@ macro_rules! from_faults {
 
 from_faults!(StopReason, Ending);
 
-/// Why a repair has failed.
+/// The text of a [`RepairError`], the form that released signatures use.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unrepaired(pub String);
@@ -255,15 +148,4 @@ macro_rules! caused_by {
     )*};
 }
 
-caused_by!(Error, backend::Fault, raftlog::Fault, state::Halt, tokio::task::JoinError);
-
-impl Unrepaired {
-    pub(crate) fn because(why: &str) -> Self {
-        Self(why.to_owned())
-    }
-
-    /// The error for an answer that does not belong to its question.
-    pub(crate) fn unexpected(from: NodeId) -> Self {
-        Self(format!("member {from} has sent an unexpected answer"))
-    }
-}
+caused_by!(Error, RepairError, backend::Fault, raftlog::Fault, state::Halt, tokio::task::JoinError);

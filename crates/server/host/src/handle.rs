@@ -8,6 +8,7 @@ use raftlog::Identity;
 use state::{Command, Fault, MemberChange, Members, Outcome, Published, TimeToLive, Version};
 use tokio::sync::watch;
 use units::{LeaseId, NodeId, Revision};
+use upkeep::{RepairError, is_published};
 
 use crate::config::Config;
 use crate::disks::{Defragmented, KeyspaceHash};
@@ -16,7 +17,6 @@ use crate::latest::LeaderStatus;
 use crate::monitoring::Metrics;
 use crate::requests::{LeaseKeys, Proposer, WatchStream};
 use crate::running::Running;
-use crate::upkeep::is_published;
 
 /// A running member. All clones refer to the same member. It runs until it is
 /// [stopped](Self::stop), fails, or the last clone is dropped. Dropping the last clone has the
@@ -272,8 +272,17 @@ impl Handle {
     /// # Errors
     ///
     /// When the member does not answer, or cannot get such a copy.
-    pub async fn repair(&self, member: NodeId) -> Result<(), Unrepaired> {
+    pub async fn repair_member(&self, member: NodeId) -> Result<(), RepairError> {
         self.0.upkeep.repair(member).await
+    }
+
+    /// [`repair_member`](Self::repair_member), with the error as text.
+    ///
+    /// # Errors
+    ///
+    /// When that function fails.
+    pub async fn repair(&self, member: NodeId) -> Result<(), Unrepaired> {
+        Ok(self.repair_member(member).await?)
     }
 
     /// A hash of a member's keyspace at a revision; 0 is the member's newest revision.
@@ -282,7 +291,7 @@ impl Handle {
     ///
     /// When the member does not answer, or cannot read the revision.
     pub async fn hash(&self, of: NodeId, revision: Revision) -> Result<KeyspaceHash, Error> {
-        self.0.upkeep.hash(of, revision).await
+        self.0.answers.hash(of, revision).await
     }
 
     /// The version of etcd that a member implements; `None` if it does not answer.
@@ -303,8 +312,13 @@ impl Handle {
         let mut published = self.watch_published();
         // The channel of published states stays open after the member has stopped, because this
         // handle keeps its sender.
+        let (node, Config { name, client_urls, .. }) = (self.identity().node, self.config());
         let known = async {
-            published.wait_for(|seen| is_published(&self.0.upkeep, seen)).await.ok().map(drop)
+            published
+                .wait_for(|seen| is_published(seen, node, name, client_urls))
+                .await
+                .ok()
+                .map(drop)
         };
         self.0.shutdown.unless_stopped(known).await.flatten().ok_or(Error::Stopped)
     }

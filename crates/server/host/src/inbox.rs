@@ -13,15 +13,16 @@ use tokio::sync::Semaphore;
 use tracing::warn;
 use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSnapshot};
 use units::{EntryKind, NodeId};
+use upkeep::question::{Question, is_copy};
 
 use crate::disks::Spool;
 use crate::disks::space::FreeSpace;
 use crate::monitoring::Metrics;
-use crate::peers::Peers;
+use crate::peers::{Peers, SnapshotPurpose};
 use crate::queues::Queues;
+use crate::requests::Answers;
 use crate::shutdown::Shutdown;
 use crate::threads::Effects;
-use crate::upkeep::Upkeep;
 
 /// Work that may wait for the node when a frame arrives. Beyond it the frame is dropped, because
 /// raft tolerates lost messages. The limit is twice that of clients' requests, so that they cannot
@@ -53,7 +54,7 @@ pub(crate) struct Recipients {
     pub(crate) queues: Arc<Queues>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) spool: Arc<Spool>,
-    pub(crate) upkeep: Arc<Upkeep>,
+    pub(crate) answers: Arc<Answers>,
     pub(crate) runtime: Runtime,
     pub(crate) node: NodeId,
     /// Permits for answering questions of other members.
@@ -97,11 +98,12 @@ impl Sink for Inbox {
 
     fn call(&self, _from: NodeId, request: Bytes, answer: Box<dyn Answer>) {
         let Some(member) = self.member() else { return };
+        let Some(question) = Question::from_wire(&request) else { return };
         let Ok(permit) = Arc::clone(&member.questions).try_acquire_owned() else { return };
         let runtime = member.runtime.clone();
         runtime.spawn(async move {
-            if let Some(said) = member.upkeep.answer_question(&request).await {
-                answer.give(said);
+            if let Some(said) = member.answers.answer(question).await {
+                answer.give(said.into_wire());
             }
             drop(permit);
         });
@@ -121,6 +123,9 @@ impl Sink for Inbox {
     ) -> Result<(), UnreadableSnapshot> {
         let stopped = || UnreadableSnapshot("the member has not started, or has stopped".into());
         let member = self.member().ok_or_else(stopped)?;
+        if is_copy(&header) {
+            return member.effects.second_engine.accept(&(from, header), source);
+        }
         let (began, metrics) = (Instant::now(), &member.metrics);
         metrics.snapshots_received.begin(from);
         let spool = member.spool.receive(source, &|| member.free_space.spare());
@@ -134,15 +139,19 @@ impl Sink for Inbox {
     }
 
     fn snapshot_sent(&self, to: NodeId, arrived: bool) {
-        if let Some(member) = self.member() {
-            let took = member.metrics.snapshots_sent.end(to, arrived);
-            if let Some(took) = took.filter(|_| arrived) {
-                member.metrics.exports.took(took);
-            }
-            // This event must not be dropped, because the node sends the peer no other snapshot
-            // before it knows how this one ended.
-            member.queues.post(Event::SnapshotSent { to, arrived });
+        let Some(member) = self.member() else { return };
+        if let Some(SnapshotPurpose::Repair(report)) = member.peers.snapshot_ended(to) {
+            // The task is gone if the member stops.
+            _ = report.send(arrived);
+            return;
         }
+        let took = member.metrics.snapshots_sent.end(to, arrived);
+        if let Some(took) = took.filter(|_| arrived) {
+            member.metrics.exports.took(took);
+        }
+        // This event must not be dropped, because the node sends the peer no other snapshot before
+        // it knows how this one ended.
+        member.queues.post(Event::SnapshotSent { to, arrived });
     }
 
     fn unreachable(&self, peer: NodeId) {

@@ -19,7 +19,7 @@
 //! |---|---|
 //! | `start`, `handle`, `running` | create the jobs, offer them to the API, and stop them |
 //! | `inbox`, `metrics_page` | take what the transport delivers; collect the metrics |
-//! | `upkeep` | repairs, corruption checks, promotion of learners, and versions |
+//! | `upkeep_tasks`, `rescue` | the tasks of the crate `upkeep`, with and without an engine |
 //! | `requests` | proposals, reads, leases, watches, changes of members and of the leader |
 //! | `threads` | the threads, and the pipeline's effects |
 //! | `config`, `log_lines`, `tokens` | settings, etcd's log lines, and the tokens of users |
@@ -28,7 +28,7 @@
 //! | `peers` | the transport, its connections, and questions to other members |
 //! | `queues` | the work that waits for the threads, and the callers that wait for answers |
 //! | `latest`, `monitoring` | the newest leader and state; counters and histograms |
-//! | `clock`, `error`, `ids` | time, errors, and ids of requests |
+//! | `clock`, `content`, `error`, `ids` | time, the format of snapshots, errors, ids of requests |
 //!
 //! # Invariants
 //!
@@ -52,6 +52,7 @@
 
 mod clock;
 mod config;
+mod content;
 mod disks;
 mod error;
 mod handle;
@@ -64,6 +65,7 @@ mod monitoring;
 mod peers;
 mod queues;
 mod requests;
+mod rescue;
 mod running;
 mod shutdown;
 mod start;
@@ -71,9 +73,9 @@ mod start;
 pub mod testing;
 mod threads;
 mod tokens;
-mod upkeep;
+mod upkeep_tasks;
 
-pub use config::{Checks, Config};
+pub use config::Config;
 pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
 pub use disks::{Defragmented, KeyspaceHash, OpenEngine, Pace, Scratch, join_parallel};
 pub use error::{Ending, Error, StopReason, TimeoutCause, Unrepaired};
@@ -81,10 +83,11 @@ pub use handle::Handle;
 pub use inbox::Inbox;
 pub use latest::LeaderStatus;
 pub use monitoring::{DurationsByKind, Metrics};
-pub use pipeline::Inline;
+pub use pipeline::{Inline, fit_log, foreign_history};
 pub use requests::{LeaseKeys, WatchStream};
+pub use rescue::Rescue;
 pub use start::{MakeConsensus, Parts, bootstrap, start};
-pub use upkeep::{Rescue, fit_log};
+pub use upkeep::{Checks, RepairError};
 
 // The names under which these items were released.
 pub use self::{

@@ -16,6 +16,7 @@ use proto::etcdserverpb::{AlarmMember, AlarmType};
 use state::{Alarms, Applied, Level, Published, Refusal, Version, describe};
 use tracing::{info, warn};
 use units::{Entry, EntryKind, NodeId};
+use upkeep::short_version;
 
 use crate::latest::Latest;
 
@@ -41,7 +42,7 @@ pub(crate) fn starting(latest: &Latest, quota_bytes: Option<u64>) {
         "local-member-id" = %node,
         "local-server-version" = ETCD_VERSION,
         "cluster-id" = %latest.identity.cluster,
-        "cluster-version" = version.map_or_else(|| "to_be_decided".to_owned(), short),
+        "cluster-version" = version.map_or_else(|| "to_be_decided".to_owned(), short_version),
         "starting etcd server"
     );
     let term = latest.leading().leadership.term;
@@ -53,7 +54,7 @@ fn restored(latest: &Latest, published: &Published) {
     members::recovered(latest.identity, &published.members);
     if let Some(version) = published.cluster_version {
         capabilities(version);
-        info!("cluster-version" = short(version), "set cluster version from store");
+        info!("cluster-version" = short_version(version), "set cluster version from store");
     }
     let store = published.snapshot.store();
     if store.finished.0 > 0 {
@@ -71,7 +72,7 @@ fn restored(latest: &Latest, published: &Published) {
 
 /// Logs that the cluster's version is known or has changed.
 fn capabilities(version: Version) {
-    info!("cluster-version" = short(version), "enabled capabilities for version");
+    info!("cluster-version" = short_version(version), "enabled capabilities for version");
 }
 
 /// Logs that the leader's snapshot begins to replace this member's state.
@@ -136,14 +137,14 @@ pub(crate) fn cluster_changes(latest: &Latest, published: &Published) {
         (None, Some(version)) => info!(
             "cluster-id" = %cluster,
             "local-member-id" = %node,
-            "cluster-version" = short(version),
+            "cluster-version" = short_version(version),
             "set initial cluster version"
         ),
         (Some(from), Some(to)) if from != to => info!(
             "cluster-id" = %cluster,
             "local-member-id" = %node,
-            "from" = short(from),
-            "to" = short(to),
+            "from" = short_version(from),
+            "to" = short_version(to),
             "updated cluster version"
         ),
         _ => {}
@@ -186,9 +187,4 @@ pub(crate) fn slow_apply(entries: &[Entry], took: Duration, expected: Duration) 
         "entries" = entries.len(),
         "apply request took too long"
     );
-}
-
-/// A cluster's version as etcd logs it.
-pub(crate) fn short(version: Version) -> String {
-    format!("{}.{}", version.major, version.minor)
 }

@@ -1,10 +1,9 @@
 //! The transport, the peers that it connects to, and questions to them.
 
-pub(crate) mod ask;
 pub(crate) mod first_election;
 pub(crate) mod probing;
 mod questions;
-pub(crate) mod steps;
+mod snapshots;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use state::Members;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 use tracing::info;
 use transport::{CallError, Peer, Transport};
@@ -38,8 +37,17 @@ pub(crate) struct Peers {
     connections: watch::Sender<()>,
     /// Calls to other members that wait for an answer.
     pub(crate) calls: Waiters<Result<Bytes, CallError>>,
+    /// The snapshots that are being sent.
+    snapshots: Mutex<BTreeMap<NodeId, SnapshotPurpose>>,
     /// How many frames of peers were rejected before they reached the node.
     frames_rejected: AtomicU64,
+}
+
+/// What a snapshot is sent for.
+pub(crate) enum SnapshotPurpose {
+    CatchUp,
+    /// With the channel for whether the copy has arrived.
+    Repair(oneshot::Sender<bool>),
 }
 
 #[derive(Default)]
@@ -61,6 +69,7 @@ impl Peers {
             routes: Mutex::default(),
             connections: watch::Sender::new(()),
             calls: Waiters::new(),
+            snapshots: Mutex::default(),
             frames_rejected: AtomicU64::new(0),
         }
     }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use pipeline::{Answer, Applier, LogWriter, OrderWork, Orderer};
 use state::Outcome;
 use tokio::sync::mpsc;
+use upkeep::{Upkeep, question};
 use watch::{Response, StreamId};
 
 pub(crate) use self::blocking::BlockingQueue;
@@ -22,25 +23,36 @@ use crate::monitoring::Metrics;
 /// can be read.
 pub(crate) type Reply = Result<Option<Outcome>, Error>;
 
-/// The work that waits for the three owners, and the callers that wait for its results.
+/// The work that waits for the four owners, and the callers that wait for its results.
 pub(crate) struct Queues {
     pub(crate) orderer: BlockingQueue<Orderer>,
     pub(crate) log_writer: BlockingQueue<LogWriter>,
     pub(crate) applier: BlockingQueue<Applier>,
+    pub(crate) upkeep: BlockingQueue<Upkeep>,
     /// Proposals and reads that wait for a reply.
     pub(crate) waiters: Waiters<Reply>,
     /// Questions to the owners of this member's node and state machine. They are counted apart from
     /// requests, so that leases can be renewed however many writes wait.
     pub(crate) inquiries: Waiters<Result<Answer, Error>>,
+    /// Questions of peers that upkeep answers.
+    pub(crate) questions: Waiters<Option<question::Answer>>,
     pub(crate) streams: Streams,
 }
 
 impl Queues {
-    pub(crate) fn new(orderer: Orderer, writer: LogWriter, applier: Applier, clock: Clock) -> Self {
+    pub(crate) fn new(
+        orderer: Orderer,
+        writer: LogWriter,
+        applier: Applier,
+        upkeep: Upkeep,
+        clock: Clock,
+    ) -> Self {
         Self {
             orderer: BlockingQueue::new(orderer, clock),
             log_writer: BlockingQueue::new(writer, clock),
             applier: BlockingQueue::new(applier, clock),
+            upkeep: BlockingQueue::new(upkeep, clock),
+            questions: Waiters::new(),
             waiters: Waiters::new(),
             inquiries: Waiters::new(),
             streams: Streams::default(),
@@ -57,6 +69,8 @@ impl Queues {
         self.orderer.lose();
         self.log_writer.lose();
         self.applier.lose();
+        self.upkeep.lose();
+        self.questions.close(|| None);
         self.waiters.close(|| Err(Error::Stopped));
         self.inquiries.close(|| Err(Error::Stopped));
         self.streams.0.lock().clear();

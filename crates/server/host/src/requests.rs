@@ -1,5 +1,6 @@
 //! Sends requests to the node, and waits for their answers.
 
+mod answers;
 mod handover;
 mod leases;
 mod members;
@@ -18,10 +19,11 @@ use state::{
 use tokio::time::timeout;
 use units::Term;
 
+pub(crate) use self::answers::Answers;
 pub(crate) use self::handover::Handover;
 pub use self::leases::LeaseKeys;
 pub(crate) use self::leases::Leases;
-pub(crate) use self::members::{HEALTHY_AFTER, MemberChanges};
+pub(crate) use self::members::MemberChanges;
 pub use self::watches::WatchStream;
 use crate::config::Config;
 use crate::disks::space::FreeSpace;

@@ -16,11 +16,11 @@ use crate::metrics_page::MetricsPage;
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
 use crate::queues::Queues;
-use crate::requests::{Handover, Leases, MemberChanges, Requests};
+use crate::requests::{Answers, Handover, Leases, MemberChanges, Requests};
 use crate::shutdown::Shutdown;
 use crate::threads::Threads;
 use crate::tokens::Tokens;
-use crate::upkeep::Upkeep;
+use crate::upkeep_tasks::UpkeepTasks;
 
 /// Owns the jobs of a member. Dropping it without [`stop`](Self::stop) has the effect of killing
 /// the process.
@@ -38,7 +38,8 @@ pub(crate) struct Running {
     pub(crate) handover: Arc<Handover>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) members: Arc<MemberChanges>,
-    pub(crate) upkeep: Arc<Upkeep>,
+    pub(crate) answers: Arc<Answers>,
+    pub(crate) upkeep: Arc<UpkeepTasks>,
     pub(crate) defragmenter: Defragmenter,
     pub(crate) page: MetricsPage,
     /// The inbox delivers to them as long as they exist.
@@ -55,7 +56,6 @@ pub(crate) struct Teardown {
     pub(crate) hashes: Arc<CompactionHashes>,
     pub(crate) reads: Arc<Reads>,
     pub(crate) stores: Arc<Stores>,
-    pub(crate) upkeep: Arc<Upkeep>,
     pub(crate) runtime: Runtime,
     pub(crate) threads: Threads,
     pub(crate) upkeep_task: JoinHandle<()>,
@@ -94,13 +94,11 @@ impl Teardown {
         drop(self.upkeep_task.await);
         self.reads.close().await;
         self.hashes.close().await;
-        self.upkeep.repairs.idle().await;
         // On a thread for blocking calls, because closing may write files.
         let closed = self.runtime.spawn_blocking(move || {
             // Handles can outlive the member. The view in their published state would keep the
             // engine's files open.
             self.latest.publish(Arc::new(self.latest.published().closed()));
-            self.upkeep.loans.clear();
             self.stores.close();
         });
         drop(closed.await);

@@ -12,10 +12,12 @@ use mvcc::Budget;
 use node::{Marker, Node, ReadTicket};
 use pipeline::{Applier, LogWriter, Orderer, marker};
 use raftlog::Opened;
-use state::{Machine, Member, Published};
+use state::{Common, Machine, Member, Published};
 use tokio::runtime::Handle as Runtime;
+use tracing::info;
 use transport::{Peer, Transport};
 use units::{HardState, Index, Position, Term, Time};
+use upkeep::Upkeep;
 use watch::Hub;
 
 use self::recovery::force_new_cluster;
@@ -108,8 +110,9 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
     let stores = Stores::new(backend, opened.log.reader());
     let orderer = Orderer::new(node).gathering_after(GATHERING_AFTER);
     let log_writer = LogWriter::new(Box::new(MeteredLog::new(opened.log, Arc::clone(&metrics))));
+    let (applier, upkeep) = (applier(machine, hub, &config), upkeep(clock, &config, &published));
     let foundation = Foundation {
-        queues: Arc::new(Queues::new(orderer, log_writer, applier(machine, hub, &config), clock)),
+        queues: Arc::new(Queues::new(orderer, log_writer, applier, upkeep, clock)),
         latest: Arc::new(Latest::new(identity, term, published)),
         config: Arc::new(config),
         ids: Arc::new(ids),
@@ -214,4 +217,24 @@ fn applier(machine: Machine, hub: Hub, config: &Config) -> Applier {
         None => Applier::new(machine, hub, COMPACTION_BUDGET).with_growing_steps(),
     };
     applier.with_compaction_rest(config.compaction_rest)
+}
+
+fn upkeep(clock: Clock, config: &Config, published: &Published) -> Upkeep {
+    let node = config.state.node;
+    if let Some(pause) = config.checks.keyspace {
+        let interval = go::format_duration(pause);
+        info!("local-member-id" = %node, "interval" = interval, "enabled corruption checking");
+    }
+    let config = upkeep::Config {
+        node,
+        seed: entropy(),
+        name: config.name.clone(),
+        client_urls: config.client_urls.clone(),
+        supported: Common { version: config.version, level: config.state.level },
+        request_timeout: config.request_timeout,
+        election_timeout: config.consensus.election_timeout,
+        checks: config.checks,
+        auto_repair: config.auto_repair,
+    };
+    Upkeep::new(clock.now(), config, published)
 }

@@ -1,16 +1,14 @@
-//! A member's five threads: one for each owner of the pipeline, and two for the disks.
+//! A member's six threads: one for each owner of the pipeline, and two for the disks.
 
 mod effects;
-mod marks;
 
 use std::collections::vec_deque::{Drain, VecDeque};
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
-use pipeline::{LogWork, Owner, Queue, run_applier, run_log_writer, run_orderer};
+use pipeline::{LogWork, Owner, Queue, run_applier, run_log_writer, run_orderer, run_upkeep};
 
 pub(crate) use self::effects::{Effects, OwnProposal};
-pub(crate) use self::marks::{MARK_ID, Marks};
 use crate::disks::space::{self, Space};
 use crate::error::StopReason;
 use crate::queues::{BlockingQueue, Queues};
@@ -21,6 +19,7 @@ pub(crate) struct Threads {
     orderer: JoinHandle<()>,
     log_writer: JoinHandle<()>,
     applier: JoinHandle<()>,
+    upkeep: JoinHandle<()>,
     engine_sync: JoinHandle<()>,
     space: JoinHandle<()>,
 }
@@ -39,6 +38,12 @@ impl Threads {
             orderer: spawn(effects, "order", |effects| {
                 serve(&effects.queues.orderer, |orderer, work| run_orderer(effects, orderer, work))
             }),
+            upkeep: spawn(effects, "upkeep", |effects| {
+                serve(&effects.queues.upkeep, |upkeep, events| {
+                    run_upkeep(effects, upkeep, events);
+                    Ok(())
+                })
+            }),
             engine_sync: spawn(effects, "durable", |effects| {
                 effects.engine_sync.run(effects.config.sync_every)
             }),
@@ -52,6 +57,8 @@ impl Threads {
     /// Lets the threads finish their work, and waits for their ends. They end in this order,
     /// because each thread leaves work to the next one.
     pub(crate) fn join(self, queues: &Queues, shutdown: &Shutdown) {
+        queues.upkeep.close();
+        drop(self.upkeep.join());
         queues.orderer.close();
         drop(self.orderer.join());
         // The log syncs only writes that the node waits for. `Finish` syncs the others.
@@ -94,5 +101,5 @@ fn spawn(
             effects.shutdown.stop(reason);
         }
     };
-    Builder::new().name(name).spawn(run).expect("a process can have five more threads")
+    Builder::new().name(name).spawn(run).expect("a process can have six more threads")
 }

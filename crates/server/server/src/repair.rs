@@ -19,7 +19,7 @@ use host::{Ending, Rescue};
 use listen::Bound;
 use raftlog::{Identity, Marker, Opened};
 use tracing::{error, info, warn};
-use units::{Position, Term};
+use units::Term;
 
 use crate::assemble::Plan;
 use crate::bootstrap::Origin;
@@ -196,16 +196,8 @@ async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result
 /// Rejects a copy that cannot contain the log's committed entries. The refusal is stored, because
 /// the index and the term of another history pass those of this log sooner or later.
 fn check_history(data: &DataDir, log: &Opened, copy: &Marker) -> Result<(), Error> {
-    let commit = log.hard_state.commit;
-    let runs = log.runs.iter().filter(|run| run.first <= commit);
-    let committed = runs.map(|run| run.term).fold(log.marker.position.term, Ord::max);
-    let Position { index, term } = copy.position;
-    // The copy was taken at an entry that was proposed after this member had stopped.
-    if index <= commit || term < committed {
-        data.refuse_repairs(&format!(
-            "this log has committed index {commit} of term {committed}, the cluster index {index} \
-             of term {term}"
-        ))?;
+    if let Some(evidence) = host::foreign_history(log, copy) {
+        data.refuse_repairs(&evidence)?;
     }
     Ok(data.check_repairable()?)
 }

@@ -12,7 +12,7 @@ use backend::Fault;
 use node::{Event, TrimPolicy};
 use units::{Entry, Index};
 
-use super::{Replacement, Stores};
+use super::Stores;
 use crate::error::StopReason;
 use crate::latest::Latest;
 use crate::queues::Queues;
@@ -26,7 +26,6 @@ const GAP_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct EngineSync {
     pub(crate) latest: Arc<Latest>,
     pub(crate) queues: Arc<Queues>,
-    pub(crate) replacement: Arc<Replacement>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) stores: Arc<Stores>,
     pub(crate) trim: TrimPolicy,
@@ -86,9 +85,6 @@ impl EngineSync {
         let index = self.latest.published().applied.index;
         if Some(index) > *durable {
             match self.stores.sync() {
-                // The log is trimmed only up to the reported index. A repair needs the entries
-                // after its mark, and that comes after each index that is reported here.
-                Ok(()) if self.replacement.needs_log() => {}
                 Ok(()) => {
                     *durable = Some(index);
                     self.durable_index.store(index.0, Ordering::Relaxed);

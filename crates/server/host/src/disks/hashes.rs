@@ -12,18 +12,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use proto::etcdserverpb::HashKvResponse;
 use state::{Published, read};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Semaphore, watch};
 use units::Revision;
+use upkeep::COMPACTION_HASHES_MAX;
+use upkeep::question::Hashed;
 
 use super::Pace;
 use crate::error::StopReason;
 use crate::shutdown::{Shutdown, catch_panic};
-
-/// How many hashes are kept. The oldest revision is dropped first. etcd's number.
-const KEPT_MAX: usize = 10;
 
 /// While no call waits for the hash of a compaction, it rests this many times as long as other
 /// hashes, because the compaction needs a processor at the same time.
@@ -43,13 +41,9 @@ pub struct KeyspaceHash {
 }
 
 impl KeyspaceHash {
-    pub(crate) fn of(hashed: HashKvResponse) -> Self {
-        Self {
-            hash: hashed.hash,
-            revision: Revision(hashed.hash_revision),
-            compacted: Revision(hashed.compact_revision),
-            newest: Revision(hashed.header.map_or(0, |header| header.revision)),
-        }
+    pub(crate) fn of(Hashed { hash, revision, compacted, newest }: Hashed) -> Self {
+        let (revision, compacted) = (Revision(revision), Revision(compacted));
+        Self { hash, revision, compacted, newest: Revision(newest) }
     }
 }
 
@@ -64,7 +58,7 @@ pub(crate) struct CompactionHashes {
     runtime: Runtime,
 }
 
-type PendingHash = watch::Receiver<Option<KeyspaceHash>>;
+type PendingHash = watch::Receiver<Option<Hashed>>;
 
 impl CompactionHashes {
     pub(crate) fn new(shutdown: Arc<Shutdown>, runtime: Runtime) -> Self {
@@ -80,7 +74,7 @@ impl CompactionHashes {
     fn keep(&self, at: Revision, hash: PendingHash) {
         let mut kept = self.kept.lock();
         kept.insert(at, hash);
-        if kept.len() > KEPT_MAX {
+        if kept.len() > COMPACTION_HASHES_MAX {
             kept.pop_first();
         }
     }
@@ -90,13 +84,8 @@ impl CompactionHashes {
         self.kept.lock().clear();
     }
 
-    /// The revisions of the kept hashes, the newest first.
-    pub(crate) fn revisions(&self) -> Vec<Revision> {
-        self.kept.lock().keys().rev().copied().collect()
-    }
-
     /// The hash that the compaction to this revision has left. Waits if it is being computed.
-    pub(crate) async fn find(&self, at: Revision) -> Option<KeyspaceHash> {
+    pub(crate) async fn find(&self, at: Revision) -> Option<Hashed> {
         if self.pending(at)?.borrow().is_none() {
             self.hurry();
         }
@@ -105,10 +94,7 @@ impl CompactionHashes {
 
     /// The same hash, for a caller that is not in a hurry. The future does not keep the member
     /// alive.
-    pub(crate) fn computed(
-        &self,
-        at: Revision,
-    ) -> impl Future<Output = Option<KeyspaceHash>> + use<> {
+    pub(crate) fn computed(&self, at: Revision) -> impl Future<Output = Option<Hashed>> + use<> {
         let pending = self.pending(at);
         async move {
             let mut pending = pending?;
@@ -137,12 +123,12 @@ impl CompactionHashes {
     }
 
     /// Begins to hash the keyspace as it was before the compaction that `published` has scheduled.
-    /// The compaction before it went to `former`, and is finished.
-    pub(crate) fn hash_compaction(&self, published: &Published, former: Revision) {
+    /// The compaction before it went to `former`, and is finished. Returns whether it has begun.
+    pub(crate) fn hash_compaction(&self, published: &Published, former: Revision) -> bool {
         let Ok(permit) = Arc::clone(&self.hashing).try_acquire_owned() else {
             // The hash of the previous compaction takes longer than the time between two
             // compactions. Members then compare other revisions.
-            return;
+            return false;
         };
         let slowness = Arc::clone(&self.slowness);
         slowness.store(UNAWAITED_SLOWNESS, Ordering::Relaxed);
@@ -162,7 +148,7 @@ impl CompactionHashes {
             // If the member has ended, the scan may have stopped early, and the hash is wrong.
             if !shutdown.has_stopped() {
                 match hashed {
-                    Ok(Ok(hashed)) => drop(hash.send(Some(KeyspaceHash::of(hashed)))),
+                    Ok(Ok(hashed)) => drop(hash.send(Some(Hashed::from(hashed)))),
                     // The revision was compacted just now, so it can be read.
                     Ok(Err(refusal)) => {
                         tracing::warn!("error" = %refusal, "failed to hash a compaction")
@@ -172,6 +158,7 @@ impl CompactionHashes {
             }
             drop(permit);
         });
+        true
     }
 }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use transport::{Source, UnreadableSnapshot};
 use units::Index;
 
-use super::content::{Blocks, Import};
+use crate::content::{Blocks, Import};
 use crate::monitoring::of_disk;
 
 /// The extension of a received snapshot's file. If there is one at a start, the member ended before

@@ -7,9 +7,6 @@ use parking_lot::{Mutex, RwLock};
 use raftlog::LogReader;
 use state::{Halt, Machine};
 
-/// How many bytes of entries are read and applied at once. This limits the memory of a replay.
-pub(crate) const READ_BYTES_MAX: usize = 4 << 20;
-
 /// The engine and the log's reader, while they are open.
 pub(crate) struct OpenStores {
     pub(crate) backend: Arc<dyn Backend>,

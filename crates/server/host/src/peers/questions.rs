@@ -8,9 +8,9 @@ use state::Version;
 use tokio::time::sleep;
 use transport::{CallError, CallTicket};
 use units::NodeId;
+use upkeep::question::{Answer, Question};
 
 use super::Peers;
-use super::ask::{Answer, Nothing, Question, from_number};
 use crate::error::{Error, TimeoutCause};
 
 /// The backoff before a connected leader is asked again that could not answer. etcd's value.
@@ -33,26 +33,22 @@ impl Peers {
     /// Sends a question to a member, and waits for the answer. If there is none, the member may
     /// still have done what the question asks for.
     pub(crate) async fn ask(&self, to: NodeId, question: Question) -> Result<Answer, Error> {
-        let answer = self.call(to, question.into_wire()).await?;
+        let answer = self.call(to, question).await?;
         let bytes = answer.map_err(|_| Error::TimedOut(TimeoutCause::ConnectionLost))?;
-        match Answer::from_wire(&bytes) {
-            Some(Answer::Refused(number)) => Err(from_number(number)),
-            Some(answer) => Ok(answer),
-            None => Err(Error::TimedOut(TimeoutCause::Unknown)),
-        }
+        Answer::from_wire(&bytes).ok_or(Error::TimedOut(TimeoutCause::Unknown))?.into_result()
     }
 
-    /// Sends an encoded question. The inner result is the transport's.
+    /// Sends a question. The inner result is the transport's.
     pub(crate) async fn call(
         &self,
         to: NodeId,
-        question: Bytes,
+        question: Question,
     ) -> Result<Result<Bytes, CallError>, Error> {
         let ticket = Ticket(self.ids.draw());
         let answered = self.calls.register(ticket)?;
         let asking = Asking { peers: self, ticket };
         let transport = self.transport().ok_or(Error::Stopped)?;
-        transport.call(to, CallTicket(ticket.0), question);
+        transport.call(to, CallTicket(ticket.0), question.into_wire());
         let answer = answered.await.map_err(|_| Error::Stopped);
         drop(asking);
         answer
@@ -61,14 +57,14 @@ impl Peers {
     /// Sends a question to the leader. Repeats it, if necessary to a new leader, until there is an
     /// answer. The caller limits the time. Fails with [`Error::LeaderChanged`] if this member
     /// leads.
-    pub(crate) async fn ask_the_leader(&self, question: &Question) -> Result<Answer, Error> {
+    pub(crate) async fn ask_the_leader(&self, question: Question) -> Result<Answer, Error> {
         let mut leading = self.latest.watch_leading();
         loop {
             let known = leading.wait_for(|leading| leading.leadership.leader.is_some()).await;
             let leader = known.map_err(|_| Error::Stopped)?.leadership.leader;
             let leader =
                 leader.filter(|leader| *leader != self.node).ok_or(Error::LeaderChanged)?;
-            match self.ask(leader, question.clone()).await {
+            match self.ask(leader, question).await {
                 // After these errors, another attempt or another leader can succeed. All other
                 // errors are final.
                 Err(
@@ -98,7 +94,7 @@ impl Peers {
 
     /// The version of etcd that a member implements; `None` if it does not answer.
     pub(crate) async fn version_of(&self, id: NodeId) -> Option<Version> {
-        match self.ask(id, Question::Versions(Nothing {})).await {
+        match self.ask(id, Question::Version(())).await {
             Ok(Answer::Version(text)) => text.parse().ok(),
             _ => None,
         }

@@ -9,6 +9,7 @@ use state::read::lease_keys;
 use state::{Machine, Renewal, TimeToLive};
 use tokio::time::timeout;
 use units::LeaseId;
+use upkeep::question::{Answer, LeaseAsked, Question};
 
 use super::{Proposer, Requests};
 use crate::config::Config;
@@ -17,7 +18,6 @@ use crate::error::{Error, TimeoutCause};
 use crate::latest::Latest;
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
-use crate::peers::ask::{Answer, Question};
 
 /// How long the leader waits until it has applied what is committed, before it answers a question
 /// about a lease. etcd's value.
@@ -54,7 +54,7 @@ impl Leases {
             if self.latest.leads() {
                 return self.keep_alive_here(id).await;
             }
-            self.peers.ask_the_leader(&Question::keep_alive(id)).await.and_then(renewed)
+            self.peers.ask_the_leader(Question::KeepAlive(id.0)).await.and_then(renewed)
         })
         .await
     }
@@ -70,7 +70,8 @@ impl Leases {
             if self.latest.leads() {
                 return self.time_to_live_here(id, keys).await;
             }
-            let answer = self.peers.ask_the_leader(&Question::time_to_live(id)).await?;
+            let question = Question::TimeToLive(LeaseAsked { id: id.0, keys: false });
+            let answer = self.peers.ask_the_leader(question).await?;
             let Some(mut left) = remaining(answer)? else { return Ok(None) };
             // The leader names no keys to callers of its peer port.
             if keys == LeaseKeys::Named {

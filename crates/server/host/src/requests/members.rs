@@ -1,12 +1,13 @@
 //! Changes of members, and whether they are safe.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use state::{Member, MemberChange, Members, Refusal};
 use tokio::time::timeout;
 use tracing::{error, warn};
 use units::NodeId;
+use upkeep::HEALTHY_AFTER;
+use upkeep::question::{Answer, Question};
 
 use super::Requests;
 use crate::config::Config;
@@ -15,10 +16,6 @@ use crate::latest::Latest;
 use crate::log_lines;
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
-use crate::peers::ask::{Answer, Question};
-
-/// For how long a member must have been connected to count as healthy, as in etcd.
-pub(crate) const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// A learner can become a voter when it has this percentage of the leader's log, as in etcd.
 const READY_PERCENT: u64 = 90;
@@ -65,8 +62,7 @@ impl MemberChanges {
                 promoted => return promoted,
             }
         }
-        let question = Question::promote(id);
-        let asked = self.peers.ask_the_leader(&question);
+        let asked = self.peers.ask_the_leader(Question::Promote(id.0));
         match timeout(self.config.request_timeout, asked).await {
             Ok(Ok(Answer::Done(_))) => {
                 // The list of members that this returns must show the change.

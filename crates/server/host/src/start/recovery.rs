@@ -16,9 +16,11 @@ use tracing::info;
 use units::{Entry, EntryKind, HardState, Index, Position, Term, Time};
 
 use crate::config::Config;
-use crate::disks::READ_BYTES_MAX;
 use crate::error::StopReason;
 use crate::log_lines;
+
+/// How many bytes of entries are read and applied at once. This limits the memory of a recovery.
+const READ_BYTES_MAX: usize = 4 << 20;
 
 /// Removes all other members, and applies the whole log. The log must match the engine.
 pub(crate) fn force_new_cluster(

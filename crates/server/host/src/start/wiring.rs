@@ -1,10 +1,9 @@
 //! Creates the jobs of a member from the bottom up, and starts their threads and tasks.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
 use node::Event;
-use state::Published;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use transport::{Peer, Transport};
@@ -12,7 +11,7 @@ use transport::{Peer, Transport};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::disks::space::{FreeSpace, Space};
-use crate::disks::{CompactionHashes, Defragmenter, EngineSync, Reads, Replacement, Spool, Stores};
+use crate::disks::{CompactionHashes, Defragmenter, EngineSync, Reads, Spool, Stores};
 use crate::ids::Ids;
 use crate::inbox::{Inbox, QUESTIONS_MAX, Recipients};
 use crate::latest::Latest;
@@ -21,12 +20,12 @@ use crate::metrics_page::MetricsPage;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
-use crate::requests::{Handover, Leases, MemberChanges, Requests, own_proposals};
+use crate::requests::{Answers, Handover, Leases, MemberChanges, Requests, own_proposals};
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
-use crate::threads::{Effects, Marks, OwnProposal, Threads};
+use crate::threads::{Effects, OwnProposal, Threads};
 use crate::tokens::Tokens;
-use crate::upkeep::{Loans, Repairs, Sampling, Upkeep};
+use crate::upkeep_tasks::UpkeepTasks;
 
 /// A struct with a clone of each listed field of each source, and with the further fields.
 macro_rules! wire {
@@ -62,14 +61,14 @@ impl Foundation {
         peers: Vec<Peer>,
     ) -> Running {
         let (proposer, proposals) = mpsc::unbounded_channel();
-        let (marker, marks) = mpsc::unbounded_channel();
-        let effects = Arc::new(self.effects(proposer, marker));
-        let upkeep = self.upkeep(&effects);
+        let (upkeep_sender, upkeep_effects) = mpsc::unbounded_channel();
+        let effects = Arc::new(self.effects(proposer, upkeep_sender));
+        let (answers, upkeep) = self.requests(&effects);
         let recipients = Arc::new(wire!(Recipients {
             self: [free_space, metrics, queues, spool, runtime],
             effects: [peers, shutdown];
             effects: Arc::clone(&effects),
-            upkeep: Arc::clone(&upkeep),
+            answers: Arc::clone(&answers),
             node: self.latest.identity.node,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX))
         }));
@@ -89,8 +88,7 @@ impl Foundation {
             self: [latest, queues, stores, runtime],
             effects: [hashes, reads, shutdown];
             threads,
-            upkeep_task: upkeep.start(marks),
-            upkeep: Arc::clone(&upkeep)
+            upkeep_task: self.runtime.spawn(Arc::clone(&upkeep).run(upkeep_effects))
         });
         let defragmenter = wire!(Defragmenter {
             self: [latest, stores, runtime],
@@ -105,7 +103,9 @@ impl Foundation {
         wire!(Running {
             self: [config, ids, latest, metrics, stores],
             effects: [peers, reads, shutdown, tokens],
-            upkeep: [handover, leases, members, requests];
+            answers: [leases],
+            upkeep: [handover, members, requests];
+            answers,
             upkeep,
             defragmenter,
             page,
@@ -118,23 +118,15 @@ impl Foundation {
     fn effects(
         &self,
         own_proposals: mpsc::UnboundedSender<OwnProposal>,
-        begun: mpsc::UnboundedSender<(u64, Published)>,
+        upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
     ) -> Effects {
         let Self { config, ids, latest, queues, runtime, .. } = self;
         let peers = Arc::new(Peers::new(latest.clone(), ids.clone()));
         let shutdown = Arc::new(Shutdown::new(queues.clone(), peers.clone(), runtime.clone()));
         let reads = Reads::new(config.reads_max, latest.clone(), shutdown.clone(), runtime.clone());
         let hashes = Arc::new(CompactionHashes::new(shutdown.clone(), runtime.clone()));
-        let replacement = Arc::new(wire!(Replacement {
-            self: [clock, stores];
-            config: config.state,
-            hashes: Arc::clone(&hashes),
-            ready: parking_lot::Mutex::default(),
-            needs_log: AtomicBool::new(false)
-        }));
         let engine_sync = Arc::new(wire!(EngineSync {
             self: [latest, queues, stores];
-            replacement: Arc::clone(&replacement),
             shutdown: Arc::clone(&shutdown),
             trim: config.trim,
             durable_index: AtomicU64::new(0),
@@ -142,16 +134,16 @@ impl Foundation {
         }));
         wire!(Effects {
             self: [config, clock, latest, metrics, queues, spool, stores, runtime];
-            peers, shutdown, hashes, replacement, engine_sync, own_proposals,
+            peers, shutdown, hashes, engine_sync, own_proposals, upkeep_effects,
             reads: Arc::new(reads),
-            marks: Arc::new(Marks { begun, announcements: AtomicU64::new(0) }),
+            second_engine: Arc::default(),
             tokens: Arc::new(Tokens::new(config.token_ttl)),
             timers_handled_ms: AtomicU64::new(0)
         })
     }
 
-    /// Creates the jobs of `requests` and `upkeep`.
-    fn upkeep(&self, effects: &Arc<Effects>) -> Arc<Upkeep> {
+    /// Creates the jobs of `requests` and `upkeep_tasks`.
+    fn requests(&self, effects: &Arc<Effects>) -> (Arc<Answers>, Arc<UpkeepTasks>) {
         let requests = Arc::new(wire!(Requests {
             self: [config, free_space, ids, latest, metrics, queues],
             effects: [peers, shutdown];
@@ -169,17 +161,19 @@ impl Foundation {
             requests: [config, latest, metrics, peers];
             requests: Arc::clone(&requests)
         }));
-        Arc::new_cyclic(|itself| {
-            wire!(Upkeep {
-                self: [config, free_space, ids, latest, metrics, queues, runtime],
-                effects: [hashes, marks, peers, reads, replacement, shutdown];
-                requests, handover, leases, members,
-                repairs: Repairs::new(),
-                loans: Loans::default(),
-                sampling: Sampling::default(),
-                itself: itself.clone()
-            })
-        })
+        let answers = wire!(Answers {
+            self: [ids, latest, metrics, queues],
+            effects: [hashes, peers, reads];
+            leases,
+            members: Arc::clone(&members)
+        });
+        let upkeep = wire!(UpkeepTasks {
+            self: [clock, config, free_space, latest, queues, stores],
+            effects: [hashes, peers, reads, second_engine, shutdown];
+            requests, handover, members,
+            repairs: parking_lot::Mutex::default()
+        });
+        (Arc::new(answers), Arc::new(upkeep))
     }
 
     /// Starts the tasks that watch the connections and the disks.

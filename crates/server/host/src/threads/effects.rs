@@ -4,29 +4,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use node::{Event, Marker, SpoolTicket, Ticket};
 use pipeline::{
     Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner, StateWork,
 };
 use raftlog::{LogReader, ReadError};
-use state::{Applied, Command, Compacted, Machine, Published, TABLES};
+use state::{Applied, Command, Compacted, Machine, TABLES};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tracing::info;
 use transport::Lane;
-use units::{Entry, Index, Term, Time};
+use units::{Entry, Index, NodeId, Revision, Term, Time};
+use upkeep::TaskError;
 use watch::ReadRequest;
 
-use super::marks::{Marks, is_mark};
 use crate::clock::Clock;
 use crate::config::Config;
-use crate::disks::content::Export;
-use crate::disks::{CompactionHashes, EngineSync, Reads, Replacement, Spool, Stores};
+use crate::disks::{CompactionHashes, EngineSync, Reads, SecondEngine, Spool, Stores};
 use crate::error::{Error, StopReason};
 use crate::latest::Latest;
 use crate::log_lines;
 use crate::monitoring::Metrics;
-use crate::peers::Peers;
+use crate::peers::{Peers, SnapshotPurpose};
 use crate::queues::{BlockingQueue, Queues};
 use crate::shutdown::{Shutdown, catch_panic};
 use crate::tokens::Tokens;
@@ -47,14 +47,15 @@ pub(crate) struct Effects {
     pub(crate) engine_sync: Arc<EngineSync>,
     pub(crate) hashes: Arc<CompactionHashes>,
     pub(crate) reads: Arc<Reads>,
-    pub(crate) replacement: Arc<Replacement>,
+    pub(crate) second_engine: Arc<SecondEngine>,
     pub(crate) spool: Arc<Spool>,
     pub(crate) stores: Arc<Stores>,
-    pub(crate) marks: Arc<Marks>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) runtime: Runtime,
     /// Takes the commands that the state machine wants proposed.
     pub(crate) own_proposals: mpsc::UnboundedSender<OwnProposal>,
+    /// Takes the effects of upkeep that need Tokio.
+    pub(crate) upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
     /// When the node last handled its timers, in milliseconds.
     pub(crate) timers_handled_ms: AtomicU64,
 }
@@ -113,7 +114,10 @@ impl Environment for Effects {
                 }
             }
             Effect::CompactionScheduled { published, former } => {
-                self.hashes.hash_compaction(published, former);
+                if self.hashes.hash_compaction(published, former) {
+                    let revision = published.snapshot.compacted();
+                    self.notify_upkeep(upkeep::Event::CompactionHashed(revision));
+                }
             }
             Effect::Deliver { stream, response } => {
                 self.queues.streams.deliver(stream, response, &self.metrics);
@@ -141,15 +145,7 @@ impl Environment for Effects {
                     transport.send(to, on_the_wire(lane), frame);
                 }
             }
-            Effect::SendSnapshot { to, header, records } => match self.peers.transport() {
-                Some(transport) => {
-                    info!("remote-peer-id" = %to, "sending database snapshot");
-                    self.metrics.snapshots_sent.begin(to);
-                    let content = Box::new(Export::new(Box::new(records)));
-                    transport.send_snapshot(to, header, content);
-                }
-                None => self.queues.post(Event::SnapshotSent { to, arrived: false }),
-            },
+            Effect::SendSnapshot { to, header, records } => self.send_snapshot(to, header, records),
             Effect::SnapshotInstalled { marker } => {
                 log_lines::applied_snapshot(&self.latest, marker);
                 let removed = self.spool.installed();
@@ -176,12 +172,29 @@ impl Environment for Effects {
         Ok(machine)
     }
 
-    fn ends_group(&self, entry: &Entry) -> bool {
-        is_mark(entry)
+    fn notify_upkeep(&self, event: upkeep::Event) {
+        self.queues.upkeep.post(event);
     }
 
-    fn repair(&self, current: &Published) -> Result<Option<Machine>, StopReason> {
-        self.replacement.install(current)
+    fn perform_upkeep(&self, effect: upkeep::Effect) {
+        match effect {
+            upkeep::Effect::Answer { id, answer } => {
+                self.queues.questions.answer(Ticket(id.0), answer)
+            }
+            // The receiver is gone if the member has stopped.
+            effect => drop(self.upkeep_effects.send(effect)),
+        }
+    }
+
+    fn replace_with_copy(
+        &self,
+        current: &Marker,
+    ) -> Result<Result<Machine, TaskError>, StopReason> {
+        if let Err(error) = self.second_engine.replace(self.now(), &self.stores, current)? {
+            return Ok(Err(error));
+        }
+        self.hashes.forget();
+        Ok(Ok(self.stores.open_machine(self.config.state)?))
     }
 }
 
@@ -219,7 +232,6 @@ impl Effects {
 
     /// Counts and logs what a group of entries has done. Its state is not published yet.
     fn note_applied(&self, entries: &[Entry], applied: &Applied, took: Duration) {
-        self.marks.note(entries, &applied.published);
         self.engine_sync.note_applied(entries);
         let config = &self.config.state;
         if !applied.changes.is_empty() {
@@ -244,11 +256,20 @@ impl Effects {
         let (hashed, in_use) = (self.hashes.computed(revision), step.published.size());
         let stores = Arc::downgrade(&self.stores);
         self.runtime.spawn(async move {
-            let hashed = hashed.await.map(|hashed| (hashed.hash, hashed.compacted));
+            let hashed = hashed.await.map(|hashed| (hashed.hash, Revision(hashed.compacted)));
             let Some(stores) = stores.upgrade() else { return };
             let size = stores.stats().disk_bytes.max(in_use);
             log_lines::compactions::finished(revision, totals, hashed, (size, in_use));
         });
+    }
+
+    fn send_snapshot(&self, to: NodeId, header: Bytes, records: state::Export) {
+        info!("remote-peer-id" = %to, "sending database snapshot");
+        self.metrics.snapshots_sent.begin(to);
+        if !self.peers.send_snapshot(to, (header, records), SnapshotPurpose::CatchUp) {
+            self.metrics.snapshots_sent.end(to, false);
+            self.queues.post(Event::SnapshotSent { to, arrived: false });
+        }
     }
 
     /// Reads old changes for watchers that are behind, on another thread.

@@ -23,7 +23,7 @@ const PREPARE: u64 = 1;
 const MARK: u64 = 2;
 const DIGEST: u64 = 3;
 const CHUNK: u64 = 4;
-const PUSH: u64 = 8;
+const SEND: u64 = 9;
 
 /// A caller of one member.
 struct Stranger {
@@ -32,7 +32,7 @@ struct Stranger {
     received: UnboundedReceiver<Bytes>,
 }
 
-/// Passes on all answers and requests that reach the stranger.
+/// Passes on all answers and requests that reach the stranger. A snapshot counts as the secret.
 struct Recorder(UnboundedSender<Bytes>);
 
 impl Stranger {
@@ -68,6 +68,7 @@ impl Sink for Recorder {
     }
 
     fn snapshot(&self, _: NodeId, _: Bytes, _: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
+        drop(self.0.send(SECRET.into()));
         Err(UnreadableSnapshot("this peer ignores snapshots".into()))
     }
 
@@ -85,13 +86,13 @@ async fn the_steps_of_a_repair_return_no_data() {
     write(world.member(leader), "key", SECRET).await;
     let (mut stranger, named) = (Stranger::new(&world, leader), world.other_than(leader).0);
     assert!(stranger.ask(REPAIR, &[PREPARE, 99, 1]).await.contains("no such member"));
-    within("a chunk for the named member", async {
+    within("a copy for the named member", async {
         // An election can lose the mark.
         for repair in 2.. {
             for step in [PREPARE, MARK, DIGEST, CHUNK] {
                 stranger.ask(REPAIR, &[step, named, repair]).await;
             }
-            if stranger.ask(REPAIR, &[PUSH, named, repair]).await.contains("has not asked for") {
+            if stranger.ask(REPAIR, &[SEND, named, repair]).await.contains("has not arrived") {
                 return;
             }
         }

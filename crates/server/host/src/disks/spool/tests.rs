@@ -4,7 +4,7 @@ use backend::{Fault, Records};
 use tempfile::TempDir;
 
 use super::*;
-use crate::disks::content::Export;
+use crate::content::Export;
 
 const TABLES: &[Table] = &[Table { id: 1, name: "one" }];
 

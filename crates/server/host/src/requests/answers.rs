@@ -1,40 +1,59 @@
 //! Answers the questions of other members.
 
+use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
+use node::Ticket;
 use state::Level;
 use state::read::hash_kv;
 use units::{LeaseId, NodeId, Revision};
+use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, Question};
+use upkeep::{Event, QuestionId};
 
-use super::Upkeep;
-use crate::disks::KeyspaceHash;
+use super::{LeaseKeys, Leases, MemberChanges};
+use crate::disks::{CompactionHashes, KeyspaceHash, Reads};
 use crate::error::{Error, TimeoutCause};
-use crate::peers::ask::{Answer, Hashed, LeaseAsked, LeaseLeft, Nothing, Question};
-use crate::requests::LeaseKeys;
+use crate::ids::Ids;
+use crate::latest::Latest;
+use crate::monitoring::Metrics;
+use crate::peers::Peers;
+use crate::queues::Queues;
 
 /// The highest level of versions that ask the leader for the keys of a lease. Above it, no member
 /// asks for them.
 const KEYS_ASKED_UP_TO: Level = Level(4);
 
-impl Upkeep {
-    /// Answers a question of another member; `None` if the question cannot be decoded.
-    pub(crate) async fn answer_question(&self, question: &[u8]) -> Option<Bytes> {
-        let answer = match Question::from_wire(question)? {
+/// Answers the questions that stand for requests of clients, and passes the others to upkeep.
+pub(crate) struct Answers {
+    pub(crate) ids: Arc<Ids>,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) hashes: Arc<CompactionHashes>,
+    pub(crate) reads: Arc<Reads>,
+    pub(crate) leases: Arc<Leases>,
+    pub(crate) members: Arc<MemberChanges>,
+}
+
+impl Answers {
+    /// Answers a question of another member; `None` if it gets no answer.
+    pub(crate) async fn answer(&self, question: Question) -> Option<Answer> {
+        let answer = match question {
             Question::KeepAlive(id) => self.renewed(LeaseId(id)).await,
             Question::TimeToLive(asked) => self.left(asked).await,
             Question::Promote(id) => {
-                let promoted = self.members.promote_here(NodeId(id)).await;
-                promoted.map(|_| Answer::Done(Nothing {}))
+                self.members.promote_here(NodeId(id)).await.map(|_| Answer::Done(()))
             }
-            Question::Versions(Nothing {}) => Ok(Answer::Version(self.config.version.to_string())),
-            Question::Level(Nothing {}) => Ok(Answer::Level(self.config.state.level.0.into())),
-            Question::Repair(step) => Ok(self.answer_step(step).await?),
-            Question::Deliver(delivery) => Ok(self.repairs.mailbox.receive(delivery)),
-            Question::Sample(sample) => self.sample(sample).await,
             Question::Hash(revision) => self.hashed(Revision(revision)).await.map(Answer::Hashed),
+            _ => {
+                let id = self.ids.draw();
+                let answer = self.queues.questions.register(Ticket(id)).ok()?;
+                self.queues.upkeep.post(Event::Asked { id: QuestionId(id), question });
+                return answer.await.ok()?;
+            }
         };
-        Some(answer.unwrap_or_else(Answer::from).into_wire())
+        Some(answer.unwrap_or_else(Answer::from))
     }
 
     async fn renewed(&self, id: LeaseId) -> Result<Answer, Error> {
@@ -57,18 +76,15 @@ impl Upkeep {
     }
 
     /// A hash of this member's keyspace at the revision; 0 is the newest.
-    pub(crate) async fn hashed(&self, revision: Revision) -> Result<Hashed, Error> {
+    async fn hashed(&self, revision: Revision) -> Result<Hashed, Error> {
         if let Some(kept) = self.hashes.find(revision).await {
             // The kept answer has the newest revision from the time of the compaction.
-            return Ok(Hashed {
-                newest: self.latest.published().snapshot.revision().0,
-                ..kept.into()
-            });
+            return Ok(Hashed { newest: self.latest.published().snapshot.revision().0, ..kept });
         }
         let began = Instant::now();
         let hashed = self.reads.read(move |published| hash_kv(published, revision)).await??;
         self.metrics.hash_kv.took(began.elapsed());
-        Ok(KeyspaceHash::of(hashed).into())
+        Ok(hashed.into())
     }
 
     /// A hash of a member's keyspace at a revision; 0 is the newest.
@@ -76,19 +92,11 @@ impl Upkeep {
         let hashed = if of == self.latest.identity.node {
             self.hashed(revision).await?
         } else {
-            match self.peers.ask(of, Question::hash(revision)).await? {
+            match self.peers.ask(of, Question::Hash(revision.0)).await? {
                 Answer::Hashed(hashed) => hashed,
                 _ => return Err(Error::TimedOut(TimeoutCause::Unknown)),
             }
         };
-        let Hashed { hash, revision, compacted, newest } = hashed;
-        let (revision, compacted) = (Revision(revision), Revision(compacted));
-        Ok(KeyspaceHash { hash, revision, compacted, newest: Revision(newest) })
-    }
-}
-
-impl From<KeyspaceHash> for Hashed {
-    fn from(KeyspaceHash { hash, revision, compacted, newest }: KeyspaceHash) -> Self {
-        Self { hash, revision: revision.0, compacted: compacted.0, newest: newest.0 }
+        Ok(KeyspaceHash::of(hashed))
     }
 }

@@ -1,0 +1,265 @@
+//! The second engine, in which the copy of a repair is stored and verified.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, fs, io};
+
+use backend::{Backend, Fault};
+use bytes::Bytes;
+use node::Marker;
+use parking_lot::Mutex;
+use state::{Export, Machine, TABLES};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tracing::info;
+use transport::{Source, UnreadableSnapshot};
+use units::{NodeId, Time};
+use upkeep::{Output, ReceivedCopy, TaskError};
+
+use super::{Chunks, Stores};
+use crate::clock::Clock;
+use crate::content::Import;
+use crate::error::{Error, StopReason};
+
+/// Chunks that may wait for the engine. With two, the network and the disk work at the same time.
+const CHUNKS_MAX: usize = 2;
+
+/// Opens the engine in a directory, or creates it there.
+pub type OpenEngine = Arc<dyn Fn(&Path) -> Result<Arc<dyn Backend>, Fault> + Send + Sync>;
+
+/// Where and how a repair stores its copy.
+#[derive(Clone)]
+pub struct Scratch {
+    /// The directory of the copy. Each repair removes what it contains.
+    pub directory: PathBuf,
+    /// Creates an engine of the member's kind.
+    pub open: OpenEngine,
+}
+
+impl Scratch {
+    /// Creates an empty engine.
+    fn create(&self) -> Result<Arc<dyn Backend>, Fault> {
+        self.remove()?;
+        fs::create_dir_all(&self.directory).map_err(|error| self.fault("creating", &error))?;
+        (self.open)(&self.directory)
+    }
+
+    /// Removes the engine, which must be closed.
+    fn remove(&self) -> Result<(), Fault> {
+        match fs::remove_dir_all(&self.directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(|error| self.fault("removing", &error)),
+        }
+    }
+
+    fn fault(&self, doing: &str, error: &io::Error) -> Fault {
+        let doing = format!("{doing} {}", self.directory.display());
+        Fault::Io { doing, error: error.to_string() }
+    }
+}
+
+impl fmt::Debug for Scratch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scratch").field("directory", &self.directory).finish_non_exhaustive()
+    }
+}
+
+/// Holds at most one copy, from its first chunk until it is discarded.
+#[derive(Default)]
+pub(crate) struct SecondEngine {
+    arrival: Mutex<Option<Arrival>>,
+    /// Locked while a thread writes the copy.
+    copy: Arc<tokio::sync::Mutex<Option<Machine>>>,
+}
+
+/// The copy that this member has asked for.
+struct Arrival {
+    /// The sender and the header of its snapshot.
+    awaited: (NodeId, Bytes),
+    scratch: Scratch,
+    /// An empty chunk ends the content.
+    chunks: mpsc::Sender<Bytes>,
+}
+
+impl SecondEngine {
+    /// Begins [`upkeep::Task::ReceiveCopy`]. `spare` returns how many bytes can be written before
+    /// space is low.
+    pub(crate) fn receive<S: Fn() -> u64 + Send + 'static>(
+        &self,
+        awaited: (NodeId, Bytes),
+        scratch: Scratch,
+        config: state::Config,
+        spare: S,
+    ) -> impl Future<Output = Result<Output, TaskError>> + use<S> {
+        let name = format!("the copy from member {}", awaited.0);
+        let mut copy =
+            Arc::clone(&self.copy).try_lock_owned().expect("the last copy was discarded");
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+        *self.arrival.lock() = Some(Arrival { awaited, scratch: scratch.clone(), chunks: sender });
+        blocking(move || {
+            let engine = scratch.create()?;
+            let mut content = Content { chunks, bytes: 0, spare, is_too_large: false };
+            let stored = engine.replace(&mut Import::new(name, Chunks::new(&mut content), &TABLES));
+            if content.is_too_large {
+                return Err(TaskError::NoRoom);
+            }
+            stored?;
+            drop(content);
+            let machine = copy.insert(Machine::open(engine, config)?);
+            Ok(Output::Copy(ReceivedCopy::of(machine.published())?))
+        })
+    }
+
+    /// Stores the content of a snapshot, if it is the copy that this member has asked for.
+    pub(crate) fn accept(
+        &self,
+        arrived: &(NodeId, Bytes),
+        source: &mut dyn Source,
+    ) -> Result<(), UnreadableSnapshot> {
+        let refused = |why: &str| UnreadableSnapshot(why.into());
+        let chunks = self.chunks(|arrival| arrival.awaited == *arrived);
+        let chunks = chunks.ok_or_else(|| refused("this member has not asked for this copy"))?;
+        while let Some(chunk) = source.next()? {
+            if !chunk.is_empty() && chunks.blocking_send(chunk).is_err() {
+                return Err(refused("the repair has ended"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries out [`upkeep::Task::StoreChunk`].
+    pub(crate) async fn store(&self, chunk: Bytes) -> Result<(), TaskError> {
+        let chunks = self.chunks(|_| true).ok_or(TaskError::NotArrived)?;
+        chunks.send(chunk).await.map_err(|_| TaskError::NotArrived)
+    }
+
+    /// Applies the member's log to the copy, up to a position that the member has applied.
+    pub(crate) async fn replay(
+        &self,
+        clock: Clock,
+        stores: Arc<Stores>,
+        to: Marker,
+    ) -> Result<(), TaskError> {
+        let mut copy = Arc::clone(&self.copy).lock_owned().await;
+        blocking(move || replay(clock.now(), &mut copy, &stores, &to).map(drop)).await
+    }
+
+    /// Replaces the content of the member's engine with the copy. Only the owner of the state
+    /// machine calls this, so `current` stays the applied position meanwhile. After an inner error,
+    /// nothing has changed.
+    pub(crate) fn replace(
+        &self,
+        now: Time,
+        stores: &Stores,
+        current: &Marker,
+    ) -> Result<Result<(), TaskError>, StopReason> {
+        // Only a member that stops holds the lock now.
+        let Ok(mut copy) = self.copy.try_lock() else { return Ok(Err(Error::Stopped.into())) };
+        let copy = match replay(now, &mut copy, stores, current) {
+            Ok(copy) => copy,
+            Err(error) => return Ok(Err(error)),
+        };
+        info!("index" = current.position.index.0, "replacing the data with the verified copy");
+        match stores.replace(&mut Export::new(copy.published())) {
+            Err(full @ Fault::Full { .. }) => Ok(Err(full.into())),
+            replaced => Ok(Ok(replaced?)),
+        }
+    }
+
+    /// Ends the arrival of the copy, and closes its engine. Returns where it is stored.
+    pub(crate) async fn close(&self) -> Result<Option<Scratch>, TaskError> {
+        // This fails if the content has ended before.
+        drop(self.store(Bytes::new()).await);
+        let mut copy = Arc::clone(&self.copy).lock_owned().await;
+        let Some(Arrival { scratch, .. }) = self.arrival.lock().take() else { return Ok(None) };
+        blocking(move || {
+            // Closing an engine may write files.
+            *copy = None;
+            Ok(Some(scratch))
+        })
+        .await
+    }
+
+    /// Carries out [`upkeep::Task::DiscardCopy`].
+    pub(crate) async fn discard(&self) -> Result<(), TaskError> {
+        let Some(scratch) = self.close().await? else { return Ok(()) };
+        blocking(move || Ok(scratch.remove()?)).await
+    }
+
+    fn chunks(&self, is_meant: impl Fn(&Arrival) -> bool) -> Option<mpsc::Sender<Bytes>> {
+        Some(self.arrival.lock().as_ref().filter(|arrival| is_meant(arrival))?.chunks.clone())
+    }
+}
+
+fn replay<'a>(
+    now: Time,
+    copy: &'a mut Option<Machine>,
+    stores: &Stores,
+    to: &Marker,
+) -> Result<&'a Machine, TaskError> {
+    let copy = copy.as_mut().ok_or(Error::Stopped)?;
+    stores.with(|open| pipeline::replay(now, copy, &*open.reader, to)).ok_or(Error::Stopped)??;
+    Ok(copy)
+}
+
+/// Starts work on a thread for blocking calls. Its panic continues in the task that awaits it.
+fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, TaskError> + Send + 'static,
+) -> impl Future<Output = Result<T, TaskError>> {
+    let work = spawn_blocking(work);
+    async move {
+        work.await.unwrap_or_else(|error| match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(_) => Err(Error::Stopped.into()),
+        })
+    }
+}
+
+/// The chunks of a copy, for as long as the disk has room.
+struct Content<S> {
+    chunks: mpsc::Receiver<Bytes>,
+    bytes: u64,
+    spare: S,
+    is_too_large: bool,
+}
+
+impl<S: Fn() -> u64 + Send> Source for Content<S> {
+    fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        let chunk = self.chunks.blocking_recv().unwrap_or_default();
+        self.bytes += chunk.len() as u64;
+        // The room that is left must be enough for the engine, which stores the records once more.
+        self.is_too_large = self.bytes > (self.spare)();
+        Ok(Some(chunk).filter(|chunk| !chunk.is_empty() && !self.is_too_large))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backend::{MemBackend, MemDisk};
+
+    use super::*;
+    use crate::testing::config;
+
+    /// Offers the content of an empty engine to a member that awaits a copy from member 2.
+    async fn receive(from: u64, spare: u64) -> Result<Output, TaskError> {
+        let open: OpenEngine = Arc::new(|_| Ok(Arc::new(MemBackend::open(&MemDisk::new())?)));
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let scratch = Scratch { directory: folder.path().join("copy"), open };
+        let (engine, config) = (Arc::new(SecondEngine::default()), config(NodeId(1), "".into()));
+        let empty = Machine::open((scratch.open)(folder.path())?, config.state)?;
+        let mut content = crate::content::Export::new(Box::new(Export::new(empty.published())));
+        let copy = engine.receive((NodeId(2), "a".into()), scratch, config.state, move || spare);
+        let offered = Arc::clone(&engine);
+        _ = spawn_blocking(move || offered.accept(&(NodeId(from), "a".into()), &mut content)).await;
+        engine.discard().await?;
+        assert!(!folder.path().join("copy").exists());
+        copy.await
+    }
+
+    #[tokio::test]
+    async fn a_copy_needs_the_awaited_sender_and_room() {
+        assert!(matches!(receive(2, u64::MAX).await, Ok(Output::Copy(_))));
+        assert!(matches!(receive(3, u64::MAX).await, Err(TaskError::Engine(_))));
+        assert!(matches!(receive(2, 10).await, Err(TaskError::NoRoom)));
+    }
+}

@@ -1,0 +1,175 @@
+//! Carries out the tasks of [`upkeep`] with requests, reads and the transport.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use state::Refusal;
+use state::read::hash_kv;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use units::{NodeId, Revision};
+use upkeep::question::Hashed;
+use upkeep::{Digest, Effect, Event, Output, RepairError, Task, TaskError};
+
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::disks::space::FreeSpace;
+use crate::disks::{CompactionHashes, Reads, SecondEngine, Stores, paced};
+use crate::error::Error;
+use crate::latest::Latest;
+use crate::peers::Peers;
+use crate::queues::Queues;
+use crate::requests::{Handover, MemberChanges, Proposer, Requests};
+use crate::shutdown::Shutdown;
+
+type RepairOutcome = Result<(), RepairError>;
+
+/// Runs each task of upkeep as a task of Tokio, and reports its result.
+pub(crate) struct UpkeepTasks {
+    pub(crate) config: Arc<Config>,
+    pub(crate) clock: Clock,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) free_space: Arc<FreeSpace>,
+    pub(crate) hashes: Arc<CompactionHashes>,
+    pub(crate) reads: Arc<Reads>,
+    pub(crate) second_engine: Arc<SecondEngine>,
+    pub(crate) stores: Arc<Stores>,
+    pub(crate) requests: Arc<Requests>,
+    pub(crate) handover: Arc<Handover>,
+    pub(crate) members: Arc<MemberChanges>,
+    /// The operators that wait for the repair of a member.
+    pub(crate) repairs: Mutex<Vec<(NodeId, oneshot::Sender<RepairOutcome>)>>,
+}
+
+impl UpkeepTasks {
+    /// Has a member repair itself, and waits for the outcome.
+    pub(crate) async fn repair(&self, member: NodeId) -> RepairOutcome {
+        let (sender, outcome) = oneshot::channel();
+        self.repairs.lock().push((member, sender));
+        self.queues.upkeep.post(Event::Repair(member));
+        self.shutdown.unless_stopped(outcome).await.and_then(Result::ok).ok_or(Error::Stopped)?
+    }
+
+    /// Carries out effects until the member stops. No task has a view of the engine afterwards.
+    pub(crate) async fn run(self: Arc<Self>, mut effects: mpsc::UnboundedReceiver<Effect>) {
+        let mut tasks = JoinSet::new();
+        let serve = async {
+            while let Some(effect) = effects.recv().await {
+                self.begin(effect, &mut tasks);
+                while let Some(ended) = tasks.try_join_next() {
+                    _ = ended.map_err(|panic| self.shutdown.unfinished(panic));
+                }
+            }
+        };
+        self.shutdown
+            .unless_stopped(async { tokio::join!(serve, self.report_connections()) })
+            .await;
+        drop(effects);
+        tasks.shutdown().await;
+        if let Err(error) = self.second_engine.discard().await {
+            tracing::warn!("error" = %error, "failed to remove the copy of a repair");
+        }
+    }
+
+    fn begin(self: &Arc<Self>, effect: Effect, tasks: &mut JoinSet<()>) {
+        let this = Arc::clone(self);
+        match effect {
+            // The engine must await the copy before the next task asks for it.
+            Effect::Run { id, task: Task::ReceiveCopy { from, header } } => {
+                let received = self.receive_copy(from, header);
+                tasks.spawn(async move {
+                    let result = async { received?.await }.await;
+                    this.queues.upkeep.post(Event::Finished { id, result });
+                });
+            }
+            Effect::Run { id, task } => {
+                tasks.spawn(async move {
+                    let result = this.carry_out(task).await;
+                    this.queues.upkeep.post(Event::Finished { id, result });
+                });
+            }
+            Effect::Repaired { member, outcome } => {
+                for (_, operator) in self.repairs.lock().extract_if(.., |(id, _)| *id == member) {
+                    // The operator may have stopped waiting.
+                    drop(operator.send(outcome.clone()));
+                }
+            }
+            effect => unreachable!("the pipeline or the thread carries out {effect:?}"),
+        }
+    }
+
+    async fn carry_out(&self, task: Task) -> Result<Output, TaskError> {
+        match task {
+            Task::Ask { to, question } => {
+                return Output::of_call(self.peers.call(to, question).await?);
+            }
+            Task::Digest(state) => {
+                return Ok(Output::Digest(self.reads.read(move |_| Digest::of(&state)).await?));
+            }
+            Task::DiscardCopy => self.second_engine.discard().await?,
+            Task::Hash(revision) => return Ok(Output::Hashed(self.hash(revision).await?)),
+            Task::HashOfCompaction(revision) => {
+                let hash =
+                    self.hashes.find(revision).await.ok_or(Error::from(Refusal::Compacted))?;
+                return Ok(Output::Hashed(hash));
+            }
+            Task::Linearize => self.requests.linearize(self.config.request_timeout).await?,
+            Task::Promote(id) => drop(self.members.promote_here(id).await?),
+            Task::Propose { command, urgency, by_leader_of } => {
+                let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
+                self.requests.propose(*command, urgency, proposer).await?;
+            }
+            Task::Replay => {
+                let (stores, to) =
+                    (Arc::clone(&self.stores), self.latest.peek(|state| pipeline::marker(state)));
+                self.second_engine.replay(self.clock, stores, to).await?;
+            }
+            Task::SendCopy { to, header, state } => {
+                self.peers.send_copy(to, header, &state).await?
+            }
+            Task::StoreChunk(chunk) => self.second_engine.store(chunk).await?,
+            Task::Transfer(to) => self.handover.transfer(to).await?,
+            Task::ReceiveCopy { .. } | Task::Replace | Task::ReportState | Task::Status => {
+                unreachable!("{task:?} is carried out elsewhere")
+            }
+        }
+        Ok(Output::Done)
+    }
+
+    fn receive_copy(
+        &self,
+        from: NodeId,
+        header: Bytes,
+    ) -> Result<impl Future<Output = Result<Output, TaskError>> + use<>, TaskError> {
+        let scratch = self.config.scratch.clone().ok_or(Error::NotCapable)?;
+        let free_space = Arc::clone(&self.free_space);
+        let spare = move || free_space.spare();
+        Ok(self.second_engine.receive((from, header), scratch, self.config.state, spare))
+    }
+
+    async fn hash(&self, revision: Revision) -> Result<Hashed, Error> {
+        let shutdown = Arc::clone(&self.shutdown);
+        let hashed = self.reads.read(move |state| {
+            hash_kv(&paced(state, shutdown), revision.min(state.snapshot.revision()))
+        });
+        let hashed = hashed.await??;
+        // If the member has stopped, the scan may have ended early, and the hash is wrong.
+        if self.shutdown.has_stopped() { Err(Error::Stopped) } else { Ok(hashed.into()) }
+    }
+
+    /// Reports the connection to each member, whenever one may have changed. Does not return.
+    async fn report_connections(&self) {
+        let report = || {
+            for &peer in self.latest.peek(|state| Arc::clone(&state.members)).current.keys() {
+                let since = self.peers.connected_for(peer).map(|span| self.clock.now() - span);
+                self.queues.upkeep.post(Event::Connection { peer, since });
+            }
+            false
+        };
+        self.peers.wait_for_connections(report).await;
+    }
+}
