@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_a_tenth_of_the_time() {
+    fn background_work_takes_a_tenth_of_the_time() {
         let (span, each) = (Duration::from_secs(10), Duration::from_micros(200));
         let busy = each * steps_in(span, each, Haste::Usual);
         assert!(busy > span / 11 && busy < span / 9, "{busy:?} of {span:?}");
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn it_never_comes_to_a_stop() {
+    fn the_rest_after_a_slow_step_is_limited() {
         let (span, each) = (Duration::from_millis(9_900), Duration::from_millis(97));
         assert_eq!(
             steps_in(span, each, Haste::Usual),

@@ -4,7 +4,7 @@ use host::Ending;
 use state::{Member, MemberChange};
 use units::{Entry, EntryKind, NodeId};
 
-use crate::world::{World, local, member, put, read, until, write};
+use crate::world::{World, local, member, put, read, until, until_idle, write};
 
 const OWN: NodeId = NodeId(1);
 
@@ -34,8 +34,9 @@ async fn recover(world: &mut World, id: NodeId) {
     world.start(id);
     assert_eq!(world.member(id).published().conf_state.voters, [id]);
     assert_eq!(world.member(id).published().members.current.len(), 1);
-    world.member(id).ready().await.expect("it runs");
     write(world.member(id), "after", "1").await;
+    // A new leader drops a change until it has applied the entries of earlier terms.
+    until_idle(world.member(id)).await;
     let new = NodeId(9);
     world.member(id).change(MemberChange::Add(member(new))).await.expect("it is added");
     world.join(new);
@@ -87,6 +88,7 @@ async fn a_learner_becomes_the_voter_if_it_has_data() {
     world.kill(id);
     world.adjust(|_| {});
     let learner = Member { is_learner: true, ..member(id) };
+    until_idle(world.member(OWN)).await;
     world.member(OWN).change(MemberChange::Add(learner)).await.expect("it is added");
     world.start(id);
     until(world.member(id), "the change", |seen| seen.conf_state.contains(id)).await;

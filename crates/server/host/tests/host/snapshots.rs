@@ -4,7 +4,7 @@ use backend::Backend;
 use host::Ending;
 use units::{Index, NodeId};
 
-use crate::world::{World, local, read, until, value_in, within, write};
+use crate::world::{World, local, read, until, until_idle, value_in, within, write};
 
 /// Writes until the entries that a stopped member needs are trimmed from all logs. Returns the
 /// leader.
@@ -50,7 +50,7 @@ async fn a_new_member_begins_with_a_snapshot() {
     let one = NodeId(1);
     let new = NodeId(2);
     let leader = leave_behind(&mut world).await;
-    within("it to be known", world.member(one).ready()).await.expect("it runs");
+    until_idle(world.member(one)).await;
     let added = state::MemberChange::Add(crate::world::member(new));
     within("the addition", world.member(leader).change(added)).await.expect("it is alone");
     world.join(new);
