@@ -66,10 +66,11 @@ impl Server {
 
     /// The server of a release. The variable `ETCDD_FIRST_RELEASE` or `ETCDD_SECOND_RELEASE` names
     /// it. If the variable is not set, the server is built from the history of this repository and
-    /// kept beside the installed tools.
-    pub fn of_release(release: Release) -> Self {
+    /// kept beside the installed tools. If the variable is empty, the result is `None`.
+    pub fn of_release(release: Release) -> Option<Self> {
         let built = || Tools::installed().release(release.commit());
-        Self::at(env::var_os(release.variable()).map_or_else(built, PathBuf::from))
+        let path = env::var_os(release.variable()).map_or_else(built, PathBuf::from);
+        (!path.as_os_str().is_empty()).then(|| Self::at(path))
     }
 
     /// The server with this path. Runs it with `--version`.
@@ -242,6 +243,10 @@ impl Tools {
             let shared = programs.ancestors().nth(2).expect("programs are in target/<profile>");
             cargo.env("CARGO_BUILD_BUILD_DIR", shared).env("CARGO_INCREMENTAL", "0");
             cargo.args(["--config", "profile.dev.debug=false"]);
+            // The release's own crates need another profile than ours. Otherwise they would have
+            // the same files, and Cargo would link old code into the next build of the workspace.
+            cargo.args(["--config", "profile.dev.debug-assertions=false"]);
+            cargo.args(["--config", "profile.dev.package.'*'.debug-assertions=true"]);
             finish(cargo.args(["build", "--locked", "--bin", "etcdd"]));
         }
         server

@@ -13,8 +13,12 @@ use crate::build::{finish, output, target, top};
 use crate::scratch::Scratch;
 use crate::skips::Skips;
 
-pub(crate) const DOES: &str =
-    "install what the tests need, and run all tests; --all-parts: also those that need RocksDB";
+pub(crate) const DOES: &str = "install what the tests need, and run them; \
+    --all-parts: also those of RocksDB, earlier releases and the example";
+
+/// The variables that name the servers of earlier releases. If one is not set, the tests build the
+/// server, which takes minutes. If it is empty, they are skipped.
+const OF_RELEASES: [&str; 2] = ["ETCDD_FIRST_RELEASE", "ETCDD_SECOND_RELEASE"];
 
 /// The packages that need RocksDB. They are excluded by default, because compiling its C++ code
 /// takes longer than compiling all other code.
@@ -36,8 +40,9 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
 /// The parts that are tested.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parts {
+    /// Also the parts of `integration/custom`.
     All,
-    /// All parts that need no C++ compiler.
+    /// The workspace's parts that need no C++ compiler.
     InRust,
 }
 
@@ -74,27 +79,34 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
 
     let skips = Skips::new()?;
     let scratch = Scratch::new();
-    let with_scratch = |mut command: Command| {
+    let prepared = |mut command: Command| {
         skips.collect_from(&mut command);
         if let Some(scratch) = &scratch {
             command.env("TMPDIR", scratch.path());
         }
+        // Tests often wait, so one more than there are processors runs at a time.
+        let processors = thread::available_parallelism().map_or(1, usize::from);
+        set_default(&mut command, "RUST_TEST_THREADS", &(processors + 1).to_string());
+        if parts == Parts::InRust {
+            OF_RELEASES.iter().for_each(|variable| set_default(&mut command, variable, ""));
+        }
         command
     };
-    let mut others = with_scratch(parts.cargo("test"));
+    let mut others = prepared(parts.cargo("test"));
     others.args(arguments);
     // This example is outside the workspace, so `cargo test --workspace` does not include it.
-    let mut example = with_scratch(cargo());
+    let mut example = prepared(cargo());
     example.args(["test", "--locked", "--manifest-path", "integration/custom/Cargo.toml"]);
     example.args(arguments).env("CARGO_TARGET_DIR", target()?).current_dir(top());
-    let mut black_box = with_scratch(Command::new(black_box));
+    let mut black_box = prepared(Command::new(black_box));
     // Cargo also starts tests in the folder of their package.
     black_box.args(for_programs(arguments)).current_dir(top().join("integration"));
     let black_box = Beside::start(BLACK_BOX, black_box)?;
     // The example waits until the other tests are compiled, because Cargo compiles one at a time.
     let others = finish(parts.cargo("test").arg("--no-run")).and_then(|()| {
-        let example = Beside::start("integration/custom", example)?;
-        finish(&mut others).and(example.finish())
+        let example = (parts == Parts::All).then(|| Beside::start("integration/custom", example));
+        let example = example.transpose()?;
+        finish(&mut others).and(example.map_or(Ok(()), Beside::finish))
     });
     black_box.finish().and(others)
 }
@@ -156,10 +168,15 @@ impl Beside {
 fn cargo() -> Command {
     let mut cargo = Command::new(env!("CARGO"));
     // Incremental data for all test programs takes gigabytes, and slows down the first build.
-    if env::var_os("CARGO_INCREMENTAL").is_none() {
-        cargo.env("CARGO_INCREMENTAL", "0");
-    }
+    set_default(&mut cargo, "CARGO_INCREMENTAL", "0");
     cargo
+}
+
+/// Sets a variable for a command, unless the caller has set it.
+fn set_default(command: &mut Command, variable: &str, value: &str) {
+    if env::var_os(variable).is_none() {
+        command.env(variable, value);
+    }
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ pub enum Missing {
     Root,
     /// A server with the RocksDB parts.
     Rocksdb,
+    /// The server of an earlier release.
+    Release,
     /// The kernel's statistics of a disk. The file system of a container has none.
     DiskStatistics,
     /// etcd's client for Java.
@@ -24,6 +26,7 @@ impl Missing {
         match self {
             Self::Root => "only root can mount a small disk",
             Self::Rocksdb => "the server has no RocksDB: run cargo xtask test --all-parts",
+            Self::Release => "earlier releases are not built: run cargo xtask test --all-parts",
             Self::DiskStatistics => "the kernel has no statistics for the disk of /var/tmp",
             Self::Jetcd => "on demand: run integration/setup java, and set ETCDD_JETCD=1",
             Self::Seaweedfs => "on demand: set ETCDD_SEAWEEDFS to the program weed",

@@ -1,6 +1,6 @@
 //! The corruption checks raise no alarm in an intact cluster.
 
-use integration::{Cluster, PATIENCE, Release, Server, eventually};
+use integration::{Cluster, Missing, PATIENCE, Release, Server, eventually, skip};
 
 const CHECKS: [&str; 3] = [
     "--corrupt-check-time=5ms",
@@ -10,8 +10,9 @@ const CHECKS: [&str; 3] = [
 
 #[test]
 fn compactions_restarts_and_older_members_raise_no_alarm() {
+    let Some(former) = Server::of_release(Release::First) else { return skip(Missing::Release) };
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &CHECKS);
-    cluster.members[2].replace_program(&Server::of_release(Release::First));
+    cluster.members[2].replace_program(&former);
     CHECKS.iter().for_each(|flag| cluster.members[2].remove_flags(flag));
     // The third member must not lead, because an older one would check nothing.
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Load, Member, PATIENCE, Release, Server, eventually,
+    Cluster, Consistency, Etcdctl, Joining, Load, Member, Missing, PATIENCE, Release, Server,
+    eventually, skip,
 };
 
 const CHECK: &str = "--corrupt-check-time=300ms";
@@ -325,7 +326,7 @@ fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
 
 #[test]
 fn older_members_are_named_as_the_reason() {
-    let former = Server::of_release(Release::First);
+    let Some(former) = Server::of_release(Release::First) else { return skip(Missing::Release) };
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[2].replace_program(&former);
     cluster.start_all();

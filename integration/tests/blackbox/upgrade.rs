@@ -1,6 +1,8 @@
 //! Upgrades the members of a cluster one after the other, while clients write.
 
-use integration::{Cluster, Consistency, Load, PATIENCE, Release, Server, eventually};
+use integration::{
+    Cluster, Consistency, Load, Missing, PATIENCE, Release, Server, eventually, skip,
+};
 
 use crate::exchange::has_placeholder;
 
@@ -18,7 +20,7 @@ fn a_cluster_of_the_second_release_is_upgraded_under_load() {
 }
 
 fn upgrade(release: Release) {
-    let former = Server::of_release(release);
+    let Some(former) = Server::of_release(release) else { return skip(Missing::Release) };
     let present = Server::under_test();
     // With a low snapshot count the log is often trimmed, so members also exchange snapshots.
     let mut cluster = Cluster::prepare(&former, 3, &["--snapshot-count=200"]);
