@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use consensus::{Misfit, Start};
+use consensus::{Start, StartMismatch};
 use node::Marker;
 use raftlog::{Fault, Opened};
 use units::{HardState, Index, Position};
@@ -24,9 +24,9 @@ pub fn reconcile(
     opened: &mut Opened,
     engine: &Marker,
     installing: Option<Index>,
-) -> Result<Result<Start, Misfit>, Fault> {
+) -> Result<Result<Start, StartMismatch>, Fault> {
     match Start::of(opened, engine) {
-        Err(Misfit::EngineAhead) if installing == Some(engine.position.index) => {}
+        Err(StartMismatch::EngineAhead) if installing == Some(engine.position.index) => {}
         found => return Ok(found),
     }
     opened.log.install(engine)?;

@@ -37,7 +37,7 @@ pub(crate) const MODE: u32 = 0o700;
 
 /// The location of a member's data, from its flags.
 #[derive(Clone, Copy, Debug)]
-pub struct Site<'a> {
+pub struct DataLocation<'a> {
     /// `--data-dir`
     pub root: &'a Path,
     /// `--wal-dir`, if the raft log is not in the data directory.
@@ -70,8 +70,8 @@ impl DataDir {
     /// # Errors
     ///
     /// When other parts or etcd wrote the directory, or when it has a log but no engine.
-    pub fn look(site: &Site<'_>, chosen: &ChosenStores) -> Result<Self, Error> {
-        let data = Self::look_for_repair(site, chosen)?;
+    pub fn inspect(site: &DataLocation<'_>, chosen: &ChosenStores) -> Result<Self, Error> {
+        let data = Self::inspect_for_repair(site, chosen)?;
         if data.has_log && !data.has_engine {
             return Err(Error::DataDir(format!(
                 "database file ({}) of the backend is missing",
@@ -81,12 +81,15 @@ impl DataDir {
         Ok(data)
     }
 
-    /// Like [`look`](Self::look), but accepts a log without an engine.
+    /// Like [`inspect`](Self::inspect), but accepts a log without an engine.
     ///
     /// # Errors
     ///
     /// When other parts or etcd wrote the directory.
-    pub fn look_for_repair(site: &Site<'_>, chosen: &ChosenStores) -> Result<Self, Error> {
+    pub fn inspect_for_repair(
+        site: &DataLocation<'_>,
+        chosen: &ChosenStores,
+    ) -> Result<Self, Error> {
         let member = site.root.join("member");
         let in_member = || member.join(log_folder(&chosen.names.log));
         let log = site.wal_dir.map_or_else(in_member, Path::to_path_buf);

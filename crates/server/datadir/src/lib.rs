@@ -12,7 +12,7 @@
 //! # Invariants
 //!
 //! - Only the parts that wrote a directory open it. A note in the directory contains their names.
-//! - [`DataDir::look`] changes nothing in a directory.
+//! - [`DataDir::inspect`] changes nothing in a directory.
 //! - All data of a member is in its data directory and the directory of its log. etcd refuses them.
 //! - A conversion changes no file of its source. Servers open the new files only after the
 //!   conversion has checked that both contain the same data.
@@ -39,7 +39,7 @@ mod source;
 mod target;
 
 pub use convert::{Conversion, Converted};
-pub use directory::{DataDir, PartNames, Site, raise_descriptors_max};
+pub use directory::{DataDir, DataLocation, PartNames, raise_descriptors_max};
 pub use error::{Error, Unavailable};
 pub use parts::{Choices, ChosenStores, EnginePart, LogPart, LogSite, PartKind, Parts};
 pub use progress::{Progress, Step, throttled};

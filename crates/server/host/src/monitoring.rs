@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use metrics::{Buckets, Counter, Gauge, Histogram, Page, PerThread};
 use parking_lot::Mutex;
 use raftlog::WriteCost;
-use state::{Compacted, Kind, Tally};
+use state::{CommandKind, Compacted, Tally};
 use units::NodeId;
 
 use crate::clock::unix_ms;
@@ -193,11 +193,11 @@ impl Default for Metrics {
 
 impl DurationsByKind {
     fn new(histogram: impl Fn() -> Histogram) -> Self {
-        Self(Kind::ALL.iter().map(|_| [histogram(), histogram()]).collect())
+        Self(CommandKind::ALL.iter().map(|_| [histogram(), histogram()]).collect())
     }
 
     /// Counts a command that took this long.
-    pub fn took(&self, kind: Kind, is_ok: bool, duration: Duration) {
+    pub fn took(&self, kind: CommandKind, is_ok: bool, duration: Duration) {
         self.0[kind as usize][usize::from(is_ok)].took(duration);
     }
 }

@@ -14,7 +14,7 @@ use node::{Event, Ticket, Urgency};
 use pipeline::{Answer, OrderWork as Work, StateWork};
 use prost::Message;
 use state::{
-    Command, Kind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
+    Command, CommandKind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
 };
 use tokio::time::timeout;
 use units::Term;
@@ -86,7 +86,7 @@ impl Requests {
         urgency: Urgency,
         proposer: Proposer,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send {
-        let (needed, kind) = (needed_by(&command), Kind::of(&command));
+        let (needed, kind) = (needed_by(&command), CommandKind::of(&command));
         let is_early = needed.max(Level::IMPORTED) > self.latest.peek(|state| state.level);
         let proposal = if is_early {
             Err(Box::new(command))

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Backend;
-use consensus::{Consensus, Misfit};
+use consensus::{Consensus, StartMismatch};
 use mvcc::Budget;
 use node::{Marker, Node, ReadTicket};
 use pipeline::{Applier, LogWriter, Orderer, marker};
 use raftlog::Opened;
-use state::{Common, Machine, Member, Published};
+use state::{CommonVersion, Machine, Member, Published};
 use tokio::runtime::Handle as Runtime;
 use tracing::info;
 use transport::{Peer, Transport};
@@ -168,13 +168,13 @@ fn reconcile(
 ) -> Result<consensus::Start, StopReason> {
     let applied = engine.position.index;
     pipeline::reconcile(opened, engine, installing)?.map_err(|misfit| match misfit {
-        Misfit::LogAhead => {
+        StartMismatch::LogAhead => {
             let begin = opened.marker.position.index;
             StopReason::LogAndEngineMismatch(format!(
                 "the engine has applied entries up to {applied}, but the log begins after {begin}"
             ))
         }
-        Misfit::EngineAhead => {
+        StartMismatch::EngineAhead => {
             let end = opened.last.index;
             StopReason::LogAndEngineMismatch(format!(
                 "the engine has applied entries up to {applied}, but the log ends at {end}"
@@ -230,7 +230,7 @@ fn upkeep(clock: Clock, config: &Config, published: &Published) -> Upkeep {
         seed: entropy(),
         name: config.name.clone(),
         client_urls: config.client_urls.clone(),
-        supported: Common { version: config.version, level: config.state.level },
+        supported: CommonVersion { version: config.version, level: config.state.level },
         request_timeout: config.request_timeout,
         election_timeout: config.consensus.election_timeout,
         checks: config.checks,

@@ -22,7 +22,7 @@ use units::{Index, NodeId};
 
 use crate::ask::Reach;
 use crate::bootstrap::Origin;
-use crate::parts::{Carrier, Chosen, IncomingTunnels, TransportOptions, TransportSite};
+use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, TransportSite};
 use crate::repair::Restart;
 use crate::security::Security;
 use crate::start::Begun;
@@ -32,7 +32,7 @@ use crate::{Config, Error, LeaseCheckpoints};
 pub(crate) struct Plan {
     pub(crate) config: Config,
     pub(crate) data: DataDir,
-    pub(crate) chosen: Chosen,
+    pub(crate) chosen: ChosenParts,
     pub(crate) security: Security,
     pub(crate) restart: Restart,
     /// See [`Plan::note_whether_restored`].

@@ -5,7 +5,7 @@ use std::fmt;
 use axum::Router;
 use host::Handle;
 
-use crate::parts::Chosen;
+use crate::parts::ChosenParts;
 use crate::repair::Restart;
 use crate::{BadConfig, Config, Error, Member, Parts};
 
@@ -65,7 +65,7 @@ impl Assembly {
 /// The configuration, the chosen parts and the routes of a member, after all checks.
 pub(crate) struct Settled {
     pub(crate) config: Config,
-    pub(crate) chosen: Chosen,
+    pub(crate) chosen: ChosenParts,
     pub(crate) routes: Routes,
     pub(crate) restart: Restart,
 }

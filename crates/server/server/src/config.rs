@@ -528,8 +528,8 @@ impl Config {
     }
 
     /// The location of the member's data.
-    pub(crate) fn site(&self) -> datadir::Site<'_> {
-        datadir::Site {
+    pub(crate) fn site(&self) -> datadir::DataLocation<'_> {
+        datadir::DataLocation {
             root: &self.data_dir,
             wal_dir: self.wal_dir.as_deref(),
             skips_syncs: self.unsafe_no_fsync,

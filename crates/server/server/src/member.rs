@@ -22,7 +22,7 @@ use urls::Urls;
 use crate::assemble::{AmongPeers, Carried, Plan};
 use crate::assembly::Settled;
 use crate::diagnostics::Diagnostics;
-use crate::parts::Chosen;
+use crate::parts::ChosenParts;
 use crate::run::GO_VERSION;
 use crate::security::Security;
 use crate::start::{begin, blocking};
@@ -89,7 +89,7 @@ impl Member {
         let pages = pages.map(Bound::listen).transpose()?;
         let checks = bind_if_any(config.listen_metrics_urls.as_ref(), ports).await?;
         adoption::convert(&config, &chosen.stores).await?;
-        let data = repair::look(&config, &chosen)?;
+        let data = repair::inspect(&config, &chosen)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;
         let plan =
@@ -214,7 +214,7 @@ async fn bind_if_any(urls: Option<&Urls>, ports: Ports) -> Result<Option<Bound>,
 }
 
 /// Logs the settings, and warns if a limit is very high or a part keeps nothing on disk.
-fn introduce(config: &Config, chosen: &Chosen, data: &DataDir) {
+fn introduce(config: &Config, chosen: &ChosenParts, data: &DataDir) {
     let (kind, message) = if data.has_log {
         ("member", "server has already been initialized")
     } else {

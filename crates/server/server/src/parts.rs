@@ -3,7 +3,7 @@
 //! ```text
 //!   features ──► Parts::compiled_in ─┐
 //!   custom parts ──► offer ──────────┴─► Parts ──┐
-//!   flags, environment ──► Config ───────────────┴─► ChosenParts ─► assemble
+//!   flags, environment ──► Config ───────────────┴─► ChosenParts ──► assemble
 //! ```
 
 mod consensus;
@@ -37,7 +37,7 @@ pub struct Parts {
 }
 
 /// The chosen part of each kind.
-pub(crate) struct Chosen {
+pub(crate) struct ChosenParts {
     pub(crate) stores: datadir::ChosenStores,
     pub(crate) transport: Arc<dyn TransportPart>,
     pub(crate) consensus: Arc<dyn ConsensusPart>,
@@ -72,7 +72,7 @@ impl Parts {
     /// # Errors
     ///
     /// When a named part is not available, or when there is no part of a kind.
-    pub(crate) fn choose(&self, config: &Config) -> Result<Chosen, BadConfig> {
+    pub(crate) fn choose(&self, config: &Config) -> Result<ChosenParts, BadConfig> {
         let stores = datadir::Parts::from(self);
         let stores = stores.choose(config.raft_log.as_deref(), config.backend.as_deref())?;
         let transport = self.choose_transport(config)?;
@@ -84,7 +84,7 @@ impl Parts {
                  --initial-cluster has {members} members"
             )));
         }
-        Ok(Chosen { stores, transport, consensus })
+        Ok(ChosenParts { stores, transport, consensus })
     }
 
     /// Chooses the parts, and adapts the configuration to them.
@@ -92,7 +92,7 @@ impl Parts {
     /// # Errors
     ///
     /// As [`Self::choose`], and when a part does not support another setting.
-    pub(crate) fn settle(&self, config: Config) -> Result<(Config, Chosen), BadConfig> {
+    pub(crate) fn settle(&self, config: Config) -> Result<(Config, ChosenParts), BadConfig> {
         let chosen = self.choose(&config)?;
         let schemes = chosen.transport.schemes();
         let config = match schemes.first() {

@@ -24,7 +24,7 @@ use units::Term;
 use crate::assemble::Plan;
 use crate::bootstrap::Origin;
 use crate::member::{among_peers, serve_peers};
-use crate::parts::Chosen;
+use crate::parts::ChosenParts;
 use crate::start::blocking;
 use crate::{Config, Error};
 
@@ -54,15 +54,15 @@ impl Restart {
 }
 
 /// Whether a start may replace the engine. With `--force-new-cluster`, there is no member to ask.
-fn is_enabled(config: &Config, chosen: &Chosen) -> bool {
-    let keeps = chosen.stores.engine.keeps() && chosen.stores.log.keeps();
-    config.cluster.auto_repair && !config.cluster.force_new && keeps
+fn is_enabled(config: &Config, chosen: &ChosenParts) -> bool {
+    let is_durable = chosen.stores.engine.is_durable() && chosen.stores.log.is_durable();
+    config.cluster.auto_repair && !config.cluster.force_new && is_durable
 }
 
 /// Inspects the data directory. A missing engine and an outdated log are errors unless they can be
 /// repaired.
-pub(crate) fn look(config: &Config, chosen: &Chosen) -> Result<DataDir, Error> {
-    let data = DataDir::look_for_repair(&config.site(), &chosen.stores)?;
+pub(crate) fn inspect(config: &Config, chosen: &ChosenParts) -> Result<DataDir, Error> {
+    let data = DataDir::inspect_for_repair(&config.site(), &chosen.stores)?;
     if is_enabled(config, chosen) {
         return Ok(data);
     }
@@ -72,7 +72,7 @@ pub(crate) fn look(config: &Config, chosen: &Chosen) -> Result<DataDir, Error> {
         Some(why) => return Err(Error::DataDir(with_remedy(&why))),
         None => {}
     }
-    Ok(DataDir::look(&config.site(), &chosen.stores)?)
+    Ok(DataDir::inspect(&config.site(), &chosen.stores)?)
 }
 
 /// The message for a member with an outdated log.
@@ -121,7 +121,7 @@ impl Plan {
     pub(crate) fn note_damage(&self, cause: &Error) {
         if let Error::Ended(ending) = cause
             && ending.is_outdated()
-            && self.chosen.stores.log.keeps()
+            && self.chosen.stores.log.is_durable()
             // A repair would undo the restore, which is right once the old leader has ended.
             && !self.is_restored.load(Ordering::SeqCst)
         {
@@ -140,7 +140,7 @@ impl Plan {
                 | Error::Ended(Ending::Engine(Fault::Corrupt { .. }))
         );
         // Without a log the member has no id, so a restart would only meet the damage again.
-        let has_log = || look(&self.config, &self.chosen).is_ok_and(|data| data.has_log);
+        let has_log = || inspect(&self.config, &self.chosen).is_ok_and(|data| data.has_log);
         if is_damage && is_enabled(&self.config, &self.chosen) && has_log() {
             match self.data.note_damage(&cause.to_string()) {
                 Ok(()) => self.restart.0.store(true, Ordering::SeqCst),

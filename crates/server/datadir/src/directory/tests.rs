@@ -2,7 +2,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use super::note::name;
-use super::{DataDir, Site, sync_directory};
+use super::{DataDir, DataLocation, sync_directory};
 use crate::{ChosenStores, Error, Parts};
 
 fn usual() -> ChosenStores {
@@ -10,10 +10,10 @@ fn usual() -> ChosenStores {
 }
 
 fn look_with(root: &Path, chosen: &ChosenStores) -> Result<DataDir, Error> {
-    DataDir::look(&Site { root, wal_dir: None, skips_syncs: false }, chosen)
+    DataDir::inspect(&DataLocation { root, wal_dir: None, skips_syncs: false }, chosen)
 }
 
-fn look(root: &Path) -> Result<DataDir, String> {
+fn inspect(root: &Path) -> Result<DataDir, String> {
     look_with(root, &usual()).map_err(|error| error.to_string())
 }
 
@@ -21,7 +21,7 @@ fn look(root: &Path) -> Result<DataDir, String> {
 fn a_new_directory_is_made() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let dir = temporary.path().join("a/b");
-    let data = look(&dir).expect("the directory is empty");
+    let data = inspect(&dir).expect("the directory is empty");
     assert!(!data.has_engine && !data.has_log && data.log == dir.join("member/wal"));
     assert!(!temporary.path().join("a").exists(), "it was only looked at");
     data.make(&usual()).expect("it can be made");
@@ -29,11 +29,11 @@ fn a_new_directory_is_made() {
     // The directories of the engine and the log show that the member has been started.
     fs::create_dir_all(&data.engine).expect("it can be created");
     fs::create_dir_all(&data.log).expect("it can be created");
-    let data = look(&dir).expect("it is ours");
+    let data = inspect(&dir).expect("it is ours");
     assert!(data.has_engine && !data.has_log);
     fs::write(data.log.join("0000000000000000-0000000000000000.wal"), "")
         .expect("it can be written");
-    assert!(look(&dir).expect("it is ours").has_log);
+    assert!(inspect(&dir).expect("it is ours").has_log);
 }
 
 #[test]
@@ -42,11 +42,11 @@ fn a_foreign_directory_is_refused_and_not_changed() {
     let dir = temporary.path();
     fs::create_dir_all(dir.join("member/snap")).expect("it can be created");
     fs::create_dir_all(dir.join("member/wal")).expect("it can be created");
-    let error = look(dir).expect_err("the data is a genuine etcd's");
+    let error = inspect(dir).expect_err("the data is a genuine etcd's");
     assert!(error.contains("contains the data of a genuine etcd"), "{error}");
     assert_eq!(fs::read_dir(dir.join("member")).expect("it is there").count(), 2);
     fs::create_dir(dir.join("proxy")).expect("it can be created");
-    let error = look(dir).expect_err("there are two directories");
+    let error = inspect(dir).expect_err("there are two directories");
     assert_eq!(error, "invalid datadir; both member and proxy directories exist");
 }
 
@@ -78,7 +78,7 @@ fn a_log_without_its_engine_is_refused() {
     fs::create_dir_all(&log).expect("it can be created");
     fs::write(log.join("0000000000000000-0000000000000000.wal"), "").expect("it can be written");
     fs::create_dir(temporary.path().join("member/spool")).expect("it can be created");
-    let error = look(temporary.path()).expect_err("the engine is missing");
+    let error = inspect(temporary.path()).expect_err("the engine is missing");
     assert!(error.ends_with("of the backend is missing"), "{error}");
 }
 
@@ -86,14 +86,14 @@ fn a_log_without_its_engine_is_refused() {
 fn a_directory_remembers_what_wrote_it() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let mut chosen = usual();
-    let look = |chosen: &ChosenStores| look_with(temporary.path(), chosen);
-    let data = look(&chosen).expect("it is empty");
+    let inspect = |chosen: &ChosenStores| look_with(temporary.path(), chosen);
+    let data = inspect(&chosen).expect("it is empty");
     data.make(&chosen).expect("it can be made");
     let note = temporary.path().join("member/parts");
     let text = fs::read_to_string(&note).expect("there is a note");
     assert_eq!(text, "etcdd data directory 1\nraft-log=wal\nbackend=lsm\n");
-    look(&chosen).expect("it is ours").make(&chosen).expect("it is made");
-    let refused = |chosen: &ChosenStores| match look(chosen) {
+    inspect(&chosen).expect("it is ours").make(&chosen).expect("it is made");
+    let refused = |chosen: &ChosenStores| match inspect(chosen) {
         Err(Error::DataDir(text)) => text,
         other => panic!("{other:?}"),
     };
@@ -115,7 +115,7 @@ fn a_directory_remembers_what_wrote_it() {
     // A directory without a note was written by `wal` and `lsm`.
     fs::remove_file(&note).expect("it can be removed");
     fs::create_dir(temporary.path().join("member/lsm")).expect("it can be created");
-    look(&chosen).expect("it is ours");
+    inspect(&chosen).expect("it is ours");
     chosen.names.log = "other".to_owned();
     refused(&chosen);
 }
@@ -123,7 +123,7 @@ fn a_directory_remembers_what_wrote_it() {
 #[test]
 fn an_interrupted_repair_loses_neither_engine() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
-    let data = look(temporary.path()).expect("the directory is empty");
+    let data = inspect(temporary.path()).expect("the directory is empty");
     for content in [data.engine.join("old"), data.copy().join("new")] {
         fs::create_dir_all(content).expect("it can be created");
     }

@@ -4,13 +4,13 @@
 use std::borrow::Cow;
 
 use proto::authpb::permission::Type;
-use state::Managed;
+use state::AuthCommandReport;
 use state::auth::Refusal;
 use tracing::{error, info, warn};
 
 /// Logs the result of a command about users or roles. Most refusals are only reported to the
 /// client, as in etcd.
-pub(crate) fn log(managed: &Managed) {
+pub(crate) fn log(managed: &AuthCommandReport) {
     match managed.changed {
         Ok(changed) => {
             log_switched(managed, changed);
@@ -22,7 +22,7 @@ pub(crate) fn log(managed: &Managed) {
     }
 }
 
-fn log_switched(Managed { command, .. }: &Managed, changed: bool) {
+fn log_switched(AuthCommandReport { command, .. }: &AuthCommandReport, changed: bool) {
     match (&command.auth_enable, &command.auth_disable) {
         (Some(_), _) if changed => info!("enabled authentication"),
         (Some(_), _) => info!("authentication is already enabled; ignored auth enable request"),
@@ -31,7 +31,10 @@ fn log_switched(Managed { command, .. }: &Managed, changed: bool) {
     }
 }
 
-fn log_user(Managed { command, former_roles, roles, .. }: &Managed, changed: bool) {
+fn log_user(
+    AuthCommandReport { command, former_roles, roles, .. }: &AuthCommandReport,
+    changed: bool,
+) {
     if let Some(request) = &command.auth_user_add {
         info!("user-name" = request.name, "added a user");
     }
@@ -69,7 +72,7 @@ fn log_user(Managed { command, former_roles, roles, .. }: &Managed, changed: boo
     }
 }
 
-fn log_role(Managed { command, .. }: &Managed) {
+fn log_role(AuthCommandReport { command, .. }: &AuthCommandReport) {
     if let Some(request) = &command.auth_role_add {
         info!("role-name" = request.name, "created a role");
     }
@@ -103,7 +106,7 @@ fn text(key: &[u8]) -> Cow<'_, str> {
 }
 
 /// Logs that the administrator would have lost the control over the cluster.
-fn log_protected(Managed { command, .. }: &Managed) {
+fn log_protected(AuthCommandReport { command, .. }: &AuthCommandReport) {
     if let Some(request) = &command.auth_user_delete {
         error!("user-name" = request.name, "cannot delete 'root' user");
     }

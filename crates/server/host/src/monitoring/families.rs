@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metrics::{Buckets, Gauge, Histogram, Page};
-use state::Kind;
+use state::CommandKind;
 
 use super::{DurationsByKind, Metrics, of_disk};
 
@@ -152,9 +152,9 @@ impl DurationsByKind {
         &self,
         page: &mut Page,
         family: &str,
-        labels: impl Fn(Kind) -> Vec<(&'static str, &'static str)>,
+        labels: impl Fn(CommandKind) -> Vec<(&'static str, &'static str)>,
     ) {
-        for (kind, histograms) in Kind::ALL.iter().zip(&self.0) {
+        for (kind, histograms) in CommandKind::ALL.iter().zip(&self.0) {
             for (histogram, success) in histograms.iter().zip(SUCCESS) {
                 if histogram.count() > 0 {
                     let mut labels = labels(*kind);

@@ -89,7 +89,7 @@ async fn three_members_agree_with_any_parts() {
 
 async fn three_members_agree(choice: &str) {
     let seats = ["a", "b", "c"].map(|name| Seat::by(name, transport(choice)));
-    let members = together(&seats, [choice; 3]).await;
+    let members = start_cluster(&seats, [choice; 3]).await;
     for (seat, key) in seats.iter().zip(["x", "y", "z"]) {
         put(seat, key, "v").await;
     }
@@ -123,7 +123,7 @@ async fn check_figures(seat: &Seat, choice: &str) {
 }
 
 /// Starts the members of a new cluster.
-async fn together(seats: &[Seat; 3], choices: [&str; 3]) -> Vec<Member> {
+async fn start_cluster(seats: &[Seat; 3], choices: [&str; 3]) -> Vec<Member> {
     let cluster = listing(seats);
     let starting = seats.iter().zip(choices).map(|(seat, choice)| seat.config(&cluster, &[choice]));
     let starting: Vec<_> = starting.map(|config| tokio::spawn(start(config))).collect();
@@ -142,7 +142,7 @@ async fn members_of_raft_and_of_raftrs_lose_nothing_with_their_leaders() {
     let [ours, theirs] = ["--consensus=raft", "--consensus=raftrs"];
     let seats = ["a", "b", "c"].map(Seat::new);
     let mut choices = [ours, theirs, ours];
-    let mut members: Vec<_> = together(&seats, choices).await.into_iter().map(Some).collect();
+    let mut members: Vec<_> = start_cluster(&seats, choices).await.into_iter().map(Some).collect();
     let mut keys = Vec::new();
     for (leader, before, after) in [(0, "a", "b"), (1, "c", "d")] {
         lead(&seats, leader).await;
