@@ -340,7 +340,7 @@ fn older_members_are_named_as_the_reason() {
 
 #[test]
 fn voters_of_the_second_release_send_a_copy() {
-    let former = Server::of_release(Release::Second);
+    let Some(former) = Server::of_release(Release::Second) else { return skip(Missing::Release) };
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[1..].iter_mut().for_each(|member| member.replace_program(&former));
     cluster.start_all();
