@@ -16,6 +16,9 @@ use crate::request_error::RequestError;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TaskError {
+    /// A copy cannot be sent yet.
+    #[error("it is sending a snapshot to that member already; repeat the repair")]
+    Busy,
     /// A question has no answer.
     #[error(transparent)]
     Call(#[from] CallError),

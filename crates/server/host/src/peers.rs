@@ -19,6 +19,7 @@ use tracing::info;
 use transport::{CallError, Peer, Transport};
 use units::NodeId;
 
+use crate::content::Export;
 use crate::ids::Ids;
 use crate::latest::Latest;
 use crate::queues::Waiters;
@@ -38,10 +39,13 @@ pub(crate) struct Peers {
     /// Calls to other members that wait for an answer.
     pub(crate) calls: Waiters<Result<Bytes, CallError>>,
     /// The snapshots that are being sent.
-    snapshots: Mutex<BTreeMap<NodeId, SnapshotPurpose>>,
+    snapshots: Mutex<BTreeMap<NodeId, (SnapshotPurpose, SharedContent)>>,
     /// How many frames of peers were rejected before they reached the node.
     frames_rejected: AtomicU64,
 }
+
+/// The content of a snapshot that is being sent; `None` once the member has stopped.
+type SharedContent = Arc<Mutex<Option<Export>>>;
 
 /// What a snapshot is sent for.
 pub(crate) enum SnapshotPurpose {

@@ -51,6 +51,7 @@ pub(crate) struct Running {
 /// Everything that a member waits for or closes when it stops.
 pub(crate) struct Teardown {
     pub(crate) latest: Arc<Latest>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) hashes: Arc<CompactionHashes>,
@@ -99,6 +100,7 @@ impl Teardown {
             // Handles can outlive the member. The view in their published state would keep the
             // engine's files open.
             self.latest.publish(Arc::new(self.latest.published().closed()));
+            self.peers.abort_snapshots();
             self.stores.close();
         });
         drop(closed.await);

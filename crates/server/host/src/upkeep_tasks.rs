@@ -58,10 +58,13 @@ impl UpkeepTasks {
     pub(crate) async fn run(self: Arc<Self>, mut effects: mpsc::UnboundedReceiver<Effect>) {
         let mut tasks = JoinSet::new();
         let serve = async {
-            while let Some(effect) = effects.recv().await {
-                self.begin(effect, &mut tasks);
-                while let Some(ended) = tasks.try_join_next() {
-                    _ = ended.map_err(|panic| self.shutdown.unfinished(panic));
+            loop {
+                tokio::select! {
+                    Some(effect) = effects.recv() => self.begin(effect, &mut tasks),
+                    Some(ended) = tasks.join_next() => {
+                        _ = ended.map_err(|panic| self.shutdown.unfinished(panic));
+                    }
+                    else => return,
                 }
             }
         };

@@ -35,9 +35,9 @@ pub(crate) enum OnlineRepair {
     Transferring(TaskId),
     /// The copy applies the last entries, and replaces the data.
     Replacing(TaskId),
-    /// The member clears its alarm, with the number of this attempt.
+    /// The member clears its alarm, with the number of this proposal.
     Announcing(usize, TaskId),
-    /// That attempt has failed, and the member waits for an election.
+    /// That proposal has failed, and the member waits for an election.
     Pausing(usize, Time),
     /// The copy is removed. An error in any state leads here.
     Discarding(Outcome, TaskId),
@@ -94,14 +94,14 @@ impl OnlineRepair {
                 Ok(Self::Replacing(io.run(Task::Replace)))
             }
             Self::Replacing(task) => io.result(task)?.map(|_| announce(io, 1)).map_err(Into::into),
-            Self::Announcing(attempt, task) => match io.result(task)? {
+            Self::Announcing(number, task) => match io.result(task)? {
                 Ok(_) => Ok(discard(io, Ok(()))),
-                Err(error) if attempt == ANNOUNCEMENTS_MAX => Err(RepairError::AlarmStays(error)),
-                Err(_) => Ok(Self::Pausing(attempt, io.now + facts.config.election_timeout)),
+                Err(error) if number == ANNOUNCEMENTS_MAX => Err(RepairError::AlarmStays(error)),
+                Err(_) => Ok(Self::Pausing(number, io.now + facts.config.election_timeout)),
             },
-            Self::Pausing(attempt, until) => {
+            Self::Pausing(number, until) => {
                 io.wait_until(until)?;
-                Ok(announce(io, attempt + 1))
+                Ok(announce(io, number + 1))
             }
             Self::Discarding(ref outcome, task) => {
                 if let Err(error) = io.result(task)? {
@@ -124,8 +124,8 @@ impl OnlineRepair {
     }
 }
 
-fn announce(io: &mut Io, attempt: usize) -> OnlineRepair {
-    OnlineRepair::Announcing(attempt, io.propose_urgently(Mark::Repaired(io.node).command()))
+fn announce(io: &mut Io, number: usize) -> OnlineRepair {
+    OnlineRepair::Announcing(number, io.propose_urgently(Mark::Repaired(io.node).command()))
 }
 
 fn discard(io: &mut Io, outcome: Outcome) -> OnlineRepair {

@@ -10,7 +10,7 @@ use node::Marker;
 use parking_lot::Mutex;
 use state::{Export, Machine, TABLES};
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 use tracing::info;
 use transport::{Source, UnreadableSnapshot};
 use units::{NodeId, Time};
@@ -78,7 +78,7 @@ struct Arrival {
     awaited: (NodeId, Bytes),
     scratch: Scratch,
     /// An empty chunk ends the content.
-    chunks: mpsc::Sender<Bytes>,
+    chunks: mpsc::WeakSender<Bytes>,
 }
 
 impl SecondEngine {
@@ -95,8 +95,9 @@ impl SecondEngine {
         let mut copy =
             Arc::clone(&self.copy).try_lock_owned().expect("the last copy was discarded");
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-        *self.arrival.lock() = Some(Arrival { awaited, scratch: scratch.clone(), chunks: sender });
-        blocking(move || {
+        *self.arrival.lock() =
+            Some(Arrival { awaited, scratch: scratch.clone(), chunks: sender.downgrade() });
+        let stored = blocking(move || {
             let engine = scratch.create()?;
             let mut content = Content { chunks, bytes: 0, spare, is_too_large: false };
             let stored = engine.replace(&mut Import::new(name, Chunks::new(&mut content), &TABLES));
@@ -107,7 +108,12 @@ impl SecondEngine {
             drop(content);
             let machine = copy.insert(Machine::open(engine, config)?);
             Ok(Output::Copy(ReceivedCopy::of(machine.published())?))
-        })
+        });
+        async move {
+            // If this future is dropped, the channel closes, and the thread stops waiting for it.
+            let _open = sender;
+            stored.await
+        }
     }
 
     /// Stores the content of a snapshot, if it is the copy that this member has asked for.
@@ -187,7 +193,7 @@ impl SecondEngine {
     }
 
     fn chunks(&self, is_meant: impl Fn(&Arrival) -> bool) -> Option<mpsc::Sender<Bytes>> {
-        Some(self.arrival.lock().as_ref().filter(|arrival| is_meant(arrival))?.chunks.clone())
+        self.arrival.lock().as_ref().filter(|arrival| is_meant(arrival))?.chunks.upgrade()
     }
 }
 
@@ -202,17 +208,14 @@ fn replay<'a>(
     Ok(copy)
 }
 
-/// Starts work on a thread for blocking calls. Its panic continues in the task that awaits it.
+/// Starts work on a thread for blocking calls. A panic there fails only the repair.
 fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, TaskError> + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> {
     let work = spawn_blocking(work);
-    async move {
-        work.await.unwrap_or_else(|error| match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            Err(_) => Err(Error::Stopped.into()),
-        })
-    }
+    let fault =
+        |error: JoinError| Fault::Io { doing: "using a copy".into(), error: error.to_string() };
+    async move { work.await.map_err(fault)? }
 }
 
 /// The chunks of a copy, for as long as the disk has room.

@@ -2,14 +2,18 @@
 //! peer, and its report does not say which one has ended.
 
 use std::collections::btree_map::Entry;
+use std::mem;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use state::Published;
 use tokio::sync::oneshot;
+use transport::{Source, UnreadableSnapshot};
 use units::NodeId;
 use upkeep::TaskError;
 
-use super::{Peers, SnapshotPurpose};
+use super::{Peers, SharedContent, SnapshotPurpose};
 use crate::content::Export;
 
 impl Peers {
@@ -22,11 +26,12 @@ impl Peers {
         purpose: SnapshotPurpose,
     ) -> bool {
         let Some(transport) = self.transport() else { return false };
+        let content = Arc::new(Mutex::new(Some(Export::new(Box::new(records)))));
         match self.snapshots.lock().entry(to) {
-            Entry::Vacant(free) => free.insert(purpose),
+            Entry::Vacant(free) => free.insert((purpose, Arc::clone(&content))),
             Entry::Occupied(_) => return false,
         };
-        transport.send_snapshot(to, header, Box::new(Export::new(Box::new(records))));
+        transport.send_snapshot(to, header, Box::new(Outgoing(content)));
         true
     }
 
@@ -38,17 +43,34 @@ impl Peers {
         state: &Published,
     ) -> Result<(), TaskError> {
         let (report, arrived) = oneshot::channel();
-        // If the transfer does not begin, the channel is closed.
-        self.send_snapshot(
-            to,
-            (header, state::Export::new(state)),
-            SnapshotPurpose::Repair(report),
-        );
+        let snapshot = (header, state::Export::new(state));
+        if !self.send_snapshot(to, snapshot, SnapshotPurpose::Repair(report)) {
+            return Err(TaskError::Busy);
+        }
         if arrived.await == Ok(true) { Ok(()) } else { Err(TaskError::NotArrived) }
+    }
+
+    pub(crate) fn is_sending_snapshot(&self, to: NodeId) -> bool {
+        self.snapshots.lock().contains_key(&to)
     }
 
     /// Records the end of a transfer, and returns what it was for.
     pub(crate) fn snapshot_ended(&self, to: NodeId) -> Option<SnapshotPurpose> {
-        self.snapshots.lock().remove(&to)
+        Some(self.snapshots.lock().remove(&to)?.0)
+    }
+
+    /// Takes their content from the transfers that run, because its view keeps the engine open.
+    pub(crate) fn abort_snapshots(&self) {
+        let snapshots = mem::take(&mut *self.snapshots.lock());
+        snapshots.into_values().for_each(|(_, content)| *content.lock() = None);
+    }
+}
+
+struct Outgoing(SharedContent);
+
+impl Source for Outgoing {
+    fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        let stopped = || UnreadableSnapshot("the member has stopped".into());
+        self.0.lock().as_mut().ok_or_else(stopped)?.next()
     }
 }

@@ -86,7 +86,7 @@ impl Foundation {
         self.spawn_tasks(&effects, Arc::clone(&upkeep.handover));
         let teardown = wire!(Teardown {
             self: [latest, queues, stores, runtime],
-            effects: [hashes, reads, shutdown];
+            effects: [hashes, peers, reads, shutdown];
             threads,
             upkeep_task: self.runtime.spawn(Arc::clone(&upkeep).run(upkeep_effects))
         });

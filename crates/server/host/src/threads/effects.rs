@@ -264,6 +264,10 @@ impl Effects {
     }
 
     fn send_snapshot(&self, to: NodeId, header: Bytes, records: state::Export) {
+        // The peer receives the copy of a repair. The node tries again later.
+        if self.peers.is_sending_snapshot(to) {
+            return self.queues.post(Event::SnapshotSent { to, arrived: false });
+        }
         info!("remote-peer-id" = %to, "sending database snapshot");
         self.metrics.snapshots_sent.begin(to);
         if !self.peers.send_snapshot(to, (header, records), SnapshotPurpose::CatchUp) {
