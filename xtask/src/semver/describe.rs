@@ -40,11 +40,12 @@ pub(super) fn describe<'a>(index: &'a Index<'a>) -> (Listing, BTreeSet<(&'a str,
         }
         waiting.append(&mut writer.mentioned);
         libraries.append(&mut writer.libraries);
-        implementations.extend(writer.implementations.into_iter().map(|it| (name.clone(), it)));
+        implementations.append(&mut writer.implementations);
     }
     // `impl From<Internal> for Offered` gives a program no `Internal`, so it does not expose it.
-    for (name, (needs, facts)) in implementations {
+    for (needs, facts) in implementations {
         if needs.iter().all(|needed| done.contains(&needed.key())) {
+            let name = index.paths(needs[0]).swap_remove(0).path;
             facts.into_iter().for_each(|fact| listing.add(&name, fact));
         }
     }
@@ -156,6 +157,7 @@ fn impl_facts(writer: &mut Writer<'_>, block: &Item) -> Vec<String> {
     if block.blanket_impl.is_some() || block.is_negative {
         return Vec::new();
     }
+    writer.begin_impl(&block.for_);
     let mentioned_before = writer.mentioned.len();
     let header = format!(" for{} {}", writer.generics(&block.generics), writer.type_(&block.for_));
     let header = if header == " for Self" { "" } else { &header };
@@ -164,7 +166,7 @@ fn impl_facts(writer: &mut Writer<'_>, block: &Item) -> Vec<String> {
         let facts = items.flat_map(|item| member_facts(writer, "", item));
         return facts.map(|fact| fact + header).collect();
     };
-    let needs = writer.mentioned.split_off(mentioned_before);
+    let needs = [vec![writer.self_type], writer.mentioned.split_off(mentioned_before)].concat();
     if !UNSTABLE_TRAITS.contains(&implemented.as_str()) {
         let types = items.filter(|item| matches!(item.inner, ItemEnum::AssocType { .. }));
         let types = types.flat_map(|item| member_facts(writer, "", item));

@@ -13,10 +13,13 @@ use super::index::{Definition, Index};
 
 pub(super) struct Writer<'a> {
     index: &'a Index<'a>,
-    /// The item that is described. It is written as `Self`.
+    /// The item that is described.
     pub(super) subject: Definition<'a>,
+    /// The item that is written as `Self`.
+    pub(super) self_type: Definition<'a>,
     pub(super) mentioned: Vec<Definition<'a>>,
-    /// For each implementation of a trait, the items in its header, and its facts.
+    /// For each implementation of a trait, the items in its header, and its facts. The first item
+    /// is the one that the facts belong to.
     pub(super) implementations: Vec<(Vec<Definition<'a>>, Vec<String>)>,
     /// The mentioned libraries, each after the name of the subject's crate.
     pub(super) libraries: BTreeSet<(&'a str, &'a str)>,
@@ -25,7 +28,7 @@ pub(super) struct Writer<'a> {
 impl<'a> Writer<'a> {
     pub(super) fn new(index: &'a Index<'a>, subject: Definition<'a>) -> Self {
         let (mentioned, implementations, libraries) = Default::default();
-        Self { index, subject, mentioned, implementations, libraries }
+        Self { index, subject, self_type: subject, mentioned, implementations, libraries }
     }
 
     /// The public ones among these items of the subject's crate.
@@ -33,10 +36,20 @@ impl<'a> Writer<'a> {
         ids.into_iter().filter_map(|id| self.subject.owner.index.get(id)).collect()
     }
 
+    /// Begins an `impl` for a type. Rustdoc also lists it with the other types in its header, but
+    /// only with those of the same crate. So it belongs to its own type wherever it is found.
+    pub(super) fn begin_impl(&mut self, type_: &Type) {
+        let found = match type_ {
+            Type::ResolvedPath(path) => self.index.find(self.subject.owner, path.id),
+            _ => None,
+        };
+        self.self_type = found.map_or(self.subject, |named| self.index.without_alias(named));
+    }
+
     pub(super) fn name(&mut self, id: Id) -> String {
         if let Some(named) = self.index.find(self.subject.owner, id) {
             let definition = self.index.without_alias(named);
-            if definition.key() == self.subject.key() {
+            if definition.key() == self.self_type.key() {
                 return "Self".to_owned();
             }
             self.mentioned.push(definition);
