@@ -461,7 +461,10 @@ impl Hub {
     /// Handles the replacement of the store by a snapshot. The ring is cleared, because changes are
     /// missing between its content and the snapshot.
     fn restored(&mut self, revision: Revision, compacted: Revision) {
-        assert!(revision >= self.revision, "a snapshot must not be older than the store");
+        // Only wrong data can be ahead of a snapshot. Its history ends here, as after a repair.
+        if revision < self.revision || compacted.max(Revision(1)) < self.compacted {
+            return self.reset(revision, compacted);
+        }
         // Live watchers have received everything up to the revision before the snapshot.
         let next = self.revision.next();
         (self.revision, self.compacted) = (revision, self.compacted.max(compacted));
