@@ -48,9 +48,13 @@ impl Sampling {
                 Phase::Applying(_)
                     if io.has_reached(facts.state.applied.index, Index(sample.index)) =>
                 {
-                    let hash =
-                        if sample.of_compaction { Task::HashOfCompaction } else { Task::Hash };
-                    Phase::Hashing(io.run(hash(Revision(sample.revision))))
+                    let revision = Revision(sample.revision);
+                    Phase::Hashing(io.run(if sample.of_compaction {
+                        Task::HashOfCompaction(revision)
+                    } else {
+                        // Wrong data can be compacted beyond the leader's newest revision.
+                        Task::Hash(revision.max(facts.state.snapshot.compacted()))
+                    }))
                 }
                 Phase::Applying(until) => {
                     io.wait_until(until)?;
