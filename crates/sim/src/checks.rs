@@ -4,8 +4,8 @@
 //! checks leaders and commits, [`answers`] the results of commands and reads, [`durable`] the
 //! durable data of a member, [`history`] that answers respect real time, [`leases`] that no lease
 //! expires early, [`order`] that an order explains what clients saw, without any other knowledge,
-//! [`retention`] that automatic compaction keeps enough history, and [`watching`] what watchers
-//! receive.
+//! [`retention`] that automatic compaction keeps enough history, [`upkeep`] alarms, repairs and
+//! promotions, and [`watching`] what watchers receive.
 
 pub(crate) mod answers;
 pub(crate) mod consensus;
@@ -14,6 +14,7 @@ pub(crate) mod history;
 pub(crate) mod leases;
 pub(crate) mod order;
 pub(crate) mod retention;
+pub(crate) mod upkeep;
 pub(crate) mod watching;
 
 use std::collections::{BTreeMap, BTreeSet};

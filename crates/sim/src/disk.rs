@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use backend::MemDisk;
+use backend::{Backend, MemBackend, MemDisk};
 use raftlog::{Identity, Opened};
 use raftlog_wal::Wal;
 use raftlog_wal::files::{Befallen, Call, Files, SimulatedDisk};
 
 use crate::checks::Violation;
 use crate::engine::{Engine, Rot};
+use crate::machine::{Records, Sent};
 use crate::random::Random;
 use crate::stop::{MemberStop, fault};
 use crate::tally::Tally;
@@ -40,6 +41,14 @@ pub(crate) struct Disk {
     /// damage cannot be found again.
     has_damaged_log: bool,
     full: bool,
+    /// Whether the engine is missing or the log is noted as outdated, so that a start must repair.
+    needs_repair: bool,
+}
+
+/// A copy of a member's data directory.
+pub(crate) struct Backup {
+    log: Vec<(PathBuf, Vec<u8>)>,
+    engine: Records,
 }
 
 /// The disk under a log.
@@ -88,7 +97,16 @@ impl Disk {
     pub(crate) fn new(segment_bytes: u64, mut random: Random) -> Self {
         let log = LogDisk { files: SimulatedDisk::new(random.next()), segment_bytes };
         let (engine, rot) = (MemDisk::new(), Rot::default());
-        Self { random, log, engine, rot, faulty: false, has_damaged_log: false, full: false }
+        Self {
+            random,
+            log,
+            engine,
+            rot,
+            faulty: false,
+            has_damaged_log: false,
+            full: false,
+            needs_repair: false,
+        }
     }
 
     /// Opens the log, or creates it.
@@ -104,6 +122,63 @@ impl Disk {
 
     pub(crate) fn open_engine(&self) -> Result<Engine, MemberStop> {
         Engine::open(&self.engine, self.rot.clone())
+    }
+
+    /// Whether a start must fetch a copy from the other members.
+    pub(crate) fn needs_repair(&self) -> bool {
+        self.needs_repair
+    }
+
+    /// Takes the engine out of use. The member must not run.
+    pub(crate) fn lose_engine(&mut self) {
+        self.needs_repair = true;
+    }
+
+    /// Removes the log and the engine. The member must not run.
+    pub(crate) fn lose_directory(&mut self) {
+        self.replace_log_disk();
+        self.needs_repair = true;
+    }
+
+    /// Puts an engine with these records in the place of the former one.
+    pub(crate) fn adopt(&mut self, records: &Records) {
+        (self.engine, self.needs_repair) = (MemDisk::new(), false);
+        let engine = MemBackend::open(&self.engine).expect("a new disk is not in use");
+        engine.replace(&mut Sent(records.iter())).expect("a new disk does not fail");
+        if self.full {
+            self.engine.fill();
+        }
+    }
+
+    /// Copies the directory at one moment, like a snapshot of the file system. `engine` is the
+    /// content of the running engine. Returns `None` if the disk fails.
+    pub(crate) fn back_up(&self, engine: Records) -> Option<Backup> {
+        let directory = Path::new(DIRECTORY);
+        let paths = self.log.files.list(directory).ok()?.into_iter().map(|it| directory.join(it));
+        let log = paths.map(|path| self.log.image(&path).map(|image| (path, image)));
+        Some(Backup { log: log.collect::<Option<_>>()?, engine })
+    }
+
+    /// Replaces the directory with a copy. The member must not run.
+    pub(crate) fn restore(&mut self, backup: &Backup) {
+        self.replace_log_disk();
+        let (files, directory) = (&self.log.files, Path::new(DIRECTORY));
+        let write = || {
+            files.create_dir(directory)?;
+            for (path, image) in &backup.log {
+                let file = files.create(path)?;
+                file.write_at(image, 0)?;
+                file.sync()?;
+            }
+            files.sync_dir(directory)?;
+            files.sync_dir(Path::new(""))
+        };
+        write().expect("a new disk does not fail");
+        self.adopt(&backup.engine);
+    }
+
+    fn replace_log_disk(&mut self) {
+        self.log.files = SimulatedDisk::new(self.random.next());
     }
 
     /// Cuts the power of the log's disk. It ignores all further calls, except for a section of the

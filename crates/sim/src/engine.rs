@@ -19,6 +19,12 @@ use crate::stop::{MemberStop, fault};
 /// When one record is damaged, about one in this many others is damaged, too.
 const RECORDS: u64 = 50;
 
+/// The table with every version of every key.
+const REVISIONS: Table = mvcc::KEY_TABLES[0];
+
+/// The table with the newest version of every key.
+pub(crate) const HEADS: Table = mvcc::KEY_TABLES[1];
+
 /// The damage of an engine, and whether a read has found it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rot(Arc<Rotten>);
@@ -91,6 +97,23 @@ impl Engine {
         true
     }
 
+    /// Changes the value in the nth version of the history, modulo their number, as if memory had
+    /// failed before the checksum was computed. Returns whether a value has changed.
+    pub(crate) fn alter(&self, nth: usize) -> bool {
+        let (mut versions, all) = (Vec::new(), (Bound::Unbounded, Bound::Unbounded));
+        let visit = &mut |key: &[u8], value: &[u8]| {
+            versions.extend(with_wrong_value(value).map(|value| (key.to_vec(), value)));
+            Step::Next
+        };
+        let view = self.memory.view();
+        let read = view.scan(REVISIONS, all, Direction::Ascending, Projection::Records, visit);
+        read.expect("reading from memory does not fail");
+        let Some(nth) = nth.checked_rem(versions.len()) else { return false };
+        let ((key, value), mut batch) = (versions.swap_remove(nth), Batch::new());
+        batch.put(REVISIONS, key, value);
+        self.memory.write(batch).is_ok()
+    }
+
     /// Reads all records.
     ///
     /// # Errors
@@ -125,6 +148,17 @@ impl Backend for Engine {
 
     fn stats(&self) -> Stats {
         self.memory.stats()
+    }
+}
+
+/// A version of a key with another value, if its last byte belongs to the value. Clients write only
+/// lowercase letters.
+pub(crate) fn with_wrong_value(version: &[u8]) -> Option<Bytes> {
+    match version {
+        [rest @ .., last @ b'a'..=b'z'] => {
+            Some([rest, &[last.to_ascii_uppercase()]].concat().into())
+        }
+        _ => None,
     }
 }
 

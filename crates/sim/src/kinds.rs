@@ -8,7 +8,7 @@
 //! reappears; and created, changed and removed file names, not necessarily in order. The tally
 //! counts how often each of these happens.
 //!
-//! `world/levels.rs` simulates programs of different versions in one cluster. Two things are not
+//! `world/programs.rs` simulates programs of different versions in one cluster. Two things are not
 //! simulated, because `server` and `api` implement them: a new cluster that is forced on the data
 //! of an old one, and requests that are rejected because of their size.
 
@@ -29,6 +29,12 @@ pub enum FaultKind {
     CrashAll,
     /// A member loses power, and again while it starts.
     CrashInRecovery,
+    /// A member loses power at one of the next steps of a repair.
+    CrashInRepair,
+    /// A member's data becomes wrong, without an error.
+    Diverge,
+    /// An operator enables a downgrade, or restarts a member with the older version.
+    Downgrade,
     /// A clock runs fast or slow.
     Drift,
     /// A write or sync of an engine fails.
@@ -45,6 +51,10 @@ pub enum FaultKind {
     Jump,
     /// A member's process dies. The data that it wrote stays in the page cache.
     Kill,
+    /// A member's data directory is emptied. The member keeps its ID.
+    LoseDirectory,
+    /// A member's engine is lost, and its log stays.
+    LoseEngine,
     /// All links are restored.
     Mend,
     /// One link is restored.
@@ -53,6 +63,8 @@ pub enum FaultKind {
     Misdirect,
     /// A member is asked to transfer its leadership.
     MoveLeader,
+    /// A member restarts on an old copy of its data directory.
+    OldCopy,
     /// The network between the members is partitioned, or some links are cut.
     Partition,
     /// A member is paused for longer than an election timeout.
@@ -67,8 +79,12 @@ pub enum FaultKind {
     ReadError,
     /// A member is removed.
     Remove,
+    /// An operator requests the repair of a member, whether its data is wrong or not.
+    Repair,
     /// Everything in flight between two members is lost.
     ResetLink,
+    /// The next copy of a repair is damaged in a way that no checksum shows.
+    RotCopy,
     /// Records of an engine are damaged.
     RotEngine,
     /// A byte of a log is damaged.
@@ -93,13 +109,16 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 44] = [
         Self::AddMember,
         Self::AddLearner,
         Self::ClientDies,
         Self::Crash,
         Self::CrashAll,
         Self::CrashInRecovery,
+        Self::CrashInRepair,
+        Self::Diverge,
+        Self::Downgrade,
         Self::Drift,
         Self::EngineError,
         Self::Freeze,
@@ -108,10 +127,13 @@ impl FaultKind {
         Self::IsolateLeader,
         Self::Jump,
         Self::Kill,
+        Self::LoseDirectory,
+        Self::LoseEngine,
         Self::Mend,
         Self::MendOne,
         Self::Misdirect,
         Self::MoveLeader,
+        Self::OldCopy,
         Self::Partition,
         Self::PauseLong,
         Self::PauseShort,
@@ -119,7 +141,9 @@ impl FaultKind {
         Self::Promote,
         Self::ReadError,
         Self::Remove,
+        Self::Repair,
         Self::ResetLink,
+        Self::RotCopy,
         Self::RotEngine,
         Self::RotLog,
         Self::RotSnapshot,

@@ -1,9 +1,10 @@
 //! Simulates whole clusters from a seed, with faults of the network, disks, clocks and processes.
 //!
 //! ```text
-//!   seed ──► parameters ──► World ──┬── members: pipeline, node, raft, raftlog-wal, state, …
+//!   seed ──► parameters ──► World ──┬── members: pipeline, node, raft, raftlog-wal, state, upkeep
 //!                                   ├── network: loses, duplicates, replays, delays, partitions
 //!                                   ├── disks: lose unsynced data, tear writes, fail, fill up, rot
+//!                                   ├── data: becomes wrong, lost, or replaced by an old copy
 //!                                   ├── nemesis: injects faults, and acts as an operator
 //!                                   ├── workload: clients that send requests, retry, and watch;
 //!                                   │   in some runs as users, whose permissions change
@@ -22,6 +23,10 @@
 //! engines. Damage is simulated at the engine's interface: reading a damaged record returns the
 //! fault that a failed checksum would cause.
 //!
+//! In about half of the runs, members also run `upkeep`: checks, repairs, promotions and versions.
+//! A member whose data a fault may have changed is a suspect (`checks/upkeep.rs`). It has no
+//! clients, and must have the right data again at the end of the run.
+//!
 //! # Invariants
 //!
 //! - A run depends on its seed alone, not on real clocks, threads or memory addresses.
@@ -33,7 +38,8 @@
 //!
 //! `host` with its threads, sockets and real disks. So decisions of `host` are not simulated, such
 //! as when a disk counts as full and how members forward requests. `api` is not simulated either:
-//! clients name their user without a token, and watch and compact without permission.
+//! clients name their user without a token, and watch and compact without permission. The tasks of
+//! `upkeep` and the files of a data directory are imitated (`world/tasks.rs`, `world/offline.rs`).
 //!
 //! # Where to start
 //!

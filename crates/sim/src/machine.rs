@@ -7,7 +7,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::time::Duration;
 
-use backend::{Backend, Direction, Fault, Projection, Step, Table, View};
+use backend::{Backend, Direction, Fault, MemBackend, MemDisk, Projection, Step, Table, View};
 use bytes::Bytes;
 use raftlog::Marker;
 use state::auth::{Access, Caller};
@@ -151,13 +151,23 @@ impl Machine {
         self.engine.rot(nth)
     }
 
+    /// Changes a stored value without an error. Returns whether there is one.
+    pub(crate) fn alter(&self, nth: usize) -> bool {
+        self.engine.alter(nth)
+    }
+
+    /// All records of the published state.
+    pub(crate) fn records(&self) -> Result<Records, MemberStop> {
+        gather(&mut Export::new(&self.published()))
+    }
+
     /// Reads the whole engine, to find damage.
     pub(crate) fn scrub(&self) -> Result<(), MemberStop> {
         self.engine.scrub()
     }
 
-    /// Replaces the engine's content with a received snapshot, and opens the state machine again.
-    pub(crate) fn replace(&self, records: &Records) -> Result<state::Machine, MemberStop> {
+    /// Replaces the engine's content with these records, and opens the state machine again.
+    pub(crate) fn replace(&self, records: &Records) -> Result<state::Machine, state::Halt> {
         self.engine.replace(&mut Sent(records.iter()))?;
         let machine = state::Machine::open(self.engine.clone(), self.config)?;
         Ok(machine.with_batch_bytes_max(self.batch_bytes_max))
@@ -239,6 +249,16 @@ pub(crate) fn gather(export: &mut Export) -> Result<Records, MemberStop> {
     Ok(Arc::new(records))
 }
 
+/// A state machine over a new engine with these records.
+pub(crate) fn load(
+    records: &Records,
+    config: state::Config,
+) -> Result<state::Machine, state::Halt> {
+    let engine = MemBackend::open(&MemDisk::new())?;
+    engine.replace(&mut Sent(records.iter()))?;
+    state::Machine::open(Arc::new(engine), config)
+}
+
 /// A hash of everything that members must agree on: the keys at the newest, a recent and the oldest
 /// readable revision, and all tables that do not contain keys. The progress of a compaction is not
 /// included, because it differs between members.
@@ -273,7 +293,7 @@ fn add_table(trace: &mut Trace, view: &dyn View, table: Table) -> Result<(), Mem
 }
 
 /// The records of a received snapshot.
-struct Sent<'a>(std::slice::Iter<'a, (Table, Bytes, Bytes)>);
+pub(crate) struct Sent<'a>(pub(crate) std::slice::Iter<'a, (Table, Bytes, Bytes)>);
 
 impl backend::Records for Sent<'_> {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
@@ -281,7 +301,7 @@ impl backend::Records for Sent<'_> {
     }
 }
 
-fn config(node: NodeId, parameters: &Parameters) -> state::Config {
+pub(crate) fn config(node: NodeId, parameters: &Parameters) -> state::Config {
     state::Config {
         node,
         lease: lease::Config {

@@ -1,14 +1,18 @@
 //! One member: the real node, log and state machine, on simulated disks.
 
+pub(crate) mod distortion;
 pub(crate) mod facts;
+mod queue;
 mod recording;
 pub(crate) mod running;
+pub(crate) mod upkeep;
 
+use ::upkeep::OfflineRepair;
 use bytes::Bytes;
 use consensus::Misfit;
 use node::Lane;
 use raftlog::{Identity, LogReader, Marker, Opened};
-use state::{Command, Completion, Level};
+use state::{Command, Common, Completion, Level, Version};
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use watch::{ReadRequest, Response, StreamId};
 
@@ -18,17 +22,22 @@ use crate::checks::leases::LeaseDeadlines;
 use crate::checks::retention::RevisionTimes;
 use crate::checks::{Checks, Violation};
 use crate::clock::Clock;
-use crate::disk::{Disk, LogDisk};
+use crate::disk::{Backup, Disk, LogDisk};
 use crate::machine::{Machine, Records};
 use crate::parameters::Parameters;
 use crate::random::Random;
 use crate::stop::{MemberStop, fault};
 
+use self::upkeep::Offline;
 use facts::Fact;
 use running::{Running, Worker};
 
 /// The cluster that every member belongs to.
 const CLUSTER: ClusterId = ClusterId(0xe7cd);
+
+/// The version and the level of the newest program.
+pub(crate) const NEWEST: Common =
+    Common { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::NEWEST };
 
 /// A member, running or not. Its disks keep their content while it is down.
 pub(crate) struct Member {
@@ -36,11 +45,22 @@ pub(crate) struct Member {
     pub(crate) disk: Disk,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
-    /// The highest level that its program supports.
-    pub(crate) level: Level,
+    /// The version and the highest level that its program supports.
+    pub(crate) program: Common,
     /// The number of starts. Events of an earlier start are recognized by it, and dropped.
     pub(crate) incarnation: u64,
     pub(crate) running: Option<Running>,
+    /// Present instead of `running` while the member fetches a copy before it starts.
+    pub(crate) offline: Option<Offline>,
+    /// Whether a fault may have made its data wrong.
+    pub(crate) is_suspect: bool,
+    /// A copy of its data directory.
+    pub(crate) backup: Option<Backup>,
+    /// What it has acknowledged before its directory was emptied or replaced. A leader may still
+    /// count on that.
+    pub(crate) forgotten: Option<DurableData>,
+    /// Present from a start on an old copy until the member has noticed that, or has caught up.
+    pub(crate) quarantine: Option<Quarantine>,
     /// When the current pause ends.
     pub(crate) paused: Option<Time>,
     /// Whether it has stopped because it was removed from the cluster.
@@ -62,6 +82,15 @@ pub(crate) struct Member {
     pub(crate) past: RevisionTimes,
 }
 
+/// Only the leader that has received a member's acknowledgements can reveal an old copy. Until
+/// then, Raft is not safe. So the network connects such a member only to that leader.
+#[derive(Clone, Copy)]
+pub(crate) struct Quarantine {
+    pub(crate) leader: NodeId,
+    /// The leader's last entry. A member that has applied it has made up for all it has forgotten.
+    pub(crate) last: Position,
+}
+
 /// What a member has done and what it requests, or why it has ended.
 pub(crate) struct MemberOutput {
     pub(crate) facts: Vec<Fact>,
@@ -79,6 +108,8 @@ impl MemberOutput {
 pub(crate) enum MemberEffect {
     /// Commands were applied, and their results can be read.
     Completed(Vec<Completion>),
+    /// End the watch streams, because a repair has canceled their watchers.
+    EndStreams,
     /// Propose a command. If a term is given, only as its leader.
     Propose { command: Box<Command>, by_leader_of: Option<Term> },
     /// Answer a read from the member's state, which was here when the read was released.
@@ -88,7 +119,7 @@ pub(crate) enum MemberEffect {
     /// Read old entries from the log.
     ReadLog { first: Index, last: Index, bytes_max: usize },
     /// The request was rejected.
-    Refused(node::Ticket),
+    Refused(node::Ticket, node::Refusal),
     /// The keep-alive was answered.
     Renewed(node::Ticket),
     /// Run one of the member's threads, after the time that it takes to wake it.
@@ -103,6 +134,8 @@ pub(crate) enum MemberEffect {
     Sync,
     /// Deliver a response to a client's watch stream.
     Tell { stream: StreamId, response: Response },
+    /// Carry out an effect of upkeep.
+    Upkeep(::upkeep::Effect),
 }
 
 impl Member {
@@ -114,9 +147,14 @@ impl Member {
             disk,
             clock: Clock::new(uptime),
             random,
-            level: Level::NEWEST,
+            program: NEWEST,
             incarnation: 0,
             running: None,
+            offline: None,
+            is_suspect: false,
+            backup: None,
+            forgotten: None,
+            quarantine: None,
             paused: None,
             removed: false,
             lost: false,
@@ -167,7 +205,7 @@ impl Member {
         // This copy is made before the log is opened, because opening a damaged log can truncate
         // it.
         let undamaged = self.disk.undamaged_log();
-        let machine = Machine::open((self.id, self.level), &self.disk, parameters)?;
+        let machine = Machine::open((self.id, self.program.level), &self.disk, parameters)?;
         let applied = machine.0.applied();
         let opened = self.disk.open_log(self.identity());
         let read = opened.map_err(StartError::Stop).and_then(|opened| {
@@ -200,9 +238,50 @@ impl Member {
         let local = self.clock.says(now);
         self.past.begins(local, machine.0.revision());
         let name = (self.id, self.incarnation);
-        let options = running::Options { name, seed, parameters };
+        let options = running::Options { name, seed, program: self.program, parameters };
         self.running = Some(Running::new(local, (opened, machine), (start, begin), &options));
         Ok(())
+    }
+
+    /// Begins to fetch a copy, because the member has no engine or an outdated log.
+    pub(crate) fn start_offline(&mut self, now: Time) -> Result<(), MemberStop> {
+        self.incarnation += 1;
+        let log = self.disk.open_log(self.identity())?;
+        let repair = OfflineRepair::new(self.clock.says(now), self.id, self.random.next());
+        self.offline = Some(Offline { repair, log });
+        Ok(())
+    }
+
+    /// Puts a verified copy in the engine's place, in the steps of `server`: there is no engine
+    /// while the log is changed. The member can start afterwards.
+    pub(crate) fn adopt(&mut self, records: &Records, copy: &Marker) -> Result<(), MemberStop> {
+        let log = &mut self.offline.as_mut().expect("the member has fetched a copy").log;
+        if let Some(evidence) = pipeline::foreign_history(log, copy) {
+            return Err(Violation(format!("{} refuses a repair: {evidence}", self.id)).into());
+        }
+        pipeline::fit_log(log, copy)?;
+        self.close();
+        self.disk.adopt(records);
+        self.durable.installed(copy.position.index);
+        (self.installing, self.forgotten) = (None, None);
+        Ok(())
+    }
+
+    /// Records that the member, which must not run, has lost the data that was durable.
+    pub(crate) fn forget(&mut self) {
+        let durable = std::mem::take(&mut self.durable);
+        self.forgotten.get_or_insert(durable);
+        self.installing = None;
+    }
+
+    /// Whether it runs, or fetches a copy in order to run.
+    pub(crate) fn is_up(&self) -> bool {
+        self.running.is_some() || self.offline.is_some()
+    }
+
+    /// Whether a repair cannot count on its data.
+    pub(crate) fn is_impaired(&self) -> bool {
+        self.is_suspect || self.disk.needs_repair() || self.quarantine.is_some()
     }
 
     /// Compares the content of the log and the engine with the data that was durable. Returns the
@@ -277,24 +356,26 @@ impl Member {
 
     /// The member has shut down cleanly. The data that it wrote without a sync stays, too.
     pub(crate) fn close(&mut self) {
-        (self.running, self.paused) = (None, None);
+        (self.running, self.offline, self.paused) = (None, None, None);
         self.disk.kill();
     }
 
     /// Ends the member in the middle of its work. It cannot write anything more.
     fn end_abruptly(&mut self) {
         self.disk.cut_power();
-        (self.running, self.paused) = (None, None);
+        (self.running, self.offline, self.paused) = (None, None, None);
     }
 
-    /// Whether the entry would survive a power failure of this member.
+    /// Whether the entry would survive a power failure of this member, or would have before its
+    /// directory was lost.
     pub(crate) fn holds_durably(&self, position: Position) -> bool {
-        self.durable.holds(position)
+        self.durable.holds(position) || self.forgotten.as_ref().is_some_and(|it| it.holds(position))
     }
 
     /// When the member must run next, in simulation time.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let at = self.clock.when(self.running.as_ref()?.deadline()?)?;
+        let offline = || self.offline.as_ref()?.repair.deadline();
+        let at = self.clock.when(self.running.as_ref().map_or_else(offline, Running::deadline)?)?;
         Some(self.paused.map_or(at, |paused| paused.max(at)))
     }
 

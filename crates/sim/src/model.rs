@@ -13,9 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
-    CompactionResponse, LeaseGrantResponse, LeaseRevokeResponse, PutRequest, RangeRequest,
-    ResponseHeader, TxnRequest,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionResponse, LeaseGrantResponse,
+    LeaseRevokeResponse, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
 };
 use proto::spliced::{RangeResponse, TxnResponse};
 use state::auth::Caller;
@@ -48,6 +49,8 @@ pub(crate) struct Model {
     pub(crate) leases: BTreeMap<i64, Lease>,
     /// The users and roles at first, and after each command about them, with its index.
     users: Vec<(Index, Users)>,
+    /// The members that the alarm CORRUPT names.
+    pub(crate) corrupt: BTreeSet<u64>,
     /// The cluster's level. It decides which commands exist.
     level: u16,
     /// The revisions that could be read after each entry. The first item is the initial state.
@@ -71,7 +74,15 @@ impl Default for Model {
         let keyspace = Keyspace::default();
         let (leases, users) = (BTreeMap::new(), vec![(Index(0), Users::default())]);
         let states = vec![keyspace.at()];
-        Self { keyspace, leases, users, level: 0, states, ends: BTreeMap::new() }
+        Self {
+            keyspace,
+            leases,
+            users,
+            corrupt: BTreeSet::new(),
+            level: 0,
+            states,
+            ends: BTreeMap::new(),
+        }
     }
 }
 
@@ -131,8 +142,14 @@ impl Model {
         txn::read(&self.keyspace, request, at)
     }
 
-    /// Executes a command if its caller has permission for it.
+    /// Executes a command if no alarm forbids it, and its caller has permission for it.
     fn run(&mut self, index: Index, command: &Command) -> End {
+        let Command { put, txn, delete_range, compaction, lease_grant, lease_revoke, .. } = command;
+        let writes = put.is_some() || txn.is_some() || delete_range.is_some();
+        let is_about_leases = lease_grant.is_some() || lease_revoke.is_some();
+        if !self.corrupt.is_empty() && (writes || is_about_leases || compaction.is_some()) {
+            return Err(Refusal::Corrupt);
+        }
         let before = index.previous();
         if self.users_at(before).is_enabled {
             let header = command.header.clone().unwrap_or_default();
@@ -188,12 +205,38 @@ impl Model {
             self.level = self.level.max(level);
             return Ok(Outcome::Done);
         }
+        if let Some(request) = &command.alarm {
+            return Ok(Outcome::Alarm(self.alarm(request)));
+        }
+        if command.cluster_member_attr_set.is_some()
+            || command.downgrade_info_set.is_some() && self.level >= 3
+        {
+            return Ok(Outcome::Done);
+        }
+        if command.downgrade_info_set.is_some() {
+            return Err(Refusal::Unsupported);
+        }
         match command.downgrade_version_test {
             Some(_) if self.level >= 1 => Ok(Outcome::Done),
             // All other commands are about users.
             None if self.supports_users() => self.manage(index, command),
             _ => Err(Refusal::Unsupported),
         }
+    }
+
+    /// Members have no quota, so CORRUPT is the only alarm.
+    fn alarm(&mut self, request: &AlarmRequest) -> AlarmResponse {
+        let id = request.member_id;
+        let listed: Vec<u64> = match request.action() {
+            AlarmAction::Get => self.corrupt.iter().copied().collect(),
+            AlarmAction::Activate => {
+                self.corrupt.insert(id);
+                vec![id]
+            }
+            AlarmAction::Deactivate => self.corrupt.take(&id).into_iter().collect(),
+        };
+        let alarm = |member_id| AlarmMember { member_id, alarm: AlarmType::Corrupt.into() };
+        AlarmResponse { header: self.header(), alarms: listed.into_iter().map(alarm).collect() }
     }
 
     fn manage(&mut self, index: Index, command: &Command) -> End {

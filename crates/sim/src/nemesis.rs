@@ -1,6 +1,8 @@
 //! Injects faults, and acts as an operator at the same time.
 
 mod damage;
+mod data;
+mod inspection;
 mod membership;
 
 use std::time::Duration;
@@ -18,6 +20,7 @@ use crate::member::running::Running;
 use crate::world::{World, WorldEvent};
 
 pub(crate) use damage::Replacement;
+pub(crate) use data::Ambush;
 
 const fn millis(low: u64, high: u64) -> std::ops::RangeInclusive<Duration> {
     Duration::from_millis(low)..=Duration::from_millis(high)
@@ -43,7 +46,7 @@ impl World {
         if self.inject(kind, one, &ids)? {
             self.count_fault(kind);
         }
-        Ok(())
+        self.update_connections()
     }
 
     /// Injects a fault. Returns whether it happened, because some faults are not always possible.
@@ -56,25 +59,25 @@ impl World {
             | FaultKind::Remove => {
                 return self.change(kind, one);
             }
+            FaultKind::CrashInRepair
+            | FaultKind::Diverge
+            | FaultKind::LoseDirectory
+            | FaultKind::LoseEngine
+            | FaultKind::OldCopy
+            | FaultKind::RotCopy => return self.impair(kind, one),
+            FaultKind::Downgrade if runs => return self.downgrade(one),
+            FaultKind::Repair if runs => {
+                let id = *self.nemesis.pick(ids);
+                self.request_repair(one, id)?;
+            }
             FaultKind::ClientDies => return self.client_dies(),
             FaultKind::Crash if runs => self.crash(one)?,
             FaultKind::Kill if runs => self.kill(one)?,
             FaultKind::CrashAll => return self.crash_all(ids),
             FaultKind::CrashInRecovery if runs => self.crash_in_recovery(one)?,
             FaultKind::Drift | FaultKind::Freeze | FaultKind::Jump => self.disturb_clock(kind, one),
-            FaultKind::EngineError if runs => self.disk(one).fail_engine(),
             FaultKind::FullDisk if runs => return self.fill_disk(one),
-            FaultKind::IsolateLeader => {
-                let Some(leader) = self.leader(ids) else { return Ok(false) };
-                self.network.isolate(leader, ids);
-                // A leader whose clock stands still does not notice that it has lost its quorum.
-                if self.parameters.kinds.contains(&FaultKind::Freeze)
-                    && !self.without.has(FaultKind::Freeze)
-                {
-                    self.disturb_clock(FaultKind::Freeze, leader);
-                    self.count_fault(FaultKind::Freeze);
-                }
-            }
+            FaultKind::IsolateLeader => return Ok(self.isolate_leader(ids)),
             FaultKind::Mend => return Ok(self.network.mend()),
             FaultKind::MendOne => return Ok(self.network.mend_one(&mut self.nemesis)),
             FaultKind::MoveLeader if runs => {
@@ -84,11 +87,6 @@ impl World {
             FaultKind::Partition => return Ok(self.network.partition(ids, &mut self.nemesis)),
             FaultKind::PauseLong if runs => return Ok(self.pause(one, millis(1_500, 8_000))),
             FaultKind::PauseShort if runs => return Ok(self.pause(one, millis(20, 900))),
-            FaultKind::PowerOff if runs => {
-                let calls = self.nemesis.within(0..=6);
-                self.disk(one).power_off_after(calls);
-            }
-            FaultKind::ReadError if runs => self.disk(one).fail_next(Call::Read),
             FaultKind::GarbageTail
             | FaultKind::Misdirect
             | FaultKind::RotEngine
@@ -100,22 +98,48 @@ impl World {
                 return Ok(self.disturb_link(kind, one, ids));
             }
             FaultKind::RotSnapshot => return self.rot_snapshots(ids),
-            FaultKind::StalledSync if runs => {
-                // Each stalled sync is counted when it happens.
-                let syncs = self.nemesis.within(1..=4);
-                self.members.get_mut(&one).expect("the member exists").stalls = syncs;
-                return Ok(false);
-            }
             FaultKind::Stop if runs => return self.stop_cleanly(one, ids),
             FaultKind::Storm => return Ok(self.storm(ids)),
-            FaultKind::SyncError if runs => self.disk(one).fail_next(Call::Sync),
-            FaultKind::WriteError if runs => {
-                let call = *self.nemesis.pick(&[Call::Write, Call::Name]);
-                self.disk(one).fail_next(call);
-            }
-            _ => return Ok(false),
+            _ => return Ok(runs && self.disturb_disk(kind, one)),
         }
         Ok(true)
+    }
+
+    /// Makes a call to a disk of a running member fail or stall. Returns whether the fault counts.
+    fn disturb_disk(&mut self, kind: FaultKind, id: NodeId) -> bool {
+        match kind {
+            FaultKind::EngineError => self.disk(id).fail_engine(),
+            FaultKind::PowerOff => {
+                let calls = self.nemesis.within(0..=6);
+                self.disk(id).power_off_after(calls);
+            }
+            FaultKind::ReadError => self.disk(id).fail_next(Call::Read),
+            FaultKind::StalledSync => {
+                // Each stalled sync is counted when it happens.
+                self.member(id).stalls = self.nemesis.within(1..=4);
+                return false;
+            }
+            FaultKind::SyncError => self.disk(id).fail_next(Call::Sync),
+            FaultKind::WriteError => {
+                let call = *self.nemesis.pick(&[Call::Write, Call::Name]);
+                self.disk(id).fail_next(call);
+            }
+            _ => unreachable!("{kind} is no fault of a disk"),
+        }
+        true
+    }
+
+    fn isolate_leader(&mut self, ids: &[NodeId]) -> bool {
+        let Some(leader) = self.leader(ids) else { return false };
+        self.network.isolate(leader, ids);
+        // A leader whose clock stands still does not notice that it has lost its quorum.
+        if self.parameters.kinds.contains(&FaultKind::Freeze)
+            && !self.without.has(FaultKind::Freeze)
+        {
+            self.disturb_clock(FaultKind::Freeze, leader);
+            self.count_fault(FaultKind::Freeze);
+        }
+        true
     }
 
     /// A member that leads, or believes that it does.

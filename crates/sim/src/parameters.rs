@@ -82,6 +82,20 @@ pub(crate) struct Parameters {
     pub(crate) users: bool,
     /// How much history automatic compaction keeps, if it is on.
     pub(crate) retention: Option<Retention>,
+    /// The settings of the members' upkeep, if they run it.
+    pub(crate) upkeep: Option<UpkeepParameters>,
+}
+
+/// The settings of the members' upkeep.
+#[derive(Clone, Debug)]
+pub(crate) struct UpkeepParameters {
+    pub(crate) checks: upkeep::Checks,
+    /// Whether a member that the alarm CORRUPT names repairs itself, or waits for the operator.
+    pub(crate) auto_repair: bool,
+    /// How long a request or a question may take.
+    pub(crate) request_timeout: Duration,
+    /// How long it takes to hash a state, or to apply the log to a copy.
+    pub(crate) work: RangeInclusive<Duration>,
 }
 
 /// What the network does to frames.
@@ -181,6 +195,22 @@ pub(crate) const DAMAGE: &[FaultKind] = &[
     FaultKind::Wipe,
 ];
 
+/// Faults that only a repair can undo.
+const DATA: &[FaultKind] =
+    &[FaultKind::Diverge, FaultKind::LoseDirectory, FaultKind::LoseEngine, FaultKind::OldCopy];
+
+/// Like [`GROUPS`], for the runs about repairs.
+const DATA_GROUPS: [(u64, &[FaultKind]); 8] = [
+    (700, &[FaultKind::Diverge, FaultKind::Diverge]),
+    (300, &[FaultKind::LoseDirectory]),
+    (300, &[FaultKind::LoseEngine]),
+    (400, &[FaultKind::OldCopy, FaultKind::OldCopy]),
+    (400, &[FaultKind::Repair]),
+    (500, &[FaultKind::CrashInRepair]),
+    (300, &[FaultKind::RotCopy]),
+    (350, &[FaultKind::AddLearner]),
+];
+
 impl Parameters {
     pub(crate) fn draw(random: &mut Random) -> Self {
         let kinds = Self::draw_kinds(random);
@@ -227,7 +257,53 @@ impl Parameters {
             mixed: random.permille(250),
             users: random.permille(250),
             retention: random.permille(250).then(|| *random.pick(&RETENTIONS)),
+            upkeep: None,
         }
+    }
+
+    /// Lets the members run their upkeep in about half of the runs. The other runs spend all their
+    /// events on consensus and clients.
+    pub(crate) fn with_upkeep(mut self, random: &mut Random) -> Self {
+        let mut upkeep = UpkeepParameters::draw(random);
+        if random.permille(200) {
+            self.add_data_faults(random);
+            // Only this check finds every difference.
+            upkeep.checks.keyspace.get_or_insert(Duration::from_secs(3));
+            if self.kinds.contains(&FaultKind::AddLearner) && random.permille(700) {
+                // With this pause, the check for a promotion comes first.
+                upkeep.checks.keyspace = Some(Duration::from_secs(15));
+                upkeep.checks.learners = Some(Duration::from_millis(500));
+            }
+        } else if !self.mixed && random.permille(800) {
+            return self;
+        } else if !self.kinds.iter().any(|kind| DAMAGE.contains(kind)) {
+            let requests = [FaultKind::Repair, FaultKind::Downgrade, FaultKind::Downgrade];
+            self.kinds.extend(requests.iter().filter(|_| random.permille(400)));
+        }
+        Self { upkeep: Some(upkeep), ..self }
+    }
+
+    /// Adds faults that only a repair can undo. A repair needs a majority of intact voters, so no
+    /// voter is removed or damaged in another way.
+    fn add_data_faults(&mut self, random: &mut Random) {
+        self.members = *random.pick(&[3, 3, 3, 3, 4, 5, 5]);
+        // A leader with wrong data may not know a lease, which then never expires.
+        self.leases_end = false;
+        self.fault_every = random.pick(&[millis(50, 400), millis(100, 1_000)]).clone();
+        // With all the other faults, few repairs would get far.
+        let kept_permille = *random.pick(&[0, 300, 1_000]);
+        self.kinds.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
+        self.kinds.retain(|_| random.permille(kept_permille));
+        for (permille, group) in DATA_GROUPS {
+            if random.permille(permille) {
+                self.kinds.extend_from_slice(group);
+            }
+        }
+    }
+
+    /// Whether the run has faults that only a repair can undo.
+    pub(crate) fn has_data_faults(&self) -> bool {
+        self.kinds.iter().any(|kind| DATA.contains(kind))
     }
 
     /// Some runs have no faults, and most have a few kinds.
@@ -247,6 +323,25 @@ impl Parameters {
             _ => {}
         }
         kinds
+    }
+}
+
+impl UpkeepParameters {
+    fn draw(random: &mut Random) -> Self {
+        let mut pause =
+            |permille| random.permille(permille).then(|| random.duration(&millis(200, 3_000)));
+        let checks = upkeep::Checks {
+            keyspace: pause(750),
+            compactions: pause(400),
+            downgrade: pause(1_000),
+            learners: pause(700),
+        };
+        Self {
+            checks,
+            auto_repair: random.permille(750),
+            request_timeout: Duration::from_secs(*random.pick(&[3, 7])),
+            work: random.pick(&[millis(0, 5), millis(0, 200), millis(100, 2_500)]).clone(),
+        }
     }
 }
 

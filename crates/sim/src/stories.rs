@@ -1,11 +1,13 @@
-//! Scenarios that are written out step by step. Each shows a situation in which the simulator has
-//! found a problem. Nothing depends on a seed, so a reader can follow the steps. All checks run as
-//! in any other run.
+//! Scenarios that are written out step by step. Each shows a duty of upkeep, or a situation in
+//! which the simulator has found a problem. Nothing depends on a seed, so a reader can follow the
+//! steps. All checks run as in any other run.
 
 mod healing;
 mod keyspace;
 mod members;
+mod repairs;
 mod snapshots;
+mod versions;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -17,10 +19,11 @@ use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, Txn
 use raftlog_wal::files::Call;
 use state::{Command, MemberChange};
 use units::{NodeId, Revision};
+use upkeep::Checks;
 use watch::{Create, Filters, WatchId};
 
 use crate::checks::Violation;
-use crate::parameters::{NetworkParameters, Parameters};
+use crate::parameters::{NetworkParameters, Parameters, UpkeepParameters};
 use crate::part::ConsensusPart;
 use crate::workload::ClientRequest;
 use crate::world::{Options, World, WorldEvent};
@@ -83,7 +86,20 @@ fn calm(members: usize) -> Parameters {
         mixed: false,
         users: false,
         retention: None,
+        upkeep: None,
     }
+}
+
+/// The same, with members that run their upkeep. All checks run every second.
+fn with_upkeep(members: usize) -> Parameters {
+    let pause = Some(Duration::from_secs(1));
+    let upkeep = Some(UpkeepParameters {
+        checks: Checks { keyspace: pause, compactions: pause, downgrade: pause, learners: pause },
+        auto_repair: true,
+        request_timeout: Duration::from_secs(3),
+        work: exactly(5 * MILLISECOND),
+    });
+    Parameters { upkeep, kept_entries: 1_000, ..calm(members) }
 }
 
 impl Story {
@@ -98,11 +114,17 @@ impl Story {
     }
 
     fn like(parameters: Parameters) -> Self {
+        let mut story = Self::begun(parameters);
+        story.until("a member leads", |world| leader(world).is_some());
+        story
+    }
+
+    /// Starts a cluster, and does not wait for a leader.
+    fn begun(parameters: Parameters) -> Self {
         let mut world = World::of(parameters, 0, &Options { story: true, ..Options::of(0) });
         (world.injects_faults, world.quiet) = (false, true);
         let mut story = Self(world);
         story.sound(|world| world.begin());
-        story.until("a member leads", |world| leader(world).is_some());
         story
     }
 
@@ -301,8 +323,19 @@ impl Story {
 
     /// How often this situation occurred.
     fn count(&self, what: &str) -> u64 {
-        self.0.checks.tally.iter().find(|(name, _)| *name == what).map_or(0, |(_, times)| times)
+        count(&self.0, what)
     }
+
+    /// Runs the simulation until this situation occurs once more.
+    #[track_caller]
+    fn until_next(&mut self, what: &str) {
+        let before = self.count(what);
+        self.until(what, |world| count(world, what) > before);
+    }
+}
+
+fn count(world: &World, what: &str) -> u64 {
+    world.checks.tally.iter().find(|(name, _)| *name == what).map_or(0, |(_, times)| times)
 }
 
 fn leader(world: &World) -> Option<NodeId> {

@@ -1,27 +1,35 @@
 //! A simulated cluster: its members, network, clients and future events.
 
+mod calls;
 mod checking;
 mod dispatch;
 mod effects;
 mod healing;
-mod levels;
+mod offline;
+mod pending;
+mod programs;
 mod run;
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Event, Ticket};
+use state::Published;
 use units::{ConfState, Index, NodeId, Time};
+use upkeep::TaskId;
 use watch::{ReadRequest, StreamId};
 
+use crate::checks::upkeep::UpkeepChecks;
 use crate::checks::{Checks, Violation};
 use crate::kinds::{FaultKind, FaultKinds};
 use crate::machine::Records;
 use crate::member::running::Worker;
 use crate::member::{Member, MemberOutput};
-use crate::nemesis::Replacement;
+use crate::nemesis::{Ambush, Replacement};
 use crate::network::Network;
 use crate::parameters::Parameters;
 use crate::random::Random;
@@ -29,6 +37,7 @@ use crate::tally::RunLog;
 use crate::tally::Trace;
 use crate::workload::{Clients, Streams, WatchClient};
 
+use pending::{Call, Caller, TaskResult, Tasks};
 pub use run::{Failure, Options, Oracles, Report, run};
 
 /// A future event.
@@ -48,8 +57,12 @@ pub(crate) enum WorldEvent {
     ClientTimeout {
         ticket: Ticket,
     },
-    /// The leader compares the versions of the members' programs.
-    Levels,
+    /// A question, or the copy of a repair, reaches a member.
+    Call {
+        from: Caller,
+        to: NodeId,
+        call: Call,
+    },
     /// A request reaches a member that answers it from its own state.
     Local {
         node: NodeId,
@@ -69,6 +82,8 @@ pub(crate) enum WorldEvent {
     FreeSpace {
         node: NodeId,
     },
+    /// The operator looks at alarms and versions.
+    Inspection,
     /// The operator looks for lost members and replaces them.
     Operator,
     Restart {
@@ -103,6 +118,8 @@ pub(crate) enum WorldEvent {
 /// A future event of one member. It is dropped if the member restarts before.
 pub(crate) enum MemberEvent {
     EngineSync,
+    /// A task of upkeep ends, unless it has ended before.
+    Finished(TaskId, Box<TaskResult>),
     Node(Box<Event>),
     ReadChanges(ReadRequest),
     ReadLog {
@@ -114,6 +131,8 @@ pub(crate) enum MemberEvent {
     Runs(Worker),
     Stops,
     Synced,
+    /// A proposal or a read of upkeep has waited long enough.
+    Timeout(Ticket),
     Watch(watch::Event),
 }
 
@@ -132,6 +151,10 @@ pub(crate) struct World {
     pub(crate) members: BTreeMap<NodeId, Member>,
     /// The configuration at the highest index that any member has applied.
     pub(crate) configuration: (Index, ConfState),
+    /// The state at that index, if members run their upkeep.
+    pub(crate) newest_state: Option<Arc<Published>>,
+    /// What the upkeep of each member waits for.
+    tasks: BTreeMap<NodeId, Tasks>,
     pub(crate) network: Network,
     pub(crate) clients: Clients,
     /// How many clients send requests.
@@ -139,6 +162,8 @@ pub(crate) struct World {
     pub(crate) watch_clients: Vec<WatchClient>,
     pub(crate) streams: Streams,
     pub(crate) checks: Checks,
+    pub(crate) upkeep_checks: UpkeepChecks,
+    pub(crate) ambush: Ambush,
     pub(crate) operation: Option<Replacement>,
     /// Whether faults are injected.
     pub(crate) injects_faults: bool,
@@ -153,6 +178,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
         let drawn = Parameters::draw(&mut Random::new(seed).stream("parameters", 0));
+        let drawn = drawn.with_upkeep(&mut Random::new(seed).stream("upkeep", 0));
         Self::of(Parameters { part: options.part, ..drawn }, seed, options)
     }
 
@@ -171,12 +197,16 @@ impl World {
             counter: 0,
             members: BTreeMap::new(),
             configuration: (Index(0), founders),
+            newest_state: None,
+            tasks: BTreeMap::new(),
             network: Network::new(parameters.network.clone(), root.stream("network", 0)),
             clients: Clients::new(parameters.clients, parameters.keys, &root),
             clients_on: options.clients_max.min(parameters.clients),
             watch_clients: (0..parameters.watchers as u64).map(watching).collect(),
             streams: Streams::default(),
             checks: Checks::new(options.judge),
+            upkeep_checks: UpkeepChecks::new(crate::machine::config(NodeId(0), &parameters)),
+            ambush: Ambush::default(),
             operation: None,
             injects_faults: true,
             quiet: false,
@@ -206,8 +236,8 @@ impl World {
         for client in 0..self.watch_clients.len() {
             self.after(Duration::from_millis(client as u64), WorldEvent::WatchClient { client });
         }
-        if self.parameters.mixed {
-            self.after(levels::ASK_EVERY, WorldEvent::Levels);
+        if self.parameters.upkeep.is_some() {
+            self.schedule_inspection();
         }
         self.schedule_fault();
         Ok(())
@@ -234,6 +264,15 @@ impl World {
         let member = Member::new(id, disk, self.root.stream("member", id.0));
         let former = self.members.insert(id, member);
         assert!(former.is_none(), "member {id} exists already");
+    }
+
+    pub(crate) fn member(&mut self, id: NodeId) -> &mut Member {
+        self.members.get_mut(&id).expect("members are never deleted")
+    }
+
+    /// Whether clients use this member: it runs, and its data is right.
+    pub(crate) fn serves(&self, id: NodeId) -> bool {
+        self.running(id).is_some() && !self.members[&id].is_suspect
     }
 
     /// An ID that no member has had.

@@ -42,7 +42,7 @@ const RECORDED: &[(&str, usize)] = &[
     ("crates/server/listen", 2),
     ("crates/server/metrics", 2),
     ("crates/server/server", 29),
-    ("crates/sim", 22),
+    ("crates/sim", 21),
     ("crates/storage/home", 6),
     ("crates/transport/links", 4),
 ];

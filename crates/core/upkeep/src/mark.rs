@@ -7,7 +7,7 @@
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use state::Command;
-use units::{Entry, EntryKind, NodeId};
+use units::{Entry, EntryKind, NodeId, planted};
 
 /// The value of the field `ID`.
 const ID: u8 = b'R';
@@ -43,6 +43,7 @@ impl Mark {
     pub(crate) fn command(self) -> Command {
         let command = match self {
             Self::Compare(repair) => corrupt_alarm(AlarmAction::Get, NodeId(repair)),
+            Self::Repaired(id) if planted!(AlarmNotCleared) => corrupt_alarm(AlarmAction::Get, id),
             Self::Repaired(member) => corrupt_alarm(AlarmAction::Deactivate, member),
         };
         Command { id: ID.into(), ..command }

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use proto::etcdserverpb::AlarmType;
 use tracing::{info, warn};
-use units::{Index, NodeId, Term};
+use units::{Index, NodeId, Term, planted};
 
 use crate::checks::KeyspaceChecks;
 use crate::effect::{Output, Task, TaskId};
@@ -70,7 +70,7 @@ impl Promotion {
                 Phase::Comparing(id)
             })),
             Phase::Comparing(id) => checks.confirmed()?.map(|confirmed| {
-                if confirmed.contains(&id) {
+                if confirmed.contains(&id) || planted!(LearnerUnchecked) {
                     probe(io, facts, id, Phase::ProbingAgain)
                 } else {
                     Phase::Choosing

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use state::{Command, Common, Level, Published, Version, downgrade_to};
 use tracing::{info, warn};
-use units::{NodeId, Term, Time};
+use units::{NodeId, Term, Time, planted};
 
 use crate::config::Config;
 use crate::effect::TaskId;
@@ -180,7 +180,9 @@ impl Downgrade {
             }
             Self::Asking(term, survey) => {
                 let versions = survey.answers(io)?;
-                facts.members().all(|id| version(&versions, id).is_some_and(is_target)).then(|| {
+                let is_done =
+                    facts.members().all(|id| version(&versions, id).is_some_and(is_target));
+                (is_done || planted!(DowngradeEndsEarly)).then(|| {
                     let target = facts.config.supported.version.without_patch();
                     info!("cluster-version" = %target, "the cluster has been downgraded");
                     Self::Proposing(io.propose(downgrade_to(None), Some(*term)))

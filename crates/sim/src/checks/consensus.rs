@@ -162,6 +162,18 @@ impl Checks {
         })
     }
 
+    /// The committed entry at this index, if a member has applied it.
+    pub(crate) fn committed(&self, index: Index) -> Option<Entry> {
+        let (term, (kind, data)) = self.committed.get(&index)?.clone();
+        Some(Entry { kind, term, index, data })
+    }
+
+    /// The last entry that the leader of this term has created.
+    pub(crate) fn last_of(&self, term: Term) -> Option<Position> {
+        let (index, _) = self.entries.keys().rfind(|(_, of)| *of == term)?;
+        Some(Position { term, index: *index })
+    }
+
     fn decided_term(&self, index: Index) -> Option<Term> {
         self.decided.get(&index).map(|(term, _)| *term)
     }

@@ -26,6 +26,11 @@ impl DurableData {
         self.covered >= position.index || self.entries.get(&position.index) == Some(&position.term)
     }
 
+    /// The highest term that the member has persisted.
+    pub(crate) fn term(&self) -> Term {
+        self.promised.term
+    }
+
     /// Records a write to the log. A crash may or may not keep it.
     pub(crate) fn given(&mut self, entries: &[Entry], state: Option<HardState>) {
         self.given.extend(entries.iter().map(|entry| (entry.index, entry.term)));

@@ -20,6 +20,8 @@ pub(crate) enum Fact {
     Covered(Index),
     /// It is not the leader.
     Follows,
+    /// It hashed its keyspace for a compaction.
+    HashedCompaction,
     /// It begins to install a snapshot, and has persisted that it does.
     InstallBegins(Index),
     /// The engine and the log hold the snapshot durably.
@@ -42,6 +44,10 @@ pub(crate) enum Fact {
     Published(Arc<Published>),
     /// As the leader, it has applied all entries of earlier terms.
     Ready(Time),
+    /// A repair has replaced its data with this state.
+    Repaired(Arc<Published>),
+    /// Its upkeep has read the status of consensus, to choose learners, at this applied index.
+    StatusRead(Index),
     /// It synced its log.
     Synced,
     /// It violated an invariant.

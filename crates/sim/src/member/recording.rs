@@ -10,6 +10,7 @@ use consensus::{
 use raftlog::{Fault, LogReader, RaftLog};
 use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Term, Time};
 
+use super::distortion::Distorter;
 use super::facts::{Fact, Facts};
 use crate::checks::Violation;
 
@@ -17,6 +18,7 @@ use crate::checks::Violation;
 pub(super) struct RecordingConsensus {
     pub(super) machine: Box<dyn Consensus>,
     pub(super) facts: Facts,
+    pub(super) distorter: Distorter,
     /// The last entry that it has appended.
     pub(super) last: Index,
     /// Whether it leads according to its effects.
@@ -143,7 +145,10 @@ impl Consensus for RecordingConsensus {
     }
 
     fn poll(&mut self) -> Option<Effect> {
-        let effect = self.machine.poll();
+        let mut effect = self.machine.poll();
+        if let Some(Effect::Apply { entries }) = &mut effect {
+            self.distorter.distort(entries);
+        }
         if let Some(effect) = &effect {
             self.note(effect);
         }

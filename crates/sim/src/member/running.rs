@@ -1,7 +1,7 @@
 //! A running member: the pipeline that ships, with a simulated environment.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,20 @@ use consensus::{Limits, Role};
 use mvcc::Budget;
 use node::{Event, Node, SpoolTicket, Ticket, TrimPolicy};
 use pipeline::{
-    Answer, Applier, Effect, Environment, Inline, LogWork, LogWriter, Next, OrderWork, Orderer,
-    Owner, Queue, StateWork, WorkQueue, bring, report_written, run_applier, run_orderer,
+    Answer, Applier, Effect, Environment, Inline, LogWork, LogWriter, OrderWork, Orderer, Owner,
+    Queue, StateWork, bring, report_written, run_applier, run_orderer, run_upkeep,
 };
 use raftlog::{LogReader, Marker, Opened, ReadError};
-use state::{Completion, Renewal};
+use state::{Common, Completion, Renewal};
 use units::{Entry, Index, LeaseId, NodeId, Revision, Term, Time};
+use upkeep::TaskError;
 use watch::Hub;
 
+use super::distortion::Distorter;
 use super::facts::{Applied, Fact, Facts};
+use super::queue::ThreadQueue;
 use super::recording::{RecordingConsensus, RecordingLog};
+use super::upkeep::RunningUpkeep;
 use super::{MemberEffect, MemberOutput};
 use crate::checks::Violation;
 use crate::machine::{Machine, Records, all_events};
@@ -43,6 +47,8 @@ pub(crate) struct Running {
     orderer: ThreadQueue<Orderer>,
     log_writer: ThreadQueue<LogWriter>,
     applier: ThreadQueue<Applier>,
+    pub(crate) upkeep: Option<RunningUpkeep>,
+    pub(crate) distorter: Distorter,
     /// The log's owner during a sync, and the events that it reports after the sync.
     syncing: Option<(LogWriter, Vec<Event>)>,
     reader: Arc<dyn LogReader>,
@@ -74,6 +80,24 @@ struct Surroundings {
     next_spool: u64,
 }
 
+impl Surroundings {
+    fn new(now: Time, random: Random) -> Self {
+        Self {
+            now,
+            random,
+            effects: Vec::new(),
+            woken: BTreeSet::new(),
+            rests_until: now,
+            leads: None,
+            renewing: BTreeMap::new(),
+            installs: false,
+            spooled: BTreeMap::new(),
+            rotten: BTreeSet::new(),
+            next_spool: 0,
+        }
+    }
+}
+
 /// A member's threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Worker {
@@ -82,6 +106,7 @@ pub(crate) enum Worker {
     Installer,
     LogWriter,
     Orderer,
+    Upkeep,
 }
 
 /// The options of a running member.
@@ -89,57 +114,8 @@ pub(super) struct Options<'a> {
     /// The member's ID, and the number of this start.
     pub(super) name: (NodeId, u64),
     pub(super) seed: u64,
+    pub(super) program: Common,
     pub(super) parameters: &'a Parameters,
-}
-
-/// The work queue of a simulated thread.
-pub(crate) struct ThreadQueue<O: Owner>(RefCell<WorkQueue<O>>);
-
-impl<O: Owner> ThreadQueue<O> {
-    fn new(owner: O) -> Self {
-        Self(RefCell::new(WorkQueue::new(owner)))
-    }
-
-    fn push(&self, work: O::Work) {
-        self.0.borrow_mut().push_all([work]);
-    }
-
-    /// Takes the owner with the work that waits, if it can run.
-    fn begin(&self, now: Time) -> Option<(O, VecDeque<O::Work>)> {
-        let mut work = VecDeque::new();
-        match self.0.borrow_mut().next(now, &mut work) {
-            Next::Run(owner) => Some((owner, work)),
-            Next::End(_) | Next::Wait(_) => None,
-        }
-    }
-
-    fn deadline(&self) -> Option<Time> {
-        self.0.borrow().owner().and_then(Owner::deadline)
-    }
-
-    /// Whether work waits and the owner is free.
-    fn is_waiting(&self) -> bool {
-        let queue = self.0.borrow();
-        queue.has_work() && queue.owner().is_some()
-    }
-}
-
-impl<O: Owner> Queue<O> for ThreadQueue<O> {
-    fn push_all(&self, work: &mut Vec<O::Work>) {
-        self.0.borrow_mut().push_all(work.drain(..));
-    }
-
-    fn has_work(&self) -> bool {
-        self.0.borrow().has_work()
-    }
-
-    fn take_idle(&self) -> Option<O> {
-        self.0.borrow_mut().take_idle()
-    }
-
-    fn put_back(&self, owner: O) {
-        drop(self.0.borrow_mut().put_back(owner));
-    }
 }
 
 impl Running {
@@ -152,9 +128,11 @@ impl Running {
         let ((id, incarnation), parameters) = (options.name, options.parameters);
         let mut random = Random::new(options.seed).stream("node", id.0 << 16 | incarnation);
         let (seed, facts) = (random.next(), Facts::default());
+        let distorter = Distorter::default();
         let consensus = RecordingConsensus {
             machine: parameters.part.make(now, consensus_config(id, seed, parameters), start),
             facts: facts.clone(),
+            distorter: distorter.clone(),
             last: opened.last.index,
             leads: false,
             led: Term(0),
@@ -174,22 +152,14 @@ impl Running {
         let hub = Hub::new(watching, machine.revision(), Revision(machine.at().compacted));
         let (reader, log) = (opened.log.reader(), opened.log);
         let log = RecordingLog { log, facts: facts.clone() };
-        let outside = Surroundings {
-            now,
-            random,
-            effects: Vec::new(),
-            woken: BTreeSet::new(),
-            rests_until: now,
-            leads: None,
-            renewing: BTreeMap::new(),
-            installs: false,
-            spooled: BTreeMap::new(),
-            rotten: BTreeSet::new(),
-            next_spool: 0,
-        };
         let orderer = Orderer::new(Node::new(config, begin, Box::new(consensus)));
+        let upkeep = parameters.upkeep.as_ref().map(|upkeep| {
+            RunningUpkeep::new(now, (id, options.program, seed), upkeep, state.published())
+        });
         Self {
             machine,
+            upkeep,
+            distorter,
             orderer: ThreadQueue::new(orderer.gathering_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
             applier: ThreadQueue::new(Applier::new(state, hub, COMPACTION_BUDGET)),
@@ -198,13 +168,18 @@ impl Running {
             inline: parameters.inline,
             busy_permille: parameters.busy_permille,
             facts,
-            outside: RefCell::new(outside),
+            outside: RefCell::new(Surroundings::new(now, random)),
         }
     }
 
     /// When the member must run next, by its own clock.
     pub(super) fn deadline(&self) -> Option<Time> {
-        [self.orderer.deadline(), self.applier_deadline()].into_iter().flatten().min()
+        let deadlines = [self.orderer.deadline(), self.applier_deadline(), self.upkeep_deadline()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    fn upkeep_deadline(&self) -> Option<Time> {
+        self.upkeep.as_ref()?.queue.deadline()
     }
 
     /// When the state machine's thread must run next, for timers and background work.
@@ -238,6 +213,7 @@ impl Running {
             (applier, self.applier.is_waiting()),
             (Worker::LogWriter, self.log_writer.is_waiting()),
             (Worker::Orderer, self.orderer.is_waiting()),
+            (Worker::Upkeep, self.upkeep.as_ref().is_some_and(|it| it.queue.is_waiting())),
         ];
         let mut outside = self.outside();
         for (worker, _) in waiting.into_iter().filter(|(_, is_waiting)| *is_waiting) {
@@ -287,6 +263,9 @@ impl Running {
         if self.applier_deadline().is_some_and(|at| at <= now) {
             self.run(Worker::Applier)?;
         }
+        if self.upkeep_deadline().is_some_and(|at| at <= now) {
+            self.run(Worker::Upkeep)?;
+        }
         Ok(())
     }
 
@@ -321,6 +300,12 @@ impl Running {
                 let Some((mut orderer, work)) = self.orderer.begin(now) else { return Ok(()) };
                 run_orderer(self, &mut orderer, work)?;
                 self.orderer.put_back(orderer);
+            }
+            Worker::Upkeep => {
+                let Some(RunningUpkeep { queue, .. }) = &self.upkeep else { return Ok(()) };
+                let Some((mut upkeep, events)) = queue.begin(now) else { return Ok(()) };
+                run_upkeep(self, &mut upkeep, events);
+                queue.put_back(upkeep);
             }
         }
         Ok(())
@@ -419,6 +404,16 @@ impl Running {
         Ok(())
     }
 
+    /// Whether the data can still become wrong, because of a fault or a snapshot that waits.
+    pub(crate) fn may_diverge(&self) -> bool {
+        self.distorter.is_pending(self.machine.index()) || !self.outside().spooled.is_empty()
+    }
+
+    /// Applies the log to the copy of a repair, up to this position.
+    pub(crate) fn replay(&self, to: &Marker) -> Result<(), TaskError> {
+        self.upkeep.as_ref().expect("only upkeep repairs").replay(self.now(), &*self.reader, to)
+    }
+
     /// Damages all received snapshots. Returns whether there are any.
     pub(crate) fn rot_snapshot(&mut self) -> bool {
         let mut outside = self.outside();
@@ -437,11 +432,21 @@ impl Running {
 
     fn applied(&self, entries: &[Entry], applied: &state::Applied) -> Result<(), MemberStop> {
         let (events, completions) = (all_events(applied)?, applied.completions.clone());
-        let (entries, before) = (entries.to_vec(), self.machine.revision());
+        let (entries, before) = (self.distorter.originals(entries), self.machine.revision());
         let (now, published) = (self.now(), Arc::clone(&applied.published));
         let applied = Applied { now, entries, events, before, completions, published };
         self.facts.note(Fact::Applied(applied));
         Ok(())
+    }
+
+    fn hash_compaction(
+        &self,
+        state: &state::Published,
+        former: Revision,
+    ) -> Result<(), MemberStop> {
+        let Some(upkeep) = &self.upkeep else { return Ok(()) };
+        self.facts.note(Fact::HashedCompaction);
+        upkeep.hash_compaction(state, former)
     }
 
     fn completed(&self, completions: Vec<Completion>) {
@@ -508,11 +513,14 @@ impl Environment for Running {
                 Answer::Readable => {
                     self.request(MemberEffect::ReadDone(ticket, self.machine.read_point()))
                 }
-                Answer::Rejected(_) => self.request(MemberEffect::Refused(ticket)),
+                Answer::Rejected(why) => self.request(MemberEffect::Refused(ticket, why)),
                 Answer::Renewal(renewal) => self.renewed(ticket, renewal),
                 answer => unreachable!("no request leads to {answer:?}"),
             },
             Effect::Applied { entries, applied, .. } => self.applied(entries, applied)?,
+            Effect::CompactionScheduled { published, former } => {
+                self.hash_compaction(published, former)?
+            }
             Effect::Completed(completions) => self.completed(completions),
             Effect::Deliver { stream, response } => {
                 self.request(MemberEffect::Tell { stream, response })
@@ -526,7 +534,7 @@ impl Environment for Running {
                 }
             }
             Effect::LeaderReady { .. } => self.facts.note(Fact::Ready(now)),
-            Effect::Outdated { .. } => return Err(Violation("a log seems outdated".into()).into()),
+            Effect::Outdated { .. } => return Err(MemberStop::Outdated),
             Effect::Propose { command, by_leader_of } => {
                 if let Some(revoke) = &command.lease_revoke {
                     self.facts.note(Fact::LeaseExpired { now, lease: revoke.id });
@@ -556,16 +564,41 @@ impl Environment for Running {
                 self.outside().installs = false;
                 self.facts.note(Fact::InstallEnds);
             }
-            // The simulation compares hashes in another way. An in-memory engine has no files to
-            // merge. Leadership is not checked against this member's clock. Clients name their user
-            // and need no token.
+            // An in-memory engine has no files to merge. Leadership is not checked against this
+            // member's clock. Clients name their user and need no token.
             Effect::Compacted { .. }
-            | Effect::CompactionScheduled { .. }
             | Effect::MergeSoon
             | Effect::TimersHandled(_)
             | Effect::Tokens(_) => {}
         }
         Ok(())
+    }
+
+    fn notify_upkeep(&self, event: upkeep::Event) {
+        if let upkeep::Event::Finished { result: Ok(upkeep::Output::Status(status)), .. } = &event {
+            self.facts.note(Fact::StatusRead(status.applied));
+        }
+        if let Some(upkeep) = &self.upkeep {
+            upkeep.queue.push(event);
+        }
+    }
+
+    fn perform_upkeep(&self, effect: upkeep::Effect) {
+        self.request(MemberEffect::Upkeep(effect));
+    }
+
+    fn replace_with_copy(
+        &self,
+        current: &Marker,
+    ) -> Result<Result<state::Machine, TaskError>, MemberStop> {
+        if let Err(error) = self.replay(current) {
+            return Ok(Err(error));
+        }
+        let replaced = self.upkeep.as_ref().expect("only upkeep repairs").replace(&self.machine)?;
+        Ok(replaced.inspect(|machine| {
+            self.facts.note(Fact::Repaired(Arc::clone(machine.published())));
+            self.request(MemberEffect::EndStreams);
+        }))
     }
 
     fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<state::Machine, MemberStop> {

@@ -24,8 +24,7 @@ impl World {
             return Ok(());
         }
         let voters = self.newest().voters;
-        let running: Vec<NodeId> =
-            voters.into_iter().filter(|id| self.running(*id).is_some()).collect();
+        let running: Vec<NodeId> = voters.into_iter().filter(|id| self.serves(*id)).collect();
         let (keys, floor) = (self.clients.keys, self.clients.history.floor());
         let only_reads = self.parameters.readers && client % 2 == 1;
         let session = &mut self.clients.sessions[client];

@@ -85,6 +85,10 @@ impl WatchClient {
 }
 
 impl Streams {
+    fn at(&self, node: NodeId) -> Vec<StreamId> {
+        self.open.iter().filter(|(_, stream)| stream.node == node).map(|(id, _)| *id).collect()
+    }
+
     fn of(&mut self, id: StreamId) -> Option<&mut Stream> {
         self.open.get_mut(&id)
     }
@@ -122,8 +126,7 @@ impl World {
     }
 
     pub(crate) fn open_stream(&mut self, client: usize) -> Result<(), Violation> {
-        let running: Vec<NodeId> =
-            self.ids().into_iter().filter(|id| self.running(*id).is_some()).collect();
+        let running: Vec<NodeId> = self.ids().into_iter().filter(|id| self.serves(*id)).collect();
         if running.is_empty() {
             return Ok(());
         }
@@ -267,9 +270,12 @@ impl World {
 
     /// Ends the streams of a member that has ended. Their clients continue with another member.
     pub(crate) fn streams_end(&mut self, node: NodeId) -> Result<(), Violation> {
-        let of_node = self.streams.open.iter().filter(|(_, stream)| stream.node == node);
-        let ids: Vec<StreamId> = of_node.map(|(id, _)| *id).collect();
-        ids.into_iter().try_for_each(|id| self.close_stream(id, End::Lost))
+        self.streams.at(node).into_iter().try_for_each(|id| self.close_stream(id, End::Lost))
+    }
+
+    /// Closes the streams of a member that continues to run.
+    pub(crate) fn close_streams(&mut self, node: NodeId) -> Result<(), Violation> {
+        self.streams.at(node).into_iter().try_for_each(|id| self.close_stream(id, End::Closed))
     }
 
     fn close_stream(&mut self, id: StreamId, end: End) -> Result<(), Violation> {

@@ -1,9 +1,14 @@
 //! Checks what members have done, with the state of the whole cluster in view.
 
-use units::{NodeId, Position, Time};
+use std::sync::Arc;
+
+use proto::etcdserverpb::AlarmType;
+use state::Published;
+use units::{Index, NodeId, Position, Time};
 
 use super::World;
 use super::effects::{change, quorum};
+use crate::checks::upkeep::Likeness;
 use crate::checks::{Checks, Violation};
 use crate::machine::{at, fingerprint, size};
 use crate::member::Member;
@@ -13,7 +18,7 @@ use crate::stop::MemberStop;
 impl World {
     /// Checks one action of a member.
     pub(super) fn check(&mut self, id: NodeId, fact: Fact) -> Result<(), MemberStop> {
-        let Self { checks, members, parameters, now, .. } = self;
+        let Self { checks, members, parameters, .. } = self;
         let member = members.get_mut(&id).expect("the member exists");
         match fact {
             Fact::Applied(applied) => self.check_applied(id, &applied)?,
@@ -32,8 +37,10 @@ impl World {
                 checks.tally.note("automatic compaction");
                 self.log.add(self.now, || format!("{id} proposes to compact to {to}"));
             }
-            Fact::Covered(index) => member.durable.covers(index),
+            Fact::Covered(index) => self.check_covered(id, index),
             Fact::Follows => member.lives.demoted(),
+            Fact::HashedCompaction if member.is_suspect => self.upkeep_checks.suspect_hashed(id),
+            Fact::HashedCompaction => {}
             Fact::InstallBegins(index) => {
                 member.installing = Some(index);
                 checks.tally.note("snapshot installed");
@@ -41,7 +48,10 @@ impl World {
             }
             Fact::InstallEnds => member.installing = None,
             Fact::LeaseExpired { now, lease } => {
-                member.lives.expired(id, now, lease)?;
+                // A suspect can have a lease that the model does not have.
+                if !member.is_suspect {
+                    member.lives.expired(id, now, lease)?;
+                }
                 checks.tally.note("lease expired");
             }
             Fact::LeaseRenewed { now, lease, ttl_s } => member.lives.renewed(now, lease, ttl_s),
@@ -57,17 +67,10 @@ impl World {
                 entries.iter().try_for_each(|entry| checks.made(id, entry))?;
             }
             Fact::Note(what) => checks.tally.note(what),
-            Fact::Published(published) => {
-                let index = published.applied.index;
-                member.past.reaches(member.clock.says(*now), published.snapshot.revision());
-                checks.shows(id, index, at(&published))?;
-                checks.has_users(id, index, &published.auth)?;
-                checks.state(id, index, fingerprint(&published)?)?;
-                if let Some((compacted, size)) = size(&published) {
-                    checks.size(id, (index, compacted), size)?;
-                }
-            }
+            Fact::Published(published) => self.check_published(id, &published)?,
+            Fact::Repaired(state) => self.check_repaired(id, &state)?,
             Fact::Ready(now) => leads_from(now, member, checks),
+            Fact::StatusRead(applied) => self.tasks_of(id).chosen_at = applied,
             Fact::Synced => member.durable.synced(),
             Fact::Violates(violation) => return Err(violation.into()),
             Fact::Written { mut previous, entries, hard_state } => {
@@ -81,15 +84,58 @@ impl World {
         Ok(())
     }
 
+    /// Checks a state that reads see. It must be that of the model and of all other members.
+    fn check_published(&mut self, id: NodeId, published: &Published) -> Result<(), MemberStop> {
+        let (checks, index) = (&mut self.checks, published.applied.index);
+        let member = self.members.get_mut(&id).expect("the member exists");
+        member.past.reaches(member.clock.says(self.now), published.snapshot.revision());
+        checks.has_users(id, index, &published.auth)?;
+        if member.is_suspect {
+            return Ok(());
+        }
+        checks.shows(id, index, at(published))?;
+        checks.state(id, index, fingerprint(published)?)?;
+        if let Some((compacted, size)) = size(published) {
+            checks.size(id, (index, compacted), size)?;
+        }
+        Ok(())
+    }
+
+    fn check_repaired(&mut self, id: NodeId, state: &Published) -> Result<(), Violation> {
+        let (_, copy) = self.tasks_of(id).copy.take().expect("a verified copy was stored");
+        self.note("running member repaired");
+        self.log.add(self.now, || format!("{id} is repaired at {}", state.applied.index));
+        self.upkeep_checks.repaired(&self.checks, (id, &copy), state)
+    }
+
+    /// Records a sync of the engine. A suspect whose durable data is right stops being one.
+    fn check_covered(&mut self, id: NodeId, index: Index) {
+        let member = self.members.get_mut(&id).expect("the member exists");
+        member.durable.covers(index);
+        let Some(running) = member.running.as_ref().filter(|_| member.is_suspect) else { return };
+        let state = running.machine.published();
+        if state.applied.index == index
+            && !state.is_compacting()
+            && !running.may_diverge()
+            && self.upkeep_checks.likeness(&self.checks, &state) == Likeness::Equal
+        {
+            member.is_suspect = false;
+            self.note("suspect cleared");
+            self.log.add(self.now, || format!("{id} has the right data at {index}"));
+        }
+    }
+
     /// Checks applied entries. Their results must be those of the model.
     fn check_applied(&mut self, id: NodeId, applied: &Applied) -> Result<(), Violation> {
         let Self { checks, members, .. } = self;
         let Applied { now, entries, events, before, completions, published } = applied;
         entries.iter().try_for_each(|entry| checks.handed_out(entry))?;
-        checks.events(*before, events, published.snapshot.revision())?;
         let member = members.get_mut(&id).expect("the member exists");
+        if !member.is_suspect {
+            checks.events(*before, events, published.snapshot.revision())?;
+            completions.iter().try_for_each(|completion| checks.completed(id, completion))?;
+        }
         for completion in completions {
-            checks.completed(id, completion)?;
             if let Ok(state::Outcome::LeaseGrant(granted)) = &completion.result {
                 member.lives.renewed(*now, granted.id, granted.ttl);
             }
@@ -101,7 +147,24 @@ impl World {
                 self.log.add(self.now, || format!("at {index}: {conf_state:?}"));
             }
             self.configuration = (index, (**conf_state).clone());
+            self.check_newest(published)?;
         }
+        Ok(())
+    }
+
+    /// Checks what upkeep has decided, in the state of the first member that has applied it.
+    fn check_newest(&mut self, state: &Arc<Published>) -> Result<(), Violation> {
+        if self.parameters.upkeep.is_none() {
+            return Ok(());
+        }
+        self.upkeep_checks.alarms(state)?;
+        self.check_programs(state)?;
+        let alarms = |state: &Published| state.alarms.of(AlarmType::Corrupt).len();
+        if self.newest_state.as_deref().map_or(0, alarms) < alarms(state) {
+            self.note("alarm raised");
+            self.log.add(self.now, || format!("at {}: {:?}", state.applied.index, state.alarms));
+        }
+        self.newest_state = Some(Arc::clone(state));
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use node::Event;
 use units::{NodeId, Time};
+use upkeep::OfflineRepair;
 
 use super::{MemberEvent, World, WorldEvent};
 use crate::checks::{Checks, Violation};
@@ -25,6 +26,7 @@ impl World {
             (Some((at, id)), event) if event.is_none_or(|event| at < event) => {
                 self.now = at;
                 self.trace.number(at.0.as_micros() as u64 ^ id.0);
+                self.with_offline(id, OfflineRepair::handle_timeout)?;
                 self.with_member(id, |running, _| running.wake())
             }
             (_, Some(_)) => {
@@ -43,7 +45,9 @@ impl World {
     /// When the member that receives this event continues, if it is paused.
     fn paused_until(&self, event: &WorldEvent) -> Option<Time> {
         let node = match event {
-            WorldEvent::Frame { to, .. } | WorldEvent::SnapshotArrives { to, .. } => to,
+            WorldEvent::Call { to, .. }
+            | WorldEvent::Frame { to, .. }
+            | WorldEvent::SnapshotArrives { to, .. } => to,
             WorldEvent::Lost { from, .. } | WorldEvent::SnapshotLost { from, .. } => from,
             WorldEvent::Local { node, .. }
             | WorldEvent::Member { node, .. }
@@ -62,16 +66,21 @@ impl World {
         match event {
             WorldEvent::Frame { from, to, frame } => {
                 self.trace.add(&frame);
+                if !self.passes_quarantine(from, to)? {
+                    return Ok(());
+                }
+                self.with_offline(to, |repair, now| repair.contacted(now, from))?;
                 self.send_to_node(to, Event::Receive { from, frame })
             }
             WorldEvent::Client { client } => self.ask(client),
             WorldEvent::Crash { node } => self.crash(node),
             WorldEvent::ClientTimeout { ticket } => self.gives_up(ticket),
-            WorldEvent::Levels => self.compare_levels(),
+            WorldEvent::Call { from, to, call } => self.call_arrives(from, to, call),
+            WorldEvent::Inspection => self.inspect(),
             WorldEvent::Local { node, ticket } => self.answer_locally(node, ticket),
             WorldEvent::Member { node, incarnation, what } => {
                 let member = &self.members[&node];
-                if member.running.is_none() || member.incarnation != incarnation {
+                if !member.is_up() || member.incarnation != incarnation {
                     return Ok(());
                 }
                 self.execute_for_member(node, what)
@@ -111,6 +120,9 @@ impl World {
         // A late snapshot had left its sender before the connection broke, so only the receiver
         // counts.
         let arrived = (sends && self.network.carries(from, to) || !heard) && takes;
+        let arrived = arrived
+            && self.passes_quarantine(from, to)?
+            && self.admits_snapshot((from, to), &records)?;
         if arrived {
             self.note(if heard { "snapshot arrives" } else { "snapshot arrives late" });
             self.log.add(self.now, || format!("a snapshot of {from} arrives at {to}"));
@@ -128,6 +140,8 @@ impl World {
                 }
                 Ok(())
             }
+            MemberEvent::Finished(task, result) => self.finish(id, task, *result),
+            MemberEvent::Timeout(ticket) => self.time_out(id, ticket),
             MemberEvent::Node(event) => self.send_to_node(id, *event),
             MemberEvent::ReadChanges(request) => self.with_member(id, |running, _| {
                 let outcome = running.machine.changes(&request)?;

@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use node::{Event, Intake, Urgency};
-use units::{ConfState, NodeId};
+use state::{Command, Completion};
+use units::{ConfState, NodeId, Term};
 
 use super::{MemberEvent, World, WorldEvent};
 use crate::checks::Violation;
@@ -33,6 +34,7 @@ impl World {
         match effects {
             Ok(effects) => effects.into_iter().try_for_each(|effect| self.carry_out(id, effect)),
             Err(MemberStop::Fault(why)) => self.ends(id, &why),
+            Err(MemberStop::Outdated) => self.is_outdated(id),
             Err(MemberStop::TooOld) => self.is_too_old(id),
             Err(MemberStop::Violation(violation)) => Err(violation),
         }
@@ -40,18 +42,15 @@ impl World {
 
     fn carry_out(&mut self, id: NodeId, effect: MemberEffect) -> Result<(), Violation> {
         match effect {
-            MemberEffect::Completed(completions) => {
-                completions.iter().try_for_each(|completion| self.was_applied(id, completion))?;
+            MemberEffect::Completed(completions) => self.complete(id, &completions)?,
+            MemberEffect::EndStreams => self.close_streams(id)?,
+            MemberEffect::Propose { command, by_leader_of } => {
+                self.propose(id, *command, by_leader_of)?
             }
-            MemberEffect::Propose { mut command, by_leader_of } => {
-                let ticket = self.clients.ticket();
-                // The header may name a user already. `host` adds the ID in the same way.
-                command.header.get_or_insert_default().id = ticket.0;
-                let command = state::encode(&command);
-                let urgency = Urgency::Urgent;
-                self.send_to_node(id, Event::Propose { ticket, command, urgency, by_leader_of })?;
+            MemberEffect::ReadDone(ticket, point) => {
+                self.node_answers(id, ticket, Ok(()))?;
+                self.may_read(id, ticket, point)?;
             }
-            MemberEffect::ReadDone(ticket, told) => self.may_read(id, ticket, told)?,
             MemberEffect::ReadChanges(request) => {
                 let range = Duration::from_millis(0)..=Duration::from_millis(100);
                 self.soon(id, range, MemberEvent::ReadChanges(request));
@@ -60,13 +59,18 @@ impl World {
                 let what = MemberEvent::ReadLog { first, last, bytes_max };
                 self.soon(id, self.parameters.read.clone(), what);
             }
-            MemberEffect::Refused(ticket) => self.is_refused(ticket)?,
+            MemberEffect::Refused(ticket, why) => {
+                self.node_answers(id, ticket, Err(why.into()))?;
+                self.is_refused(ticket)?;
+            }
             MemberEffect::Renewed(ticket) => self.is_answered(ticket)?,
             MemberEffect::Run(worker) => {
                 let range = match worker {
                     Worker::Applier => self.parameters.apply.clone(),
                     Worker::Installer => self.parameters.install.clone(),
-                    Worker::LogWriter | Worker::Orderer => self.parameters.wake.clone(),
+                    Worker::LogWriter | Worker::Orderer | Worker::Upkeep => {
+                        self.parameters.wake.clone()
+                    }
                 };
                 self.soon(id, range, MemberEvent::Runs(worker));
             }
@@ -102,8 +106,32 @@ impl World {
                 self.soon(id, range, MemberEvent::Synced);
             }
             MemberEffect::Tell { stream, response } => self.receive_response(stream, response)?,
+            MemberEffect::Upkeep(effect) => self.perform_upkeep(id, effect)?,
         }
         Ok(())
+    }
+
+    fn complete(&mut self, id: NodeId, completions: &[Completion]) -> Result<(), Violation> {
+        for completion in completions {
+            let result = completion.result.as_ref().map(drop).map_err(|it| (*it).into());
+            self.node_answers(id, node::Ticket(completion.request), result)?;
+            self.was_applied(id, completion)?;
+        }
+        Ok(())
+    }
+
+    /// Has a member propose a command for which no client waits.
+    pub(crate) fn propose(
+        &mut self,
+        id: NodeId,
+        mut command: Command,
+        by_leader_of: Option<Term>,
+    ) -> Result<(), Violation> {
+        let ticket = self.clients.ticket();
+        // The header may name a user already. `host` adds the ID in the same way.
+        command.header.get_or_insert_default().id = ticket.0;
+        let (command, urgency) = (state::encode(&command), Urgency::Urgent);
+        self.send_to_node(id, Event::Propose { ticket, command, urgency, by_leader_of })
     }
 
     /// The duration of a sync that begins now, if it is stalled.
@@ -119,7 +147,7 @@ impl World {
 
     pub(crate) fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         let member = &self.members[&id];
-        if member.running.is_some() || member.removed || member.lost {
+        if member.is_up() || member.removed || member.lost {
             return Ok(());
         }
         self.replace_program(id);
@@ -129,6 +157,10 @@ impl World {
             member.disk.power_off_after(calls);
         }
         self.log.add(self.now, || format!("{id} starts"));
+        if member.disk.needs_repair() {
+            let started = member.start_offline(self.now);
+            return self.finish_step(id, MemberOutput::with_effects(started.map(|()| Vec::new())));
+        }
         let started = member.start(self.now, (self.seed, &self.parameters), &mut self.checks);
         let full = member.disk.is_full();
         self.finish_step(id, MemberOutput::with_effects(started.map(|()| Vec::new())))?;
@@ -144,7 +176,7 @@ impl World {
         // A node that starts does not know whether the disk is full.
         self.send_to_node(id, Event::Intake(if full { Intake::Closed } else { Intake::Open }))?;
         self.next_engine_sync(id);
-        Ok(())
+        self.update_connections()
     }
 
     /// Ends a member because of a disk fault. If its disks are damaged, the member is lost and does
@@ -197,7 +229,8 @@ impl World {
         self.disconnect_clients(id);
         self.streams_end(id)?;
         self.after(away, WorldEvent::Restart { node: id });
-        Ok(())
+        self.tasks.remove(&id);
+        self.update_connections()
     }
 
     /// Stops a removed member once all remaining voters have applied the removal. A careful

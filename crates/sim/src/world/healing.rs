@@ -11,11 +11,15 @@ use crate::checks::{Violation, ensure};
 use crate::kinds::FaultKind;
 use crate::member::Member;
 use crate::member::running::Running;
+use crate::nemesis::Ambush;
 use crate::parameters::DAMAGE;
 
 /// The simulated time within which a healed cluster must commit another entry or finish its work.
 /// It is long because slow disks can cause a long queue.
 const LIVENESS: Duration = Duration::from_secs(60);
+
+/// The same if members may need a repair. They pause for up to a minute between attempts.
+const LIVENESS_OF_REPAIRS: Duration = Duration::from_secs(150);
 
 /// The simulated time within which the cluster must finish its work, even if it commits entries.
 const LIVENESS_MAX: Duration = Duration::from_secs(600);
@@ -43,9 +47,14 @@ impl World {
             let member = self.members.get_mut(&id).expect("the member exists");
             member.clock.mend(now);
             (member.power_off_in_start, member.stalls) = (None, 0);
+            member.running.iter().for_each(|running| running.distorter.arm(None));
             self.make_room(id)?;
             self.start(id)?;
         }
+        self.ambush = Ambush::default();
+        self.update_connections()?;
+        let liveness =
+            if self.parameters.has_data_faults() { LIVENESS_OF_REPAIRS } else { LIVENESS };
         let (begun, since) = (self.now, self.events);
         let mut progress = (self.checks.decided(), begun);
         let agreed = self.clients.agreed;
@@ -60,21 +69,23 @@ impl World {
                 && self.all_have(owed)
                 && self.leases_have_ended()
                 && !self.has_watch_responses()
+                && self.upkeep_left().is_none()
             {
                 return self.check_watchers_complete();
             }
             if self.checks.decided() > progress.0 {
                 progress = (self.checks.decided(), self.now);
             }
-            let moves = self.now.since(progress.1) < LIVENESS;
+            let moves = self.now.since(progress.1) < liveness;
             let in_time = self.now.since(begun) < LIVENESS_MAX;
             ensure!(
                 moves && in_time && self.events - since < LIVENESS_EVENTS,
                 "a healed cluster does not finish: served: {served}, caught up: {}, leases ended: \
-                 {}, watch events left: {}",
+                 {}, watch events left: {}, upkeep left: {:?}",
                 self.all_have(owed),
                 self.leases_have_ended(),
-                self.has_watch_responses()
+                self.has_watch_responses(),
+                self.upkeep_left()
             );
         }
     }
@@ -92,7 +103,8 @@ impl World {
             ];
             changes.contains(kind) || DAMAGE.contains(kind)
         };
-        let settled = !self.parameters.kinds.iter().any(may_change);
+        let settled =
+            !self.parameters.kinds.iter().any(may_change) && !self.parameters.has_data_faults();
         if self.parameters.kinds.is_empty() || !settled || self.nemesis.permille(600) {
             return Ok(());
         }

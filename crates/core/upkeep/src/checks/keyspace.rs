@@ -8,7 +8,7 @@ use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use state::Members;
 use tracing::{info, warn};
-use units::NodeId;
+use units::{NodeId, planted};
 
 use super::raising::Raising;
 use super::verdict::{Moment, UNKNOWN, evaluate, hashes};
@@ -180,6 +180,7 @@ impl Comparison {
                 Self::Beginning(task) => io.result(*task)?.map(|_| {
                     let (before, members) = (Moment::of(facts), Arc::clone(&facts.state.members));
                     let (index, revision) = (facts.state.applied.index.0, before.revision);
+                    let index = if planted!(HashBeforeApplied) { 0 } else { index };
                     let sample =
                         Sample { check: io.draw_id(), index, revision, of_compaction: false };
                     let survey = Survey::begin(io, facts.members(), Question::Sample(sample));

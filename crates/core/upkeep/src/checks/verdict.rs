@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use state::Members;
 use tracing::warn;
-use units::NodeId;
+use units::{NodeId, planted};
 
 use crate::error::TaskError;
 use crate::facts::Facts;
@@ -48,6 +48,7 @@ pub(super) struct Content {
 
 impl Content {
     pub(super) fn of(Hashed { hash, revision, compacted, .. }: Hashed) -> Self {
+        let hash = if planted!(HashesIgnored) { 0 } else { hash };
         Self { hash, revision, compacted, is_ahead: false }
     }
 
@@ -57,7 +58,8 @@ impl Content {
         let is_overtaken =
             before.compacted < hashed.compacted && hashed.compacted <= after.compacted;
         let is_ahead = hashed.newest > after.revision;
-        (!is_overtaken).then_some(Self { is_ahead, ..Self::of(hashed) })
+        (!is_overtaken || planted!(CompactedHashCompared))
+            .then_some(Self { is_ahead, ..Self::of(hashed) })
     }
 }
 
@@ -104,7 +106,7 @@ pub(super) fn evaluate(
 /// can have sent that data to any number of them.
 pub(super) fn differing(contents: &Contents, members: &Members) -> Vec<NodeId> {
     let has_majority = |one: &&Content| members.is_majority(|id| contents.get(&id) == Some(*one));
-    let majority = contents.values().find(has_majority);
+    let majority = contents.values().find(|one| has_majority(one) || planted!(FirstHashTrusted));
     let usual = majority.or_else(|| contents.values().next());
     let others = contents.iter().filter(|(_, content)| Some(*content) != usual);
     let others: Vec<NodeId> = others.map(|(id, _)| *id).collect();

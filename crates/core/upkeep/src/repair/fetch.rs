@@ -8,7 +8,7 @@ use bytes::Bytes;
 use node::Marker;
 use tracing::info;
 use transport::CallError;
-use units::NodeId;
+use units::{NodeId, planted};
 
 use super::step::{Attempt, SentStep, interpret};
 use crate::digest::Digest;
@@ -44,7 +44,7 @@ impl Fetch {
     pub(super) fn begin(io: &mut Io, voters: Vec<NodeId>) -> Self {
         let (attempt, node) = (Attempt::new(io, io.node), io.node);
         // The data of this member has no vote.
-        let others = voters.iter().copied().filter(|id| *id != node);
+        let others = voters.iter().copied().filter(|id| *id != node || planted!(OwnDigestCounted));
         let survey = Survey::begin(io, others, attempt.question(RepairAction::Prepare));
         let ballot = Ballot { voters, digests: BTreeMap::new(), failures: Vec::new() };
         Self { attempt, ballot, phase: Phase::Preparing(survey) }
@@ -126,7 +126,7 @@ impl Ballot {
 
     /// The digest of a majority with its members; `None` if a majority is still possible.
     fn majority(&self) -> Result<Option<(Digest, Vec<NodeId>)>, RepairError> {
-        let needed = self.voters.len() / 2 + 1;
+        let needed = if planted!(RepairFromMinority) { 1 } else { self.voters.len() / 2 + 1 };
         let groups = self.digests.values().flatten().map(|one| (*one, self.having(Some(*one))));
         let largest = groups.max_by_key(|(_, members)| members.len());
         let agreeing = largest.as_ref().map_or(0, |(_, members)| members.len());
@@ -216,7 +216,7 @@ impl Download {
     /// Checks that the second engine has what a majority of the right voters has confirmed.
     fn verify(&self, copy: ReceivedCopy, voters: &[NodeId]) -> Result<Marker, RepairError> {
         let Self { sender, confirmed, .. } = *self;
-        if copy.digest != confirmed {
+        if copy.digest != confirmed && !planted!(CopyUnverified) {
             return Err(RepairError::CopyDiffers { sender, found: copy.digest, confirmed });
         }
         if copy.voters != voters {

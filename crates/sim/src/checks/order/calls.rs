@@ -126,8 +126,8 @@ impl Seen {
 
     fn of_refusal(refusal: Refusal) -> Self {
         match refusal {
-            // The search does not know users. A request without permission says nothing about keys.
-            Refusal::Auth(_) => Self::Never,
+            // The search knows neither users nor alarms. These refusals say nothing about keys.
+            Refusal::Auth(_) | Refusal::Corrupt => Self::Never,
             refusal => Self::Refused(refusal),
         }
     }

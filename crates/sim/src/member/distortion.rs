@@ -1,0 +1,105 @@
+//! Makes a member apply another command than the one in its log, as failing memory or a bug would.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use proto::etcdserverpb::PutRequest;
+use state::Command;
+use units::{Entry, EntryKind, Index};
+
+/// What happens to a command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Distortion {
+    /// A delete or a transaction becomes a put of another key. The revision can get ahead.
+    ExtraKey,
+    /// A compaction has no effect.
+    LostCompaction,
+    /// A write has no effect, so that the revision falls behind.
+    LostWrite,
+    /// A put stores another value.
+    WrongValue,
+}
+
+impl Distortion {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::ExtraKey, Self::LostCompaction, Self::LostWrite, Self::WrongValue];
+
+    /// The data that the member applies instead; `None` if this does not concern the entry.
+    fn of(self, entry: &Entry) -> Option<Bytes> {
+        let command = state::decode(entry.data.clone()).ok();
+        let command = command.filter(|_| entry.kind == EntryKind::Normal)?;
+        let is_put = command.put.as_ref().is_some_and(|put| !put.ignore_value);
+        let is_other_write = command.delete_range.is_some() || command.txn.is_some();
+        let value = Bytes::from_static(b"WRONG");
+        let put = match self {
+            Self::LostCompaction if command.compaction.is_some() => return Some(Bytes::new()),
+            Self::LostWrite if is_put || is_other_write => return Some(Bytes::new()),
+            Self::ExtraKey if is_other_write => {
+                PutRequest { key: Bytes::from_static(b"extra"), value, ..PutRequest::default() }
+            }
+            Self::WrongValue if is_put => PutRequest { value, ..command.put? },
+            _ => return None,
+        };
+        let (header, put) = (command.header, Some(put));
+        Some(state::encode(&Command { header, put, ..Command::default() }))
+    }
+}
+
+/// Changes entries between consensus and the state machine. Clones share their state.
+#[derive(Clone, Default)]
+pub(crate) struct Distorter(Arc<Mutex<Distorted>>);
+
+#[derive(Default)]
+struct Distorted {
+    /// What happens to the next entry that it concerns.
+    armed: Option<Distortion>,
+    /// The real data of the entries that were changed.
+    originals: BTreeMap<Index, Bytes>,
+    /// The first index whose state shows everything that was changed.
+    shown_at: Index,
+}
+
+impl Distorter {
+    /// Chooses what happens to the next entry.
+    pub(crate) fn arm(&self, distortion: Option<Distortion>) {
+        self.state().armed = distortion;
+    }
+
+    /// Records a change that states before this index do not show.
+    pub(crate) fn shows_at(&self, index: Index) {
+        let mut state = self.state();
+        state.shown_at = state.shown_at.max(index);
+    }
+
+    /// Whether the state at this index lacks a change that is still to come.
+    pub(crate) fn is_pending(&self, applied: Index) -> bool {
+        let state = self.state();
+        state.armed.is_some() || applied < state.shown_at
+    }
+
+    /// Changes one of these committed entries, if that is due.
+    pub(super) fn distort(&self, entries: &mut [Entry]) {
+        let Some(distortion) = self.state().armed else { return };
+        let changed = entries.iter_mut().find_map(|entry| Some((distortion.of(entry)?, entry)));
+        if let Some((data, entry)) = changed {
+            self.arm(None);
+            self.shows_at(entry.index);
+            self.state().originals.insert(entry.index, std::mem::replace(&mut entry.data, data));
+        }
+    }
+
+    /// Applied entries as they are in the log.
+    pub(super) fn originals(&self, entries: &[Entry]) -> Vec<Entry> {
+        let mut state = self.state();
+        let original = |entry: &Entry| {
+            let data = state.originals.remove(&entry.index).unwrap_or_else(|| entry.data.clone());
+            Entry { data, ..*entry }
+        };
+        entries.iter().map(original).collect()
+    }
+
+    fn state(&self) -> MutexGuard<'_, Distorted> {
+        self.0.lock().expect("a panic ends the run")
+    }
+}

@@ -1,0 +1,57 @@
+//! The queues through which the simulated threads of a member receive work.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+
+use pipeline::{Next, Owner, Queue, WorkQueue};
+use units::Time;
+
+/// The work queue of a simulated thread.
+pub(crate) struct ThreadQueue<O: Owner>(pub(super) RefCell<WorkQueue<O>>);
+
+impl<O: Owner> ThreadQueue<O> {
+    pub(super) fn new(owner: O) -> Self {
+        Self(RefCell::new(WorkQueue::new(owner)))
+    }
+
+    pub(super) fn push(&self, work: O::Work) {
+        self.0.borrow_mut().push_all([work]);
+    }
+
+    /// Takes the owner with the work that waits, if it can run.
+    pub(super) fn begin(&self, now: Time) -> Option<(O, VecDeque<O::Work>)> {
+        let mut work = VecDeque::new();
+        match self.0.borrow_mut().next(now, &mut work) {
+            Next::Run(owner) => Some((owner, work)),
+            Next::End(_) | Next::Wait(_) => None,
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.0.borrow().owner().and_then(Owner::deadline)
+    }
+
+    /// Whether work waits and the owner is free.
+    pub(super) fn is_waiting(&self) -> bool {
+        let queue = self.0.borrow();
+        queue.has_work() && queue.owner().is_some()
+    }
+}
+
+impl<O: Owner> Queue<O> for ThreadQueue<O> {
+    fn push_all(&self, work: &mut Vec<O::Work>) {
+        self.0.borrow_mut().push_all(work.drain(..));
+    }
+
+    fn has_work(&self) -> bool {
+        self.0.borrow().has_work()
+    }
+
+    fn take_idle(&self) -> Option<O> {
+        self.0.borrow_mut().take_idle()
+    }
+
+    fn put_back(&self, owner: O) {
+        drop(self.0.borrow_mut().put_back(owner));
+    }
+}

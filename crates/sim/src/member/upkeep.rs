@@ -1,0 +1,97 @@
+//! The share of upkeep in a member: its machine, and the tasks that use the member's own data.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog::{LogReader, Marker, Opened};
+use state::read::hash_compaction;
+use state::{Common, Export, Published};
+use units::{NodeId, Revision, Time};
+use upkeep::question::Hashed;
+use upkeep::{COMPACTION_HASHES_MAX, OfflineRepair, TaskError, Upkeep};
+
+use super::queue::ThreadQueue;
+use crate::machine::{Machine, gather};
+use crate::parameters::UpkeepParameters;
+use crate::stop::{MemberStop, fault};
+
+/// The upkeep of a running member.
+pub(crate) struct RunningUpkeep {
+    pub(super) queue: ThreadQueue<Upkeep>,
+    /// The state machine over the second engine, during a repair.
+    pub(crate) copy: RefCell<Option<state::Machine>>,
+    /// The hashes that the last compactions have left.
+    pub(crate) compactions: RefCell<BTreeMap<Revision, Hashed>>,
+}
+
+/// A member that fetches a copy before it starts.
+pub(crate) struct Offline {
+    pub(crate) repair: OfflineRepair,
+    pub(super) log: Opened,
+}
+
+impl RunningUpkeep {
+    pub(super) fn new(
+        now: Time,
+        (node, supported, seed): (NodeId, Common, u64),
+        parameters: &UpkeepParameters,
+        state: &Published,
+    ) -> Self {
+        let config = upkeep::Config {
+            node,
+            seed,
+            name: format!("member {node}"),
+            client_urls: vec![format!("http://{node}:2379")],
+            supported,
+            request_timeout: parameters.request_timeout,
+            election_timeout: Duration::from_secs(1),
+            checks: parameters.checks,
+            auto_repair: parameters.auto_repair,
+        };
+        let queue = ThreadQueue::new(Upkeep::new(now, config, state));
+        Self { queue, copy: RefCell::default(), compactions: RefCell::default() }
+    }
+
+    /// Keeps the hash of the compaction that this state has scheduled.
+    pub(super) fn hash_compaction(
+        &self,
+        state: &Published,
+        former: Revision,
+    ) -> Result<(), MemberStop> {
+        let hashed = fault(hash_compaction(state, former))?.expect("the history is still there");
+        let (mut kept, revision) = (self.compactions.borrow_mut(), state.snapshot.compacted());
+        kept.insert(revision, hashed.into());
+        if kept.len() > COMPACTION_HASHES_MAX {
+            kept.pop_first();
+        }
+        self.queue.push(upkeep::Event::CompactionHashed(revision));
+        Ok(())
+    }
+
+    /// Applies the log to the copy, up to this position.
+    pub(super) fn replay(
+        &self,
+        now: Time,
+        log: &dyn LogReader,
+        to: &Marker,
+    ) -> Result<(), TaskError> {
+        let mut copy = self.copy.borrow_mut();
+        pipeline::replay(now, copy.as_mut().expect("a repair replays only a stored copy"), log, to)
+    }
+
+    /// Replaces the content of the member's engine with the copy.
+    pub(super) fn replace(
+        &self,
+        machine: &Machine,
+    ) -> Result<Result<state::Machine, TaskError>, MemberStop> {
+        let copy = self.copy.take().expect("a repair installs only a stored copy");
+        match machine.replace(&gather(&mut Export::new(copy.published()))?) {
+            Err(state::Halt::Fault(full @ backend::Fault::Full { .. })) => Ok(Err(full.into())),
+            replaced => {
+                self.compactions.borrow_mut().clear();
+                Ok(Ok(replaced?))
+            }
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Faults that only a repair can undo, and faults that are aimed at repairs.
+//!
+//! A repair trusts a majority of the voters, so wrong and lost data stays within a minority.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use units::NodeId;
+use upkeep::Task;
+use upkeep::question::{Question, RepairAction};
+
+use crate::checks::Violation;
+use crate::checks::upkeep::Likeness;
+use crate::engine::{HEADS, with_wrong_value};
+use crate::kinds::FaultKind;
+use crate::machine::Records;
+use crate::member::Quarantine;
+use crate::member::distortion::Distortion;
+use crate::member::running::Running;
+use crate::world::{World, WorldEvent};
+
+/// About as many tasks as all members together run for one repair.
+const REPAIR_TASKS: u64 = 18;
+
+/// Faults that wait for a repair.
+#[derive(Default)]
+pub(crate) struct Ambush {
+    /// After so many further tasks of repairs, the member that begins the next one loses power.
+    pub(crate) tasks: Option<u64>,
+    /// Whether the next copy is damaged.
+    pub(crate) rots_copy: bool,
+}
+
+impl World {
+    /// Injects a fault of this module. Returns whether it happened, or waits for a repair.
+    pub(crate) fn impair(&mut self, kind: FaultKind, id: NodeId) -> Result<bool, Violation> {
+        // A learner with wrong data is rare otherwise, because it is soon promoted.
+        let learner = self.newest().learners.pop().filter(|_| self.nemesis.permille(500));
+        let id = learner.unwrap_or(id);
+        match kind {
+            FaultKind::CrashInRepair => {
+                self.ambush.tasks.get_or_insert(self.nemesis.within(0..=REPAIR_TASKS));
+            }
+            FaultKind::RotCopy => self.ambush.rots_copy = true,
+            _ if self.running(id).is_none() => {}
+            // A learner has no vote, and a changed record shows before it can be promoted.
+            FaultKind::Diverge if learner.is_some() && !self.may_impair(id) => {
+                return self.diverge(id, None);
+            }
+            _ if !self.may_impair(id) => {}
+            FaultKind::Diverge => {
+                let nth = self.nemesis.below(Distortion::ALL.len() + 1);
+                return self.diverge(id, Distortion::ALL.get(nth).copied());
+            }
+            // Only a member that has applied something knows that it is not a new one.
+            _ if self.applied(id).is_none_or(|applied| applied.0 == 0) => {}
+            FaultKind::OldCopy if self.members[&id].backup.is_none() => self.back_up_all()?,
+            FaultKind::OldCopy => return self.start_on_old_copy(id),
+            FaultKind::LoseDirectory => return self.lose_directory(id).map(|()| true),
+            _ => {
+                self.crash(id)?;
+                self.member(id).disk.lose_engine();
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes the data of a running member wrong: by a command that is applied wrongly, or else by a
+    /// changed record.
+    pub(crate) fn diverge(
+        &mut self,
+        id: NodeId,
+        by: Option<Distortion>,
+    ) -> Result<bool, Violation> {
+        let nth = self.nemesis.below(usize::MAX);
+        let running = self.members[&id].running.as_ref().expect("the member runs");
+        if by.is_some() {
+            running.distorter.arm(by);
+        } else if running.machine.alter(nth) {
+            running.distorter.shows_at(running.machine.index().next());
+        } else {
+            return Ok(false);
+        }
+        self.log.add(self.now, || format!("{id} diverges by {by:?}"));
+        self.suspect(id)?;
+        Ok(true)
+    }
+
+    /// Stops comparing the member with the model. Its clients turn to other members, because no
+    /// check could say what a member with wrong data should answer.
+    fn suspect(&mut self, id: NodeId) -> Result<(), Violation> {
+        self.member(id).is_suspect = true;
+        self.upkeep_checks.has_suspects = true;
+        self.close_streams(id)?;
+        self.clients.waiting_for(id).into_iter().try_for_each(|ticket| self.gives_up(ticket))
+    }
+
+    fn may_impair(&self, id: NodeId) -> bool {
+        let others = self.members.values().filter(|it| it.id != id && it.is_impaired()).count();
+        others < self.newest().voters.len().saturating_sub(1) / 2
+    }
+
+    /// Decides whether a snapshot may arrive. One with wrong data makes its receiver a suspect. If
+    /// that would spread the data to too many voters, its sender loses power instead.
+    pub(crate) fn admits_snapshot(
+        &mut self,
+        (from, to): (NodeId, NodeId),
+        records: &Records,
+    ) -> Result<bool, Violation> {
+        if !self.upkeep_checks.has_suspects
+            || self.upkeep_checks.likeness_of(&self.checks, records) == Likeness::Equal
+        {
+            return Ok(true);
+        }
+        if self.may_impair(to) || self.newest().learners.contains(&to) {
+            self.note("wrong data spread by a snapshot");
+            return self.suspect(to).map(|()| true);
+        }
+        self.after(Duration::ZERO, WorldEvent::Crash { node: from });
+        Ok(false)
+    }
+
+    pub(crate) fn lose_directory(&mut self, id: NodeId) -> Result<(), Violation> {
+        self.log.add(self.now, || format!("the directory of {id} is emptied"));
+        self.crash(id)?;
+        let member = self.member(id);
+        member.disk.lose_directory();
+        member.forget();
+        member.quarantine = None;
+        Ok(())
+    }
+
+    /// Copies the directories of all members that run, and whose data is right.
+    pub(crate) fn back_up_all(&mut self) -> Result<(), Violation> {
+        for id in self.ids() {
+            let member = &self.members[&id];
+            if member.is_impaired() || member.installing.is_some() {
+                continue;
+            }
+            if let Some(records) = self.read(id, |running| running.machine.records())? {
+                let member = self.member(id);
+                member.backup = member.disk.back_up(records);
+            }
+        }
+        Ok(())
+    }
+
+    /// Restarts a member on its backup. Returns false if no leader could reveal that.
+    pub(crate) fn start_on_old_copy(&mut self, id: NodeId) -> Result<bool, Violation> {
+        let term = self.members[&id].durable.term();
+        let leads = |other: &NodeId| {
+            *other != id
+                && self.members[other].running.as_ref().and_then(Running::leads_term) == Some(term)
+        };
+        let leader = self.ids().into_iter().find(leads);
+        let Some((leader, last)) = leader.zip(self.checks.last_of(term)) else { return Ok(false) };
+        self.crash(id)?;
+        self.log.add(self.now, || format!("{id} gets an old copy of its directory"));
+        let member = self.member(id);
+        let backup = member.backup.take().expect("the member has a backup");
+        member.disk.restore(&backup);
+        member.forget();
+        member.quarantine = Some(Quarantine { leader, last });
+        self.start(id)?;
+        Ok(true)
+    }
+
+    /// Whether consensus may send something from one member to another. If a member has an old
+    /// copy that its leader can no longer reveal, the operator empties it, as the manual advises.
+    pub(crate) fn passes_quarantine(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<bool, Violation> {
+        for (id, peer) in [(from, to), (to, from)] {
+            let Some(member) = self.members.get(&id) else { continue };
+            let Some(Quarantine { leader, last }) = member.quarantine else { continue };
+            let applied = member.running.as_ref().map(|it| it.machine.published().applied);
+            let led = self.members[&leader].running.as_ref().and_then(Running::leads_term);
+            if applied.is_some_and(|it| it.term >= last.term && it.index >= last.index) {
+                self.member(id).quarantine = None;
+                self.note("old copy that does no harm");
+            } else if led != Some(last.term) {
+                self.note("old copy emptied");
+                return self.lose_directory(id).map(|()| false);
+            } else if peer != leader {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Cuts the power of a member soon, if it begins the task that the ambush waits for.
+    pub(crate) fn spring_ambush(&mut self, id: NodeId, task: &Task) {
+        let is_of_repair = match task {
+            Task::Ask { question: Question::Repair(step), .. } => {
+                step.action() != RepairAction::Outcome
+            }
+            Task::Digest(_) | Task::DiscardCopy | Task::ReceiveCopy { .. } | Task::Replay => true,
+            Task::SendCopy { .. } | Task::StoreChunk(_) | Task::Transfer(_) => true,
+            // These are the marks. The second one follows the replacement of the data.
+            Task::Propose { command, .. } => command.id != 0,
+            _ => false,
+        };
+        let Some(tasks) = self.ambush.tasks.filter(|_| is_of_repair) else { return };
+        self.ambush.tasks = tasks.checked_sub(1);
+        if tasks == 0 {
+            self.count_fault(FaultKind::CrashInRepair);
+            let delay = self.nemesis.duration(&super::millis(0, 3));
+            self.after(delay, WorldEvent::Crash { node: id });
+        }
+    }
+
+    /// Cuts the power of a member while it fits its log to a copy, if an ambush waits.
+    pub(crate) fn ambush_adoption(&mut self, id: NodeId) {
+        if let Some(tasks) = self.ambush.tasks.take() {
+            self.count_fault(FaultKind::CrashInRepair);
+            self.member(id).disk.power_off_after(tasks);
+        }
+    }
+
+    /// Changes the value of a current key in a copy, if an ambush waits for that.
+    pub(crate) fn rot_copy(&mut self, mut records: Records) -> Records {
+        // A head that begins with 0 contains the whole record.
+        let mut heads = records.iter().enumerate().filter(|(_, it)| it.0 == HEADS && it.2[0] == 0);
+        if self.ambush.rots_copy
+            && let Some((nth, value)) =
+                heads.find_map(|(nth, it)| Some((nth, with_wrong_value(&it.2)?)))
+        {
+            self.ambush.rots_copy = false;
+            self.count_fault(FaultKind::RotCopy);
+            Arc::make_mut(&mut records)[nth].2 = value;
+        }
+        records
+    }
+}

@@ -1,0 +1,97 @@
+//! The operator of a cluster whose members run their upkeep, and what that upkeep must achieve.
+
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use state::Command;
+use units::NodeId;
+
+use crate::checks::Violation;
+use crate::checks::upkeep::Likeness;
+use crate::world::{World, WorldEvent};
+
+impl World {
+    pub(crate) fn schedule_inspection(&mut self) {
+        let pause = self.nemesis.duration(&super::millis(300, 2_000));
+        self.after(pause, WorldEvent::Inspection);
+    }
+
+    /// Does what the manual leaves to an operator.
+    pub(crate) fn inspect(&mut self) -> Result<(), Violation> {
+        self.schedule_inspection();
+        let mut running = self.ids();
+        running.retain(|id| self.running(*id).is_some());
+        if running.is_empty() {
+            return Ok(());
+        }
+        let by = *self.nemesis.pick(&running);
+        for named in self.checks.model.corrupt.clone() {
+            if named != 0 && !self.upkeep().auto_repair {
+                self.request_repair(by, NodeId(named))?;
+            } else if named == 0 && self.wrong_member().is_none() {
+                // The alarm without a member can outlast the difference.
+                self.note("alarm disarmed");
+                let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
+                let alarm = Some(AlarmRequest { action, member_id: 0, alarm });
+                self.propose(by, Command { alarm, ..Command::default() }, None)?;
+            }
+        }
+        if self.injects_faults {
+            return if self.parameters.mixed { self.use_level(by) } else { Ok(()) };
+        }
+        running.retain(|id| self.awaits_downgrade(*id));
+        running.into_iter().try_for_each(|id| self.downgrade(id).map(drop))
+    }
+
+    /// Sends `etcdctl member repair` to a member.
+    pub(crate) fn request_repair(&mut self, by: NodeId, id: NodeId) -> Result<(), Violation> {
+        self.log.add(self.now, || format!("{by} is asked to repair {id}"));
+        self.send_to_upkeep(by, upkeep::Event::Repair(id))
+    }
+
+    /// What the upkeep of a healed cluster has yet to do.
+    pub(crate) fn upkeep_left(&mut self) -> Option<&'static str> {
+        let checks = self.parameters.upkeep.as_ref()?.checks;
+        let Some(state) = self.newest_state.clone() else { return Some("apply an entry") };
+        let members = || state.members.current.keys().map(|id| &self.members[id]);
+        if members().any(|member| member.disk.needs_repair()) {
+            return Some("repair a member that cannot run");
+        }
+        if !self.checks.model.corrupt.is_empty() {
+            return Some("clear an alarm");
+        }
+        // The other duties need an answer of each member.
+        if members().any(|member| member.lost || member.removed) {
+            return None;
+        }
+        let lowest_version = members().map(|member| member.program.version).min();
+        let lowest_level = members().map(|member| member.program.level).min();
+        let is_behind = |id: NodeId| self.applied(id) != Some(state.applied.index);
+        if state.members.current.values().any(|member| member.name.is_empty()) {
+            Some("publish a name")
+        } else if state.downgrade.is_some() {
+            Some("end the downgrade")
+        } else if (state.cluster_version, Some(state.level)) != (lowest_version, lowest_level) {
+            Some("raise the version and the level")
+        } else if checks.learners.is_some() && !state.conf_state.learners.is_empty() {
+            Some("promote a learner")
+        } else if members()
+            .any(|it| (it.is_impaired() || it.forgotten.is_some()) && is_behind(it.id))
+        {
+            Some("let a member catch up")
+        } else {
+            self.wrong_member().map(|_| "find and repair a member with wrong data")
+        }
+    }
+
+    /// A suspect that does not run, or whose keyspace is wrong.
+    pub(crate) fn wrong_member(&mut self) -> Option<NodeId> {
+        let mut suspects = self.members.values().filter(|member| member.is_suspect);
+        let wrong = suspects.find(|member| {
+            member.running.as_ref().is_none_or(|running| {
+                let state = running.machine.published();
+                self.upkeep_checks.likeness(&self.checks, &state) == Likeness::OtherKeyspace
+            })
+        });
+        wrong.map(|member| member.id)
+    }
+}

@@ -1,0 +1,61 @@
+//! Members that fetch a copy before they start, because they have no engine or an outdated log.
+
+use units::{NodeId, Time};
+use upkeep::OfflineRepair;
+
+use super::World;
+use crate::checks::Violation;
+use crate::machine::{config, load};
+use crate::member::MemberOutput;
+
+impl World {
+    /// Runs `act` on the repair of a member with its clock's time, if there is such a repair.
+    pub(super) fn with_offline(
+        &mut self,
+        id: NodeId,
+        act: impl FnOnce(&mut OfflineRepair, Time),
+    ) -> Result<(), Violation> {
+        let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
+        let Some(repair) = member.offline.as_mut().map(|it| &mut it.repair) else { return Ok(()) };
+        act(repair, member.clock.says(self.now));
+        let effects: Vec<_> = std::iter::from_fn(|| repair.poll()).collect();
+        match repair.outcome().cloned() {
+            None => effects.into_iter().try_for_each(|effect| self.perform_upkeep(id, effect)),
+            Some(Ok(_)) => self.adopt_copy(id),
+            Some(Err(error)) => {
+                self.note("repair at a start failed");
+                self.log.add(self.now, || format!("{id} cannot be repaired: {error}"));
+                self.kill(id)
+            }
+        }
+    }
+
+    fn adopt_copy(&mut self, id: NodeId) -> Result<(), Violation> {
+        let (records, copy) = self.tasks_of(id).copy.take().expect("a verified copy was stored");
+        let machine = load(&records, config(id, &self.parameters)).expect("it was opened before");
+        self.upkeep_checks.repaired(&self.checks, (id, &copy), machine.published())?;
+        self.log.add(self.now, || format!("{id} adopts a copy of {}", copy.marker.position.index));
+        self.ambush_adoption(id);
+        let member = self.members.get_mut(&id).expect("the member exists");
+        if let Err(stop) = member.adopt(&records, &copy.marker) {
+            self.note("adoption of a copy interrupted");
+            return self.finish_step(id, MemberOutput::with_effects(Err(stop)));
+        }
+        member.is_suspect = false;
+        self.note("member repaired at a start");
+        self.start(id)
+    }
+
+    /// Ends a member that has found its log outdated. Its next start repairs it.
+    pub(super) fn is_outdated(&mut self, id: NodeId) -> Result<(), Violation> {
+        let member = self.members.get_mut(&id).expect("the member exists");
+        if member.forgotten.is_none() {
+            return Err(Violation(format!("{id} has lost nothing, but finds its log outdated")));
+        }
+        member.quarantine = None;
+        self.note("old copy noticed");
+        self.kill(id)?;
+        self.members.get_mut(&id).expect("the member exists").disk.lose_engine();
+        Ok(())
+    }
+}

@@ -1,0 +1,49 @@
+//! The tasks and calls of upkeep that are under way.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use node::Ticket;
+use units::{Index, NodeId};
+use upkeep::{Output, QuestionId, ReceivedCopy, TaskError, TaskId};
+
+use crate::machine::Records;
+
+pub(super) type TaskResult = Result<Output, TaskError>;
+
+/// What the upkeep of one member waits for, since the member's start.
+#[derive(Default)]
+pub(super) struct Tasks {
+    /// The tasks that have not ended.
+    pub(super) open: BTreeSet<TaskId>,
+    /// Those that wait for the node.
+    pub(super) tickets: BTreeMap<Ticket, TaskId>,
+    /// The questions of peers that it has not answered.
+    pub(super) questions: BTreeMap<QuestionId, Caller>,
+    /// The task that waits for a copy, with the sender and the header.
+    pub(super) receiving: Option<(TaskId, NodeId, Bytes)>,
+    /// The copy that has arrived.
+    pub(super) copy: Option<(Records, ReceivedCopy)>,
+    /// The peers that it knows as connected.
+    pub(super) connected: BTreeSet<NodeId>,
+    /// Its applied index when it last looked for learners to promote.
+    pub(super) chosen_at: Index,
+}
+
+/// The task that waits for the result of a call.
+#[derive(Clone, Copy)]
+pub(crate) struct Caller {
+    pub(super) node: NodeId,
+    pub(super) incarnation: u64,
+    pub(super) task: TaskId,
+}
+
+/// What a member sends to a peer.
+pub(crate) enum Call {
+    Copy {
+        header: Bytes,
+        records: Records,
+    },
+    /// An encoded question.
+    Question(Bytes),
+}

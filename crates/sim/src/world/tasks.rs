@@ -1,0 +1,257 @@
+//! Carries out the tasks of upkeep, as `host` does with threads and sockets.
+//!
+//! A task reads the member's data when it begins. Its result arrives after the time that the work
+//! takes.
+
+use std::time::Duration;
+
+use node::{Event, Ticket};
+use pipeline::Environment;
+use state::read::hash_kv;
+use state::{MemberChange, Refusal};
+use units::{NodeId, Revision};
+use upkeep::{Digest, Effect, Output, RequestError, Task, TaskError, TaskId, TimeoutCause};
+
+use super::pending::{TaskResult, Tasks};
+use super::{MemberEvent, World};
+use crate::checks::Violation;
+use crate::member::running::Running;
+use crate::parameters::UpkeepParameters;
+use crate::stop::{MemberStop, fault};
+
+impl World {
+    /// Carries out an effect of a member's upkeep, unless the member has ended.
+    pub(super) fn perform_upkeep(&mut self, id: NodeId, effect: Effect) -> Result<(), Violation> {
+        if !self.members[&id].is_up() {
+            return Ok(());
+        }
+        match effect {
+            Effect::Answer { id: question, answer } => self.answer(id, question, answer),
+            Effect::Repaired { member, outcome } => {
+                self.note(if outcome.is_ok() { "repair succeeded" } else { "repair failed" });
+                self.log.add(self.now, || format!("{id} learns of {member}'s repair: {outcome:?}"));
+            }
+            Effect::Run { id: task, task: what } => {
+                self.log.add(self.now, || format!("{id} begins {task:?}: {}", describe(&what)));
+                self.tasks_of(id).open.insert(task);
+                self.spring_ambush(id, &what);
+                return self.run_task(id, task, what);
+            }
+            // The simulated network knows all members.
+            Effect::SetPeers(_) => {}
+            effect => unreachable!("the pipeline carries out {effect:?}"),
+        }
+        Ok(())
+    }
+
+    fn run_task(&mut self, id: NodeId, task: TaskId, what: Task) -> Result<(), Violation> {
+        match what {
+            Task::Ask { to, question } => self.ask_peer((id, task), to, question),
+            Task::Digest(state) => {
+                let digest = self.read(id, |_| fault(Digest::of(&state)))?;
+                if let Some(digest) = digest {
+                    self.upkeep_checks.digested(id, digest);
+                    self.finish_after_work(id, task, Ok(Output::Digest(digest)));
+                }
+            }
+            Task::DiscardCopy => self.discard_copy(id, task),
+            Task::Hash(revision) => self.hash(id, task, revision)?,
+            Task::HashOfCompaction(revision) => {
+                let running = self.members[&id].running.as_ref().and_then(|it| it.upkeep.as_ref());
+                let kept = running.and_then(|it| it.compactions.borrow().get(&revision).copied());
+                let result = kept.map(Output::Hashed).ok_or(refused(Refusal::Compacted));
+                self.finish_after_work(id, task, result);
+            }
+            Task::Linearize => self.wait_for_node((id, task), |ticket| Event::Read { ticket })?,
+            Task::Promote(learner) => self.promote(id, task, learner)?,
+            Task::Propose { mut command, urgency, by_leader_of } => {
+                self.wait_for_node((id, task), |ticket| {
+                    command.header.get_or_insert_default().id = ticket.0;
+                    Event::Propose {
+                        ticket,
+                        command: state::encode(&command),
+                        urgency,
+                        by_leader_of,
+                    }
+                })?;
+            }
+            Task::ReceiveCopy { from, header } => {
+                self.tasks_of(id).receiving = Some((task, from, header));
+            }
+            Task::Replay => {
+                if let Some(result) = self.read(id, |it| Ok(it.replay(&it.machine.applied())))? {
+                    self.finish_after_work(id, task, result.map(|()| Output::Done));
+                }
+            }
+            Task::SendCopy { to, header, state } => {
+                self.send_copy((id, task), to, header, &state)?
+            }
+            Task::StoreChunk(chunk) => {
+                assert!(chunk.is_empty(), "simulated members send a copy as a snapshot");
+                self.finish_after(id, task, Duration::ZERO, Ok(Output::Done));
+            }
+            Task::Transfer(to) => {
+                // The repair continues whether the transfer has succeeded or not.
+                self.finish_after_work(id, task, Ok(Output::Done));
+                let ticket = self.clients.ticket();
+                self.send_to_node(id, Event::Transfer { ticket, to })?;
+            }
+            task => unreachable!("the pipeline carries out {task:?}"),
+        }
+        Ok(())
+    }
+
+    fn hash(&mut self, id: NodeId, task: TaskId, revision: Revision) -> Result<(), Violation> {
+        let hashed = self.read(id, |running| {
+            let state = running.machine.published();
+            Ok((fault(hash_kv(&state, revision.min(state.snapshot.revision())))?, state))
+        })?;
+        let Some((hashed, state)) = hashed else { return Ok(()) };
+        let is_suspect = self.members[&id].is_suspect;
+        if is_suspect {
+            self.upkeep_checks.suspect_hashed(id);
+        }
+        let (index, checks) = (state.applied.index, &mut self.upkeep_checks);
+        let is_right = |hashed| !is_suspect || checks.is_right(&self.checks, index, hashed);
+        if hashed.as_ref().is_ok_and(is_right) {
+            checks.rightly_hashed(id, index);
+        }
+        self.note("keyspace hashed for a check");
+        let result = hashed.map(|hashed| Output::Hashed(hashed.into())).map_err(refused);
+        self.finish_after_work(id, task, result);
+        Ok(())
+    }
+
+    fn promote(&mut self, id: NodeId, task: TaskId, learner: NodeId) -> Result<(), Violation> {
+        let chosen_at = self.tasks_of(id).chosen_at;
+        self.upkeep_checks.promoted(learner, chosen_at)?;
+        if !self.members[&id].running.as_ref().is_some_and(Running::leads) {
+            self.finish_after(id, task, Duration::ZERO, Err(RequestError::NotLeader.into()));
+            return Ok(());
+        }
+        self.note("automatic promotion");
+        self.wait_for_node((id, task), |ticket| {
+            let change = MemberChange::Promote { id: learner }.to_conf_change(ticket.0);
+            Event::ProposeChange { ticket, change }
+        })
+    }
+
+    fn discard_copy(&mut self, id: NodeId, task: TaskId) {
+        self.tasks_of(id).copy = None;
+        if let Some((receiving, ..)) = self.tasks_of(id).receiving.take() {
+            self.finish_after(id, receiving, Duration::ZERO, Err(TaskError::NotArrived));
+        }
+        if let Some(upkeep) = self.members[&id].running.as_ref().and_then(|it| it.upkeep.as_ref()) {
+            upkeep.copy.take();
+        }
+        self.finish_after(id, task, Duration::ZERO, Ok(Output::Done));
+    }
+
+    /// Sends a request to the node. The task ends with the answer, or after the request timeout.
+    fn wait_for_node(
+        &mut self,
+        (id, task): (NodeId, TaskId),
+        request: impl FnOnce(Ticket) -> Event,
+    ) -> Result<(), Violation> {
+        let (ticket, timeout) = (self.clients.ticket(), self.upkeep().request_timeout);
+        self.tasks_of(id).tickets.insert(ticket, task);
+        self.soon(id, timeout..=timeout, MemberEvent::Timeout(ticket));
+        self.send_to_node(id, request(ticket))
+    }
+
+    /// Ends the task that waits for this answer of the node, if there is one.
+    pub(super) fn node_answers(
+        &mut self,
+        id: NodeId,
+        ticket: Ticket,
+        result: Result<(), RequestError>,
+    ) -> Result<(), Violation> {
+        let task = self.tasks.get_mut(&id).and_then(|tasks| tasks.tickets.remove(&ticket));
+        let result = result.map(|()| Output::Done).map_err(TaskError::from);
+        task.map_or(Ok(()), |task| self.finish(id, task, result))
+    }
+
+    pub(super) fn time_out(&mut self, id: NodeId, ticket: Ticket) -> Result<(), Violation> {
+        if !self.tasks_of(id).tickets.contains_key(&ticket) {
+            return Ok(());
+        }
+        self.node_answers(id, ticket, Err(RequestError::TimedOut(TimeoutCause::Unknown)))?;
+        self.send_to_node(id, Event::Withdraw { ticket })
+    }
+
+    /// Reports the first result of a task to the member's upkeep.
+    pub(super) fn finish(
+        &mut self,
+        id: NodeId,
+        task: TaskId,
+        result: TaskResult,
+    ) -> Result<(), Violation> {
+        if !self.tasks_of(id).open.remove(&task) {
+            return Ok(());
+        }
+        self.log.add(self.now, || format!("{id} ends {task:?}: {result:?}"));
+        if self.members[&id].offline.is_some() {
+            return self.with_offline(id, |repair, now| repair.finished(now, task, result));
+        }
+        self.send_to_upkeep(id, upkeep::Event::Finished { id: task, result })
+    }
+
+    pub(super) fn finish_after(
+        &mut self,
+        id: NodeId,
+        task: TaskId,
+        delay: Duration,
+        result: TaskResult,
+    ) {
+        self.soon(id, delay..=delay, MemberEvent::Finished(task, Box::new(result)));
+    }
+
+    pub(super) fn finish_after_work(&mut self, id: NodeId, task: TaskId, result: TaskResult) {
+        self.soon(id, self.upkeep().work.clone(), MemberEvent::Finished(task, Box::new(result)));
+    }
+
+    /// Adds an event to the queue of a member's upkeep, if the member runs.
+    pub(crate) fn send_to_upkeep(
+        &mut self,
+        id: NodeId,
+        event: upkeep::Event,
+    ) -> Result<(), Violation> {
+        self.with_member(id, |running, _| {
+            running.notify_upkeep(event);
+            Ok(())
+        })
+    }
+
+    /// Reads a member's data. Returns `None` if the member does not run, or stops because of that.
+    pub(crate) fn read<T>(
+        &mut self,
+        id: NodeId,
+        read: impl FnOnce(&Running) -> Result<T, MemberStop>,
+    ) -> Result<Option<T>, Violation> {
+        let mut found = None;
+        self.with_member(id, |running, _| read(running).map(|read| found = Some(read)))?;
+        Ok(found)
+    }
+
+    pub(super) fn tasks_of(&mut self, id: NodeId) -> &mut Tasks {
+        self.tasks.entry(id).or_default()
+    }
+
+    pub(crate) fn upkeep(&self) -> &UpkeepParameters {
+        self.parameters.upkeep.as_ref().expect("the members run their upkeep")
+    }
+}
+
+fn refused(refusal: Refusal) -> TaskError {
+    RequestError::Refused(refusal).into()
+}
+
+/// A task for the log of the run, without the state or the empty fields that it may contain.
+fn describe(task: &Task) -> String {
+    match task {
+        Task::Digest(state) => format!("Digest at {}", state.applied.index),
+        Task::Propose { command, .. } => format!("Propose {:?}", state::encode(command)),
+        Task::SendCopy { to, state, .. } => format!("SendCopy at {} to {to}", state.applied.index),
+        task => format!("{task:?}"),
+    }
+}
