@@ -176,6 +176,7 @@ const LAYERS: &[Layer] = &[
             "crates/core/pipeline",
             "crates/core/upkeep",
             "crates/etcd/bolt",
+            "crates/etcd/bolt",
             "crates/etcd/go",
             "crates/etcd/proto",
             "crates/raftlog/contract",
@@ -240,7 +241,6 @@ const LAYERS: &[Layer] = &[
         &[
             UNITS,
             "crates/core/auth",
-            "crates/etcd/bolt",
             "crates/etcd/go",
             "crates/etcd/locks",
             "crates/server/identity",

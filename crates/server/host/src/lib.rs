@@ -77,7 +77,10 @@ mod upkeep_tasks;
 
 pub use config::Config;
 pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
-pub use disks::{Defragmented, KeyspaceHash, OpenEngine, Pace, Scratch, join_parallel};
+pub use disks::{
+    Defragmented, KeyspaceHash, OpenEngine, Pace, Scratch, SnapshotChunk, join_parallel,
+    send_snapshot_file,
+};
 pub use error::{Ending, Error, StopReason, TimeoutCause, Unrepaired};
 pub use handle::Handle;
 pub use inbox::Inbox;

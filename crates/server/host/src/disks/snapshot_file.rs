@@ -1,0 +1,156 @@
+//! Writes a state as a database file of etcd, followed by its SHA-256.
+//!
+//! The file begins with the position of its root and with its size, which are known only at its
+//! end. The state is therefore read twice. Nothing is written to the disk, so a download needs no
+//! space and leaves nothing behind.
+
+use std::io::{self, Write};
+use std::mem;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bolt::digest::Hasher;
+use bolt::{Head, Writer};
+use state::database::{Item, dump};
+use state::{Fault, Published};
+use tokio::sync::{mpsc, watch};
+use tracing::info;
+
+use super::Pace;
+
+/// Bytes of the file in one chunk, as in etcd.
+const CHUNK_BYTES: usize = 32 << 10;
+
+/// The next bytes of a snapshot file. The last chunk is the file's SHA-256.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SnapshotChunk {
+    /// The bytes.
+    pub bytes: Vec<u8>,
+    /// How many bytes of the file follow, without the SHA-256.
+    pub remaining_bytes: u64,
+    /// The cluster's version; empty if it has none yet.
+    pub version: String,
+}
+
+/// Sends the file of a state in chunks, on a thread that may block. `states` shows whether clients
+/// write meanwhile. The inner error says why the file is incomplete, for example because the
+/// receiver was dropped.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn send_snapshot_file(
+    published: &Published,
+    sender: &mpsc::Sender<SnapshotChunk>,
+    states: watch::Receiver<Arc<Published>>,
+) -> Result<io::Result<()>, Fault> {
+    let (began, mut writes) = (Instant::now(), ClientWrites { states, quiet: 0 });
+    let mut pass = |out: &mut dyn Write, mut pace: Pace| -> Result<io::Result<Head>, Fault> {
+        let mut writer = Writer::new(out);
+        let dumped = dump(published, &mut |item| match item {
+            _ if sender.is_closed() => Err(io::ErrorKind::BrokenPipe.into()),
+            Item::Bucket(name) => writer.bucket(name.as_bytes()),
+            Item::Record(key, value) => {
+                pace.worked(key.len() + value.len(), || writes.are_recent());
+                writer.put(key, value)
+            }
+        })?;
+        Ok(dumped.and_then(|()| writer.finish()).map(|(_, head)| head))
+    };
+    let head = match pass(&mut io::sink(), Pace::begin())? {
+        Ok(head) => head,
+        Err(error) => return Ok(Err(error)),
+    };
+    let version = published.cluster_version.map(|version| version.to_string()).unwrap_or_default();
+    let announce = |message: &str, took: Option<Duration>| {
+        info!(
+            "total-bytes" = head.size(),
+            "size" = go::format_size(head.size()),
+            "took" = took.map(go::format_duration),
+            "storage-version" = version,
+            "{message}"
+        );
+    };
+    announce("sending database snapshot to client", None);
+    let (blob, remaining) = (head.pages(), head.size());
+    let mut out = Chunker { sender, version: &version, blob, remaining, hasher: Hasher::new() };
+    Ok(pass(&mut out, Pace::begin_sending())?.and_then(|again| {
+        assert_eq!(head, again, "a view does not change");
+        info!(
+            "total-bytes" = head.size(),
+            "checksum-size" = 32,
+            "sending database sha256 checksum to client"
+        );
+        out.finish()?;
+        announce("successfully sent database snapshot to client", Some(began.elapsed()));
+        Ok(())
+    }))
+}
+
+/// Cuts the bytes of the file into chunks.
+struct Chunker<'a> {
+    sender: &'a mpsc::Sender<SnapshotChunk>,
+    version: &'a str,
+    /// The bytes of the next chunk.
+    blob: Vec<u8>,
+    /// The bytes of the file that are not sent yet.
+    remaining: u64,
+    hasher: Hasher,
+}
+
+impl Chunker<'_> {
+    fn finish(mut self) -> io::Result<()> {
+        self.flush()?;
+        let digest = mem::replace(&mut self.hasher, Hasher::new()).finish();
+        self.send(digest.to_vec())
+    }
+
+    fn send(&self, blob: Vec<u8>) -> io::Result<()> {
+        let chunk = SnapshotChunk {
+            remaining_bytes: self.remaining,
+            bytes: blob,
+            version: self.version.to_owned(),
+        };
+        self.sender.blocking_send(chunk).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for Chunker<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.blob.len() >= CHUNK_BYTES {
+            self.flush()?;
+        }
+        let taken = bytes.len().min(CHUNK_BYTES - self.blob.len());
+        self.blob.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.blob.is_empty() {
+            return Ok(());
+        }
+        let blob = mem::replace(&mut self.blob, Vec::with_capacity(CHUNK_BYTES));
+        self.hasher.update(&blob);
+        self.remaining -= blob.len() as u64;
+        self.send(blob)
+    }
+}
+
+/// After so many stretches of work without a new entry, the member counts as idle.
+const IDLE_AFTER: u32 = 200;
+
+/// Notices whether clients write. A download from an idle member does not rest.
+struct ClientWrites {
+    states: watch::Receiver<Arc<Published>>,
+    /// The stretches since the last new state.
+    quiet: u32,
+}
+
+impl ClientWrites {
+    fn are_recent(&mut self) -> bool {
+        let has_changed = self.states.borrow_and_update().has_changed();
+        self.quiet = if has_changed { 0 } else { self.quiet.saturating_add(1) };
+        self.quiet < IDLE_AFTER
+    }
+}
