@@ -12,13 +12,11 @@
 //! - `snapshot` saves and restores 10 GiB with etcd and with etcdd.
 //! - `profile` shows where a put, or another request, spends its instructions.
 //! - `counts` shows how many system calls and similar events a request causes.
-//! - `floor` measures the cost of the layers below a request.
 //!
 //! The first four write tables, data and plots to `bench/` in the target directory, or to the
 //! folder that `--output` names.
 
 mod counts;
-mod floor;
 mod profile;
 
 use std::path::Path;
@@ -31,8 +29,7 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     kubernetes …: half an hour of a control plane's load; \
     growth …: up to 50 million keys; checks …: puts during corruption checks; \
     snapshot …: save and restore a large database; \
-    profile [put|get]: instructions by function; counts [put|get]: system calls and other events; \
-    floor: the cost of the layers below a request";
+    profile [put|get]: instructions by function; counts [put|get]: system calls and other events";
 
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
     let (result, name) = match arguments.split_first() {
@@ -44,7 +41,6 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
         Some((first, _)) if first == "growth" => (versus(arguments), "growth"),
         Some((first, rest)) if first == "profile" => (profile(rest), "profile"),
         Some((first, rest)) if first == "counts" => (counts(rest), "counts"),
-        Some((first, [])) if first == "floor" => (floor(), "floor"),
         _ => {
             eprintln!("usage: cargo xtask bench versus [arguments of etcdd-load versus]");
             eprintln!("       cargo xtask bench matrix [arguments of etcdd-load matrix]");
@@ -54,7 +50,6 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
             eprintln!("       cargo xtask bench growth [--keys=N,…]");
             eprintln!("       cargo xtask bench profile [put|get|serializable-get|txn|…]");
             eprintln!("       cargo xtask bench counts [put|get|… [PROGRAM]]");
-            eprintln!("       cargo xtask bench floor");
             return ExitCode::from(2);
         }
     };
@@ -127,12 +122,6 @@ fn counts(arguments: &[String]) -> Result<(), String> {
     let target = target()?;
     build(&["etcdd-load", "etcdd"], &[])?;
     counts::run(&target.join("release"), arguments)
-}
-
-fn floor() -> Result<(), String> {
-    let target = target()?;
-    build(&["etcdd-load", "etcdd-floor"], &[])?;
-    floor::run(&target.join("release"))
 }
 
 /// Builds packages in the release profile, with these additional features.

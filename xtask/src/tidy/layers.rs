@@ -342,8 +342,6 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     // Tests and benchmarks. They use the programs as clients do, or measure single crates.
-    layer("benches/floor", &["crates/etcd/proto"], &[]),
-    layer("benches/layout", &["crates/backend/contract", "crates/backend/lsm"], &[]),
     layer(
         "benches/parts",
         &[
