@@ -184,6 +184,7 @@ const LAYERS: &[Layer] = &[
             "crates/server/metrics",
             "crates/transport/contract",
             "crates/core/watch",
+            "crates/storage/home",
         ],
         // Its tests run complete members.
         &["crates/consensus/raft", "crates/raftlog/wal"],
@@ -230,6 +231,7 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/go",
             "crates/etcd/proto",
             "crates/etcd/tls",
+            "crates/storage/home",
         ],
         &[],
     ),

@@ -147,13 +147,8 @@ fn write_steadily(mut file: &File, bytes: &[u8]) -> io::Result<usize> {
     Ok(written)
 }
 
-/// Makes the creation or the removal of `path` durable, as far as that is possible: a directory
-/// that may only be written cannot be opened, and some file systems cannot sync directories.
+/// Makes the creation or the removal of `path` durable, as far as the file system can.
 pub(crate) fn sync_parent(path: &Path) -> Result<(), Error> {
     let parent = Path::new(".").join(path.parent().unwrap_or(path));
-    match File::open(&parent).map(|parent| parent.sync_all()) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        synced => synced.flatten().map_err(Error::file("fsync", &parent)),
-    }
+    home::sync_names(&parent).map_err(Error::file("fsync", &parent))
 }

@@ -120,7 +120,7 @@ impl Spool {
     ) -> io::Result<Import<BufReader<File>>> {
         let path = self.installing(index);
         fs::rename(self.received(spool), &path)?;
-        self.sync()?;
+        home::sync_names(&self.folder)?;
         self.state.lock().installing = Some(index);
         let file = File::open(&path)?;
         Ok(Import::new(path.display().to_string(), BufReader::new(file), tables))
@@ -172,16 +172,7 @@ impl Spool {
         let began = Instant::now();
         file.sync_all()?;
         self.syncs.took(began.elapsed());
-        self.sync()
-    }
-
-    /// Makes the names of files durable, as far as the file system can: some do not sync
-    /// directories and answer `EINVAL`.
-    fn sync(&self) -> io::Result<()> {
-        match File::open(&self.folder)?.sync_all() {
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-            synced => synced,
-        }
+        home::sync_names(&self.folder)
     }
 
     fn received(&self, spool: SpoolTicket) -> PathBuf {
