@@ -8,13 +8,14 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use backend::{
     Backend, Batch, Direction, Fault, MemBackend, MemDisk, Operation, Projection, Records, Stats,
     Step, Table, View,
 };
 use bytes::{Buf, BufMut, Bytes};
+use parking_lot::Mutex;
 use server::EnginePart;
 
 use crate::journal::Journal;
@@ -72,11 +73,6 @@ impl JournalEngine {
         }
         Ok(Self { memory, journal: Mutex::new(writing), syncing: Mutex::new(()) })
     }
-
-    fn writing(&self) -> MutexGuard<'_, Writing> {
-        // A poisoned lock can be used, because a panic cannot leave an incomplete record.
-        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Backend for JournalEngine {
@@ -88,7 +84,7 @@ impl Backend for JournalEngine {
         if batch.is_empty() {
             return Ok(());
         }
-        let mut writing = self.writing();
+        let mut writing = self.journal.lock();
         writing.journal.append(&encode(batch.operations()))?;
         writing.note(&batch);
         self.memory.write(batch)?;
@@ -97,8 +93,8 @@ impl Backend for JournalEngine {
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        let _one = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut writing = self.writing();
+        let _one = self.syncing.lock();
+        let mut writing = self.journal.lock();
         let live = self.memory.stats().live_bytes;
         let bytes = writing.journal.bytes();
         if bytes > JOURNAL_BYTES_MIN && bytes > live.saturating_mul(GARBAGE_FACTOR) {
@@ -112,11 +108,11 @@ impl Backend for JournalEngine {
     }
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
-        let _one = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.syncing.lock();
         let fresh = MemBackend::open(&MemDisk::new())?;
         let mut tables = BTreeSet::new();
         fresh.replace(&mut Noting { records, tables: &mut tables })?;
-        let mut writing = self.writing();
+        let mut writing = self.journal.lock();
         writing.tables.extend(tables);
         let view = fresh.view();
         writing.rewrite(&*view)?;
@@ -126,14 +122,14 @@ impl Backend for JournalEngine {
 
     /// Rewrites the journal. Writes wait until it is finished.
     fn defragment(&self) -> Result<(), Fault> {
-        let _one = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut writing = self.writing();
+        let _one = self.syncing.lock();
+        let mut writing = self.journal.lock();
         let view = self.memory.view();
         writing.rewrite(&*view)
     }
 
     fn stats(&self) -> Stats {
-        let bytes = self.writing().journal.bytes();
+        let bytes = self.journal.lock().journal.bytes();
         let memory = self.memory.stats();
         Stats { disk_bytes: bytes, live_bytes: memory.live_bytes.min(bytes), ..memory }
     }

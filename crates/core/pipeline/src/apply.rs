@@ -16,7 +16,7 @@ use watch::Hub;
 use crate::effect::{Answer, Effect};
 use crate::environment::Environment;
 use crate::order;
-use crate::pace::{Growth, Haste, Pace};
+use crate::pace::{Growth, Pace, StepRest};
 use crate::queue::Owner;
 use crate::reported::ClusterFacts;
 
@@ -196,7 +196,7 @@ impl Applier {
         }
         let began = environment.now();
         if began >= self.compaction_pace.due()
-            && let (budget, haste) = self.next_step(began)
+            && let (budget, step_rest) = self.next_step(began)
             && let Some(compacted) = self.machine.compaction_step(budget)?
         {
             let took = environment.now().since(began);
@@ -205,7 +205,7 @@ impl Applier {
             if compacted.finished.is_some() {
                 environment.perform(Effect::MergeSoon)?;
             }
-            self.compaction_pace.stepped(began, environment.now(), haste);
+            self.compaction_pace.stepped(began, environment.now(), step_rest);
             if let (Some(rest), None) = (self.compaction_rest, compacted.finished) {
                 self.compaction_pace.rest_until(environment.now() + rest);
             }
@@ -213,11 +213,11 @@ impl Applier {
         self.catch_up(environment)
     }
 
-    fn next_step(&mut self, now: Time) -> (Budget, Haste) {
+    fn next_step(&mut self, now: Time) -> (Budget, StepRest) {
         let least = self.compaction_budget;
         self.compaction_growth
             .as_mut()
-            .map_or((least, Haste::Usual), |growth| growth.next(now, least))
+            .map_or((least, StepRest::Normal), |growth| growth.next(now, least))
     }
 
     /// Advances one watcher that is behind by one step.

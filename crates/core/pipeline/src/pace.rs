@@ -19,7 +19,7 @@ const REST_MAX: Duration = Duration::from_millis(3);
 
 /// While there are few writes, the rest and its limit are this many times as long. Short steps then
 /// still overtake the writes, and requests find a free processor even if members share a machine.
-const GENTLE_TIMES: u32 = 2;
+const LONG_REST_TIMES: u32 = 2;
 
 /// A step of a compaction grows to at most this many times its budget.
 const STEP_TIMES_MAX: usize = 16;
@@ -33,12 +33,12 @@ pub(crate) struct Pace {
     due: Time,
 }
 
-/// How soon the next step follows.
+/// How long a compaction rests after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Haste {
-    Usual,
+pub(crate) enum StepRest {
+    Normal,
     /// There are writes to disturb, but too few to get ahead of the compaction.
-    Gentle,
+    Long,
 }
 
 impl Pace {
@@ -58,9 +58,9 @@ impl Pace {
     }
 
     /// Records a finished step.
-    pub(crate) fn stepped(&mut self, began: Time, ended: Time, haste: Haste) {
+    pub(crate) fn stepped(&mut self, began: Time, ended: Time, step_rest: StepRest) {
         let rest = (ended.since(began) * REST_TO_STEP).min(REST_MAX);
-        self.due = ended + if haste == Haste::Gentle { rest * GENTLE_TIMES } else { rest };
+        self.due = ended + if step_rest == StepRest::Long { rest * LONG_REST_TIMES } else { rest };
     }
 }
 
@@ -85,7 +85,7 @@ impl Growth {
     }
 
     /// The budget of a step that begins. The step is gentle unless it has grown to twice its size.
-    pub(crate) fn next(&mut self, now: Time, least: Budget) -> (Budget, Haste) {
+    pub(crate) fn next(&mut self, now: Time, least: Budget) -> (Budget, StepRest) {
         let (versions, bytes) = core::mem::take(&mut self.written);
         let grow = |least: usize, written: usize| {
             let most = least.saturating_mul(STEP_TIMES_MAX);
@@ -95,7 +95,10 @@ impl Growth {
         let (versions_max, bytes_max) =
             (grow(least.versions_max, versions), grow(least.bytes_max, bytes));
         let is_short = versions_max / 2 < least.versions_max && bytes_max / 2 < least.bytes_max;
-        (Budget { versions_max, bytes_max }, if is_short { Haste::Gentle } else { Haste::Usual })
+        (
+            Budget { versions_max, bytes_max },
+            if is_short { StepRest::Long } else { StepRest::Normal },
+        )
     }
 }
 
@@ -104,12 +107,12 @@ mod tests {
     use super::*;
 
     /// How many steps of this length run in the span.
-    fn steps_in(span: Duration, each: Duration, haste: Haste) -> u32 {
+    fn steps_in(span: Duration, each: Duration, step_rest: StepRest) -> u32 {
         let (mut pace, mut now, mut steps) = (Pace::new(), Time::ZERO, 0);
         while now < Time::ZERO + span {
             let began = now.max(pace.due());
             now = began + each;
-            pace.stepped(began, now, haste);
+            pace.stepped(began, now, step_rest);
             steps += 1;
         }
         steps
@@ -119,24 +122,24 @@ mod tests {
     fn steps_grow_with_many_writes_and_without_any() {
         let (mut growth, least) = (Growth::new(), Budget { versions_max: 10, bytes_max: 1000 });
         for (versions, after, expected) in [
-            (3, Duration::ZERO, (16, 1300, Haste::Gentle)),
-            (0, Duration::ZERO, (10, 1000, Haste::Gentle)),
-            (5, Duration::ZERO, (20, 1500, Haste::Usual)),
-            (100, Duration::ZERO, (160, 11_000, Haste::Usual)),
-            (0, QUIET, (160, 16_000, Haste::Usual)),
+            (3, Duration::ZERO, (16, 1300, StepRest::Long)),
+            (0, Duration::ZERO, (10, 1000, StepRest::Long)),
+            (5, Duration::ZERO, (20, 1500, StepRest::Normal)),
+            (100, Duration::ZERO, (160, 11_000, StepRest::Normal)),
+            (0, QUIET, (160, 16_000, StepRest::Normal)),
         ] {
             growth.applied(Time::ZERO, core::iter::repeat_n(50, versions));
-            let (budget, haste) = growth.next(Time::ZERO + after, least);
-            assert_eq!((budget.versions_max, budget.bytes_max, haste), expected);
+            let (budget, step_rest) = growth.next(Time::ZERO + after, least);
+            assert_eq!((budget.versions_max, budget.bytes_max, step_rest), expected);
         }
     }
 
     #[test]
     fn background_work_takes_a_tenth_of_the_time() {
         let (span, each) = (Duration::from_secs(10), Duration::from_micros(200));
-        let busy = each * steps_in(span, each, Haste::Usual);
+        let busy = each * steps_in(span, each, StepRest::Normal);
         assert!(busy > span / 11 && busy < span / 9, "{busy:?} of {span:?}");
-        let busy = each * steps_in(span, each, Haste::Gentle);
+        let busy = each * steps_in(span, each, StepRest::Long);
         assert!(busy > span / 20 && busy < span / 18, "{busy:?} of {span:?}");
     }
 
@@ -144,7 +147,7 @@ mod tests {
     fn the_rest_after_a_slow_step_is_limited() {
         let (span, each) = (Duration::from_millis(9_900), Duration::from_millis(97));
         assert_eq!(
-            steps_in(span, each, Haste::Usual),
+            steps_in(span, each, StepRest::Normal),
             100,
             "the rest after each step is `REST_MAX`"
         );

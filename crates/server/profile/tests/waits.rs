@@ -2,10 +2,11 @@
 
 #![cfg(target_os = "linux")]
 
-use std::sync::{Mutex, mpsc};
+use std::sync::mpsc;
 use std::thread::Builder;
 
 use harness::{PATIENCE, eventually};
+use parking_lot::Mutex;
 use profile::{WaitRecording, Waits};
 
 /// Records profiles until one contains a text.

@@ -5,7 +5,7 @@
 //! quorum. A member that is merely slow causes no election.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use consensus::{
     WriteTicket,
 };
 use host::MakeConsensus;
+use parking_lot::Mutex;
 use raft::Raft;
 use transport::Transport;
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Time};
@@ -48,7 +49,7 @@ impl Leaders {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut BTreeSet<NodeId>) -> T) -> T {
-        act(&mut self.0.lock().expect("no thread panics with this lock"))
+        act(&mut self.0.lock())
     }
 }
 

@@ -1,8 +1,9 @@
 //! An engine whose writes can be stopped, so that committed entries are not applied.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use backend::{Backend, Batch, Fault, MemBackend, Records, Stats, View};
+use parking_lot::{Condvar, Mutex};
 
 /// Stops the writes of a [`StallingBackend`].
 #[derive(Clone, Default)]
@@ -17,25 +18,18 @@ pub(crate) struct StallingBackend {
 impl Stall {
     /// Makes all writes wait.
     pub(crate) fn begin(&self) {
-        *self.is_on() = true;
+        *self.0.0.lock() = true;
     }
 
     /// Lets writes continue.
     pub(crate) fn end(&self) {
-        *self.is_on() = false;
+        *self.0.0.lock() = false;
         self.0.1.notify_all();
     }
 
     /// Blocks while the stall is on.
     pub(crate) fn wait(&self) {
-        let mut is_on = self.is_on();
-        while *is_on {
-            is_on = self.0.1.wait(is_on).unwrap_or_else(PoisonError::into_inner);
-        }
-    }
-
-    fn is_on(&self) -> MutexGuard<'_, bool> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.1.wait_while(&mut self.0.0.lock(), |is_on| *is_on);
     }
 }
 
