@@ -14,7 +14,7 @@ use state::auth::{Access, Caller};
 use state::permit::{self, LeasePermit};
 use state::{Export, Level, Published, Refusal, TABLES};
 use units::{Index, LeaseId, NodeId, Revision};
-use watch::{Body, Picked, ReadOutcome, ReadRequest, Response};
+use watch::{LazyResponse, ReadOutcome, ReadRequest, Response};
 
 use crate::checks::history::ReadPoint;
 use crate::disk::Disk;
@@ -113,7 +113,9 @@ impl Machine {
             Query::Range(request) => {
                 fault(state::read::range(published, request))?.map(Answer::Range)
             }
-            Query::Txn(request) => fault(state::read::txn(published, request))?.map(Answer::Txn),
+            Query::Txn(request) => fault(state::read::txn(published, request))?.map(|response| {
+                Answer::Txn(response.expect("the workload has only small answers"))
+            }),
         })
     }
 
@@ -184,21 +186,8 @@ impl Machine {
 
     /// The response with the events that its stream reads from the engine; `None` if they are
     /// compacted.
-    pub(crate) fn with_events(&self, response: &Response) -> Result<Option<Response>, Fault> {
-        let mut response = response.clone();
-        if let Body::Events(delivery) = &mut response.body
-            && let Some(stored) = delivery.stored.take()
-        {
-            let Some(source) = stored.source(&self.published().snapshot) else { return Ok(None) };
-            let mut changes = mvcc::Changes { revision: stored.revision, events: Vec::new() };
-            for read in stored.read(&source, 0) {
-                let (_, mut event) = read?;
-                source.resolve_previous(stored.revision, &mut event)?;
-                changes.events.push(event);
-            }
-            delivery.picked.push(Picked { changes: Arc::new(changes), places: None });
-        }
-        Ok(Some(response))
+    pub(crate) fn with_events(&self, lazy: &LazyResponse) -> Result<Option<Response>, Fault> {
+        lazy.load(&self.published().snapshot)
     }
 
     /// The value of an event's key before the event, for watchers that request it.

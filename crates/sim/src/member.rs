@@ -14,7 +14,7 @@ use node::Lane;
 use raftlog::{Identity, LogReader, Marker, Opened};
 use state::{Command, Common, Completion, Level, Version};
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
-use watch::{ReadRequest, Response, StreamId};
+use watch::{LazyResponse, ReadRequest, StreamId};
 
 use crate::checks::durable::DurableData;
 use crate::checks::history::ReadPoint;
@@ -133,7 +133,7 @@ pub(crate) enum MemberEffect {
     /// Finish the sync of the log, after the time that it takes.
     Sync,
     /// Deliver a response to a client's watch stream.
-    Tell { stream: StreamId, response: Response },
+    Tell { stream: StreamId, response: LazyResponse },
     /// Carry out an effect of upkeep.
     Upkeep(::upkeep::Effect),
 }

@@ -11,7 +11,7 @@ use state::{
     Applied, Command, Compacted, Completion, Export, Published, Remaining, Renewal, TokenChange,
 };
 use units::{Entry, Index, LeaseId, NodeId, Revision, Term, Time};
-use watch::{ReadRequest, Response, StreamId};
+use watch::{LazyResponse, ReadRequest, StreamId};
 
 /// Something that the environment must do. It carries out effects in the order in which it receives
 /// them.
@@ -55,7 +55,7 @@ pub enum Effect<'a> {
         /// The stream.
         stream: StreamId,
         /// The response.
-        response: Response,
+        response: LazyResponse,
     },
     /// Delete a received snapshot.
     DiscardSnapshot {

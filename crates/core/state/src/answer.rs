@@ -45,17 +45,17 @@ impl Answering {
         reader: &Reader<'_>,
         request: &RangeRequest,
     ) -> Result<Result<RangeResponse, Refusal>, Fault> {
-        if let Err(refused) = reader.resolve(Revision(request.revision)) {
-            return Ok(Err(refused.into()));
-        }
+        let at = match reader.resolve(Revision(request.revision)) {
+            Ok(at) => at,
+            Err(refused) => return Ok(Err(refused.into())),
+        };
         let Self::Collected(bytes) = *self else { return Ok(Ok(RangeResponse::default())) };
-        Ok(match range_within(reader, request, ANSWER_BYTES_MAX - bytes)? {
-            Err(Refusal::AnswerTooLarge) => {
-                *self = Self::TooLarge;
-                Ok(RangeResponse::default())
-            }
-            answer => answer.inspect(|response| self.count(response.kvs.encoded_len())),
-        })
+        let response = range_within(reader, request, at, ANSWER_BYTES_MAX - bytes)?;
+        match &response {
+            Some(response) => self.count(response.kvs.encoded_len()),
+            None => *self = Self::TooLarge,
+        }
+        Ok(Ok(response.unwrap_or_default()))
     }
 
     /// The record of a superseded version; `None` if records are not read. The version still

@@ -76,7 +76,7 @@ impl Work<'_> {
         self.tally.count(CommandKind::of(command), result.is_ok(), before, self.group.operations());
         match self.answering {
             Answering::Collected(bytes) => self.answered_bytes += bytes,
-            Answering::TooLarge => return Ok(result.and(Err(Refusal::AnswerDropped))),
+            Answering::TooLarge => return Ok(result.map(|_| Outcome::Done)),
             Answering::Unwanted => {}
         }
         Ok(result)

@@ -24,8 +24,7 @@
 //!   for it, and only up to [`ANSWER_BYTES_MAX`].
 //! - The effect of an entry depends only on the entries before it: not on clocks, sizes or the
 //!   member that applies it.
-//! - A command that is refused changes nothing, with two exceptions: see [`Refusal::NoSpace`] and
-//!   [`Refusal::AnswerDropped`].
+//! - A command that is refused changes nothing, with one exception: see [`Refusal::NoSpace`].
 //!
 //! # What it does not know
 //!

@@ -36,7 +36,8 @@ pub enum Outcome {
     Compact(CompactionResponse),
     /// The response to a deletion.
     DeleteRange(DeleteRangeResponse),
-    /// The command has succeeded and has no response.
+    /// The command has succeeded and has no response, or one that exceeds
+    /// [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX).
     Done,
     /// The response to the grant of a lease.
     LeaseGrant(LeaseGrantResponse),
@@ -53,19 +54,12 @@ pub enum Outcome {
 }
 
 /// Why a valid command was refused. Every member refuses it for the same reason, except for
-/// [`NoSpace`](Self::NoSpace) and [`AnswerDropped`](Self::AnswerDropped).
+/// [`NoSpace`](Self::NoSpace).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Refusal {
     /// The alarm request has an unknown action.
     #[error("the alarm request has an unknown action")]
     AlarmAction,
-    /// The command has taken effect, but its answer exceeds
-    /// [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX).
-    #[error("the request was executed, but its answer is too large")]
-    AnswerDropped,
-    /// The answer would exceed [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX). Nothing has changed.
-    #[error("the answer would be too large")]
-    AnswerTooLarge,
     /// The caller has no permission, or a change of users or roles is refused.
     #[error(transparent)]
     Auth(#[from] auth::Refusal),

@@ -24,17 +24,17 @@ pub(crate) fn range(
     Ok(beginning(reader, request, usize::MAX)?.map(|(response, _)| response))
 }
 
-/// Like [`range`], but refuses a range that needs more than about `bytes_max` bytes of memory.
+/// Like [`range`] at a resolved revision. Returns `None` if the range needs more than about
+/// `bytes_max` bytes of memory.
 pub(crate) fn range_within(
     reader: &Reader<'_>,
     request: &RangeRequest,
+    at: Revision,
     bytes_max: usize,
-) -> Result<Result<RangeResponse, Refusal>, Fault> {
+) -> Result<Option<RangeResponse>, Fault> {
     let query = Query { sorted_bytes_max: bytes_max, ..Query::new(request) };
-    Ok(query.answer(reader, bytes_max)?.and_then(|(response, rest)| match rest {
-        Some(_) => Err(Refusal::AnswerTooLarge),
-        None => Ok(response),
-    }))
+    let answer = query.answer(reader, at, bytes_max)?;
+    Ok(answer.and_then(|(response, rest)| rest.is_none().then_some(response)))
 }
 
 /// The request for the records that an answer lacks because of its size.
@@ -47,7 +47,11 @@ pub(crate) fn beginning(
     request: &RangeRequest,
     bytes_max: usize,
 ) -> Result<Result<(RangeResponse, Rest), Refusal>, Fault> {
-    Query::new(request).answer(reader, bytes_max)
+    let at = match reader.resolve(Revision(request.revision)) {
+        Ok(at) => at,
+        Err(refused) => return Ok(Err(refused.into())),
+    };
+    Ok(Ok(Query::new(request).answer(reader, at, bytes_max)?.expect("sorting has no limit")))
 }
 
 /// The result of a range that is sorted by another field than the key. It is read as a whole.
@@ -72,9 +76,7 @@ pub(crate) fn sorted(
     };
     let query = Query::new(request);
     let by = query.target.unwrap_or(SortTarget::Key);
-    let Some((records, more, seen)) = query.sorted(reader, at, by)? else {
-        return Ok(Err(Refusal::AnswerTooLarge));
-    };
+    let (records, more, seen) = query.sorted(reader, at, by)?.expect("sorting has no limit");
     let count = seen.map_or_else(|| reader.count(&query.keys, at), Ok)?;
     let records = records.iter().map(|record| query.shown(record)).collect::<Vec<_>>().into_iter();
     Ok(Ok(Sorted { records, more, count }))
@@ -142,31 +144,27 @@ impl<'a> Query<'a> {
     }
 
     /// See [`beginning`].
+    /// Returns `None` if there are too many records to sort.
     fn answer(
         &self,
         reader: &Reader<'_>,
+        at: Revision,
         bytes_max: usize,
-    ) -> Result<Result<(RangeResponse, Rest), Refusal>, Fault> {
-        let at = match reader.resolve(Revision(self.request.revision)) {
-            Ok(at) => at,
-            Err(refused) => return Ok(Err(refused.into())),
-        };
+    ) -> Result<Option<(RangeResponse, Rest)>, Fault> {
         let mut response =
             RangeResponse { header: header(reader.newest()), ..RangeResponse::default() };
         if self.request.count_only {
             response.count = wire(reader.count(&self.keys, at)?);
-            return Ok(Ok((response, None)));
+            return Ok(Some((response, None)));
         }
-        let Some(page) = self.read(reader, at, bytes_max)? else {
-            return Ok(Err(Refusal::AnswerTooLarge));
-        };
+        let Some(page) = self.read(reader, at, bytes_max)? else { return Ok(None) };
         response.count = wire(match (page.seen, &page.counter) {
             (Some(seen), _) => seen,
             (None, Some(counter)) => reader.count_on(&self.keys, counter)?,
             (None, None) => reader.count(&self.keys, at)?,
         });
         (response.kvs, response.more) = (page.kvs, page.more);
-        Ok(Ok((response, page.rest)))
+        Ok(Some((response, page.rest)))
     }
 
     /// Returns `None` if there are too many records to sort.

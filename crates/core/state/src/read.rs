@@ -47,16 +47,15 @@ pub fn usage(
 }
 
 /// Answers a transaction that [only reads](crate::is_read_only) and has passed
-/// [`check::txn`](crate::check::txn).
+/// [`check::txn`](crate::check::txn). Returns `None` if the answer exceeds [`ANSWER_BYTES_MAX`].
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read, or an answer that is
-/// too large.
+/// A fault of the engine. The inner error is a revision that cannot be read.
 pub fn txn(
     published: &Published,
     request: &TxnRequest,
-) -> Result<Result<TxnResponse, Refusal>, Fault> {
+) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
     crate::txn::read(&published.snapshot.reader(), request)
 }
 

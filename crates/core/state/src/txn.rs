@@ -87,11 +87,11 @@ impl Work<'_> {
     }
 }
 
-/// Executes a transaction that [only reads](is_read_only).
+/// Executes a transaction that [only reads](is_read_only). `None` means too large an answer.
 pub(crate) fn read(
     reader: &Reader<'_>,
     request: &TxnRequest,
-) -> Result<Result<TxnResponse, Refusal>, Fault> {
+) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
     let plan = Plan::choose(reader, request)?;
     if let Err(refusal) = plan.check(reader, None)? {
         return Ok(Err(refusal));
@@ -104,12 +104,12 @@ pub(crate) fn read(
         };
         let response = checked_range(&mut answering, reader, request)?;
         if answering == Answering::TooLarge {
-            return Ok(Err(Refusal::AnswerTooLarge));
+            return Ok(Ok(None));
         }
         responses.push(answer(Some(Response::ResponseRange(response))));
     }
     let header = header(reader.newest());
-    Ok(Ok(TxnResponse { header, succeeded: plan.succeeded, responses }))
+    Ok(Ok(Some(TxnResponse { header, succeeded: plan.succeeded, responses })))
 }
 
 /// How many times the store's size the operations in all branches can answer with. Operations that

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mvcc::{Changes, EventKind, Interval, LargeRevision, Snapshot};
 use units::Revision;
 
-use crate::{Response, Span};
+use crate::{LazyResponse, Span};
 
 /// Identifies a stream of a client. The caller that opens the stream chooses the id, and never uses
 /// an id twice.
@@ -82,7 +82,7 @@ pub enum Event {
     Taken {
         /// The stream.
         stream: StreamId,
-        /// The [`Response::cost`] of the response.
+        /// The [`cost`](crate::Response::cost) of the response.
         cost: usize,
     },
     /// Like [`Changed`](Self::Changed), for a revision whose events are only in the engine.
@@ -143,7 +143,7 @@ pub enum Effect {
         /// The stream.
         stream: StreamId,
         /// The response.
-        response: Response,
+        response: LazyResponse,
     },
     /// Read old changes from the engine, without delaying writes. Report the result by
     /// [`Event::ReadDone`]. [`ReadRequest::read`] does the reading.

@@ -18,8 +18,8 @@ use crate::stored::KeptSnapshots;
 use crate::stream::Stream;
 use crate::watcher::{Phase, Watcher, WatcherKey};
 use crate::{
-    Body, Create, Delivery, Effect, Event, Picked, ReadOutcome, Refusal, Response, Span, StreamId,
-    WatchId,
+    Body, Create, Effect, Event, LazyResponse, ReadOutcome, Refusal, Response, RevisionEvents,
+    Span, StoredEvents, StreamId, WatchId,
 };
 
 /// Bytes of events after which a catch-up response ends, at the end of a revision. This is large
@@ -392,7 +392,7 @@ impl Hub {
         if revision < self.compacted && watcher.kept_with(revision).is_none() {
             return self.end(key);
         }
-        self.send(key, watcher.stored_delivery(revision, span));
+        self.send(key, Vec::new(), Some(Arc::new(watcher.stored_events(revision, span))));
         self.caught_up(key, Vec::new(), revision);
     }
 
@@ -437,7 +437,7 @@ impl Hub {
     }
 
     /// Delivers the picked events, after which the watcher has received everything up to `through`.
-    fn caught_up(&mut self, key: WatcherKey, picked: Vec<Picked>, through: Revision) {
+    fn caught_up(&mut self, key: WatcherKey, picked: Vec<RevisionEvents>, through: Revision) {
         self.deliver_events(key, picked);
         if through >= self.revision {
             let from = through.next();
@@ -530,15 +530,23 @@ impl Hub {
 
     /// Delivers events, if there are any. The response carries the store's revision. If these are
     /// live events, that is also their own revision.
-    fn deliver_events(&mut self, key: WatcherKey, picked: Vec<Picked>) {
+    fn deliver_events(&mut self, key: WatcherKey, picked: Vec<RevisionEvents>) {
         if !picked.is_empty() {
-            self.send(key, self.watchers[&key].delivery(picked));
+            self.send(key, picked, None);
         }
     }
 
-    fn send(&mut self, key: WatcherKey, delivery: Delivery) {
-        self.watchers.get_mut(&key).expect("the watcher exists").quiet = false;
-        self.deliver(key.0, key.1, Body::Events(delivery));
+    fn send(
+        &mut self,
+        key: WatcherKey,
+        picked: Vec<RevisionEvents>,
+        stored: Option<Arc<StoredEvents>>,
+    ) {
+        let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
+        watcher.quiet = false;
+        let body = Body::Events(watcher.delivery(picked));
+        let response = Response { id: key.1, revision: self.revision, body };
+        self.enqueue(key.0, LazyResponse { response, stored });
     }
 
     fn deliver(&mut self, id: StreamId, name: WatchId, body: Body) {
@@ -547,10 +555,13 @@ impl Hub {
             Body::Compacted { .. } => Revision(0),
             _ => self.revision,
         };
-        let response = Response { id: name, revision, body };
+        self.enqueue(id, Response { id: name, revision, body }.into());
+    }
+
+    fn enqueue(&mut self, id: StreamId, lazy: LazyResponse) {
         let stream = self.streams.get_mut(&id).expect("responses are for open streams");
-        stream.delivered(response.cost());
-        self.effects.push_back(Effect::Deliver { stream: id, response });
+        stream.delivered(lazy.response.cost());
+        self.effects.push_back(Effect::Deliver { stream: id, response: lazy });
     }
 }
 

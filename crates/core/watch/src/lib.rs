@@ -12,7 +12,7 @@
 //! ones that it concerns. Any other watcher catches up in steps, from a ring of recent changes or,
 //! if the ring does not reach back far enough, from the engine. One read of the engine runs at a
 //! time, and serves all watchers that need its revisions. The events of a large revision stay in
-//! the engine until they are sent: see [`StoredEvents`].
+//! the engine until they are sent: see [`LazyResponse`].
 //!
 //! # Invariants
 //!
@@ -55,7 +55,7 @@ pub use event::{
 };
 pub use hub::{Config, Hub, Numbers};
 pub use response::{Body, Delivery, Refusal, Response, RevisionEvents};
-pub use stored::{Span, StoredEvents};
+pub use stored::{LazyResponse, Span, StoredEvents};
 
 /// The change of one key in a [`Delivery`].
 pub use mvcc::Event as KeyEvent;

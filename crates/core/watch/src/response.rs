@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use mvcc::Changes;
 use units::Revision;
 
-use crate::{StoredEvents, WatchId};
+use crate::WatchId;
 
 /// One response for a stream.
 #[derive(Clone, Debug)]
@@ -47,8 +47,6 @@ pub enum Body {
 pub struct Delivery {
     /// In order of revisions.
     pub picked: Vec<RevisionEvents>,
-    /// The events of a large revision. If there are some, `picked` is empty.
-    pub stored: Option<Arc<StoredEvents>>,
     /// Whether to include the previous value of each key.
     pub previous: bool,
     /// Whether the response may be split into several messages.
@@ -102,8 +100,7 @@ impl Delivery {
     /// The number of events.
     #[must_use]
     pub fn count(&self) -> usize {
-        let stored = self.stored.as_ref().map_or(0, |stored| stored.span.count);
-        stored + self.picked.iter().map(RevisionEvents::count).sum::<usize>()
+        self.picked.iter().map(RevisionEvents::count).sum()
     }
 
     /// The memory of the events in bytes.

@@ -5,13 +5,14 @@
 
 use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
+use alloc::vec::Vec;
 use core::iter;
 use core::time::Duration;
 
-use mvcc::{Event, Fault, Interval, RevisionKey, Snapshot, Step};
+use mvcc::{Changes, Event, Fault, Interval, RevisionKey, Snapshot, Step};
 use units::{Revision, Time};
 
-use crate::Filters;
+use crate::{Body, Filters, Response, RevisionEvents};
 
 /// The memory of the events that are read at once. A single event may exceed it.
 const BATCH_BYTES: usize = 128 << 10;
@@ -22,6 +23,50 @@ const KEPT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Snapshots that are kept at once. Each can keep the engine's write buffers in memory.
 const KEPT_MAX: usize = 2;
+
+/// A response whose events may still be in the engine.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LazyResponse {
+    /// The response. It has no events if they are `stored`.
+    pub response: Response,
+    /// The events of a large revision.
+    pub stored: Option<Arc<StoredEvents>>,
+}
+
+impl From<Response> for LazyResponse {
+    fn from(response: Response) -> Self {
+        Self { response, stored: None }
+    }
+}
+
+impl LazyResponse {
+    /// The number of its events, in memory or in the engine.
+    #[must_use]
+    pub fn events(&self) -> usize {
+        self.stored.as_ref().map_or_else(|| self.response.events(), |stored| stored.span.count)
+    }
+
+    /// The response with all its events in memory; `None` if they are compacted.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn load(&self, newest: &Snapshot) -> Result<Option<Response>, Fault> {
+        let mut response = self.response.clone();
+        if let (Some(stored), Body::Events(delivery)) = (&self.stored, &mut response.body) {
+            let Some(source) = stored.source(newest) else { return Ok(None) };
+            let mut changes = Changes { revision: stored.revision, events: Vec::new() };
+            for read in stored.read(&source, 0) {
+                let (_, mut event) = read?;
+                source.resolve_previous(stored.revision, &mut event)?;
+                changes.events.push(event);
+            }
+            delivery.picked.push(RevisionEvents { changes: Arc::new(changes), places: None });
+        }
+        Ok(Some(response))
+    }
+}
 
 /// The events of one revision for one watcher, in the engine.
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use mvcc::{Changes, EventKind, Interval, LargeRevision, Previous, Snapshot};
 use units::{Revision, Time};
 
 use crate::{
-    Body, Config, Create, Effect, Event, Filters, Hub, Numbers, ReadOutcome, ReadRequest, Response,
-    StreamId, WatchId,
+    Body, Config, Create, Effect, Event, Filters, Hub, LazyResponse, Numbers, ReadOutcome,
+    ReadRequest, Response, StreamId, WatchId,
 };
 
 const STREAM: StreamId = StreamId(7);
@@ -102,7 +102,7 @@ impl World {
     fn drain(&mut self) {
         while let Some(effect) = self.hub.poll() {
             match effect {
-                Effect::Deliver { stream, response } => {
+                Effect::Deliver { stream, response: LazyResponse { response, .. } } => {
                     self.said.push((stream, words(&response)));
                     self.costs.push((stream, response.cost()));
                 }

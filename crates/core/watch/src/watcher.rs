@@ -113,15 +113,14 @@ impl Watcher {
     }
 
     pub(crate) fn delivery(&self, picked: Vec<RevisionEvents>) -> Delivery {
-        Delivery { picked, stored: None, previous: self.previous, fragment: self.fragment }
+        Delivery { picked, previous: self.previous, fragment: self.fragment }
     }
 
-    /// A delivery of events that stay in the engine.
-    pub(crate) fn stored_delivery(&self, revision: Revision, span: Span) -> Delivery {
+    /// Events that stay in the engine.
+    pub(crate) fn stored_events(&self, revision: Revision, span: Span) -> StoredEvents {
         let (interval, filters) = (self.interval.clone(), self.filters);
         let kept = self.kept_with(revision).unwrap_or_default();
-        let stored = Some(Arc::new(StoredEvents { revision, span, interval, filters, kept }));
-        Delivery { stored, ..self.delivery(Vec::new()) }
+        StoredEvents { revision, span, interval, filters, kept }
     }
 
     /// A snapshot that is kept for the watcher and contains this revision.

@@ -117,8 +117,6 @@ pub(crate) fn member_out_of_reach(url: &Url, schemes: &[Scheme]) -> Status {
 pub(crate) fn of_refusal(refusal: Refusal) -> Status {
     match refusal {
         Refusal::AlarmAction | Refusal::Unsupported => unknown_action(),
-        Refusal::AnswerDropped => answer_too_large("the request was executed, but its answer is"),
-        Refusal::AnswerTooLarge => answer_too_large("the answer would be"),
         Refusal::Auth(refusal) => of_auth(refusal),
         Refusal::Compacted => compacted(),
         Refusal::Corrupt => corrupt(),
@@ -138,8 +136,18 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Status {
     }
 }
 
-/// The status for an answer with too many records. Clients do not retry after its code.
-fn answer_too_large(what: &str) -> Status {
+/// The status for a request that is not executed, because its answer has too many records.
+pub(crate) fn answer_too_large() -> Status {
+    exceeds_answer_limit("the answer would be")
+}
+
+/// The status for a request that was executed, and whose answer has too many records.
+pub(crate) fn answer_dropped() -> Status {
+    exceeds_answer_limit("the request was executed, but its answer is")
+}
+
+/// Clients do not retry after the code of this status.
+fn exceeds_answer_limit(what: &str) -> Status {
     let limit = state::ANSWER_BYTES_MAX >> 20;
     Status::resource_exhausted(format!(
         "etcdserver: {what} larger than {limit} MiB; read the keys with a range request"

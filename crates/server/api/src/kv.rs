@@ -228,7 +228,7 @@ impl Service {
             Ok(()) => read::txn(state, &request),
             Err(refusal) => Ok(Err(refusal)),
         };
-        self.read(read).await
+        self.read(read).await?.ok_or_else(error::answer_too_large)
     }
 
     fn may_answer_much(&self, request: &TxnRequest) -> bool {
@@ -255,7 +255,7 @@ impl Service {
         }
         // This member may have been behind.
         self.linearize().await?;
-        if is_too_large().await? { Err(error::of_refusal(Refusal::AnswerTooLarge)) } else { Ok(()) }
+        if is_too_large().await? { Err(error::answer_too_large()) } else { Ok(()) }
     }
 
     /// Waits until this member has removed the versions that were compacted.

@@ -8,7 +8,7 @@ use metrics::{Buckets, Counter, Gauge, Histogram, Page, PerThread};
 use parking_lot::Mutex;
 use proto::Method;
 use tonic::{Code, Status};
-use watch::{Body, Response};
+use watch::{Body, LazyResponse};
 
 use crate::caller::metadata;
 use crate::calls::{Streams, streams};
@@ -95,9 +95,9 @@ pub(crate) enum Sent {
 }
 
 impl Sent {
-    pub(crate) fn of(response: &Response) -> Self {
-        match &response.body {
-            Body::Events(delivery) => Self::Events(delivery.count().try_into().unwrap_or(u32::MAX)),
+    pub(crate) fn of(lazy: &LazyResponse) -> Self {
+        match &lazy.response.body {
+            Body::Events(_) => Self::Events(lazy.events().try_into().unwrap_or(u32::MAX)),
             Body::Progress => Self::Progress,
             Body::Canceled | Body::Compacted { .. } | Body::Created | Body::Refused(_) => {
                 Self::Control

@@ -218,11 +218,13 @@ impl Service {
     }
 }
 
-/// Takes the answer out of an outcome. An outcome of another kind than its command is a bug.
+/// Takes the answer out of an outcome, or returns an error if the answer was too large. An outcome
+/// of another kind than its command is a bug.
 macro_rules! expect_outcome {
     ($outcome:expr, $kind:ident) => {
         match $outcome {
             state::Outcome::$kind(answer) => answer,
+            state::Outcome::Done => return Err($crate::error::answer_dropped()),
             other => panic!(concat!("asked for ", stringify!($kind), ", got {:?}"), other),
         }
     };

@@ -161,12 +161,12 @@ impl Watching {
                         None => self.requests = None,
                     }
                 }
-                response = self.changes.next() => {
-                    let response = response.ok_or_else(error::stopped)?;
-                    self.watchers.answered(response.id, &response.body);
-                    let sent = Sent::of(&response);
+                response = self.changes.next_lazy() => {
+                    let lazy = response.ok_or_else(error::stopped)?;
+                    self.watchers.answered(lazy.response.id, &lazy.response.body);
+                    let sent = Sent::of(&lazy);
                     let header = self.service.header_without_revision();
-                    self.encoding = Some((Encoding::new(response, header), sent, Duration::ZERO));
+                    self.encoding = Some((Encoding::new(lazy, header), sent, Duration::ZERO));
                 }
                 status = self.end.wait() => return Err(status),
             }

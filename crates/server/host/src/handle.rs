@@ -208,7 +208,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`], or [`Error::TooManyRequests`].
     pub fn watch(&self) -> Result<WatchStream, Error> {
-        WatchStream::open(&self.0.requests)
+        WatchStream::open(&self.0.requests, Arc::clone(&self.0.reads))
     }
 
     /// Renews a lease, if necessary through the leader. Returns its TTL in seconds, or `None` if

@@ -11,7 +11,7 @@ use pipeline::{Answer, Applier, LogWriter, OrderWork, Orderer};
 use state::Outcome;
 use tokio::sync::mpsc;
 use upkeep::{Upkeep, question};
-use watch::{Response, StreamId};
+use watch::{LazyResponse, StreamId};
 
 pub(crate) use self::blocking::BlockingQueue;
 pub(crate) use self::waiters::Waiters;
@@ -80,11 +80,11 @@ impl Queues {
 /// The channel for the responses of each stream. The channels are unbounded, because the hub limits
 /// the responses in flight of each stream.
 #[derive(Default)]
-pub(crate) struct Streams(Mutex<HashMap<StreamId, mpsc::UnboundedSender<Response>>>);
+pub(crate) struct Streams(Mutex<HashMap<StreamId, mpsc::UnboundedSender<LazyResponse>>>);
 
 impl Streams {
     /// Adds a stream, and returns the receiver of its responses.
-    pub(crate) fn open(&self, stream: StreamId) -> mpsc::UnboundedReceiver<Response> {
+    pub(crate) fn open(&self, stream: StreamId) -> mpsc::UnboundedReceiver<LazyResponse> {
         let (sender, responses) = mpsc::unbounded_channel();
         self.0.lock().insert(stream, sender);
         responses
@@ -95,7 +95,7 @@ impl Streams {
     }
 
     /// Sends a response to a stream, unless its client has closed it.
-    pub(crate) fn deliver(&self, stream: StreamId, response: Response, metrics: &Metrics) {
+    pub(crate) fn deliver(&self, stream: StreamId, response: LazyResponse, metrics: &Metrics) {
         if let Some(responses) = self.0.lock().get(&stream) {
             // They are counted first, because the client may take the response at once.
             let events = signed(response.events());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use units::{NodeId, Revision};
-use watch::{Body, Create, Filters, Response, StreamId, WatchId};
+use watch::{Body, Create, Filters, LazyResponse, Response, StreamId, WatchId};
 
 use crate::checks::watching::{Source, Watched};
 use crate::checks::{Violation, ensure};
@@ -42,7 +42,7 @@ struct Stream {
     client: usize,
     node: NodeId,
     /// Responses that the client has not read yet.
-    queue: VecDeque<Response>,
+    queue: VecDeque<LazyResponse>,
     watchers: BTreeMap<WatchId, Watched>,
 }
 
@@ -177,8 +177,9 @@ impl World {
     pub(crate) fn receive_response(
         &mut self,
         id: StreamId,
-        response: Response,
+        lazy: LazyResponse,
     ) -> Result<(), Violation> {
+        let response = &lazy.response;
         self.log.add(self.now, || format!("{id:?} receives {response:?}"));
         let Some(stream) = self.streams.of(id) else { return Ok(()) };
         let running = self.members[&stream.node].running.as_ref();
@@ -203,7 +204,7 @@ impl World {
             let watched = stream.watchers.get_mut(&response.id);
             ensure!(watched.is_some(), "no watcher exists for {response:?}");
             let watched = watched.expect("this was just checked");
-            let whole = match running.machine.with_events(&response) {
+            let whole = match running.machine.with_events(&lazy) {
                 Ok(Some(whole)) => whole,
                 Ok(None) => return Err(Violation(format!("{response:?} is already compacted"))),
                 // The client never receives this response, and continues with a new stream.
@@ -212,7 +213,7 @@ impl World {
             let heard = watched.hear(source, &whole);
             self.checks.by_model(heard)?;
         }
-        stream.queue.push_back(response);
+        stream.queue.push_back(lazy);
         if stream.queue.len() == 1 {
             self.next_take(id);
         }
@@ -222,10 +223,10 @@ impl World {
     /// A client reads the next response.
     pub(crate) fn take(&mut self, id: StreamId) -> Result<(), Violation> {
         let Some(stream) = self.streams.of(id) else { return Ok(()) };
-        let Some(response) = stream.queue.pop_front() else { return Ok(()) };
-        let (node, cost) = (stream.node, response.cost());
+        let Some(lazy) = stream.queue.pop_front() else { return Ok(()) };
+        let (node, cost) = (stream.node, lazy.response.cost());
         let more = !stream.queue.is_empty();
-        self.check_previous_values(id, &response)?;
+        self.check_previous_values(id, &lazy)?;
         if more {
             self.next_take(id);
         }
@@ -236,8 +237,9 @@ impl World {
     fn check_previous_values(
         &mut self,
         id: StreamId,
-        response: &Response,
+        lazy: &LazyResponse,
     ) -> Result<(), Violation> {
+        let response = &lazy.response;
         let Some(stream) = self.streams.open.get_mut(&id) else { return Ok(()) };
         let Some(watched) = stream.watchers.get(&response.id).cloned() else { return Ok(()) };
         let node = stream.node;
@@ -250,7 +252,7 @@ impl World {
         }
         self.with_member(node, |running, checks| {
             let Some(Response { body: Body::Events(delivery), .. }) =
-                running.machine.with_events(response)?
+                running.machine.with_events(lazy)?
             else {
                 return Ok(());
             };

@@ -48,6 +48,7 @@ fn ask(world: &mut World, method: &str, request: Bytes) -> Result<Bytes, String>
             check::txn(&request, OPERATIONS_MAX).map_err(invalid)?;
             if is_read_only(&request) {
                 let response = read::txn(world.published(), &request).expect("no faults");
+                let response = response.map(Option::unwrap_or_default);
                 return response.map(|response| response.encode_to_vec().into()).map_err(refused);
             }
             command.txn = Some(request);

@@ -15,7 +15,7 @@ use proto::spliced::Response;
 use units::{Entry, EntryKind, Revision};
 
 use super::world::{CONFIG, World, all, delete, op, put, range, unspliced};
-use crate::{ANSWER_BYTES_MAX, Command, Export, Machine, Published, Refusal, read};
+use crate::{ANSWER_BYTES_MAX, Command, Export, Machine, Outcome, Published, read};
 
 const KEYS: usize = 30;
 
@@ -152,7 +152,7 @@ fn only_the_member_that_waits_reads_an_answer_and_only_up_to_a_limit() {
         let foreseen = read::may_answer_much(waiting.published(), &txn)
             && read::is_answer_too_large(waiting.published(), &txn).expect("no faults");
         assert_eq!(foreseen, is_foreseen);
-        assert_eq!(waiting.txn(txn.clone()), Err(Refusal::AnswerDropped));
+        assert_eq!(waiting.run(of_txn(txn.clone())), Ok(Outcome::Done));
         let entry = entry(&mut other, of_txn(txn));
         let applied = other.machine.apply(other.now, &[entry]).expect("no faults");
         assert!(applied.completions.is_empty(), "an answer was read");
@@ -170,15 +170,15 @@ fn the_previous_versions_of_many_short_keys_are_foreseen_to_be_too_large() {
     let txn = all([op(DeleteRangeRequest { prev_kv: true, ..delete("k", "l") })]);
     assert!(read::may_answer_much(world.published(), &txn));
     assert_eq!(read::is_answer_too_large(world.published(), &txn), Ok(true));
-    assert_eq!(world.txn(txn), Err(Refusal::AnswerDropped));
+    assert_eq!(world.run(of_txn(txn)), Ok(Outcome::Done));
 }
 
 #[test]
 fn a_transaction_that_only_reads_has_the_same_limit() {
     let world = filled(ANSWER_BYTES_MAX / 20);
     let read = |ranges| read::txn(world.published(), &all(vec![op(range("k00", "k02")); ranges]));
-    assert!(matches!(read(9), Ok(Ok(_))));
-    assert_eq!(read(11), Ok(Err(Refusal::AnswerTooLarge)));
+    assert!(matches!(read(9), Ok(Ok(Some(_)))));
+    assert_eq!(read(11), Ok(Ok(None)));
 }
 
 #[test]

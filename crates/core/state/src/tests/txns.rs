@@ -127,7 +127,8 @@ fn empty_keys_and_empty_operations_are_refused() {
 
 fn holds(world: &World, compare: Compare) -> bool {
     let request = TxnRequest { compare: vec![compare], ..TxnRequest::default() };
-    read::txn(world.published(), &request).expect("no faults").expect("it reads").succeeded
+    let read = read::txn(world.published(), &request).expect("no faults");
+    read.expect("it reads").expect("the answer is small").succeeded
 }
 
 #[test]
@@ -295,6 +296,7 @@ fn a_reading_transaction_answers_the_same_with_and_without_the_log() {
         failure: vec![op(range("a", "z")), op(RangeRequest { revision: 2, ..range("a", "z") })],
     };
     let read = read::txn(world.published(), &txn).expect("no faults").expect("it reads");
+    let read = read.expect("the answer is small");
     assert!(!read.succeeded);
     assert_eq!(world.txn(txn), Ok(read));
 }

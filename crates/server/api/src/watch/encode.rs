@@ -6,6 +6,7 @@
 //! not read must not keep old files of the engine on the disk.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -15,7 +16,7 @@ use proto::spliced::WatchResponse;
 use state::{Fault, Published, Snapshot};
 use tonic::Status;
 use units::Revision;
-use watch::{Body, Delivery, KeyEvent, Refusal, Response};
+use watch::{Body, Delivery, KeyEvent, LazyResponse, Refusal, StoredEvents};
 
 /// The tag of `prev_kv` in `mvccpb.Event`: field 3, preceded by its length.
 const PREV_KV: u8 = 0x1a;
@@ -45,6 +46,7 @@ pub(super) struct Encoding {
     /// The fields of each message besides its events.
     envelope: WatchResponse,
     delivery: Delivery,
+    stored: Option<Arc<StoredEvents>>,
     /// The position of the next event: that of its revision in the delivery, and its own there.
     next: (usize, usize),
     /// The number of events that the current message lacks, and their bytes.
@@ -59,7 +61,8 @@ pub(super) type Encoded = Option<(Piece, Option<Encoding>)>;
 type Pending<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
 
 impl Encoding {
-    pub(super) fn new(response: Response, header: ResponseHeader) -> Self {
+    pub(super) fn new(lazy: LazyResponse, header: ResponseHeader) -> Self {
+        let LazyResponse { response, stored, .. } = lazy;
         let header = Some(ResponseHeader { revision: response.revision.0, ..header });
         let message = WatchResponse { header, watch_id: response.id.0, ..WatchResponse::default() };
         Self::of(match response.body {
@@ -68,7 +71,7 @@ impl Encoding {
                 WatchResponse { canceled: true, compact_revision: revision.0, ..message }
             }
             Body::Created => WatchResponse { created: true, ..message },
-            Body::Events(delivery) => return Self { delivery, ..Self::of(message) },
+            Body::Events(delivery) => return Self { delivery, stored, ..Self::of(message) },
             Body::Progress => message,
             Body::Refused(refusal) => WatchResponse {
                 watch_id: NO_WATCHER,
@@ -82,9 +85,8 @@ impl Encoding {
 
     /// A response without events.
     pub(super) fn of(envelope: WatchResponse) -> Self {
-        let delivery =
-            Delivery { picked: Vec::new(), stored: None, previous: false, fragment: false };
-        Self { envelope, delivery, next: (0, 0), missing: (0, 0) }
+        let delivery = Delivery { picked: Vec::new(), previous: false, fragment: false };
+        Self { envelope, delivery, stored: None, next: (0, 0), missing: (0, 0) }
     }
 
     /// The id of the watcher.
@@ -94,15 +96,14 @@ impl Encoding {
 
     /// Whether the remaining events may need more than so many reads of the engine.
     pub(super) fn reads_more_than(&self, count: usize) -> bool {
-        self.delivery.stored.is_some()
-            || self.delivery.previous && self.picked().nth(count).is_some()
+        self.stored.is_some() || self.delivery.previous && self.picked().nth(count).is_some()
     }
 
     /// Encodes the next piece. Previous values are read from the published state, unless they were
     /// compacted.
     pub(super) fn piece(mut self, limits: Limits, published: &Published) -> Result<Encoded, Fault> {
         let newest = &published.snapshot;
-        let kept = match self.delivery.stored.as_ref().map(|stored| stored.source(newest)) {
+        let kept = match self.stored.as_ref().map(|stored| stored.source(newest)) {
             Some(None) => return Ok(None),
             kept => kept.flatten(),
         };
@@ -156,8 +157,8 @@ impl Encoding {
     }
 
     fn has_rest(&self) -> bool {
-        let stored = self.delivery.stored.as_ref();
-        stored.is_some_and(|stored| stored.reaches(self.next.1)) || self.picked().next().is_some()
+        self.stored.as_ref().is_some_and(|stored| stored.reaches(self.next.1))
+            || self.picked().next().is_some()
     }
 
     /// Reads the remaining events that are in the engine.
@@ -165,7 +166,7 @@ impl Encoding {
         &'a self,
         source: &'a Snapshot,
     ) -> impl Iterator<Item = Result<Pending<'a>, Fault>> {
-        self.delivery.stored.iter().flat_map(move |stored| {
+        self.stored.iter().flat_map(move |stored| {
             stored.read(source, self.next.1).map(move |read| {
                 let (after, mut event) = read?;
                 if self.delivery.previous {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use pipeline::StateWork as Work;
 use tokio::sync::mpsc;
-use watch::{Create, Event, Response, StreamId, WatchId};
+use watch::{Create, Event, LazyResponse, Response, StreamId, WatchId};
 
 use super::Requests;
+use crate::disks::Reads;
 use crate::error::Error;
 use crate::monitoring::Metrics;
 use crate::queues::{Queues, signed};
@@ -20,13 +21,16 @@ const WORK_MAX: usize = 16_384;
 pub struct WatchStream {
     queues: Arc<Queues>,
     metrics: Arc<Metrics>,
+    reads: Arc<Reads>,
     id: StreamId,
-    responses: mpsc::UnboundedReceiver<Response>,
+    responses: mpsc::UnboundedReceiver<LazyResponse>,
+    /// The response whose events `next` reads. It stays here in case the caller drops the future.
+    loading: Option<LazyResponse>,
 }
 
 impl WatchStream {
     /// Opens a stream without watchers.
-    pub(crate) fn open(requests: &Requests) -> Result<Self, Error> {
+    pub(crate) fn open(requests: &Requests, reads: Arc<Reads>) -> Result<Self, Error> {
         let (queues, metrics) = (Arc::clone(&requests.queues), Arc::clone(&requests.metrics));
         let id = StreamId(requests.ids.draw());
         let responses = queues.streams.open(id);
@@ -36,7 +40,7 @@ impl WatchStream {
             queues.streams.remove(id);
             return Err(rejected.into());
         }
-        Ok(Self { queues, metrics, id, responses })
+        Ok(Self { queues, metrics, reads, id, responses, loading: None })
     }
 
     /// Creates a watcher. The answer is a response.
@@ -67,18 +71,36 @@ impl WatchStream {
         self.event(Event::Progress { stream: self.id })
     }
 
-    /// The next response; `None` when the member has stopped.
+    /// The next response, with all its events in memory. Returns `None` when the member has
+    /// stopped, or when the events of a large revision were compacted before this call.
     pub async fn next(&mut self) -> Option<Response> {
-        let response = self.responses.recv().await?;
-        self.note_taken(&response);
-        let taken = Event::Taken { stream: self.id, cost: response.cost() };
-        // `post` has no limit, unlike `offer`. If this event were refused, the hub would count the
-        // response as unread for ever.
-        self.queues.applier.post(Work::Watch(taken));
+        let lazy = self.next_lazy().await?;
+        if lazy.stored.is_none() {
+            return Some(lazy.response);
+        }
+        self.loading = Some(lazy.clone());
+        let load = self.reads.read_changes(move |published| lazy.load(&published.snapshot));
+        // An error has stopped the member.
+        let response = load.await.ok()??;
+        self.loading = None;
         Some(response)
     }
 
-    fn note_taken(&self, response: &Response) {
+    /// Like [`next`](Self::next), but leaves the events of a large revision in the engine.
+    pub async fn next_lazy(&mut self) -> Option<LazyResponse> {
+        if self.loading.is_some() {
+            return self.loading.take();
+        }
+        let lazy = self.responses.recv().await?;
+        self.note_taken(&lazy);
+        let taken = Event::Taken { stream: self.id, cost: lazy.response.cost() };
+        // `post` has no limit, unlike `offer`. If this event were refused, the hub would count the
+        // response as unread for ever.
+        self.queues.applier.post(Work::Watch(taken));
+        Some(lazy)
+    }
+
+    fn note_taken(&self, response: &LazyResponse) {
         let events = response.events();
         if events > 0 {
             self.metrics.events_pending.add(-signed(events));

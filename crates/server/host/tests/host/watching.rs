@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 use host::{Handle, WatchStream};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use state::Command;
 use units::{NodeId, Revision};
 use watch::{Body, Create, Filters, WatchId};
 
@@ -75,6 +78,24 @@ async fn a_slow_reader_loses_nothing() {
         write(world.member(one), "a", &value).await;
     }
     assert_eq!(revisions(&mut stream, 101).await, Vec::from_iter(2..=101));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_events_of_a_large_revision_are_read_unless_the_caller_is_lazy() {
+    let world = World::new(1);
+    let member = world.member(world.leader().await);
+    let mut txn = TxnRequest::default();
+    for key in ["a", "b", "c", "d", "e"] {
+        write(member, key, &"x".repeat(1 << 20)).await;
+        let again = PutRequest { key: key.into(), ignore_value: true, ..PutRequest::default() };
+        txn.success.push(RequestOp { request: Some(Request::RequestPut(again)) });
+    }
+    member.propose(Command { txn: Some(txn), ..Command::default() }).await.expect("it is applied");
+    write(member, "a", "evicts the revision from the ring").await;
+    let start = member.published().snapshot.revision().0 - 1;
+    let lazy = watch(member, start).await.next_lazy().await.expect("it runs");
+    assert_eq!((lazy.events(), lazy.response.events()), (5, 0));
+    assert_eq!(watch(member, start).await.next().await.expect("it runs").events(), 5);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

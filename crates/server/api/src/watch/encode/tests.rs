@@ -9,7 +9,7 @@ use proto::etcdserverpb::{CompactionRequest, PutRequest, ResponseHeader, WatchRe
 use proto::mvccpb;
 use state::{Command, Machine, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
-use watch::{Body, Delivery, Refusal, Response, RevisionEvents, WatchId};
+use watch::{Body, Delivery, LazyResponse, Refusal, Response, RevisionEvents, WatchId};
 
 use super::{Encoding, Limits, Piece};
 
@@ -41,21 +41,28 @@ fn machine() -> Machine {
     Machine::open(Arc::new(backend), config).expect("memory has no faults")
 }
 
-fn encoding(body: Body) -> Encoding {
-    let response = Response { id: WatchId(7), revision: Revision(9), body };
+fn response(body: Body) -> LazyResponse {
+    Response { id: WatchId(7), revision: Revision(9), body }.into()
+}
+
+fn encoding(response: LazyResponse) -> Encoding {
     let header = ResponseHeader { cluster_id: 1, member_id: 2, revision: 0, raft_term: 3 };
     Encoding::new(response, header)
 }
 
 /// The messages that a client decodes from a response. They do not depend on the size of pieces.
 fn read(body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
-    read_in(&nothing(), body, fragment_bytes_max)
+    read_in(&nothing(), &response(body), fragment_bytes_max)
 }
 
-fn read_in(published: &Published, body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
+fn read_in(
+    published: &Published,
+    lazy: &LazyResponse,
+    fragment_bytes_max: usize,
+) -> Vec<WatchResponse> {
     let [whole, in_pieces] = [usize::MAX, 1].map(|piece_bytes| {
         let limits = Limits { fragment_bytes_max, piece_bytes };
-        let (mut messages, mut rest) = (Vec::new(), Some(encoding(body.clone())));
+        let (mut messages, mut rest) = (Vec::new(), Some(encoding(lazy.clone())));
         while let Some(encoding) = rest {
             let encoded = encoding.piece(limits, published).expect("memory has no faults");
             let (fields, begins);
@@ -88,7 +95,7 @@ fn event(kind: EventKind, value: &[u8]) -> Event {
 fn events(events: Vec<Event>, previous: bool, fragment: bool) -> Body {
     let changes = Arc::new(Changes { revision: Revision(9), events });
     let picked = vec![RevisionEvents { changes, places: None }];
-    Body::Events(Delivery { picked, stored: None, previous, fragment })
+    Body::Events(Delivery { picked, previous, fragment })
 }
 
 #[test]
@@ -155,7 +162,7 @@ fn large_responses_are_sent_in_parts_if_they_may_be() {
 fn a_message_is_not_completed_after_its_previous_values_are_compacted() {
     let limits = Limits { fragment_bytes_max: usize::MAX, piece_bytes: 1 };
     let body = events(vec![event(EventKind::Delete, b""); 2], true, false);
-    let first = encoding(body).piece(limits, &nothing()).expect("memory has no faults");
+    let first = encoding(response(body)).piece(limits, &nothing()).expect("memory has no faults");
     let rest = first.and_then(|(_, rest)| rest).expect("the second event is left");
     let put = Some(PutRequest { key: "k".into(), ..PutRequest::default() });
     let mut commands = vec![Command { put, ..Command::default() }; 8];

@@ -9,7 +9,9 @@ use proto::etcdserverpb::{
 };
 use state::{Applied, Budget, Command, Machine};
 use units::{Entry, EntryKind, Revision, Term, Time};
-use watch::{Body, Config, Create, Effect, Event, Filters, Hub, ReadRequest, StreamId, WatchId};
+use watch::{
+    Config, Create, Effect, Event, Filters, Hub, LazyResponse, ReadRequest, StreamId, WatchId,
+};
 
 use super::{Limits, encoding, machine, read_in};
 
@@ -37,7 +39,7 @@ fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> Applie
 fn deliveries(
     (batch_bytes_max, value_bytes): (NonZeroUsize, usize),
     adapt: fn(ReadRequest) -> ReadRequest,
-) -> (Machine, Hub, Vec<Body>) {
+) -> (Machine, Hub, Vec<LazyResponse>) {
     let mut machine = machine().with_batch_bytes_max(batch_bytes_max);
     let value = "v".repeat(value_bytes);
     txn(&mut machine, (0..10).map(|number| put(&format!("k{number}"), &value)));
@@ -68,19 +70,19 @@ fn deliveries(
             None => Event::Changed { changes: applied.events },
         },
     );
-    let mut bodies = Vec::new();
+    let mut responses = Vec::new();
     loop {
         let has_worked = hub.catch_up();
         match hub.poll() {
             Some(Effect::Deliver { response, .. }) if response.events() > 0 => {
-                bodies.push(response.body);
+                responses.push(response);
             }
             Some(Effect::Read(request)) => {
                 let token = request.token;
                 let outcome = adapt(request).read(snapshot).expect("memory has no faults");
                 hub.handle(Time::ZERO, Event::ReadDone { token, outcome });
             }
-            None if !has_worked => return (machine, hub, bodies),
+            None if !has_worked => return (machine, hub, responses),
             Some(Effect::Deliver { .. }) | None => {}
         }
     }
@@ -92,35 +94,32 @@ fn small_limit(request: ReadRequest) -> ReadRequest {
 
 #[test]
 fn the_events_of_a_large_revision_take_no_memory_until_they_are_sent() {
-    let (machine, _hub, bodies) = deliveries((NonZeroUsize::MIN, 500_000), |request| request);
-    let sizes = bodies.iter().map(|body| match body {
-        Body::Events(delivery) => (delivery.count(), delivery.bytes()),
-        other => unreachable!("{other:?}"),
-    });
+    let (machine, _hub, responses) = deliveries((NonZeroUsize::MIN, 500_000), |request| request);
+    let sizes = responses.iter().map(|lazy| (lazy.events(), lazy.response.events()));
     assert_eq!(Vec::from_iter(sizes), [(15, 0), (12, 0), (3, 0)]);
-    let messages = read_in(machine.published(), bodies[0].clone(), usize::MAX);
+    let messages = read_in(machine.published(), &responses[0], usize::MAX);
     assert_eq!((messages.len(), messages[0].events.len()), (1, 15));
 }
 
 #[test]
 fn stored_events_are_encoded_like_those_in_memory_even_after_a_compaction() {
-    let messages = |machine: &Machine, bodies: &[Body]| {
-        Vec::from_iter(bodies.iter().map(|body| read_in(machine.published(), body.clone(), 300)))
+    let messages = |machine: &Machine, responses: &[LazyResponse]| {
+        Vec::from_iter(responses.iter().map(|lazy| read_in(machine.published(), lazy, 300)))
     };
-    let (machine, _hub, bodies) = deliveries((NonZeroUsize::MAX, 20), small_limit);
-    let expected = messages(&machine, &bodies);
+    let (machine, _hub, responses) = deliveries((NonZeroUsize::MAX, 20), small_limit);
+    let expected = messages(&machine, &responses);
     assert!(expected.len() == 3 && expected[1].len() > 1);
-    let (mut machine, mut hub, bodies) = deliveries((NonZeroUsize::MIN, 20), small_limit);
+    let (mut machine, mut hub, responses) = deliveries((NonZeroUsize::MIN, 20), small_limit);
     txn(&mut machine, [put("k0", "later")].into_iter());
     let compaction = Some(CompactionRequest { revision: 4, physical: false });
     apply(&mut machine, &Command { compaction, ..Command::default() });
     let budget = Budget { versions_max: 100, bytes_max: usize::MAX };
     while machine.compaction_step(budget).expect("memory has no faults").is_some() {}
-    assert_eq!(messages(&machine, &bodies), expected);
+    assert_eq!(messages(&machine, &responses), expected);
 
     // Without the hub's snapshot the events are gone, so the stream must end.
     hub.handle_timeout(hub.deadline().expect("the snapshot is kept"));
     let limits = Limits { fragment_bytes_max: usize::MAX, piece_bytes: 1 };
-    let piece = encoding(bodies[0].clone()).piece(limits, machine.published());
+    let piece = encoding(responses[0].clone()).piece(limits, machine.published());
     assert!(piece.expect("memory has no faults").is_none());
 }
