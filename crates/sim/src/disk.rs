@@ -6,7 +6,7 @@ use std::sync::Arc;
 use backend::{Backend, MemBackend, MemDisk};
 use raftlog::{Identity, Opened};
 use raftlog_wal::Wal;
-use raftlog_wal::files::{Befallen, Call, Files, SimulatedDisk};
+use raftlog_wal::files::{Call, Files, HiddenFailures, SimulatedDisk};
 
 use crate::checks::Violation;
 use crate::engine::{Engine, Rot};
@@ -331,10 +331,10 @@ impl Disk {
 
     /// Adds the faults that the simulated disk itself has counted to the tally.
     pub(crate) fn tell(&self, tally: &mut Tally) {
-        let Befallen { cuts_undone, lengths_lost, names_lost, names_reordered, .. } =
-            self.log.files.befallen();
-        let Befallen { pages_dropped, writes_lost, writes_short, writes_torn, .. } =
-            self.log.files.befallen();
+        let HiddenFailures { cuts_undone, lengths_lost, names_lost, names_reordered, .. } =
+            self.log.files.hidden_failures();
+        let HiddenFailures { pages_dropped, writes_lost, writes_short, writes_torn, .. } =
+            self.log.files.hidden_failures();
         for (what, times) in [
             ("disk: cut undone", cuts_undone),
             ("disk: length lost", lengths_lost),
@@ -353,7 +353,7 @@ impl Disk {
 
     /// How many writes went to the wrong place.
     pub(crate) fn misdirected(&self) -> u64 {
-        self.log.files.befallen().misdirected
+        self.log.files.hidden_failures().misdirected
     }
 }
 

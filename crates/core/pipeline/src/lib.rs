@@ -58,6 +58,6 @@ pub use environment::{Environment, Inline};
 pub use log::{LogWriter, Work as LogWork};
 pub use order::{Orderer, Work as OrderWork};
 pub use queue::{Next, Owner, Queue, Rejected, WorkQueue};
-pub use run::{bring, report_written, run_applier, run_log_writer, run_orderer};
+pub use run::{report_written, run_applier, run_log_writer, run_orderer, submit};
 pub use start::{fit_log, foreign_history, reconcile};
 pub use upkeeper::{replay, run_upkeep};

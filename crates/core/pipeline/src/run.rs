@@ -25,7 +25,7 @@ const INLINE_REQUESTS_MAX: usize = 4;
 /// # Errors
 ///
 /// When the member must stop.
-pub fn bring<E: Environment>(environment: &E, work: Work) -> Result<Option<Work>, E::Ending> {
+pub fn submit<E: Environment>(environment: &E, work: Work) -> Result<Option<Work>, E::Ending> {
     let Some(mut orderer) = idle_orderer(environment) else { return Ok(Some(work)) };
     // After an error, the owner is not put back, because the member must stop.
     orderer.run(environment, [work], Inline::NOTHING)?;

@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 
 #[cfg(feature = "sim-disk")]
-pub use simulated::{Befallen, Call, SimulatedDisk};
+pub use simulated::{Call, HiddenFailures, SimulatedDisk};
 pub use system::{Syncs, System};
 
 /// The operations of a file system that a log needs.

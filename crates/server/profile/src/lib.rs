@@ -22,6 +22,11 @@
 //!
 //! `stack.rs`, then [`CpuRecording`] and [`ProfiledAllocator`].
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "the allocator and signal handlers take locks, and those of parking_lot can allocate"
+)]
+
 mod cpu;
 mod format;
 mod heap;

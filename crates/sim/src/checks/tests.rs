@@ -10,7 +10,7 @@ use proto::etcdserverpb::{AuthUserRevokeRoleRequest, RequestHeader};
 use proto::mvccpb::KeyValue;
 use proto::spliced::RangeResponse;
 use state::auth::{self, Auth, Caller, ROOT};
-use state::{Command, Common, Level, Refusal, Retention, Version};
+use state::{Command, CommonVersion, Level, Refusal, Retention, Version};
 use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Revision, Term, Time};
 
 use super::Checks;
@@ -200,7 +200,7 @@ fn compactions_of_history_that_must_be_kept_are_seen() {
 /// The user `eve` can read all keys until the last command, which takes its only role.
 fn with_users() -> (Checks, Index) {
     let version = Version { major: 3, minor: 7, patch: 0 };
-    let first = Common { version, level: Level::NEWEST }.command();
+    let first = CommonVersion { version, level: Level::NEWEST }.command();
     let header = Some(RequestHeader { username: ROOT.into(), ..RequestHeader::default() });
     let (name, role) = ("eve".into(), "reader".into());
     let auth_user_revoke_role = Some(AuthUserRevokeRoleRequest { name, role });

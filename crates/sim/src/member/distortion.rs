@@ -1,9 +1,10 @@
 //! Makes a member apply another command than the one in its log, as failing memory or a bug would.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use proto::etcdserverpb::PutRequest;
 use state::Command;
 use units::{Entry, EntryKind, Index};
@@ -63,43 +64,39 @@ struct Distorted {
 impl Distorter {
     /// Chooses what happens to the next entry.
     pub(crate) fn arm(&self, distortion: Option<Distortion>) {
-        self.state().armed = distortion;
+        self.0.lock().armed = distortion;
     }
 
     /// Records a change that states before this index do not show.
     pub(crate) fn shows_at(&self, index: Index) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.shown_at = state.shown_at.max(index);
     }
 
     /// Whether the state at this index lacks a change that is still to come.
     pub(crate) fn is_pending(&self, applied: Index) -> bool {
-        let state = self.state();
+        let state = self.0.lock();
         state.armed.is_some() || applied < state.shown_at
     }
 
     /// Changes one of these committed entries, if that is due.
     pub(super) fn distort(&self, entries: &mut [Entry]) {
-        let Some(distortion) = self.state().armed else { return };
+        let Some(distortion) = self.0.lock().armed else { return };
         let changed = entries.iter_mut().find_map(|entry| Some((distortion.of(entry)?, entry)));
         if let Some((data, entry)) = changed {
             self.arm(None);
             self.shows_at(entry.index);
-            self.state().originals.insert(entry.index, std::mem::replace(&mut entry.data, data));
+            self.0.lock().originals.insert(entry.index, std::mem::replace(&mut entry.data, data));
         }
     }
 
     /// Applied entries as they are in the log.
     pub(super) fn originals(&self, entries: &[Entry]) -> Vec<Entry> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let original = |entry: &Entry| {
             let data = state.originals.remove(&entry.index).unwrap_or_else(|| entry.data.clone());
             Entry { data, ..*entry }
         };
         entries.iter().map(original).collect()
-    }
-
-    fn state(&self) -> MutexGuard<'_, Distorted> {
-        self.0.lock().expect("a panic ends the run")
     }
 }

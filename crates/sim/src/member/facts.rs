@@ -1,8 +1,9 @@
 //! The actions of a member, recorded in order for the checks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mvcc::Changes;
+use parking_lot::Mutex;
 use state::{Completion, Published};
 use units::{ConfState, Entry, HardState, Index, Revision, Term, Time};
 
@@ -74,10 +75,10 @@ pub(crate) struct Facts(Arc<Mutex<Vec<Fact>>>);
 
 impl Facts {
     pub(crate) fn note(&self, fact: Fact) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(fact);
+        self.0.lock().push(fact);
     }
 
     pub(crate) fn take(&self) -> Vec<Fact> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }

@@ -12,10 +12,10 @@ use mvcc::Budget;
 use node::{Event, Node, SpoolTicket, Ticket, TrimPolicy};
 use pipeline::{
     Answer, Applier, Effect, Environment, Inline, LogWork, LogWriter, OrderWork, Orderer, Owner,
-    Queue, StateWork, bring, report_written, run_applier, run_orderer, run_upkeep,
+    Queue, StateWork, report_written, run_applier, run_orderer, run_upkeep, submit,
 };
 use raftlog::{LogReader, Marker, Opened, ReadError};
-use state::{Common, Completion, Renewal};
+use state::{CommonVersion, Completion, Renewal};
 use units::{Entry, Index, LeaseId, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::Hub;
@@ -114,7 +114,7 @@ pub(super) struct Options<'a> {
     /// The member's ID, and the number of this start.
     pub(super) name: (NodeId, u64),
     pub(super) seed: u64,
-    pub(super) program: Common,
+    pub(super) program: CommonVersion,
     pub(super) parameters: &'a Parameters,
 }
 
@@ -322,7 +322,7 @@ impl Running {
 
     /// Passes an event to the node.
     pub(crate) fn handle(&mut self, event: Event) -> Result<(), MemberStop> {
-        if let Some(work) = bring(self, OrderWork::Event(event))? {
+        if let Some(work) = submit(self, OrderWork::Event(event))? {
             self.orderer.push(work);
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftlog::{LogReader, Marker, Opened};
 use state::read::hash_compaction;
-use state::{Common, Export, Published};
+use state::{CommonVersion, Export, Published};
 use units::{NodeId, Revision, Time};
 use upkeep::question::Hashed;
 use upkeep::{COMPACTION_HASHES_MAX, OfflineRepair, TaskError, Upkeep};
@@ -34,7 +34,7 @@ pub(crate) struct Offline {
 impl RunningUpkeep {
     pub(super) fn new(
         now: Time,
-        (node, supported, seed): (NodeId, Common, u64),
+        (node, supported, seed): (NodeId, CommonVersion, u64),
         parameters: &UpkeepParameters,
         state: &Published,
     ) -> Self {

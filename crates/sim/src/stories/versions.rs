@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use state::{Common, Level};
+use state::{CommonVersion, Level};
 use units::NodeId;
 
 use super::{Story, with_upkeep};
@@ -17,7 +17,7 @@ fn level(world: &World) -> Option<Level> {
 fn the_level_rises_when_the_last_member_supports_it() {
     let mut story = Story::begun(with_upkeep(3));
     story.crash(3);
-    story.0.member(NodeId(3)).program = Common { level: Level(1), ..NEWEST };
+    story.0.member(NodeId(3)).program = CommonVersion { level: Level(1), ..NEWEST };
     story.restart(3);
     story.until("the level is 1", |world| level(world) == Some(Level(1)));
     story.crash(3);

@@ -5,7 +5,7 @@
 //! version before. The model knows the result of each command at each level.
 
 use proto::etcdserverpb::{AuthDisableRequest, DowngradeVersionTestRequest};
-use state::{Command, Common, Level, Published, Version, downgrade_to};
+use state::{Command, CommonVersion, Level, Published, Version, downgrade_to};
 use units::NodeId;
 
 use super::World;
@@ -17,10 +17,10 @@ use crate::workload::setup;
 const FORMER: Version = Version { major: 3, minor: 6, patch: 0 };
 
 /// Older programs.
-const OLDER: [Common; 3] = [
-    Common { version: FORMER, level: Level::FIRST },
-    Common { level: Level::FIRST, ..NEWEST },
-    Common { level: Level(1), ..NEWEST },
+const OLDER: [CommonVersion; 3] = [
+    CommonVersion { version: FORMER, level: Level::FIRST },
+    CommonVersion { level: Level::FIRST, ..NEWEST },
+    CommonVersion { level: Level(1), ..NEWEST },
 ];
 
 impl World {
@@ -49,7 +49,7 @@ impl World {
         let is_old =
             self.parameters.mixed && member.incarnation > 0 && member.program.level < Level::NEWEST;
         member.program = if is_downgraded {
-            Common { version: FORMER, ..member.program }
+            CommonVersion { version: FORMER, ..member.program }
         } else if is_old && member.random.permille(500) {
             NEWEST
         } else {
@@ -100,7 +100,7 @@ impl World {
         let was_enabled = self.newest_state.as_ref().is_some_and(|it| it.downgrade.is_some());
         let has_ended = was_enabled && state.downgrade.is_none();
         for id in state.members.current.keys() {
-            let Common { version, level } = self.members[id].program;
+            let CommonVersion { version, level } = self.members[id].program;
             ensure!(state.level <= level, "the level is {}, but {id} has {level}", state.level);
             // A later member can have joined while the leader's decision was on its way.
             if id.0 <= self.parameters.members as u64 {

@@ -40,7 +40,7 @@ pub enum Call {
 
 /// Counts the failures that the disk has simulated and that its users cannot see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Befallen {
+pub struct HiddenFailures {
     /// Truncated files that had their old length again after a crash.
     pub cuts_undone: u64,
     /// Extended files whose new length a crash discarded.
@@ -79,7 +79,7 @@ struct Disk {
     capacity: u64,
     /// Whether any call of the running programs has failed.
     has_failed: bool,
-    befallen: Befallen,
+    hidden_failures: HiddenFailures,
 }
 
 struct Handle {
@@ -105,7 +105,7 @@ impl SimulatedDisk {
             misdirects: false,
             capacity: u64::MAX,
             has_failed: false,
-            befallen: Befallen::default(),
+            hidden_failures: HiddenFailures::default(),
         })))
     }
 
@@ -144,8 +144,8 @@ impl SimulatedDisk {
     }
 
     /// Misdirects one sector of the next write: it replaces another sector of the same or another
-    /// file, and its own place keeps the old content. The write reports success. [`Self::befallen`]
-    /// tells whether a write was misdirected.
+    /// file, and its own place keeps the old content. The write reports success.
+    /// [`Self::hidden_failures`] tells whether a write was misdirected.
     pub fn misdirect_next(&self) {
         self.disk().misdirects = true;
     }
@@ -193,8 +193,8 @@ impl SimulatedDisk {
 
     /// The failures simulated so far.
     #[must_use]
-    pub fn befallen(&self) -> Befallen {
-        self.disk().befallen
+    pub fn hidden_failures(&self) -> HiddenFailures {
+        self.disk().hidden_failures
     }
 
     /// Makes the next call of this kind fail. A failed write may have written some of its data. A
@@ -357,7 +357,7 @@ impl File for Handle {
             fate.answer()
         });
         let mut disk = self.disk.disk();
-        disk.befallen.writes_short += u64::from(is_short);
+        disk.hidden_failures.writes_short += u64::from(is_short);
         if let Some((sector, before)) = before.filter(|_| fate == Fate::Done) {
             disk.misdirect(self.node, sector, &before);
         }
@@ -395,7 +395,7 @@ impl File for Handle {
             }
             fate.answer()
         });
-        self.disk.disk().befallen.pages_dropped += u64::from(dropped);
+        self.disk.disk().hidden_failures.pages_dropped += u64::from(dropped);
         answer
     }
 }
@@ -502,11 +502,11 @@ impl Disk {
     }
 
     fn crash(&mut self) {
-        let Self { nodes, random, befallen, .. } = self;
+        let Self { nodes, random, hidden_failures, .. } = self;
         for node in nodes.values_mut() {
             match node {
-                Node::Directory(directory) => directory.crash(random, befallen),
-                Node::File(content) => content.crash(random, befallen),
+                Node::Directory(directory) => directory.crash(random, hidden_failures),
+                Node::File(content) => content.crash(random, hidden_failures),
             }
         }
         self.end_programs();
@@ -547,7 +547,7 @@ impl Disk {
             content.spoil(at, &written);
         }
         self.misdirects = false;
-        self.befallen.misdirected += 1;
+        self.hidden_failures.misdirected += 1;
     }
 
     fn end_programs(&mut self) {

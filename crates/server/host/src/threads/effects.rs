@@ -206,7 +206,7 @@ impl Effects {
     ///
     /// [`Error::Stopped`], or [`Error::TooManyRequests`] if so much work waits already.
     pub(crate) fn run_or_queue(&self, work: OrderWork, waiting_max: usize) -> Result<(), Error> {
-        match catch_panic(|| pipeline::bring(self, work)) {
+        match catch_panic(|| pipeline::submit(self, work)) {
             Ok(None) => {}
             Ok(Some(work)) => self.queues.orderer.offer(work, waiting_max)?,
             Err(reason) => self.shutdown.stop(reason),

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use sim::{Failure, FaultKind, Options, Report, Tally, Violation, run};
 
 use crate::ledger;
@@ -103,7 +103,7 @@ impl Soak {
                 });
             }
         });
-        let total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let total = total.into_inner();
         let cpu = cpu_begun.and_then(|begun| Some(cpu_time()?.saturating_sub(begun)));
         let minutes = cpu.unwrap_or(begun.elapsed()).as_secs_f64() / 60.0;
         self.conclude((&total, &version), begun.elapsed(), minutes)
@@ -114,7 +114,7 @@ impl Soak {
         let result = run(seed, &self.options);
         let twice = nth.is_multiple_of(TWICE_EVERY);
         let other = twice && run(seed, &self.options) != result;
-        let mut total = locked(total);
+        let mut total = total.lock();
         total.seeds += 1;
         total.twice += u64::from(twice);
         let result = if other {
@@ -134,12 +134,12 @@ impl Soak {
 
     /// Prints the progress now and then, with the time that is left.
     fn tell(&self, told: &Mutex<Instant>, total: &Mutex<Total>, gone: Duration) {
-        let mut told = locked(told);
+        let mut told = told.lock();
         if told.elapsed() < PROGRESS_EVERY {
             return;
         }
         *told = Instant::now();
-        let total = locked(total);
+        let total = total.lock();
         let (seeds, violations) = (total.seeds, total.violations.len());
         let whole = match self.until {
             Until::Runs(runs) => gone.mul_f64(runs as f64 / seeds.max(1) as f64),
@@ -189,11 +189,6 @@ impl Soak {
         }
         if total.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A thread that panicked has added a whole report or nothing.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A random seed, which most likely has not been run before.

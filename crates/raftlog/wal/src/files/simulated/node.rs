@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use super::Befallen;
+use super::HiddenFailures;
 
 /// The unit that the disk writes atomically.
 pub(super) const SECTOR_BYTES: u64 = 512;
@@ -85,14 +85,14 @@ impl Directory {
         self.unsynced.clear();
     }
 
-    pub(super) fn crash(&mut self, random: &mut Random, befallen: &mut Befallen) {
+    pub(super) fn crash(&mut self, random: &mut Random, hidden_failures: &mut HiddenFailures) {
         let mut lost = 0;
         for change in self.unsynced.drain(..) {
             if random.coin() {
                 change.apply(&mut self.durable);
-                befallen.names_reordered += mem::take(&mut lost);
+                hidden_failures.names_reordered += mem::take(&mut lost);
             } else {
-                befallen.names_lost += 1;
+                hidden_failures.names_lost += 1;
                 lost += 1;
             }
         }
@@ -303,14 +303,15 @@ impl FileData {
         drops
     }
 
-    pub(super) fn crash(&mut self, random: &mut Random, befallen: &mut Befallen) {
+    pub(super) fn crash(&mut self, random: &mut Random, hidden_failures: &mut HiddenFailures) {
         let (unsynced, durable_len) = (self.dirty.len(), self.durable_len);
         self.settle_some(random);
-        befallen.writes_lost += u64::from(unsynced > 0 && self.dirty.len() == unsynced);
-        befallen.writes_torn += u64::from(!self.dirty.is_empty() && self.dirty.len() < unsynced);
+        hidden_failures.writes_lost += u64::from(unsynced > 0 && self.dirty.len() == unsynced);
+        hidden_failures.writes_torn +=
+            u64::from(!self.dirty.is_empty() && self.dirty.len() < unsynced);
         let keeps_length = self.durable_len == self.len;
-        befallen.lengths_lost += u64::from(!keeps_length && durable_len < self.len);
-        befallen.cuts_undone += u64::from(!keeps_length && durable_len > self.len);
+        hidden_failures.lengths_lost += u64::from(!keeps_length && durable_len < self.len);
+        hidden_failures.cuts_undone += u64::from(!keeps_length && durable_len > self.len);
         self.dirty.clear();
         self.refused.clear();
         self.len = self.durable_len;
