@@ -66,12 +66,12 @@ pub trait Environment {
     fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, Self::Ending>;
 
     /// Adds an event to the queue of [`Upkeep`](upkeep::Upkeep).
-    fn notify_upkeep(&self, _event: upkeep::Event) {}
+    fn notify_upkeep(&self, event: upkeep::Event);
 
     /// Carries out an effect of upkeep, without blocking. The pipeline itself carries out
     /// `AwaitIndex`, `HoldLog` and `ReleaseLog`, and the tasks `Replace`, `ReportState` and
     /// `Status`.
-    fn perform_upkeep(&self, _effect: upkeep::Effect) {}
+    fn perform_upkeep(&self, effect: upkeep::Effect);
 
     /// Lets the copy of a repair [`replay`](crate::replay) the log up to `current`, durably
     /// replaces the engine's content with it, and opens the state machine again. After an inner
@@ -82,10 +82,8 @@ pub trait Environment {
     /// When the member must stop.
     fn replace_with_copy(
         &self,
-        _current: &Marker,
-    ) -> Result<Result<Machine, TaskError>, Self::Ending> {
-        Ok(Err(TaskError::Mismatch))
-    }
+        current: &Marker,
+    ) -> Result<Result<Machine, TaskError>, Self::Ending>;
 }
 
 /// Which work the orderer's thread may do inline, instead of waking the owner's thread. At low load

@@ -13,21 +13,32 @@ use core::sync::atomic::{AtomicU32, Ordering};
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {
-        $crate::planted::is($crate::planted::Bug::$bug)
+        $crate::planted::PlantedBug::$bug.is_planted()
     };
 }
 
-/// Defines the bugs, each with a description.
+/// Defines the bugs, each with a description. Those before the semicolon are also in [`Bug`].
 macro_rules! bugs {
-    ($($bug:ident => $does:literal),* $(,)?) => {
-        /// A bug that can be planted.
+    ($($bug:ident => $does:literal),*; $($later:ident => $later_does:literal,)*) => {
+        bugs!(@enum
+            /// A bug that can be planted.
+            #[non_exhaustive]
+            PlantedBug: $($bug => $does,)* $($later => $later_does,)*
+        );
+        bugs!(@enum
+            /// The first variants of [`PlantedBug`], as the exhaustive type that was released.
+            Bug: $($bug => $does,)*
+        );
+    };
+    (@enum $(#[$attribute:meta])* $name:ident: $($bug:ident => $does:literal,)*) => {
+        $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u32)]
-        pub enum Bug {
+        pub enum $name {
             $(#[doc = $does] $bug),*
         }
 
-        impl Bug {
+        impl $name {
             /// All bugs with their descriptions.
             pub const ALL: &[(Self, &'static str)] = &[$((Self::$bug, $does)),*];
         }
@@ -36,25 +47,17 @@ macro_rules! bugs {
 
 bugs! {
     AckBeforeSync => "A follower acknowledges entries before they are durable.",
-    AlarmNotCleared => "A repaired member leaves its alarm CORRUPT raised.",
     AnswerBeforePublish => "A command is answered before its result can be read.",
     CommitOfOldTerm => "A leader commits entries of older terms by counting replicas.",
-    CompactedHashCompared => "A false alarm: a hash counts although a compaction has changed it.",
     CompactionOffByOne => "A compaction deletes versions that its own revision still shows.",
     CompareOfNothing => "A comparison with a missing key always succeeds.",
-    CopyUnverified => "A repair installs a copy without comparing its digest.",
     DeadHeadLives => "The cache of key heads does not learn that a key was deleted.",
     DoubleVote => "A member votes for several candidates in one term.",
-    DowngradeEndsEarly => "A downgrade ends when one member has the target version.",
     EarlyAppliedIndex => "The applied index is written before the data of its entries.",
     FailureBranchUnchecked => "Only the success branch of a transaction needs permission.",
     FenceForgetsDelete => "A delete does not reduce the count of living keys.",
-    FirstHashTrusted => "A check trusts the first hash instead of that of the majority.",
     ForgottenVote => "A vote is not persisted.",
-    HashBeforeApplied => "A false alarm: a member hashes before it has applied the leader's index.",
-    HashesIgnored => "A check compares only revisions, and so misses a wrong value.",
     LearnerCounted => "A learner's acknowledgement counts for the quorum.",
-    LearnerUnchecked => "A learner is promoted although the check has not confirmed its data.",
     LeaseKeyStays => "A key that moves to another lease also stays attached to the first one.",
     LeaseShortened => "A new leader gives leases only half of their remaining time.",
     LevelUnasked => "The level is raised although some members did not report theirs.",
@@ -63,13 +66,11 @@ bugs! {
     MissingDirectorySync => "The directory is not synced after a segment is renamed.",
     OldLoginAccepted => "A login counts although users or roles have changed since then.",
     OwnBeforeSync => "A leader counts its own entries before they are durable.",
-    OwnDigestCounted => "The repaired member counts for the majority that confirms its copy.",
     PreviousOfTxn => "A watch event's previous value comes from the middle of the transaction.",
     ProgressTooEarly => "Watchers that are behind receive progress notifications.",
     ReadBeforeApplied => "A read does not wait until its index is applied.",
     ReadBeforeOpened => "A new leader answers reads before it knows the commit index.",
     RejectedChangeTaken => "The node applies a membership change that the state machine rejected.",
-    RepairFromMinority => "A repair takes the copy of a minority of the voters.",
     RevokedPermissionStays => "A user keeps a permission that was revoked from its role.",
     ShortLogElected => "A member votes for a candidate although the candidate's log is behind.",
     SkippedSync => "The log does not sync its writes.",
@@ -83,27 +84,61 @@ bugs! {
     UnsettledStart => "A start does not rewrite data that a failed sync may have left unsynced.",
     VoteNotSynced => "A write without entries is reported as durable before it is synced.",
     WorkOvertaken => "An owner receives new work before older work in its queue.",
-    YoungHistoryCompacted => "Automatic compaction removes history that must still be kept.",
+    YoungHistoryCompacted => "Automatic compaction removes history that must still be kept.";
+
+    AlarmNotCleared => "A repaired member leaves its alarm CORRUPT raised.",
+    CompactedHashCompared => "A false alarm: a hash counts although a compaction has changed it.",
+    CopyUnverified => "A repair installs a copy without comparing its digest.",
+    DowngradeEndsEarly => "A downgrade ends when one member has the target version.",
+    FirstHashTrusted => "A check trusts the first hash instead of that of the majority.",
+    HashBeforeApplied => "A false alarm: a member hashes before it has applied the leader's index.",
+    HashesIgnored => "A check compares only revisions, and so misses a wrong value.",
+    LearnerUnchecked => "A learner is promoted although the check has not confirmed its data.",
+    OwnDigestCounted => "The repaired member counts for the majority that confirms its copy.",
+    RepairFromMinority => "A repair takes the copy of a minority of the voters.",
 }
 
 /// The number of the planted bug plus 1, or 0 if no bug is planted.
 #[cfg(feature = "planted")]
 static PLANTED: AtomicU32 = AtomicU32::new(0);
 
-/// Plants this bug in the process and removes the one before it. `None` plants no bug.
-#[cfg(feature = "planted")]
-pub fn plant(bug: Option<Bug>) {
-    PLANTED.store(bug.map_or(0, |bug| bug as u32 + 1), Ordering::Relaxed);
+impl PlantedBug {
+    /// Plants this bug in the process and removes the one before it. `None` plants no bug.
+    #[cfg(feature = "planted")]
+    pub fn plant(bug: Option<Self>) {
+        PLANTED.store(bug.map_or(0, |bug| bug as u32 + 1), Ordering::Relaxed);
+    }
+
+    /// Whether this bug is planted in the process.
+    #[cfg(feature = "planted")]
+    #[must_use]
+    pub fn is_planted(self) -> bool {
+        PLANTED.load(Ordering::Relaxed) == self as u32 + 1
+    }
+
+    /// Always `false`, because no bug can be planted without the feature `planted`.
+    #[cfg(not(feature = "planted"))]
+    #[inline]
+    #[must_use]
+    pub const fn is_planted(self) -> bool {
+        false
+    }
 }
 
-/// Whether this bug is planted in the process.
+/// [`PlantedBug::plant`] for a [`Bug`].
+#[cfg(feature = "planted")]
+pub fn plant(bug: Option<Bug>) {
+    PlantedBug::plant(bug.map(|bug| PlantedBug::ALL[bug as usize].0));
+}
+
+/// [`PlantedBug::is_planted`] for a [`Bug`].
 #[cfg(feature = "planted")]
 #[must_use]
 pub fn is(bug: Bug) -> bool {
-    PLANTED.load(Ordering::Relaxed) == bug as u32 + 1
+    PlantedBug::ALL[bug as usize].0.is_planted()
 }
 
-/// Always `false`, because no bug can be planted without the feature `planted`.
+/// [`PlantedBug::is_planted`] for a [`Bug`].
 #[cfg(not(feature = "planted"))]
 #[must_use]
 pub const fn is(_bug: Bug) -> bool {

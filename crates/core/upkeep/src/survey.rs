@@ -38,7 +38,7 @@ impl Survey {
     }
 
     /// Waits until each member has answered or failed.
-    pub(crate) fn answers(&mut self, io: &mut Io) -> Option<Answers> {
+    pub(crate) fn wait(&mut self, io: &mut Io) -> Option<Answers> {
         self.asked.retain(|&to, task| {
             let answer = match io.answer(*task) {
                 None => return true,

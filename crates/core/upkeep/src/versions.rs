@@ -105,7 +105,7 @@ impl Agreement {
                 AgreementPhase::AskingVersions(survey)
             }
             AgreementPhase::AskingVersions(survey) => {
-                let versions = survey.answers(io)?;
+                let versions = survey.wait(io)?;
                 // If the level cannot be raised, the levels of the members do not matter.
                 let can_raise = facts.config.supported.level > facts.state.level;
                 let asked =
@@ -114,7 +114,7 @@ impl Agreement {
                 AgreementPhase::AskingLevels(versions, survey)
             }
             AgreementPhase::AskingLevels(versions, survey) => {
-                let levels = survey.answers(io)?;
+                let levels = survey.wait(io)?;
                 let supported = |id| {
                     Some(Common { version: version(versions, id)?, level: level(&levels, id) })
                 };
@@ -179,7 +179,7 @@ impl Downgrade {
                 })
             }
             Self::Asking(term, survey) => {
-                let versions = survey.answers(io)?;
+                let versions = survey.wait(io)?;
                 let is_done =
                     facts.members().all(|id| version(&versions, id).is_some_and(is_target));
                 (is_done || planted!(DowngradeEndsEarly)).then(|| {

@@ -88,6 +88,11 @@ impl World {
             }
             Task::StoreChunk(chunk) => {
                 assert!(chunk.is_empty(), "simulated members send a copy as a snapshot");
+                if let Some((receiving, ..)) = self.tasks_of(id).receiving.take() {
+                    let (file, what) = ("the copy".into(), "it ends early".into());
+                    let cut = backend::Fault::Corrupt { file, what };
+                    self.finish_after_work(id, receiving, Err(cut.into()));
+                }
                 self.finish_after(id, task, Duration::ZERO, Ok(Output::Done));
             }
             Task::Transfer(to) => {

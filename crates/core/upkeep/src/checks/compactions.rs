@@ -75,7 +75,7 @@ impl CompactionChecks {
                 })
             }
             Phase::Hashing(at, before, members, survey) => {
-                let hashes = hashes(io.node, at.0, survey.answers(io)?).into_iter();
+                let hashes = hashes(io.node, at.0, survey.wait(io)?).into_iter();
                 let contents: Contents = hashes.map(|(id, one)| (id, Content::of(one))).collect();
                 let (named, peers) = (differing(&contents, members), contents.len().max(1) - 1);
                 if !named.is_empty() {

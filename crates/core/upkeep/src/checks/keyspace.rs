@@ -80,7 +80,7 @@ impl KeyspaceChecks {
             }
             self.clearing = None;
         } else if let Some(first) = &mut self.first {
-            let found = first.comparison.findings(io, facts)?;
+            let found = first.comparison.wait(io, facts)?;
             let first = self.first.take()?;
             let confirmed = found.map(|found| self.conclude(io, facts, &first, found));
             match confirmed {
@@ -90,7 +90,7 @@ impl KeyspaceChecks {
             }
         } else if let Some(search) = &mut self.search {
             if let Some(comparison) = &mut search.comparison {
-                match comparison.findings(io, facts)? {
+                match comparison.wait(io, facts)? {
                     Ok(found) if search.is_ended_by(&found, facts) => self.clearing = clear(io),
                     Ok(_) => {}
                     Err(error) => warn!("error" = %error, "failed to find the member that differs"),
@@ -174,7 +174,7 @@ impl Comparison {
     }
 
     /// Waits until the comparison has ended.
-    fn findings(&mut self, io: &mut Io, facts: &Facts) -> Option<Result<Findings, TaskError>> {
+    fn wait(&mut self, io: &mut Io, facts: &Facts) -> Option<Result<Findings, TaskError>> {
         loop {
             let next = match self {
                 Self::Beginning(task) => io.result(*task)?.map(|_| {
@@ -187,7 +187,7 @@ impl Comparison {
                     Self::Hashing(Round { before, members, hashes: Vec::new() }, survey)
                 }),
                 Self::Hashing(round, survey) => {
-                    round.hashes = hashes(io.node, round.before.revision, survey.answers(io)?);
+                    round.hashes = hashes(io.node, round.before.revision, survey.wait(io)?);
                     Ok(Self::Linearizing(round.clone(), io.run(Task::Linearize)))
                 }
                 Self::Linearizing(round, task) => io

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use backend::Fault;
 use bytes::Bytes;
 use node::Marker;
 use tracing::info;
@@ -32,7 +33,7 @@ enum Phase {
     /// One of them proposes it.
     Marking(SentStep),
     /// They are asked in turn for their digests. Those that have one are asked again, so that they
-    /// keep their states.
+    /// keep their states. A voter waits before it answers `Pending`, so this needs no pause.
     Voting(SentStep),
     /// One member of the majority sends its state.
     Copying(Download),
@@ -51,12 +52,12 @@ impl Fetch {
     }
 
     /// Waits until the second engine has a verified copy. Returns its last entry.
-    pub(super) fn copy(&mut self, io: &mut Io) -> Option<Result<Marker, RepairError>> {
+    pub(super) fn wait(&mut self, io: &mut Io) -> Option<Result<Marker, RepairError>> {
         loop {
             let (attempt, ballot) = (self.attempt, &mut self.ballot);
             let next = match &mut self.phase {
                 Phase::Preparing(survey) => {
-                    for (id, answer) in survey.answers(io)? {
+                    for (id, answer) in survey.wait(io)? {
                         ballot.note(id, interpret(id, RepairAction::Prepare, answer));
                     }
                     ballot.majority().map(|_| {
@@ -80,13 +81,13 @@ impl Fetch {
                     })
                 }
                 Phase::Copying(download) => {
-                    let copy = download.stored(io, attempt)?;
+                    let copy = download.wait(io, attempt)?;
                     let verified = copy.and_then(|copy| download.verify(copy, &ballot.voters));
                     Ok(self.release(io, verified))
                 }
                 Phase::Releasing(result, survey) => {
                     // A state that is not released expires by itself.
-                    survey.answers(io)?;
+                    survey.wait(io)?;
                     return Some(result.clone());
                 }
             };
@@ -162,6 +163,10 @@ struct Download {
     step: Option<SentStep>,
     /// The chunk that is stored, if the sender answers with chunks.
     storing: Option<TaskId>,
+    /// Whether the sender has shown that it knows `Send`.
+    is_sending: bool,
+    /// The error of the sender.
+    failure: Option<RepairError>,
 }
 
 impl Download {
@@ -170,47 +175,53 @@ impl Download {
         info!("remote-peer-id" = %sender, "content" = %confirmed, "fetching a copy for a repair");
         let receiving = io.run(Task::ReceiveCopy { from: sender, header: copy_header(attempt.id) });
         let step = Some(attempt.ask(io, sender, RepairAction::Send));
-        Self { sender, confirmed, receiving, step, storing: None }
+        Self { sender, confirmed, receiving, step, storing: None, is_sending: false, failure: None }
     }
 
     /// Waits until the copy is stored.
-    fn stored(
-        &mut self,
-        io: &mut Io,
-        attempt: Attempt,
-    ) -> Option<Result<ReceivedCopy, RepairError>> {
-        match io.result(self.receiving) {
-            Some(Ok(Output::Copy(copy))) => return Some(Ok(copy)),
-            Some(Ok(output)) => unreachable!("expected a copy, got {output:?}"),
-            Some(Err(error)) => return Some(Err(error.into())),
-            None => {}
-        }
-        // If a chunk cannot be stored, `receiving` fails with the reason.
+    fn wait(&mut self, io: &mut Io, attempt: Attempt) -> Option<Result<ReceivedCopy, RepairError>> {
+        self.follow_sender(io, attempt);
+        Some(match (io.result(self.receiving)?, self.failure.take()) {
+            (Ok(Output::Copy(copy)), _) => Ok(copy),
+            (Ok(output), _) => unreachable!("expected a copy, got {output:?}"),
+            // The content has ended early because of the sender. After any other error of the
+            // engine, the sender fails because of that.
+            (Err(TaskError::Engine(Fault::Corrupt { .. })), Some(failure)) => Err(failure),
+            (Err(error), _) => Err(error.into()),
+        })
+    }
+
+    /// Repeats the question to the sender until it has sent everything or has failed. An older
+    /// version does not answer `Send`. It answers `Chunk` with the next bytes of the copy.
+    fn follow_sender(&mut self, io: &mut Io, attempt: Attempt) -> Option<()> {
         if self.storing.and_then(|task| io.result(task)).is_some_and(|stored| stored.is_ok()) {
             self.step = Some(attempt.ask(io, self.sender, RepairAction::Chunk));
         }
         let step = self.step?;
-        let is_unknown = |error: &RepairError| {
-            step.action == RepairAction::Send
-                && *error == TaskError::Call(CallError::NoAnswer).into()
-        };
+        let may_be_older = step.action == RepairAction::Send && !self.is_sending;
+        let no_answer = TaskError::Call(CallError::NoAnswer).into();
         self.step = match step.answer(io)? {
-            Ok(Answer::Pending(())) => Some(attempt.ask(io, self.sender, step.action)),
-            // An older version does not know `Send`. It answers with the copy, chunk by chunk.
-            Err(RepairError::Member(_, error)) if is_unknown(&error) => {
+            Ok(Answer::Pending(())) => {
+                self.is_sending = true;
+                Some(attempt.ask(io, self.sender, step.action))
+            }
+            Err(RepairError::Member(_, error)) if may_be_older && *error == no_answer => {
                 Some(attempt.ask(io, self.sender, RepairAction::Chunk))
             }
             Ok(Answer::Chunk(chunk)) if !chunk.is_empty() => {
                 self.storing = Some(io.run(Task::StoreChunk(chunk)));
                 None
             }
-            Ok(Answer::Done(()) | Answer::Chunk(_)) => {
+            last => {
+                if !matches!(last, Ok(Answer::Done(()) | Answer::Chunk(_))) {
+                    self.failure = Some(last.err().unwrap_or_else(|| step.unexpected()));
+                }
+                // This ends the content, so `receiving` ends even if some of it is missing.
                 io.run(Task::StoreChunk(Bytes::new()));
                 None
             }
-            other => return Some(Err(other.err().unwrap_or_else(|| step.unexpected()))),
         };
-        None
+        Some(())
     }
 
     /// Checks that the second engine has what a majority of the right voters has confirmed.

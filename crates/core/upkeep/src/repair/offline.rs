@@ -128,7 +128,7 @@ impl OfflineRepair {
                 Ok(Answer::Roster(roster)) => Ok(self.fetch(roster)),
                 other => Err(other.err().unwrap_or_else(|| step.unexpected())),
             },
-            Phase::Fetching(fetch) => fetch.copy(io)?.map(|copy| Phase::Ended(Ok(copy))),
+            Phase::Fetching(fetch) => fetch.wait(io)?.map(|copy| Phase::Ended(Ok(copy))),
             Phase::Discarding(error, task) => {
                 // The next attempt removes what is left, or fails with the reason.
                 drop(io.result(*task)?);

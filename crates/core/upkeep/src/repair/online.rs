@@ -72,7 +72,7 @@ impl OnlineRepair {
 
     fn next(&mut self, io: &mut Io, facts: &Facts) -> Option<Result<Self, RepairError>> {
         Some(match *self {
-            Self::Fetching(ref mut fetch) => fetch.copy(io)?.map(|copy| {
+            Self::Fetching(ref mut fetch) => fetch.wait(io)?.map(|copy| {
                 Self::Applying(copy.position.index, io.now + facts.config.request_timeout)
             }),
             Self::Applying(index, _) if io.has_reached(facts.state.applied.index, index) => {

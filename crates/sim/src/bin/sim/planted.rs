@@ -5,7 +5,7 @@ use std::process::ExitCode;
 #[cfg(feature = "planted")]
 use sim::{Oracles, Violation};
 #[cfg(feature = "planted")]
-use units::planted::Bug;
+use units::planted::PlantedBug;
 
 /// Fails, because this program was built without planted bugs.
 #[cfg(not(feature = "planted"))]
@@ -23,8 +23,8 @@ pub(crate) fn plant(_name: &str) -> Option<()> {
 /// Plants the bug with this name.
 #[cfg(feature = "planted")]
 pub(crate) fn plant(name: &str) -> Option<()> {
-    let mut bugs = Bug::ALL.iter().map(|(bug, _)| *bug);
-    units::planted::plant(Some(bugs.find(|bug| format!("{bug:?}") == name)?));
+    let mut bugs = PlantedBug::ALL.iter().map(|(bug, _)| *bug);
+    PlantedBug::plant(Some(bugs.find(|bug| format!("{bug:?}") == name)?));
     Some(())
 }
 
@@ -32,10 +32,10 @@ pub(crate) fn plant(name: &str) -> Option<()> {
 /// repeated with the search for an order as the only check.
 #[cfg(feature = "planted")]
 pub(crate) fn run() -> ExitCode {
-    let (begun, all) = (crate::soak::cpu_time(), Bug::ALL.iter().map(|(bug, _)| *bug));
+    let (begun, all) = (crate::soak::cpu_time(), PlantedBug::ALL.iter().map(|(bug, _)| *bug));
     println!("{:22} {:>6} {:>8}  violation", "bug", "seeds", "CPU s");
     let missed = all.filter(|bug| !is_found(*bug, Oracles::Both)).count();
-    println!("{} of {} found", Bug::ALL.len() - missed, Bug::ALL.len());
+    println!("{} of {} found", PlantedBug::ALL.len() - missed, PlantedBug::ALL.len());
     println!("with the search for an order as the only check:");
     let unseen = SEEN_BY_CLIENTS.iter().filter(|bug| !is_found(**bug, Oracles::OrderAlone)).count();
     println!("{} of {} found", SEEN_BY_CLIENTS.len() - unseen, SEEN_BY_CLIENTS.len());
@@ -47,12 +47,16 @@ pub(crate) fn run() -> ExitCode {
 
 /// Bugs that the search for an order must find without other checks.
 #[cfg(feature = "planted")]
-const SEEN_BY_CLIENTS: [Bug; 4] =
-    [Bug::CompareOfNothing, Bug::ReadBeforeApplied, Bug::ReadBeforeOpened, Bug::StaleRead];
+const SEEN_BY_CLIENTS: [PlantedBug; 4] = [
+    PlantedBug::CompareOfNothing,
+    PlantedBug::ReadBeforeApplied,
+    PlantedBug::ReadBeforeOpened,
+    PlantedBug::StaleRead,
+];
 
 /// Prints how soon the bug is found. Returns whether it was found.
 #[cfg(feature = "planted")]
-fn is_found(bug: Bug, judge: Oracles) -> bool {
+fn is_found(bug: PlantedBug, judge: Oracles) -> bool {
     let name = format!("{bug:?}");
     match look_for(bug, judge) {
         Some(Found { seeds, cpu, words }) => {
@@ -80,9 +84,9 @@ struct Found {
 
 /// Runs on one thread and from seed 1 on, so that the results are those of one core.
 #[cfg(feature = "planted")]
-fn look_for(bug: Bug, judge: Oracles) -> Option<Found> {
+fn look_for(bug: PlantedBug, judge: Oracles) -> Option<Found> {
     let begun = crate::soak::cpu_time()?;
-    units::planted::plant(Some(bug));
+    PlantedBug::plant(Some(bug));
     let mut found = None;
     for seed in 1..=SEEDS_MAX {
         let failure = sim::run(seed, &sim::Options { judge, ..sim::Options::of(crate::EVENTS) });
@@ -97,7 +101,7 @@ fn look_for(bug: Bug, judge: Oracles) -> Option<Found> {
             break;
         }
     }
-    units::planted::plant(None);
+    PlantedBug::plant(None);
     found
 }
 

@@ -23,7 +23,7 @@ fn fetch(hashes: &[u32], sends_by: RepairAction) -> Result<Marker, RepairError> 
     let mut fetch = Fetch::begin(&mut io, (1..).map(NodeId).take(hashes.len() + 1).collect());
     let (mut receiving, mut chunks) = (None, ["content", ""].into_iter());
     loop {
-        if let Some(result) = fetch.copy(&mut io) {
+        if let Some(result) = fetch.wait(&mut io) {
             return result;
         }
         let Some(Effect::Run { id, task }) = io.effects.pop_front() else { panic!("it hangs") };
