@@ -75,10 +75,6 @@ impl<'a> Index<'a> {
             }
             return;
         };
-        // The list of planted bugs is only for the simulator, and grows with it.
-        if path == "units::planted" {
-            return;
-        }
         let owner = named.owner;
         for item in module.items.iter().filter_map(|id| owner.index.get(id)) {
             let (path, id) = match (&item.inner, &item.name) {
