@@ -203,7 +203,7 @@ impl Machine {
 /// The changes of a group. Those that are not in memory are read from the engine.
 pub(crate) fn all_events(applied: &state::Applied) -> Result<Vec<Arc<mvcc::Changes>>, MemberStop> {
     let mut events = applied.events.clone();
-    if let Some(mvcc::Unlisted { revision, lowest, highest }) = &applied.unlisted {
+    if let Some(mvcc::LargeRevision { revision, lowest, highest }) = &applied.unlisted {
         let wants = &mut |_, key: &[u8]| (&lowest[..]..=&highest[..]).contains(&key);
         let selection = mvcc::Selection {
             wants,

@@ -99,4 +99,4 @@ pub use counter::Counter as Tally;
 pub use tables::PLAIN_KEY_BYTES_MAX as KEY_BYTES_MAX;
 
 // Released names, which programs may still use.
-pub use self::{LargeRevision as Unlisted, ScannedRecord as Found, SupersededVersion as Former};
+pub use self::{ScannedRecord as Found, SupersededVersion as Former};

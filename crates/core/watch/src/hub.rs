@@ -8,7 +8,7 @@ use core::ops::Bound;
 use core::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Changes, Interval, Snapshot, Unlisted};
+use mvcc::{Changes, Interval, LargeRevision, Snapshot};
 use units::{Revision, Time, planted};
 
 use crate::matching::Matching;
@@ -306,8 +306,8 @@ impl Hub {
 
     /// Handles a revision whose events are only in the engine. Live watchers that it may concern
     /// read it from there.
-    fn unlisted(&mut self, now: Time, unlisted: &Unlisted, snapshot: Snapshot) {
-        let Unlisted { revision, lowest, highest } = unlisted;
+    fn unlisted(&mut self, now: Time, unlisted: &LargeRevision, snapshot: Snapshot) {
+        let LargeRevision { revision, lowest, highest } = unlisted;
         assert_eq!(*revision, self.revision.next(), "changes must be without gaps");
         self.revision = *revision;
         self.ring.clear();

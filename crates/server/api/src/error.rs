@@ -143,6 +143,7 @@ pub(crate) fn answer_too_large() -> Status {
 
 /// The status for a request that was executed, and whose answer has too many records.
 pub(crate) fn answer_dropped() -> Status {
+    tracing::warn!("a request was executed, but its answer is too large");
     exceeds_answer_limit("the request was executed, but its answer is")
 }
 

@@ -115,7 +115,8 @@ impl Handle {
     }
 
     /// Proposes a command, and waits until it is applied. Sets the id in the command's header and
-    /// keeps the other fields.
+    /// keeps the other fields. If the response would exceed [`state::ANSWER_BYTES_MAX`], the
+    /// command takes effect, and its outcome is [`Outcome::Done`].
     ///
     /// # Errors
     ///

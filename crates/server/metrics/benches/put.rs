@@ -1,6 +1,6 @@
 //! Measures what counting adds to a put, with the same operations as a member.
 //!
-//! Threads share the figures, as those of connections do. Each counts a put at the rate of a busy
+//! Threads share the metrics, as those of connections do. Each counts a put at the rate of a busy
 //! member, so that lines of the processors' caches move between them as often.
 
 use std::hint::black_box;
@@ -15,7 +15,7 @@ const PUT: Duration = Duration::from_micros(29);
 /// The puts of each thread in one measurement.
 const PUTS: usize = 50_000;
 
-struct Figures {
+struct Metrics {
     /// Started calls, received bytes, sent bytes and ended calls.
     calls: PerThread<[Counter; 4]>,
     version: PerThread<Counter>,
@@ -23,8 +23,8 @@ struct Figures {
     requests: Histogram,
 }
 
-impl Figures {
-    /// What `api::Monitor` and `host::Figures` do for each put. The log and the engine count once
+impl Metrics {
+    /// What `api::Monitor` and `host::Metrics` do for each put. The log and the engine count once
     /// for a whole group of puts. `began` is also needed without metrics, for timeouts.
     fn count_put(&self, began: Instant) {
         (0..4).for_each(|count| self.calls.own()[count].add(1));
@@ -37,14 +37,14 @@ impl Figures {
 }
 
 fn main() {
-    let figures = Figures {
+    let metrics = Metrics {
         calls: PerThread::default(),
         version: PerThread::default(),
         pending: PerThread::default(),
         requests: Histogram::new(Buckets::seconds(Duration::from_millis(1), 14)),
     };
     for threads in [1, thread::available_parallelism().map_or(1, usize::from)] {
-        let counting = mean_ns(threads, &|began| black_box(&figures).count_put(began));
+        let counting = mean_ns(threads, &|began| black_box(&metrics).count_put(began));
         let cost_ns = counting - mean_ns(threads, &|_| {});
         let percent = 100.0 * cost_ns / PUT.as_nanos() as f64;
         println!("threads: {threads}, {cost_ns:.0} ns for a put, {percent:.2} % of {PUT:?}");

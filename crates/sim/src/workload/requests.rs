@@ -62,10 +62,10 @@ impl World {
         self.clients.calls.called(ticket, &wanted);
         self.log.add(self.now, || format!("client {client} asks {node} as {ticket:?}: {wanted:?}"));
         self.after(self.parameters.patience, WorldEvent::ClientTimeout { ticket });
-        self.bring(ticket, (client, node), wanted)
+        self.submit(ticket, (client, node), wanted)
     }
 
-    fn bring(
+    fn submit(
         &mut self,
         ticket: Ticket,
         (client, node): (usize, NodeId),

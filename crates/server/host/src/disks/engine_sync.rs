@@ -43,11 +43,10 @@ impl EngineSync {
         let mut durable = None;
         let mut has_room = self.sync(&mut durable)?;
         let (pause, gap) = (&self.shutdown.sync_pause, GAP_MIN.min(every));
+        let is_due = || self.is_due(self.latest.peek(|state| state.applied.index));
         // If the disk was full, only the interval counts.
-        while pause.wait(gap)
-            && pause.wait_until(every - gap, || {
-                has_room && self.is_due(self.latest.peek(|state| state.applied.index))
-            })
+        while pause.wait(if has_room { gap } else { every })
+            && (!has_room || pause.wait_until(every - gap, is_due))
         {
             has_room = self.sync(&mut durable)?;
         }

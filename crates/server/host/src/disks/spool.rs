@@ -120,7 +120,7 @@ impl Spool {
     ) -> io::Result<Import<BufReader<File>>> {
         let path = self.installing(index);
         fs::rename(self.received(spool), &path)?;
-        home::sync_names(&self.folder)?;
+        self.sync()?;
         self.state.lock().installing = Some(index);
         let file = File::open(&path)?;
         Ok(Import::new(path.display().to_string(), BufReader::new(file), tables))
@@ -172,6 +172,12 @@ impl Spool {
         let began = Instant::now();
         file.sync_all()?;
         self.syncs.took(began.elapsed());
+        self.sync()
+    }
+
+    /// Makes the names of files durable. `sync_names` would skip a directory that it cannot open.
+    fn sync(&self) -> io::Result<()> {
+        File::open(&self.folder)?;
         home::sync_names(&self.folder)
     }
 

@@ -100,12 +100,14 @@ impl Leases {
             loop {
                 // The node publishes a change of leadership before it passes the change to the
                 // state machine. Its next answer follows both.
-                self.requests.status().await?;
+                // If its queue is full, the attempt may come too early, and is repeated.
+                _ = self.requests.status().await;
                 let answer = attempt().await;
                 if !is_retried(&answer) {
                     return answer;
                 }
-                leading.changed().await.map_err(|_| Error::Stopped)?;
+                let changed = self.requests.shutdown.unless_stopped(leading.changed()).await;
+                changed.and_then(Result::ok).ok_or(Error::Stopped)?;
             }
         };
         timeout(self.config.request_timeout, answered)
