@@ -9,6 +9,9 @@ const QUOTA: &str = "--quota-backend-bytes=16000000";
 const KEYS: usize = 5;
 /// This number of values always exceeds the quota.
 const WRITES_MAX: usize = 200;
+/// A defragmentation waits for background work, which is slow on a busy machine. These tests wait
+/// for its answer, and are not about its speed.
+const DEFRAG: [&str; 2] = ["defrag", "--command-timeout=10m"];
 
 /// Repeats the procedure several times, as it would happen in production.
 #[test]
@@ -26,7 +29,7 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
         assert_eq!(message, "etcdserver: mvcc: database space exceeded", "round {round}");
         let status = client.status().expect("a full member answers");
         etcdctl.run(&["compact", &status.revision.to_string()]);
-        etcdctl.run(&["defrag"]);
+        etcdctl.run(&DEFRAG);
         etcdctl.run(&["alarm", "disarm"]);
         assert_eq!(etcdctl.run(&["put", "after", "ok"]), "OK\n", "round {round}");
     }
@@ -44,12 +47,12 @@ fn the_size_of_the_database_has_fallen_when_defrag_answers() {
         client.put(&format!("key-{number}"), &value).expect("there is room");
     }
     // This moves the values from memory to files.
-    etcdctl.run(&["defrag"]);
+    etcdctl.run(&DEFRAG);
     etcdctl.run(&["del", "--prefix", "key-"]);
     let revision = client.status().expect("the member runs").revision;
     // The hash of this compaction still reads the old files when it has ended.
     etcdctl.run(&["compact", "--physical", &revision.to_string()]);
-    etcdctl.run(&["defrag"]);
+    etcdctl.run(&DEFRAG);
     let status = etcdctl.run(&["endpoint", "status", "--write-out=json"]);
     let status: Value = serde_json::from_str(&status).expect("it is JSON");
     assert!(status[0]["Status"]["dbSize"].as_u64().is_some_and(|size| size < 500_000), "{status}");

@@ -102,7 +102,8 @@ impl Client {
     /// Waits until the server has read everything that was written.
     async fn ping(&mut self) {
         self.write(&frame(PING, 0, 0, &[1; 8])).await;
-        assert_eq!(self.read(PING).await, [1; 8]);
+        // The server sends pings of its own, too.
+        while self.read(PING).await != [1; 8] {}
     }
 }
 
