@@ -3,7 +3,7 @@
 //! - [`MemberSetup`] gives a member free addresses, a folder and its flags, and starts it.
 //! - [`Process`] runs a program and collects its output.
 //! - [`eventually`], [`within`] and [`soon`] wait for a condition or an event.
-//! - [`skip`] reports a test that this machine cannot run.
+//! - [`skip()`] reports a test that this machine cannot run.
 //!
 //! This crate depends on no other crate of the workspace, so that every crate can use it in its
 //! tests. The crate `integration` builds clusters and gRPC clients on it.
