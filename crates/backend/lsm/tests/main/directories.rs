@@ -167,8 +167,12 @@ fn superseded_records_are_merged_away_by_themselves() {
         write(&engine, round);
     }
     engine.sync().expect("it is synced");
-    // Level 0 may keep files that are smaller than a memtable.
-    until("the merges", || engine.stats().disk_bytes < 2 * before);
+    // Without merges, the files would have four times their former size. They may keep a quarter of
+    // waste, and each of these small files takes a whole block of the disk.
+    until("the merges", || {
+        let stats = engine.stats();
+        stats.live_bytes < 2 * before && stats.disk_bytes < 3 * before
+    });
     assert_eq!(read(&*engine.view()), Ok(RECORDS));
 }
 
