@@ -1,6 +1,6 @@
 //! Leases: single renewals, keepers, and reports of lost leases.
 
-use client::{Code, Error, Lost, Reason};
+use client::{Client, Code, Error, Keeper, Lost, Reason};
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tonic::Status;
 
@@ -11,6 +11,14 @@ type KeepAlives = Peer<LeaseKeepAliveRequest, LeaseKeepAliveResponse>;
 async fn renew(peer: &mut KeepAlives, ttl: i64) {
     let LeaseKeepAliveRequest { id } = peer.request().await;
     peer.answer(LeaseKeepAliveResponse { header: None, id, ttl });
+}
+
+/// Starts a keeper, whose first renewal this member answers.
+async fn keep(client: &Client, member: &mut Member) -> Keeper {
+    let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
+        renew(&mut member.keep_alive_stream().await, TTL).await;
+    });
+    keeper.expect("the lease is renewed")
 }
 
 #[tokio::test]
@@ -43,10 +51,7 @@ async fn a_renewal_goes_to_another_member_when_the_first_fails() {
 async fn a_keeper_renews_over_members_until_the_lease_ends() {
     let mut members = [Member::start(), Member::start()];
     let client = client_of(&[&members[0], &members[1]]);
-    let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut members[0].keep_alive_stream().await, TTL).await;
-    });
-    let mut keeper = keeper.unwrap();
+    let mut keeper = keep(&client, &mut members[0]).await;
     assert_eq!(keeper.last().unwrap().ttl, TTL);
 
     skip(RENEWAL).await;
@@ -70,11 +75,7 @@ async fn a_keeper_renews_over_members_until_the_lease_ends() {
 #[tokio::test]
 async fn a_keeper_without_answers_reports_a_possible_expiry() {
     let mut member = Member::start();
-    let client = client_of(&[&member]);
-    let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut member.keep_alive_stream().await, TTL).await;
-    });
-    let keeper = keeper.unwrap();
+    let keeper = keep(&client_of(&[&member]), &mut member).await;
     skip(RENEWAL).await;
     let _silent = member.keep_alive_stream().await;
     skip(2 * RENEWAL).await;
@@ -84,11 +85,7 @@ async fn a_keeper_without_answers_reports_a_possible_expiry() {
 #[tokio::test]
 async fn a_keeper_stops_at_a_refusal() {
     let mut member = Member::start();
-    let client = client_of(&[&member]);
-    let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut member.keep_alive_stream().await, TTL).await;
-    });
-    let keeper = keeper.unwrap();
+    let keeper = keep(&client_of(&[&member]), &mut member).await;
     skip(RENEWAL).await;
     member
         .keep_alive_stream()
@@ -102,11 +99,7 @@ async fn a_keeper_stops_at_a_refusal() {
 #[tokio::test]
 async fn a_dropped_keeper_renews_no_more() {
     let mut member = Member::start();
-    let client = client_of(&[&member]);
-    let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut member.keep_alive_stream().await, TTL).await;
-    });
-    let mut keeper = keeper.unwrap();
+    let mut keeper = keep(&client_of(&[&member]), &mut member).await;
     skip(RENEWAL).await;
     let mut peer = member.keep_alive_stream().await;
     renew(&mut peer, TTL).await;

@@ -25,6 +25,7 @@ use proto::etcdserverpb::{
     LeaseTimeToLiveResponse, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use proto::mvccpb::KeyValue;
 use proto::spliced;
 use tokio::net::TcpListener;
 use tokio::runtime::{self, Runtime};
@@ -290,64 +291,53 @@ fn spliced(response: WatchResponse) -> spliced::WatchResponse {
         .expect("both types have the same encoding")
 }
 
-#[tonic::async_trait]
-impl Kv for Service {
-    type RangeStreamStream = Answers<spliced::RangeStreamResponse>;
+/// Implements a gRPC service. Each method in the list after the block answers as the script says.
+macro_rules! scripted {
+    (impl $service:ident { $($own:tt)* } $($method:ident: $request:ty => $response:ty,)*) => {
+        #[tonic::async_trait]
+        impl $service for Service {
+            $($own)*
 
-    async fn range(
-        &self,
-        request: Request<RangeRequest>,
-    ) -> Result<Response<spliced::RangeResponse>, Status> {
-        self.play("range", &request).await
-    }
+            $(async fn $method(
+                &self,
+                request: Request<$request>,
+            ) -> Result<Response<$response>, Status> {
+                self.play(stringify!($method), &request).await
+            })*
+        }
+    };
+}
+use scripted;
 
-    async fn range_stream(
-        &self,
-        request: Request<RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let played: Response<()> = self.play("range_stream", &request).await?;
-        let chunk = |revision: Option<i64>, key: &str| {
-            let kv = proto::mvccpb::KeyValue { key: key.to_owned().into(), ..Default::default() };
-            let header = |revision| ResponseHeader { revision, ..ResponseHeader::default() };
-            let range_response = Some(spliced::RangeResponse {
-                header: revision.map(header),
-                kvs: [kv.encode_to_vec()].into_iter().collect(),
-                more: false,
-                count: if revision.is_some() { 2 } else { 0 },
-            });
-            Ok(spliced::RangeStreamResponse { range_response })
-        };
-        let chunks = [chunk(None, "a"), chunk(Some(7), "b")];
-        Ok(played.map(|()| Box::pin(stream::iter(chunks)) as Answers<_>))
-    }
+scripted! {
+    impl Kv {
+        type RangeStreamStream = Answers<spliced::RangeStreamResponse>;
 
-    async fn put(
-        &self,
-        request: Request<PutRequest>,
-    ) -> Result<Response<spliced::PutResponse>, Status> {
-        self.play("put", &request).await
+        async fn range_stream(
+            &self,
+            request: Request<RangeRequest>,
+        ) -> Result<Response<Self::RangeStreamStream>, Status> {
+            let played: Response<()> = self.play("range_stream", &request).await?;
+            let chunk = |revision: Option<i64>, key: &str| {
+                let kv = KeyValue { key: key.to_owned().into(), ..Default::default() };
+                let header = |revision| ResponseHeader { revision, ..ResponseHeader::default() };
+                let range_response = Some(spliced::RangeResponse {
+                    header: revision.map(header),
+                    kvs: [kv.encode_to_vec()].into_iter().collect(),
+                    more: false,
+                    count: if revision.is_some() { 2 } else { 0 },
+                });
+                Ok(spliced::RangeStreamResponse { range_response })
+            };
+            let chunks = [chunk(None, "a"), chunk(Some(7), "b")];
+            Ok(played.map(|()| Box::pin(stream::iter(chunks)) as Answers<_>))
+        }
     }
-
-    async fn delete_range(
-        &self,
-        request: Request<DeleteRangeRequest>,
-    ) -> Result<Response<spliced::DeleteRangeResponse>, Status> {
-        self.play("delete_range", &request).await
-    }
-
-    async fn txn(
-        &self,
-        request: Request<TxnRequest>,
-    ) -> Result<Response<spliced::TxnResponse>, Status> {
-        self.play("txn", &request).await
-    }
-
-    async fn compact(
-        &self,
-        request: Request<CompactionRequest>,
-    ) -> Result<Response<CompactionResponse>, Status> {
-        self.play("compact", &request).await
-    }
+    range: RangeRequest => spliced::RangeResponse,
+    put: PutRequest => spliced::PutResponse,
+    delete_range: DeleteRangeRequest => spliced::DeleteRangeResponse,
+    txn: TxnRequest => spliced::TxnResponse,
+    compact: CompactionRequest => CompactionResponse,
 }
 
 #[tonic::async_trait]
@@ -362,42 +352,19 @@ impl Watch for Service {
     }
 }
 
-#[tonic::async_trait]
-impl Lease for Service {
-    type LeaseKeepAliveStream = Answers<LeaseKeepAliveResponse>;
+scripted! {
+    impl Lease {
+        type LeaseKeepAliveStream = Answers<LeaseKeepAliveResponse>;
 
-    async fn lease_grant(
-        &self,
-        request: Request<LeaseGrantRequest>,
-    ) -> Result<Response<LeaseGrantResponse>, Status> {
-        self.play("lease_grant", &request).await
+        async fn lease_keep_alive(
+            &self,
+            request: Request<Streaming<LeaseKeepAliveRequest>>,
+        ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+            Ok(hand_over(request, &self.keep_alives, |answer| answer))
+        }
     }
-
-    async fn lease_revoke(
-        &self,
-        request: Request<LeaseRevokeRequest>,
-    ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        self.play("lease_revoke", &request).await
-    }
-
-    async fn lease_keep_alive(
-        &self,
-        request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        Ok(hand_over(request, &self.keep_alives, |answer| answer))
-    }
-
-    async fn lease_time_to_live(
-        &self,
-        request: Request<LeaseTimeToLiveRequest>,
-    ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        self.play("lease_time_to_live", &request).await
-    }
-
-    async fn lease_leases(
-        &self,
-        request: Request<LeaseLeasesRequest>,
-    ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        self.play("lease_leases", &request).await
-    }
+    lease_grant: LeaseGrantRequest => LeaseGrantResponse,
+    lease_revoke: LeaseRevokeRequest => LeaseRevokeResponse,
+    lease_time_to_live: LeaseTimeToLiveRequest => LeaseTimeToLiveResponse,
+    lease_leases: LeaseLeasesRequest => LeaseLeasesResponse,
 }
