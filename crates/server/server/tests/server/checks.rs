@@ -10,7 +10,7 @@ use state::{Command, Refusal};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::seat::{Seat, get_page, listing, put, start, within};
+use crate::seat::{Seat, get_page, listing, put, start, stop, within};
 
 /// The status line of the response to a GET request.
 async fn status(url: &str, path: &str) -> String {
@@ -28,7 +28,7 @@ async fn health_and_metrics_are_served_at_the_metrics_urls() {
     for path in ["/version", "/etcdserverpb.KV/Range"] {
         assert_eq!(status(&place.client_url, path).await, "HTTP/1.1 404 Not Found", "{path}");
     }
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
     let address = place.client_url.trim_start_matches("http://");
     TcpStream::connect(address).await.expect_err("the listener is closed");
 }
@@ -97,15 +97,15 @@ async fn a_member_whose_data_differs_fails_the_initial_check() {
     });
     let (first, second) = tokio::join!(start(a()), start(b()));
     put(&seats[0], "a", "a value to be spoilt").await;
-    within("the stop", second.stop()).await.expect("it stops well");
+    stop(second).await;
     // Its data equals that of the other member.
     let second = start(b()).await;
-    within("the stop", second.stop()).await.expect("it stops well");
+    stop(second).await;
 
     spoil(&b(), b"a value to be spoilt");
     let refused = within("the refusal", Member::start(b())).await.err().expect("the data differs");
     assert!(refused.to_string().ends_with("found data inconsistency with peers"), "{refused}");
-    within("the stop", first.stop()).await.expect("it stops well");
+    stop(first).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,7 +125,7 @@ async fn is_named(flags: &[&str]) {
     let config = |at: usize| seats[at].config(&cluster, flags);
     let (a, _b, c) = tokio::join!(start(config(0)), start(config(1)), start(config(2)));
     put(&seats[2], "a", "a value to be spoilt").await;
-    within("the stop", c.stop()).await.expect("it stops well");
+    stop(c).await;
     spoil(&config(2), b"a value to be spoilt");
     let c = start(config(2)).await;
     let revision = c.handle().published().snapshot.revision().0;

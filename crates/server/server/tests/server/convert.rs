@@ -16,17 +16,13 @@ use proto::etcdserverpb::{
 use server::{Config, Conversion, Converted, Error, Member, Parts, Progress, Step};
 use tempfile::TempDir;
 
-use crate::seat::{Seat, get, listing, names, put, start, within};
+use crate::seat::{Seat, get, listing, names, put, start, start_all, stop, stop_all, within};
 
 /// The lease that some keys are attached to.
 const LEASE: i64 = 4711;
 
 /// The number of puts, which is large enough for long scans.
 const KEYS: usize = 300;
-
-async fn stop(member: Member) {
-    within("the stop", member.stop()).await.expect("it stops well");
-}
 
 /// Writes everything that a conversion could lose: history, deleted keys, leases, a compaction.
 async fn fill(seat: &Seat) {
@@ -170,11 +166,7 @@ async fn every_part_is_converted_to_every_other() {
 async fn a_converted_member_goes_on_among_others() {
     let seats = ["a", "b", "c"].map(Seat::new);
     let cluster = listing(&seats);
-    let starting = seats.each_ref().map(|seat| tokio::spawn(start(seat.config(&cluster, &[]))));
-    let mut members = Vec::new();
-    for starting in starting {
-        members.push(starting.await.expect("it starts"));
-    }
+    let mut members = start_all(&seats, &[]).await;
     fill(&seats[0]).await;
     // The members are converted one after the other, while the cluster accepts writes.
     for (nth, to) in [("sled", "redb"), ("wal", "fjall"), ("sled", "lsm")].into_iter().enumerate() {
@@ -192,9 +184,7 @@ async fn a_converted_member_goes_on_among_others() {
         let hashes = [hash(&seats[0]).await, hash(&seats[1]).await, hash(&seats[2]).await];
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
     }
-    for member in members {
-        stop(member).await;
-    }
+    stop_all(members).await;
 }
 
 /// The step at which a test abandons a conversion.

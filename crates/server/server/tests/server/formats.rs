@@ -11,7 +11,7 @@ use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{CompactionRequest, HashKvRequest, StatusRequest};
 
-use crate::seat::{Seat, get, put, start, within};
+use crate::seat::{Seat, get, put, start, stop};
 
 /// The hash that the release returned for the last revision of the directory.
 const HASH: u32 = 1_004_204_770;
@@ -40,7 +40,7 @@ async fn format_1_opens_whole() {
         assert_eq!(get(&seat, "leased").await.as_deref(), Some(&b"v"[..]));
         let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
         sizes.push(status.db_size_in_use);
-        within("the stop", member.stop()).await.expect("it stops well");
+        stop(member).await;
     }
     assert_eq!(sizes[0], sizes[1], "a restart changes no size");
 
@@ -51,5 +51,5 @@ async fn format_1_opens_whole() {
     let mut maintenance = MaintenanceClient::new(seat.connect().await);
     let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
     assert!(status.db_size_in_use < sizes[0], "history is gone: {status:?}");
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
 }

@@ -4,7 +4,7 @@ use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::{MemberAddRequest, MemberListRequest};
 use server::{Error, Member};
 
-use crate::seat::{Seat, get, listing, names, put, start, within};
+use crate::seat::{Seat, get, listing, names, put, start, start_all, stop, stop_all, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_keeps_its_data_across_a_restart() {
@@ -14,10 +14,10 @@ async fn a_member_keeps_its_data_across_a_restart() {
     put(&seat, "a", "1").await;
     let second = Member::start(config()).await.err().expect("the addresses are in use");
     assert!(matches!(second, Error::Listen { .. }), "{second}");
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
     let member = start(config()).await;
     assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,7 +29,7 @@ async fn a_data_directory_has_one_user() {
     let second = Member::start(config).await.err().expect("it is in use");
     assert!(second.to_string().ends_with("is in use by another process"), "{second}");
     put(&seat, "a", "1").await;
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -58,7 +58,7 @@ async fn a_start_that_its_cluster_refuses_leaves_nothing_behind() {
         assert!(refused.to_string().contains(why), "{refused}");
         assert_eq!(names(seat.folder.path()), [""; 0], "{why}");
     }
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
     let refused = Member::start(joining).await.err().expect("no member answers");
     assert!(refused.to_string().contains("cannot fetch cluster info"), "{refused}");
     assert_eq!(names(seat.folder.path()), [""; 0]);
@@ -73,7 +73,7 @@ async fn an_engine_whose_log_is_gone_is_not_started_with_a_new_one() {
     let flag = format!("--wal-dir={}", elsewhere.display());
     let member = start(seat.config(&seat.listing(), &[&flag])).await;
     put(&seat, "a", "1").await;
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
 
     let forgetful = seat.config(&seat.listing(), &[]);
     let engine = forgetful.data_dir.join("member/lsm");
@@ -90,7 +90,7 @@ async fn an_engine_whose_log_is_gone_is_not_started_with_a_new_one() {
 
     let member = start(seat.config(&seat.listing(), &[&flag])).await;
     assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,12 +98,7 @@ async fn three_members_are_one_cluster_and_a_fourth_can_join() {
     let seats = ["a", "b", "c"].map(Seat::new);
     let cluster = listing(&seats);
     // With this check, members could only be changed after all had been connected for a while.
-    let hasty = ["--strict-reconfig-check=false"];
-    let starting = seats.iter().map(|seat| tokio::spawn(start(seat.config(&cluster, &hasty))));
-    let mut members = Vec::new();
-    for starting in starting.collect::<Vec<_>>() {
-        members.push(starting.await.expect("it starts"));
-    }
+    let mut members = start_all(&seats, &["--strict-reconfig-check=false"]).await;
     put(&seats[0], "k", "v").await;
     for seat in &seats {
         assert_eq!(get(seat, "k").await.as_deref(), Some(&b"v"[..]));
@@ -129,7 +124,5 @@ async fn three_members_are_one_cluster_and_a_fourth_can_join() {
     drop(members.remove(0));
     put(&seats[1], "k", "w").await;
     assert_eq!(get(&joining, "k").await.as_deref(), Some(&b"w"[..]));
-    for member in members {
-        within("the stop", member.stop()).await.expect("it stops well");
-    }
+    stop_all(members).await;
 }

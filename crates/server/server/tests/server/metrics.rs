@@ -21,7 +21,7 @@ use server::{Member, ProfiledAllocator};
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::seat::{Seat, get_page, put, start, within};
+use crate::seat::{Seat, get_page, put, start, stop, within};
 
 /// All families of etcd 3.7, one a line: a mark, the name, the type, the labels, the bounds of the
 /// buckets and the help text. The marks are `+` for families that show more than zeros after the
@@ -214,8 +214,8 @@ async fn all_metrics_of_etcd_are_there() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     drop(watching);
 
-    within("the stop", second.stop()).await.expect("it stops well");
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(second).await;
+    stop(member).await;
 }
 
 /// How the pages differ from a line of the list.

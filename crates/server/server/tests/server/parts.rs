@@ -6,7 +6,9 @@ use proto::etcdserverpb::{MemberAddRequest, MoveLeaderRequest, StatusRequest};
 use server::{Config, Error, Member, Parts};
 use tonic::Code;
 
-use crate::seat::{Seat, get, get_page, listing, put, start, within};
+use crate::seat::{
+    Seat, get, get_page, listing, put, start, start_all, start_together, stop, stop_all, within,
+};
 
 /// The name of the parts that lose their data when the member stops.
 const FORGETS: &str = "memory";
@@ -30,10 +32,6 @@ fn choices(wanted: impl Fn(&str) -> bool) -> Vec<String> {
 /// The transport that this flag chooses, or an empty text if it chooses another kind of part.
 fn transport(choice: &str) -> &str {
     choice.strip_prefix("--peer-transport=").unwrap_or_default()
-}
-
-async fn stop(member: Member) {
-    within("the stop", member.stop()).await.expect("it stops well");
 }
 
 async fn refused(config: Config) -> String {
@@ -89,7 +87,7 @@ async fn three_members_agree_with_any_parts() {
 
 async fn three_members_agree(choice: &str) {
     let seats = ["a", "b", "c"].map(|name| Seat::by(name, transport(choice)));
-    let members = start_cluster(&seats, [choice; 3]).await;
+    let members = start_all(&seats, &[choice]).await;
     for (seat, key) in seats.iter().zip(["x", "y", "z"]) {
         put(seat, key, "v").await;
     }
@@ -99,9 +97,7 @@ async fn three_members_agree(choice: &str) {
         }
     }
     check_figures(&seats[0], choice).await;
-    for member in members {
-        stop(member).await;
-    }
+    stop_all(members).await;
 }
 
 /// Checks that the log, the engine and the transport of a member report their work.
@@ -122,18 +118,6 @@ async fn check_figures(seat: &Seat, choice: &str) {
     }
 }
 
-/// Starts the members of a new cluster.
-async fn start_cluster(seats: &[Seat; 3], choices: [&str; 3]) -> Vec<Member> {
-    let cluster = listing(seats);
-    let starting = seats.iter().zip(choices).map(|(seat, choice)| seat.config(&cluster, &[choice]));
-    let starting: Vec<_> = starting.map(|config| tokio::spawn(start(config))).collect();
-    let mut members = Vec::new();
-    for starting in starting {
-        members.push(starting.await.expect("it starts"));
-    }
-    members
-}
-
 /// Both implementations send the same messages, so a cluster can change from one to the other,
 /// member by member. Here a leader of each kind is killed, and restarts with the other
 /// implementation.
@@ -142,7 +126,8 @@ async fn members_of_raft_and_of_raftrs_lose_nothing_with_their_leaders() {
     let [ours, theirs] = ["--consensus=raft", "--consensus=raftrs"];
     let seats = ["a", "b", "c"].map(Seat::new);
     let mut choices = [ours, theirs, ours];
-    let mut members: Vec<_> = start_cluster(&seats, choices).await.into_iter().map(Some).collect();
+    let configs = [0, 1, 2].map(|nth| seats[nth].config(&listing(&seats), &[choices[nth]]));
+    let mut members: Vec<_> = start_together(configs).await.into_iter().map(Some).collect();
     let mut keys = Vec::new();
     for (leader, before, after) in [(0, "a", "b"), (1, "c", "d")] {
         lead(&seats, leader).await;
@@ -160,9 +145,7 @@ async fn members_of_raft_and_of_raftrs_lose_nothing_with_their_leaders() {
             }
         }
     }
-    for member in members.into_iter().flatten() {
-        stop(member).await;
-    }
+    stop_all(members.into_iter().flatten()).await;
 }
 
 /// Makes this member the leader.
@@ -268,16 +251,9 @@ async fn solo_stays_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_several_does_not_go_on_as_solo() {
     let seats = ["a", "b"].map(Seat::new);
-    let cluster = listing(&seats);
-    let starting = seats.each_ref().map(|seat| tokio::spawn(start(seat.config(&cluster, &[]))));
-    let mut members = Vec::new();
-    for starting in starting {
-        members.push(starting.await.expect("it starts"));
-    }
+    let members = start_all(&seats, &[]).await;
     put(&seats[0], "a", "1").await;
-    for member in members {
-        stop(member).await;
-    }
+    stop_all(members).await;
     // The log contains the members, so the flag has no effect.
     let config = seats[0].config(&seats[0].listing(), &["--consensus=solo"]);
     let refused = Member::start(config).await.err().expect("it does not start");

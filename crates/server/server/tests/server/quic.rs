@@ -9,7 +9,7 @@ use proto::etcdserverpb::cluster_client::ClusterClient;
 use server::{Assembly, Carrier, Config, Member, Parts, Scheme, TransportPart, TransportSite};
 use transport::Sink;
 
-use crate::seat::{Seat, get, put, start, within};
+use crate::seat::{Seat, get, put, start, stop, within};
 
 fn refused(peer_url: &str, more: &[&str]) -> String {
     let listen = format!("--listen-peer-urls={peer_url}");
@@ -45,12 +45,12 @@ async fn a_member_joins_a_cluster_and_comes_back() {
     let joined = start(joining()).await;
     assert_eq!(get(&second, "a").await.as_deref(), Some(&b"1"[..]));
     put(&second, "b", "2").await;
-    within("the stop", joined.stop()).await.expect("it stops well");
+    stop(joined).await;
     let joined: Member = start(joining()).await;
     put(&second, "c", "3").await;
     assert_eq!(get(&first, "c").await.as_deref(), Some(&b"3"[..]));
-    within("the stop", joined.stop()).await.expect("it stops well");
-    within("the stop", founder.stop()).await.expect("it stops well");
+    stop(joined).await;
+    stop(founder).await;
 }
 
 /// A transport that cannot listen.
@@ -85,7 +85,7 @@ async fn a_member_that_cannot_listen_for_peers_does_not_start() {
     // A failed start leaves no address in use.
     let member = start(seat.config(&seat.listing(), &[])).await;
     put(&seat, "a", "1").await;
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
 }
 
 /// A transport that does not start, and returns its local address in the error.

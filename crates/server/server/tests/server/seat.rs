@@ -3,6 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
+use futures_util::future::try_join_all;
 use harness::MemberSetup;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -82,6 +83,28 @@ pub(crate) fn listing(seats: &[Seat]) -> String {
 
 pub(crate) async fn start(config: Config) -> Member {
     within("the member", Member::start(config)).await.expect("it starts")
+}
+
+/// Starts the members of a new cluster, each with these flags.
+pub(crate) async fn start_all(seats: &[Seat], more: &[&str]) -> Vec<Member> {
+    let cluster = listing(seats);
+    start_together(seats.iter().map(|seat| seat.config(&cluster, more))).await
+}
+
+/// Starts members at the same time, because each of them waits for a majority.
+pub(crate) async fn start_together(configs: impl IntoIterator<Item = Config>) -> Vec<Member> {
+    let starting = configs.into_iter().map(|config| tokio::spawn(start(config)));
+    try_join_all(starting).await.expect("they start")
+}
+
+pub(crate) async fn stop(member: Member) {
+    within("the stop", member.stop()).await.expect("it stops well");
+}
+
+pub(crate) async fn stop_all(members: impl IntoIterator<Item = Member>) {
+    for member in members {
+        stop(member).await;
+    }
 }
 
 pub(crate) async fn put(seat: &Seat, key: &'static str, value: &'static str) {

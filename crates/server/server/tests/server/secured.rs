@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 use tls::{Connector, Settings};
 
-use crate::seat::{Seat, get, listing, names, put, start, within};
+use crate::seat::{Seat, get, listing, names, put, start, start_all, stop, stop_all, within};
 
 /// The protocol of clients and peers.
 const PROTOCOLS: [&[u8]; 1] = [b"h2"];
@@ -98,15 +98,13 @@ async fn certificates_and_their_authority_are_replaced_while_members_run() {
     // The restarted member trusts only the new authority. The others show it their new
     // certificates.
     let third = members.pop().expect("there are three");
-    within("the stop", third.stop()).await.expect("it stops well");
+    stop(third).await;
     put(&seats[0], "k", "2").await;
     members.push(world.start(&seats[2], &cluster, &[]).await);
     for seat in &seats {
         assert_eq!(get(seat, "k").await.as_deref(), Some(&b"2"[..]));
     }
-    for member in members {
-        within("the stop", member.stop()).await.expect("it stops well");
-    }
+    stop_all(members).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,7 +123,7 @@ async fn a_member_joins_over_tls() {
     let two = world.start(second, &both, &["--initial-cluster-state=existing"]).await;
     put(second, "k", "v").await;
     assert_eq!(get(first, "k").await.as_deref(), Some(&b"v"[..]));
-    within("the stop", two.stop()).await.expect("it stops well");
+    stop(two).await;
     drop(one);
 }
 
@@ -134,10 +132,7 @@ async fn members_make_certificates_for_themselves() {
     let trusting = Settings { trusts_any_server: true, ..Settings::default() };
     let trusting = || Connector::new(&trusting, &PROTOCOLS);
     let mut seats = ["a", "b", "c"].map(|name| Seat::secured(name, trusting()));
-    let cluster = listing(&seats);
-    let automatic = ["--auto-tls", "--peer-auto-tls"];
-    let starting = seats.iter().map(|seat| start(seat.config(&cluster, &automatic)));
-    let members = futures_util::future::join_all(starting).await;
+    let members = start_all(&seats, &["--auto-tls", "--peer-auto-tls"]).await;
     put(&seats[0], "k", "v").await;
     for seat in &seats {
         assert_eq!(get(seat, "k").await.as_deref(), Some(&b"v"[..]));
@@ -152,9 +147,7 @@ async fn members_make_certificates_for_themselves() {
     let knowing = Connector::new(&Settings { trusted, ..Settings::default() }, &PROTOCOLS);
     seats[0].connector = Some(knowing);
     assert_eq!(get(&seats[0], "k").await.as_deref(), Some(&b"v"[..]));
-    for member in members {
-        within("the stop", member.stop()).await.expect("it stops well");
-    }
+    stop_all(members).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use proto::etcdserverpb::MemberAddRequest;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 
-use crate::seat::{Seat, get, put, start, within};
+use crate::seat::{Seat, get, put, start, stop, within};
 
 /// A member whose peers connect to a socket in its folder.
 fn behind_a_socket(name: &str) -> Seat {
@@ -24,8 +24,8 @@ async fn members_can_talk_over_unix_sockets() {
     let joined = start(second.config(&cluster, &["--initial-cluster-state=existing"])).await;
     put(&second, "a", "1").await;
     assert_eq!(get(&first, "a").await.as_deref(), Some(&b"1"[..]));
-    within("the stop", joined.stop()).await.expect("it stops well");
-    within("the stop", founder.stop()).await.expect("it stops well");
+    stop(joined).await;
+    stop(founder).await;
 }
 
 /// A member can start while another process still has its port, if both ask for that.
@@ -37,8 +37,8 @@ async fn two_members_can_share_a_port() {
     second.peer_url.clone_from(&first.peer_url);
     let member = start(first.config(&first.listing(), SHARED)).await;
     let successor = start(second.config(&second.listing(), SHARED)).await;
-    within("the stop", member.stop()).await.expect("it stops well");
+    stop(member).await;
     put(&second, "a", "1").await;
     assert_eq!(get(&second, "a").await.as_deref(), Some(&b"1"[..]));
-    within("the stop", successor.stop()).await.expect("it stops well");
+    stop(successor).await;
 }
