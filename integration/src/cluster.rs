@@ -49,7 +49,12 @@ impl Cluster {
 
     /// Starts a cluster of the server under test, with additional flags.
     pub fn start_with(members: usize, flags: &[&str]) -> Self {
-        let mut cluster = Self::prepare(Server::under_test(), members, flags);
+        Self::start_of(Server::under_test(), members, flags)
+    }
+
+    /// Starts a cluster of this server, with additional flags.
+    pub fn start_of(server: &Server, members: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::prepare(server, members, flags);
         cluster.start_all();
         cluster
     }
@@ -148,6 +153,12 @@ impl Cluster {
             endpoints: self.endpoints(),
             flags: Vec::new(),
         }
+    }
+
+    /// The `etcdctl` of the same build as the server under test, with all members as endpoints.
+    pub fn own_etcdctl(&self) -> Etcdctl {
+        let path = Server::under_test().beside("etcdctl");
+        Etcdctl { path, endpoints: self.endpoints(), flags: Vec::new() }
     }
 
     /// The positions of the running members and their statuses.

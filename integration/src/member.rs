@@ -137,6 +137,12 @@ impl Member {
         self.wait_until_ready();
     }
 
+    /// Kills the member and starts it again.
+    pub fn restart(&mut self) {
+        self.kill();
+        self.start();
+    }
+
     /// Whether the member's process exists. A paused process counts as running.
     pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| !process.has_ended())

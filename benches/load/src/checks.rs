@@ -28,8 +28,7 @@ pub fn compare(sides: &[Side]) -> Result<String, Failure> {
     let mut table = "| p99 of puts, ms | calm | during checks | ratio |\n".to_owned();
     table += "|---|---|---|---|\n";
     for side in sides {
-        let mut cluster = Cluster::prepare(&side.server, 3, &[]);
-        cluster.start_all();
+        let mut cluster = Cluster::start_of(&side.server, 3, &[]);
         fill(&mut Pool::open(&cluster.endpoints(), 1)?, 0, KEYS, VALUE_BYTES, &[])?;
         let mut rounds = [[0.0; ROUNDS]; 2];
         for round in 0..ROUNDS {

@@ -49,8 +49,7 @@ pub fn compare(sides: &[(Side, Vec<usize>)]) -> Result<(String, String), Failure
     writeln!(table, "{}|", "|---".repeat(2 + MEASURES.len()))?;
     let mut lines = Vec::new();
     for (side, sizes) in sides {
-        let mut cluster = Cluster::prepare(&side.server, 1, &["--quota-backend-bytes=-1"]);
-        cluster.start_all();
+        let mut cluster = Cluster::start_of(&side.server, 1, &["--quota-backend-bytes=-1"]);
         let mut points: Vec<Point> = Vec::new();
         for &keys in sizes {
             let from = points.last().map_or(0, |point| point.0);

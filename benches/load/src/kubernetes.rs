@@ -160,8 +160,7 @@ fn start(side: &Side) -> Cluster {
     let own = side.flags.iter().map(String::as_str);
     let flags: Vec<&str> =
         FLAGS.into_iter().chain([progress_flag(&side.server)]).chain(own).collect();
-    let mut cluster = Cluster::prepare(&side.server, MEMBERS, &flags);
-    cluster.start_all();
+    let mut cluster = Cluster::start_of(&side.server, MEMBERS, &flags);
     cluster.leader();
     cluster
 }

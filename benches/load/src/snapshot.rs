@@ -61,8 +61,7 @@ pub fn compare(sides: &[Side], mebibytes: usize) -> Result<String, Failure> {
 fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure> {
     let folder = if side.server.is_etcdd() { "" } else { "bin/" };
     let tool = |name| side.server.beside(&format!("{folder}{name}"));
-    let mut cluster = Cluster::prepare(&side.server, 1, &["--quota-backend-bytes=-1"]);
-    cluster.start_all();
+    let mut cluster = Cluster::start_of(&side.server, 1, &["--quota-backend-bytes=-1"]);
     let (file, endpoints) = (cluster.path().join("snapshot"), cluster.endpoints());
     let member = &mut cluster.members[0];
     let pid = member.process().pid();

@@ -31,11 +31,9 @@ impl Site {
     }
 
     fn of(server: &Server, members: usize) -> Self {
-        let mut cluster = Cluster::prepare(server, members, &[]);
-        cluster.start_all();
+        let cluster = Cluster::start_of(server, members, &[]);
         fs::create_dir(cluster.path().join("tmp")).expect("created");
-        let [path, etcdutl] = ["etcdctl", "etcdutl"].map(|name| Server::under_test().beside(name));
-        let ctl = Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() };
+        let (ctl, etcdutl) = (cluster.own_etcdctl(), Server::under_test().beside("etcdutl"));
         Self { cluster, ctl, etcdutl, target: "backups".into(), variables: Vec::new() }
     }
 

@@ -5,7 +5,6 @@
 //! `openssl` creates all certificates, with the extensions that the respective tool writes.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -224,10 +223,7 @@ fn servers() -> [Server; 2] {
 
 /// etcd's `etcdctl`, and the one of the same build as the server under test.
 fn clients(cluster: &Cluster) -> [Etcdctl; 2] {
-    let path: PathBuf = Server::under_test().beside("etcdctl");
-    let genuine = cluster.etcdctl("3.5.1");
-    let own = Etcdctl { path, ..genuine.clone() };
-    [genuine, own]
+    [cluster.etcdctl("3.5.1"), cluster.own_etcdctl()]
 }
 
 /// Starts a member that uses the certificate `member`. The test may replace the file while the

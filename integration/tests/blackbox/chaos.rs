@@ -78,8 +78,7 @@ fn try_rounds(members: usize, flags: &[&str], rounds: usize) {
     let seed = number("ETCDD_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("members: {members} {flags:?}, rounds: {rounds}, ETCDD_SEED={seed}");
     let mut rng = Rng::with_seed(seed);
-    let mut cluster = Cluster::prepare(Server::under_test(), members, flags);
-    cluster.start_all();
+    let mut cluster = Cluster::start_with(members, flags);
     let load = Load::start("load", cluster.endpoints(), 6);
     let mut kills = 0;
     for round in 0..rounds {

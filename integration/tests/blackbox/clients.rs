@@ -19,30 +19,22 @@ fn python_with_three_members() {
 
 #[test]
 fn rust_with_one_member() {
-    try_client(
-        "Rust etcd-client 0.21",
-        &mut Command::new(Tools::installed().client("client-rust")),
-        1,
-    );
+    try_client("Rust etcd-client 0.21", &mut compiled("client-rust"), 1);
 }
 
 #[test]
 fn rust_with_three_members() {
-    try_client(
-        "Rust etcd-client 0.21",
-        &mut Command::new(Tools::installed().client("client-rust")),
-        3,
-    );
+    try_client("Rust etcd-client 0.21", &mut compiled("client-rust"), 3);
 }
 
 #[test]
 fn go_with_one_member() {
-    try_client("Go client/v3 3.7", &mut Command::new(Tools::installed().client("client-go")), 1);
+    try_client("Go client/v3 3.7", &mut compiled("client-go"), 1);
 }
 
 #[test]
 fn go_with_three_members() {
-    try_client("Go client/v3 3.7", &mut Command::new(Tools::installed().client("client-go")), 3);
+    try_client("Go client/v3 3.7", &mut compiled("client-go"), 3);
 }
 
 #[test]
@@ -68,6 +60,10 @@ fn node_with_three_members() {
 /// The command that runs a script of `clients/python`, which uses gRPC.
 pub(crate) fn python(script: &str) -> Command {
     run_python(&Tools::installed().python(), script)
+}
+
+fn compiled(name: &str) -> Command {
+    Command::new(Tools::installed().client(name))
 }
 
 fn python_over_json() -> Command {

@@ -7,8 +7,7 @@ use crate::debug::metric;
 /// Writes keys until revision 4, and waits until the member has compacted to it. Returns the lines
 /// of this compaction, and the settings that the member logs when it starts.
 fn compact(server: &Server) -> Vec<String> {
-    let mut cluster = Cluster::prepare(server, 1, &["--auto-compaction-retention=1s"]);
-    cluster.start_all();
+    let mut cluster = Cluster::start_of(server, 1, &["--auto-compaction-retention=1s"]);
     let etcdctl = cluster.etcdctl("3.5.1");
     for value in ["1", "2", "3"] {
         etcdctl.run(&["put", "key", value]);

@@ -125,6 +125,5 @@ fn the_first_members_that_register_found_the_cluster() {
     }
     // A member with data does not need the service.
     drop(service);
-    cluster.members[0].kill();
-    cluster.members[0].start();
+    cluster.members[0].restart();
 }

@@ -1,12 +1,11 @@
 //! `etcdctl downgrade` lowers the cluster's version, and raises it again.
 
-use integration::{Client, Cluster, Etcdctl, PATIENCE, Server, eventually};
+use integration::{Client, Cluster, PATIENCE, eventually};
 
 #[test]
 fn a_downgrade_is_enabled_survives_a_restart_and_is_cancelled() {
     let mut cluster = Cluster::start(1);
-    let path = Server::under_test().beside("etcdctl");
-    let etcdctl = Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() };
+    let etcdctl = cluster.own_etcdctl();
     let peer = Client::new(vec![cluster.members[0].peer_url.clone()]);
     let wait_for = |path: &str, text: &str| {
         eventually(PATIENCE, text, || match peer.page(path) {

@@ -78,8 +78,7 @@ impl Programs {
 
     /// Starts a cluster that has users.
     fn start(&self, members: usize) -> Cluster {
-        let mut cluster = Cluster::prepare(&self.server, members, &FLAGS);
-        cluster.start_all();
+        let cluster = Cluster::start_of(&self.server, members, &FLAGS);
         Session::new(&cluster.members[0]).enable_users();
         cluster
     }

@@ -11,10 +11,8 @@ const POD: &str = "k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x11\n\r\n\x03web\x12\0\x1a\x
 
 /// A cluster and our `etcdctl` for it.
 fn start(server: &Server, members: usize, flags: &[&str]) -> (Cluster, Etcdctl) {
-    let mut cluster = Cluster::prepare(server, members, flags);
-    cluster.start_all();
-    let path = Server::under_test().beside("etcdctl");
-    let ctl = Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() };
+    let cluster = Cluster::start_of(server, members, flags);
+    let ctl = cluster.own_etcdctl();
     (cluster, ctl)
 }
 

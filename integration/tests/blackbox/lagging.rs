@@ -86,8 +86,7 @@ fn members_catch_up_by_snapshot() {
         assert!(answer.ends_with("attached keys([other/leased])\n"), "{}: {answer}", member.name);
     }
     // A member that has applied a snapshot can be restarted.
-    cluster.members[away].kill();
-    cluster.members[away].start();
+    cluster.members[away].restart();
     cluster.check_same_data();
     println!("by snapshot: killed and started, paused and resumed, new; {} writes", ledger.len());
 }

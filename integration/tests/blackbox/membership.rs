@@ -49,8 +49,7 @@ fn a_cluster_grows_from_one_to_three_and_back() {
     let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
     assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 1);
     // The last member is a complete cluster, also after a restart.
-    cluster.members[leader].kill();
-    cluster.members[leader].start();
+    cluster.members[leader].restart();
     ledger.check("load/", &mut client, Consistency::Linearizable);
     println!(
         "1 → 2 (voter) → 3 (learner, promoted) → 2 (leader removed) → 1; {} writes",

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use integration::{Client, Cluster, PATIENCE, Process, Server, Tools, eventually, free_address};
+use integration::{Client, Cluster, PATIENCE, Process, Tools, eventually, free_address};
 use serde_json::{Value, json};
 
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/alerts.yml");
@@ -42,8 +42,7 @@ const VALUES_TIMEOUT: Duration = PATIENCE.saturating_mul(3);
 #[test]
 fn alerts_have_values_and_report_lost_members() {
     // With this flag, members also measure the duration of calls.
-    let mut cluster = Cluster::prepare(Server::under_test(), 3, &["--metrics=extensive"]);
-    cluster.start_all();
+    let mut cluster = Cluster::start_with(3, &["--metrics=extensive"]);
     for member in &cluster.members {
         check_format(&cluster, &member.client());
     }

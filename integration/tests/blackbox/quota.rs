@@ -33,8 +33,7 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
         etcdctl.run(&["alarm", "disarm"]);
         assert_eq!(etcdctl.run(&["put", "after", "ok"]), "OK\n", "round {round}");
     }
-    cluster.members[0].kill();
-    cluster.members[0].start();
+    cluster.members[0].restart();
     assert_eq!(etcdctl.run(&["put", "after", "a restart"]), "OK\n");
 }
 

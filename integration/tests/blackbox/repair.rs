@@ -42,8 +42,7 @@ fn restored(values: [usize; 3], flags: &[&str]) -> Cluster {
 }
 
 fn etcdctl(cluster: &Cluster, position: usize) -> Etcdctl {
-    let endpoints = vec![cluster.members[position].client_url.clone()];
-    Etcdctl { path: Server::under_test().beside("etcdctl"), endpoints, flags: Vec::new() }
+    cluster.own_etcdctl().to(&cluster.endpoints()[position..=position])
 }
 
 /// Asks the second member for the repair of the first one.
@@ -200,8 +199,7 @@ fn writes_continue_during_a_repair_without_an_alarm() {
     load.wait_for_more(50);
     eventually(PATIENCE, "the repair", || repair(&mut cluster));
     assert!(!cluster.members[0].data_dir.join("member/repair/copy").exists());
-    cluster.members[0].kill();
-    cluster.members[0].start();
+    cluster.members[0].restart();
     assert_eq!(value(&cluster.members[0]), "2");
     check_intact(&mut cluster, load);
 }
@@ -298,8 +296,7 @@ fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
     for (transport, kills) in
         [("--peer-transport=grpc", &STEPS[1..]), ("--peer-transport=quic", &[])]
     {
-        let mut cluster = Cluster::prepare(Server::under_test(), 3, &["--auto-repair", transport]);
-        cluster.start_all();
+        let mut cluster = Cluster::start_with(3, &["--auto-repair", transport]);
         let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 1);
         load.wait_for_more(20);
         let engine = cluster.members[0].data_dir.join("member/lsm");

@@ -119,12 +119,6 @@ pub(crate) fn refusal(ctl: &Etcdctl, flags: &[String], arguments: &[&str], why: 
     })
 }
 
-/// The `etcdctl` of the same build as the server under test.
-fn own_etcdctl(cluster: &Cluster) -> Etcdctl {
-    let path = Server::under_test().beside("etcdctl");
-    Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() }
-}
-
 #[test]
 fn a_production_cluster_serves_clients_with_certificates() {
     let certificates = Certificates::new();
@@ -145,7 +139,7 @@ fn serve_clients_with_certificates(certificates: &Certificates, mut cluster: Clu
     cluster.start_all();
     let client = certificates.of_client("client");
     let clients: Vec<Etcdctl> =
-        vec![cluster.etcdctl("3.4.23"), cluster.etcdctl("3.5.1"), own_etcdctl(&cluster)];
+        vec![cluster.etcdctl("3.4.23"), cluster.etcdctl("3.5.1"), cluster.own_etcdctl()];
     for (round, ctl) in clients.iter().enumerate() {
         let value = round.to_string();
         attempt(ctl, &client, &["put", "greeting", &value]).expect("the certificate is valid");
@@ -209,7 +203,7 @@ fn a_client_with_an_invalid_certificate_is_rejected_and_logged() {
     fs::write(&list, certificates.authority.revoke(&[lost])).expect("the file can be written");
     let why = format!("transport: certificate serial {lost:04x} revoked");
     refuse(&certificates.of_client("lost"), &why);
-    let (own, lost) = (own_etcdctl(&cluster), certificates.of_client("lost"));
+    let (own, lost) = (cluster.own_etcdctl(), certificates.of_client("lost"));
     for command in [&["put", "k", "v"][..], &["lease", "grant", "5"]] {
         let error = refusal(&own, &lost, command, "error reading server preface");
         assert!(error.contains("context deadline exceeded"), "{error}");
@@ -363,8 +357,7 @@ fn a_member_makes_certificates_for_itself() {
     cluster.start_all();
     let made = cluster.members[0].data_dir.join("fixtures/client/cert.pem");
     let trusting = [format!("--cacert={}", made.display())];
-    for path in [Tools::installed().etcdctl("3.4.23"), Tools::installed().etcdctl("3.5.1")] {
-        let ctl = Etcdctl { path, endpoints: cluster.endpoints(), flags: Vec::new() };
+    for ctl in [cluster.etcdctl("3.4.23"), cluster.etcdctl("3.5.1")] {
         attempt(&ctl, &trusting, &["put", "k", "v"]).expect("the client trusts the certificate");
         let unverified = ["--insecure-transport=false", "--insecure-skip-tls-verify"];
         let unverified = unverified.map(str::to_owned);
@@ -400,7 +393,7 @@ fn top_names_etcdd_if_the_server_is_etcd_with_tls() {
     let etcd = Server::at(Tools::installed().etcd_3_7());
     let mut cluster = prepare_of(&etcd, &certificates, 1, &[]);
     cluster.start_all();
-    let told = attempt(&own_etcdctl(&cluster), &certificates.of_client("client"), &["top"]);
+    let told = attempt(&cluster.own_etcdctl(), &certificates.of_client("client"), &["top"]);
     let told = told.expect_err("etcd has no such call");
     assert!(told.contains("status: 4") && told.contains("top needs etcdd"), "{told}");
 }

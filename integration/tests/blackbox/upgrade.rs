@@ -23,8 +23,7 @@ fn upgrade(release: Release) {
     let Some(former) = Server::of_release(release) else { return skip(Missing::Release) };
     let present = Server::under_test();
     // With a low snapshot count the log is often trimmed, so members also exchange snapshots.
-    let mut cluster = Cluster::prepare(&former, 3, &["--snapshot-count=200"]);
-    cluster.start_all();
+    let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
     let load = Load::start("load", cluster.endpoints(), 4);
     for position in 0..3 {
         load.wait_for_more(WRITES);

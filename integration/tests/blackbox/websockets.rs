@@ -74,8 +74,7 @@ impl Socket {
 pub(crate) fn with_both(flags: &[&str], test: impl Fn(&Cluster, &str)) {
     for server in [&Server::at(Tools::installed().etcd_3_7()), Server::under_test()] {
         println!("testing {}", server.path.display());
-        let mut cluster = Cluster::prepare(server, 1, flags);
-        cluster.start_all();
+        let cluster = Cluster::start_of(server, 1, flags);
         test(&cluster, &cluster.members[0].client_url);
     }
 }

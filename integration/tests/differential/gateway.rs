@@ -100,8 +100,7 @@ fn gateways_have_the_same_answers() {
 /// The answers of a new member: for each request the code, the content type and the lines, in which
 /// values that always differ are replaced.
 fn answers(server: &Server, requests: &[Request<'_>]) -> Vec<String> {
-    let mut cluster = Cluster::prepare(server, 1, &[]);
-    cluster.start_all();
+    let cluster = Cluster::start_of(server, 1, &[]);
     let url = &cluster.members[0].client_url;
     let agent = Agent::config_builder()
         .timeout_global(Some(PATIENCE))

@@ -172,8 +172,7 @@ fn a_disk_that_fills_keeps_nothing_half_made() {
 
 #[test]
 fn a_permission_with_an_empty_key_from_etcd_3_4_gives_no_access() {
-    let mut cluster = Cluster::prepare(&Programs::of("3.4.23").server, 1, &super::FLAGS);
-    cluster.start_all();
+    let mut cluster = Cluster::start_of(&Programs::of("3.4.23").server, 1, &super::FLAGS);
     let url = cluster.members[0].client_url.clone();
     for (path, request) in [
         ("auth/role/add", r#"{"name":"all"}"#),

@@ -60,8 +60,7 @@ fn an_emptied_member_ends_or_is_repaired() {
 #[test]
 fn a_member_with_an_old_copy_ends_or_is_repaired() {
     for consensus in ["--consensus=raft", "--consensus=raftrs"] {
-        let mut cluster = Cluster::prepare(Server::under_test(), 3, &[consensus, STEADY]);
-        cluster.start_all();
+        let mut cluster = Cluster::start_with(3, &[consensus, STEADY]);
         let (copy, leader) = (cluster.path().join("copy"), cluster.leader());
         let member = &mut cluster.members[(leader + 1) % 3];
         let go_back = |member: &mut Member, value| {
