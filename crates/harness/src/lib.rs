@@ -14,7 +14,8 @@ mod skip;
 mod wait;
 
 pub use member::{
-    MemberSetup, READY_LINE, free_address, installed, member_flags, own_host, tools_folder,
+    MemberSetup, READY_LINE, client_tls_flags, free_address, installed, member_flags,
+    member_tls_flags, own_host, tools_folder,
 };
 pub use process::{Process, output};
 pub use skip::{Missing, skip};

@@ -84,6 +84,31 @@ pub fn member_flags(name: &str, data_dir: &Path, client_url: &str, peer_url: &st
     ]
 }
 
+/// The flags with which a member uses the files `NAME.pem` and `NAME-key.pem` of a folder, and
+/// requires certificates that `ca.pem` has signed from clients and peers.
+pub fn member_tls_flags(folder: &Path, name: &str) -> Vec<String> {
+    let folder = folder.display();
+    let of_side = |side| {
+        [
+            format!("--{side}cert-file={folder}/{name}.pem"),
+            format!("--{side}key-file={folder}/{name}-key.pem"),
+            format!("--{side}trusted-ca-file={folder}/ca.pem"),
+            format!("--{side}client-cert-auth"),
+        ]
+    };
+    ["", "peer-"].map(of_side).concat()
+}
+
+/// The flags with which `etcdctl` uses such files. The first one names the authority.
+pub fn client_tls_flags(folder: &Path, name: &str) -> Vec<String> {
+    let folder = folder.display();
+    vec![
+        format!("--cacert={folder}/ca.pem"),
+        format!("--cert={folder}/{name}.pem"),
+        format!("--key={folder}/{name}-key.pem"),
+    ]
+}
+
 /// An address that no other process uses, even while its owner does not listen on it.
 ///
 /// Each test process counts the ports of its [own host](own_host) upwards, so the port of a stopped

@@ -8,6 +8,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use harness::{client_tls_flags, member_tls_flags, own_host};
 use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually};
 use tempfile::TempDir;
 
@@ -162,8 +163,8 @@ impl Files {
         self.openssl(&[&usual[..], &named, flags].concat());
     }
 
-    /// Creates `<name>.pem` and its key. `host` is one of the hosts for which it is valid.
-    fn certify(&self, name: &str, row: &Row, host: &str) {
+    /// Creates `<name>.pem` and its key.
+    fn certify(&self, name: &str, row: &Row) {
         let (key, out) = (format!("{name}-key.pem"), format!("{name}.pem"));
         let (algorithm, options) = row.key.split_first().expect("a key has an algorithm");
         let mut generate = vec!["genpkey", "-algorithm", algorithm, "-out", &key];
@@ -173,7 +174,7 @@ impl Files {
         let sign = ["x509", "-req", "-in", "request.pem", "-CA", "ca.pem", "-CAkey", "ca-key.pem"];
         let mut sign = [&sign[..], &["-CAcreateserial", "-days", "2", "-out", &out]].concat();
         if !row.extensions.is_empty() {
-            let extensions = row.extensions.replace("$hosts", &alternative_names(&[host]));
+            let extensions = row.extensions.replace("$hosts", &alternative_names());
             fs::write(self.path("extensions"), extensions).expect("the file can be written");
             sign.extend(["-extfile", "extensions"]);
         }
@@ -183,37 +184,13 @@ impl Files {
 
     /// The flags of an `etcdctl` that uses this certificate.
     fn of_client(&self, name: &str) -> Vec<String> {
-        vec![
-            format!("--cacert={}", self.path("ca.pem")),
-            format!("--cert={}", self.path(&format!("{name}.pem"))),
-            format!("--key={}", self.path(&format!("{name}-key.pem"))),
-        ]
-    }
-
-    /// The flags of a member that uses this certificate.
-    fn of_member(&self, name: &str) -> Vec<String> {
-        let mut flags = Vec::new();
-        for prefix in ["", "peer-"] {
-            flags.extend([
-                format!("--{prefix}cert-file={}", self.path(&format!("{name}.pem"))),
-                format!("--{prefix}key-file={}", self.path(&format!("{name}-key.pem"))),
-                format!("--{prefix}trusted-ca-file={}", self.path("ca.pem")),
-                format!("--{prefix}client-cert-auth"),
-            ]);
-        }
-        flags
+        client_tls_flags(self.0.path(), name)
     }
 }
 
-fn alternative_names(hosts: &[&str]) -> String {
-    let hosts: String = hosts.iter().map(|host| format!(",IP:{host}")).collect();
-    format!("subjectAltName=DNS:localhost,IP:127.0.0.1{hosts}")
-}
-
-/// The address of a URL with a port.
-fn host_of(url: &str) -> &str {
-    let (_, address) = url.split_once("://").expect("the URL has a scheme");
-    address.rsplit_once(':').expect("the URL has a port").0
+/// The extension with the addresses of all members of this process.
+fn alternative_names() -> String {
+    format!("subjectAltName=DNS:localhost,IP:127.0.0.1,IP:{}", own_host())
 }
 
 /// etcd 3.7, and the server under test.
@@ -231,8 +208,8 @@ fn clients(cluster: &Cluster) -> [Etcdctl; 2] {
 fn start(server: &Server, files: &Files, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare_secured(server, 1, flags);
     let member = &mut cluster.members[0];
-    files.certify("member", &SERVERS[0], host_of(&member.client_url));
-    for flag in files.of_member("member") {
+    files.certify("member", &SERVERS[0]);
+    for flag in member_tls_flags(files.0.path(), "member") {
         member.add_flag(flag);
     }
     cluster.start_all();
@@ -251,7 +228,7 @@ fn attempt(ctl: &Etcdctl, flags: &[String], row: &Row) -> Result<String, String>
 fn clients_are_let_in_and_refused_as_by_etcd() {
     let files = Files::new();
     for (number, row) in CLIENTS.iter().enumerate() {
-        files.certify(&format!("client{number}"), row, "127.0.0.1");
+        files.certify(&format!("client{number}"), row);
     }
     for server in servers() {
         let mut cluster = start(&server, &files, &[]);
@@ -282,16 +259,15 @@ fn clients_are_let_in_and_refused_as_by_etcd() {
 #[test]
 fn servers_are_trusted_as_etcds_are() {
     let files = Files::new();
-    files.certify("client", &USUAL, "127.0.0.1");
+    files.certify("client", &USUAL);
     let client = files.of_client("client");
     for server in servers() {
         let cluster = start(&server, &files, &[]);
-        let host = host_of(&cluster.members[0].client_url);
         for (number, row) in SERVERS.iter().enumerate() {
             // Both servers read their certificate again for each connection. They start with the
             // first one, because etcd exits if its files are incomplete when it starts.
             if number > 0 {
-                files.certify("member", row, host);
+                files.certify("member", row);
             }
             for ctl in clients(&cluster) {
                 println!("{:?}", (row.tool, &ctl.path, &server.path));
@@ -310,12 +286,9 @@ fn one_self_signed_certificate_serves_all() {
     let files = Files::new();
     let server = Server::under_test();
     let mut cluster = Cluster::prepare_secured(server, 3, &[]);
-    let hosts: Vec<&str> =
-        cluster.members.iter().map(|member| host_of(&member.client_url)).collect();
-    let names = alternative_names(&hosts);
-    files.sign_itself("ca", "/CN=one for all", &["-addext", &names]);
+    files.sign_itself("ca", "/CN=one for all", &["-addext", &alternative_names()]);
     for member in &mut cluster.members {
-        for flag in files.of_member("ca") {
+        for flag in member_tls_flags(files.0.path(), "ca") {
             member.add_flag(flag);
         }
     }
@@ -330,7 +303,7 @@ fn one_self_signed_certificate_serves_all() {
 #[test]
 fn cipher_suites_that_only_etcd_has_are_left_out() {
     let files = Files::new();
-    files.certify("client", &USUAL, "127.0.0.1");
+    files.certify("client", &USUAL);
     let (cbc, gcm) = ("TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256");
     let flags = [&*format!("--cipher-suites={cbc},{gcm}"), "--tls-max-version=TLS1.2"];
     for server in servers() {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use harness::{client_tls_flags, member_tls_flags, own_host};
 use integration::{Client, Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, free_address};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
@@ -39,6 +40,12 @@ impl Certificates {
         fs::write(self.path("ca.pem"), authority.certificate()).expect("the file can be written");
     }
 
+    /// Creates the certificate in the files of a member, with this common name.
+    fn certify_member(&self, authority: &Authority, member: &str, common_name: &str) {
+        let subject = Subject { hosts: &["127.0.0.1", &own_host()], ..Subject::here(common_name) };
+        self.certify(authority, member, subject);
+    }
+
     /// Creates a certificate. Returns its serial number.
     fn certify(&self, authority: &Authority, name: &str, subject: Subject<'_>) -> u64 {
         let certified = authority.certify(subject);
@@ -48,27 +55,7 @@ impl Certificates {
 
     /// The flags of an `etcdctl` that uses this certificate.
     fn of_client(&self, name: &str) -> Vec<String> {
-        let file = |name: String| self.path(&name).display().to_string();
-        vec![
-            format!("--cacert={}", file("ca.pem".to_owned())),
-            format!("--cert={}", file(format!("{name}.pem"))),
-            format!("--key={}", file(format!("{name}-key.pem"))),
-        ]
-    }
-
-    /// The flags of the member with this name, which uses the certificate of the same name.
-    fn of_member(&self, name: &str) -> Vec<String> {
-        let file = |name: &str| self.path(name).display().to_string();
-        let mut flags = Vec::new();
-        for prefix in ["", "peer-"] {
-            flags.extend([
-                format!("--{prefix}cert-file={}", file(&format!("{name}.pem"))),
-                format!("--{prefix}key-file={}", file(&format!("{name}-key.pem"))),
-                format!("--{prefix}trusted-ca-file={}", file("ca.pem")),
-                format!("--{prefix}client-cert-auth"),
-            ]);
-        }
-        flags
+        client_tls_flags(self.files.path(), name)
     }
 }
 
@@ -86,21 +73,12 @@ fn prepare_of(
 ) -> Cluster {
     let mut cluster = Cluster::prepare_secured(server, members, flags);
     for member in &mut cluster.members {
-        let name = member.name.clone();
-        let host = host_of(&member.client_url).to_owned();
-        let subject = Subject { hosts: &["127.0.0.1", &host], ..Subject::here(&name) };
-        certificates.certify(&certificates.authority, &name, subject);
-        for flag in certificates.of_member(&name) {
+        certificates.certify_member(&certificates.authority, &member.name, &member.name);
+        for flag in member_tls_flags(certificates.files.path(), &member.name) {
             member.add_flag(flag);
         }
     }
     cluster
-}
-
-/// The host of a URL with a port.
-fn host_of(url: &str) -> &str {
-    let (_, address) = url.split_once("://").expect("the URL has a scheme");
-    address.rsplit_once(':').expect("the URL has a port").0
 }
 
 /// Runs a command with these flags.
@@ -279,9 +257,7 @@ fn a_peer_with_a_wrong_name_is_rejected_over_quic() {
 /// it, and then gives it a valid certificate. Returns the log line of the first member.
 fn keep_outside(certificates: &Certificates, mut cluster: Cluster) -> String {
     // The trusted authority has signed this certificate, but its name is not allowed.
-    let host = host_of(&cluster.members[2].client_url).to_owned();
-    let subject = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("intruder") };
-    certificates.certify(&certificates.authority, "m2", subject);
+    certificates.certify_member(&certificates.authority, "m2", "intruder");
     cluster.members[2].spawn();
     cluster.start_these(&[0, 1]);
     let told = [PEER_REJECTED, "client certificate authentication failed"];
@@ -294,8 +270,7 @@ fn keep_outside(certificates: &Certificates, mut cluster: Cluster) -> String {
     told.unwrap_or_else(|reason| panic!("m2: {reason}"));
 
     // With a valid certificate, the member joins without a restart of any member.
-    let subject = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("m2") };
-    certificates.certify(&certificates.authority, "m2", subject);
+    certificates.certify_member(&certificates.authority, "m2", "m2");
     cluster.members[2].wait_until_ready();
     let ctl = cluster.etcdctl("3.5.1").to(&[cluster.members[2].client_url.clone()]);
     attempt(&ctl, &certificates.of_client("client"), &["put", "k", "v"])
@@ -314,9 +289,7 @@ fn certificates_and_their_authority_are_replaced_without_a_restart() {
     certificates.certify(&certificates.authority, "former", Subject::here("client"));
 
     let next = Authority::new("the next authority");
-    let host = host_of(&cluster.members[0].client_url).to_owned();
-    let subject = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("m0") };
-    certificates.certify(&next, "m0", subject);
+    certificates.certify_member(&next, "m0", "m0");
     certificates.certify(&next, "client", Subject::here("client"));
     certificates.trust(&next);
     assert_eq!(attempt(&ctl, &client, &["get", "k"]).as_deref(), Ok("k\nv\n"));

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use harness::{client_tls_flags, own_host};
 use integration::{Etcdctl, PATIENCE, Server, Tools, eventually, free_address};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
@@ -122,10 +123,8 @@ impl Certificates {
         fs::write(folder.join("ca.pem"), authority.certificate()).expect("the file can be written");
         authority.certify(Subject::here("client")).write(folder, "client");
         for seat in seats {
-            let (_, address) = seat.peer_url.split_once("://").expect("the URL has a scheme");
-            let (listened, _) = address.rsplit_once(':').expect("the URL has a port");
             // The address of the member's own connections, and the address on which it listens.
-            let hosts = ["127.0.0.1", listened];
+            let hosts = ["127.0.0.1", &own_host()];
             let subject = Subject { hosts: &hosts, ..Subject::here(seat.name) };
             authority.certify(subject).write(folder, seat.name);
         }
@@ -144,13 +143,6 @@ impl Certificates {
                 .and(&format!("ETCD_{side}TRUSTED_CA_FILE"), &self.file("ca.pem"))
                 .and(&format!("ETCD_{side}CLIENT_CERT_AUTH"), "true")
         })
-    }
-
-    /// The flags of an `etcdctl` that uses the client's certificate.
-    fn flags(&self) -> Vec<String> {
-        [("cacert", "ca.pem"), ("cert", "client.pem"), ("key", "client-key.pem")]
-            .map(|(flag, file)| format!("--{flag}={}", self.file(file)))
-            .into()
     }
 }
 
@@ -208,7 +200,7 @@ fn scenario(
     services.iter().for_each(Service::wait_until_ready);
 
     let endpoints = seats.each_ref().map(|seat| seat.client_url.clone());
-    let flags = certificates.map_or_else(Vec::new, Certificates::flags);
+    let flags = certificates.map_or_else(Vec::new, |them| client_tls_flags(&them.0, "client"));
     let clients = [Tools::installed().etcdctl("3.5.1"), programs.join("etcdctl")]
         .map(|path| Etcdctl { path, endpoints: endpoints.to_vec(), flags: flags.clone() });
     for (nth, seat) in seats.iter().enumerate() {

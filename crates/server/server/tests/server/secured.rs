@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use harness::{member_tls_flags, own_host};
 use proto::etcdserverpb::MemberAddRequest;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use server::{Error, Member};
@@ -39,9 +40,8 @@ impl World {
     fn certify(&self, authority: &Authority, seats: &[Seat]) {
         authority.certify(Subject::here("client")).write(self.files.path(), "client");
         for seat in seats {
-            let (_, address) = seat.peer_url.split_once("://").expect("it is a URL");
-            let (address, _) = address.rsplit_once(':').expect("it has a port");
-            let subject = Subject { hosts: &["127.0.0.1", address], ..Subject::here(&seat.name) };
+            let subject =
+                Subject { hosts: &["127.0.0.1", &own_host()], ..Subject::here(&seat.name) };
             authority.certify(subject).write(self.files.path(), &seat.name);
         }
     }
@@ -54,16 +54,7 @@ impl World {
     }
 
     fn flags(&self, seat: &Seat) -> Vec<String> {
-        let file = |name: &str| self.path(name).display().to_string();
-        let mut flags = Vec::new();
-        for prefix in ["", "peer-"] {
-            flags.extend([
-                format!("--{prefix}cert-file={}", file(&format!("{}.pem", seat.name))),
-                format!("--{prefix}key-file={}", file(&format!("{}-key.pem", seat.name))),
-                format!("--{prefix}trusted-ca-file={}", file("ca.pem")),
-                format!("--{prefix}client-cert-auth"),
-            ]);
-        }
+        let mut flags = member_tls_flags(self.files.path(), &seat.name);
         // With this check, members could only be changed after all had been connected for a while.
         flags.push("--strict-reconfig-check=false".to_owned());
         flags
