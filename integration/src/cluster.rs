@@ -135,6 +135,11 @@ impl Cluster {
         self.members.iter().map(|member| member.client_url.clone()).collect()
     }
 
+    /// The value of `--initial-cluster` for all members.
+    pub fn listing(&self) -> String {
+        self.members.iter().map(Member::listing).collect::<Vec<_>>().join(",")
+    }
+
     /// The client URLs of the running members.
     pub fn running_endpoints(&mut self) -> Vec<String> {
         let running = self.running();

@@ -40,7 +40,7 @@ mod tools;
 pub use client::{Client, Consistency, Failure, Record, Status, User};
 pub use cluster::{Cluster, Joining};
 pub use etcdctl::Etcdctl;
-pub use harness::{Missing, PATIENCE, Process, eventually, free_address, skip};
+pub use harness::{Missing, PATIENCE, Process, eventually, free_address, skip, succeed};
 pub use load::{Ledger, Load};
 pub use member::{Member, MemberNetwork};
 pub use script::run_script;

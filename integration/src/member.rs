@@ -116,6 +116,16 @@ impl Member {
         command
     }
 
+    /// The command that restores a snapshot into the member's data directory, with `cluster` as
+    /// `--initial-cluster`.
+    pub fn restore_command(&self, etcdutl: &Path, file: &Path, cluster: &str) -> Command {
+        let mut command = Command::new(etcdutl);
+        command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(&self.data_dir);
+        command.args(["--name", &self.name, "--initial-cluster", cluster]);
+        command.args(["--initial-advertise-peer-urls", &self.peer_url]);
+        command
+    }
+
     /// Starts the process without waiting until it serves clients. It cannot serve before a
     /// majority of the members runs.
     pub fn spawn(&mut self) {

@@ -2,13 +2,12 @@
 
 use std::error::Error;
 use std::fmt::Write;
-use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use integration::{Client, Cluster, Etcdctl, Member, Process};
+use integration::{Client, Cluster, Etcdctl, Process};
 
 use crate::versus::Side;
 use crate::{Histogram, Pool, Usage, fill};
@@ -92,7 +91,8 @@ fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure
     let before = hash();
     member.kill();
     member.wipe();
-    let restored = run(&mut restore(&tool("etcdutl"), &file, member), &[])?;
+    let restored =
+        run(&mut member.restore_command(&tool("etcdutl"), &file, &member.listing()), &[])?;
     let began = Instant::now();
     member.spawn();
     member.process().wait_for_line(side.server.ready_line(), PATIENCE)?;
@@ -112,14 +112,6 @@ fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure
         ("memory of etcdutl, MiB", restored.tool_mib),
         ("start after the restore, s", started),
     ])
-}
-
-fn restore(etcdutl: &Path, file: &Path, member: &Member) -> Command {
-    let mut command = Command::new(etcdutl);
-    command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(&member.data_dir);
-    command.args(["--name", &member.name, "--initial-cluster", &member.listing()]);
-    command.args(["--initial-advertise-peer-urls", &member.peer_url]);
-    command
 }
 
 pub(crate) fn wait_until_idle(pid: u32) -> Result<(), Failure> {

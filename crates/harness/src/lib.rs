@@ -17,6 +17,6 @@ pub use member::{
     MemberSetup, READY_LINE, client_tls_flags, free_address, installed, member_flags,
     member_tls_flags, own_host, tools_folder,
 };
-pub use process::{Process, output};
+pub use process::{Process, output, succeed};
 pub use skip::{Missing, skip};
 pub use wait::{PATIENCE, eventually, soon, until, within};

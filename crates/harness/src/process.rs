@@ -242,6 +242,15 @@ pub fn output(command: &mut Command, input: &str, within: Duration) -> std::proc
     output.expect("a child can be waited for")
 }
 
+/// Runs a command that must succeed. Returns its standard output.
+#[track_caller]
+pub fn succeed(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{command:?}: {}\n{out}{err}", output.status);
+    out.into_owned()
+}
+
 impl Drop for Process {
     fn drop(&mut self) {
         if !self.has_ended() {

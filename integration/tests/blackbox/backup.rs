@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use integration::{Client, Cluster, Etcdctl, Load, PATIENCE, Process, Server, Tools};
+use integration::{Client, Cluster, Etcdctl, Load, PATIENCE, Process, Server, Tools, succeed};
 use serde_json::Value;
 
 /// A cluster, our `etcdctl`, and the target of its backups.
@@ -142,8 +142,7 @@ impl Site {
         restore.args(["snapshot", "restore", file, "--initial-cluster-token=integration"]);
         restore.args(["--name", &member.name, "--initial-advertise-peer-urls", peer_url]);
         restore.arg(format!("--initial-cluster={}={peer_url}", member.name));
-        let output = restore.arg("--data-dir").arg(&member.data_dir).output().expect("runs");
-        assert!(output.status.success(), "{output:?}");
+        succeed(restore.arg("--data-dir").arg(&member.data_dir));
         member.start();
     }
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::{client_tls_flags, member_tls_flags, own_host};
-use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, succeed};
 use tempfile::TempDir;
 
 use crate::secured::refusal;
@@ -149,9 +149,7 @@ impl Files {
     }
 
     fn openssl(&self, arguments: &[&str]) {
-        let ran = Command::new("openssl").args(arguments).current_dir(self.0.path()).output();
-        let ran = ran.expect("integration/setup has installed openssl");
-        assert!(ran.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&ran.stderr));
+        succeed(Command::new("openssl").args(arguments).current_dir(self.0.path()));
     }
 
     /// Creates `<name>.pem` and its key with `openssl req -x509`. By default this makes a

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::process::Command;
 
-use integration::{Cluster, Load, PATIENCE, Tools, eventually};
+use integration::{Cluster, Load, PATIENCE, Tools, eventually, succeed};
 
 use crate::gateway::connect;
 use crate::paths::{request, send};
@@ -13,15 +13,8 @@ use crate::paths::{request, send};
 fn top(cluster: &Cluster, profile: &str) -> String {
     let url = format!("{}/debug/pprof/{profile}", cluster.members[0].client_url);
     let mut pprof = Command::new(Tools::installed().pprof());
-    pprof.env("PPROF_TMPDIR", cluster.path()).args([
-        "-top",
-        "-timeout=120",
-        "-nodefraction=0",
-        &url,
-    ]);
-    let output = pprof.output().expect("pprof can be started");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    pprof.env("PPROF_TMPDIR", cluster.path());
+    succeed(pprof.args(["-top", "-timeout=120", "-nodefraction=0", &url]))
 }
 
 /// Waits until a page contains a text, and returns the page.

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use integration::{
     Client, Cluster, Consistency, Failure, Load, Missing, PATIENCE, Server, eventually, skip,
+    succeed,
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
@@ -135,7 +136,7 @@ impl Disk {
     pub(crate) fn of_size(size: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let size = format!("size={size}");
-        run("mount", &["-t", "tmpfs", "-o", &size, "tmpfs"], dir.path());
+        succeed(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(dir.path()));
         Self { dir }
     }
 
@@ -176,11 +177,6 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        run("umount", &["--lazy"], self.dir.path());
+        succeed(Command::new("umount").arg("--lazy").arg(self.dir.path()));
     }
-}
-
-fn run(program: &str, arguments: &[&str], path: &Path) {
-    let status = Command::new(program).args(arguments).arg(path).status();
-    assert!(matches!(status, Ok(status) if status.success()), "{program} {path:?}: {status:?}");
 }

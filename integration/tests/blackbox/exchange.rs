@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use fastrand::Rng;
-use integration::{Cluster, Etcdctl, Member, Server, Tools};
+use integration::{Cluster, Etcdctl, Member, Server, Tools, succeed};
 use serde_json::{Value, json};
 
 use self::history::{AS_ROOT, Session};
@@ -94,15 +94,12 @@ impl Programs {
     /// Restores a new cluster, without starting it.
     fn restore(&self, file: &str, members: usize, flags: &[&str]) -> Cluster {
         let cluster = Cluster::prepare(&self.server, members, &FLAGS);
-        let listing: Vec<String> = cluster.members.iter().map(Member::listing).collect();
         for member in &cluster.members {
-            let own = [
-                &format!("--name={}", member.name),
-                &flag("data-dir", &member.data_dir),
-                &format!("--initial-cluster={}", listing.join(",")),
-                &*format!("--initial-advertise-peer-urls={}", member.peer_url),
-            ];
-            self.run(&[&["snapshot", "restore", file], &own[..], flags].concat());
+            succeed(
+                member
+                    .restore_command(&self.etcdutl, file.as_ref(), &cluster.listing())
+                    .args(flags),
+            );
         }
         cluster
     }

@@ -4,11 +4,10 @@ mod outdated;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use integration::{
     Cluster, Consistency, Etcdctl, Joining, Load, Member, Missing, PATIENCE, Release, Server,
-    eventually, skip,
+    eventually, skip, succeed,
 };
 
 const CHECK: &str = "--corrupt-check-time=300ms";
@@ -28,15 +27,9 @@ fn restored(values: [usize; 3], flags: &[&str]) -> Cluster {
         etcdctl(&origin, 0).run(&["put", "key", &value.to_string()]);
         etcdctl(&origin, 0).run(&["snapshot", "save", &file(value)]);
     }
-    let listing: Vec<String> = cluster.members.iter().map(Member::listing).collect();
+    let etcdutl = Server::under_test().beside("etcdutl");
     for (member, value) in cluster.members.iter().zip(values) {
-        let output = Command::new(Server::under_test().beside("etcdutl"))
-            .args(["snapshot", "restore", &file(value), "--name", &member.name])
-            .args(["--initial-cluster", &listing.join(",")])
-            .args(["--initial-advertise-peer-urls", &member.peer_url, "--data-dir"])
-            .arg(&member.data_dir)
-            .output();
-        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+        succeed(&mut member.restore_command(&etcdutl, file(value).as_ref(), &cluster.listing()));
     }
     cluster
 }

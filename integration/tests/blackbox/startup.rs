@@ -8,9 +8,13 @@ use integration::{Cluster, Consistency, PATIENCE, Process, Server, eventually};
 /// Runs the server with only these flags, in an empty folder, until it exits. Returns its exit code
 /// and its output.
 fn run(flags: &[&str]) -> (Option<i32>, String) {
+    run_with(&[], flags)
+}
+
+fn run_with(variables: &[(&str, &str)], flags: &[&str]) -> (Option<i32>, String) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut command = Command::new(&Server::under_test().path);
-    command.args(flags).current_dir(dir.path());
+    command.envs(variables.iter().copied()).args(flags).current_dir(dir.path());
     let mut process = Process::spawn(&mut command, None);
     let status = process.wait(PATIENCE).unwrap_or_else(|reason| panic!("{flags:?}: {reason}"));
     (status.code(), process.lines().join("\n"))
@@ -127,18 +131,7 @@ fn bad_flags() -> Vec<BadFlags> {
 /// A variable replaces its flag. It is an error if both are set.
 #[test]
 fn variables_stand_for_flags() {
-    let start = |flags: &[&str]| {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let mut command = Command::new("env");
-        command
-            .arg("ETCD_ELECTION_TIMEOUT=60000")
-            .arg(&Server::under_test().path)
-            .args(flags)
-            .current_dir(dir.path());
-        let mut process = Process::spawn(&mut command, None);
-        let status = process.wait(PATIENCE).expect("the server exits with an error");
-        (status.code(), process.lines().join("\n"))
-    };
+    let start = |flags: &[&str]| run_with(&[("ETCD_ELECTION_TIMEOUT", "60000")], flags);
     let (code, text) = start(&[]);
     assert!(code == Some(1) && text.contains("--election-timeout[60000ms] is too long"), "{text}");
     let (code, text) = start(&["--election-timeout=1000"]);

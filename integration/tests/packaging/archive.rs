@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use harness::{client_tls_flags, own_host};
-use integration::{Etcdctl, PATIENCE, Server, Tools, eventually, free_address};
+use integration::{Etcdctl, PATIENCE, Server, Tools, eventually, free_address, succeed};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
@@ -55,32 +55,26 @@ const CONTENTS: [&str; 40] = [
     "etcdutl",
 ];
 
-fn run(command: &mut Command) -> String {
-    let output = command.output().expect("the program starts");
-    let (out, err) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{command:?}: {out}{err}");
-    out.into_owned()
-}
-
 /// Creates an archive of the programs under test, and unpacks it. Returns the unpacked folder.
 fn unpacked(into: &Path) -> PathBuf {
     assert!(Server::under_test().is_etcdd(), "only etcdd has this archive");
     let binaries = Server::under_test().path.with_file_name("");
-    let made = run(Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--package", "xtask", "--", "dist"])
-        .arg(format!("--binaries={}", binaries.display()))
-        .arg(format!("--output={}", into.join("made").display())));
+    let made = succeed(
+        Command::new(env!("CARGO"))
+            .args(["run", "--quiet", "--package", "xtask", "--", "dist"])
+            .arg(format!("--binaries={}", binaries.display()))
+            .arg(format!("--output={}", into.join("made").display())),
+    );
     let archive = Path::new(made.trim());
     let name = archive.file_name().and_then(|name| name.to_str()).expect("the archive has a name");
     let folder = name.strip_suffix(".tar.gz").expect("the archive is compressed");
     assert!(folder.starts_with("etcdd-v") && folder.contains("-linux-"), "{folder}");
-    let listed = run(Command::new("tar").arg("-tzf").arg(archive));
+    let listed = succeed(Command::new("tar").arg("-tzf").arg(archive));
     let prefix = format!("{folder}/");
     let listed = listed.lines().filter_map(|line| line.strip_prefix(&prefix));
     let files: Vec<&str> = listed.filter(|path| !path.is_empty() && !path.ends_with('/')).collect();
     assert_eq!(files, CONTENTS);
-    run(Command::new("tar").arg("-C").arg(into).arg("-xzf").arg(archive));
+    succeed(Command::new("tar").arg("-C").arg(into).arg("-xzf").arg(archive));
     into.join(folder)
 }
 
@@ -152,14 +146,16 @@ fn three_services_from_the_archive_lose_one_and_get_it_back() {
     let programs = unpacked(folder.path());
     let seats = ["a", "b", "c"].map(|name| Seat::new(name, "http"));
     scenario(folder.path(), &programs, &seats, None);
-    run(Command::new(programs.join("etcdutl")).arg("version"));
+    succeed(Command::new(programs.join("etcdutl")).arg("version"));
     for program in ["etcdctl", "etcdutl"] {
         let script = programs.join(format!("completions/{program}.bash"));
-        run(Command::new("bash").arg("-n").arg(script));
+        succeed(Command::new("bash").arg("-n").arg(script));
     }
     // Guides for etcd install its programs like this, and their units call `etcd`.
-    run(Command::new("sh").args(["-c", "mkdir ../bin && mv etcd* ../bin"]).current_dir(&programs));
-    let version = run(Command::new(folder.path().join("bin/etcd")).arg("--version"));
+    succeed(
+        Command::new("sh").args(["-c", "mkdir ../bin && mv etcd* ../bin"]).current_dir(&programs),
+    );
+    let version = succeed(Command::new(folder.path().join("bin/etcd")).arg("--version"));
     assert!(version.contains("Git SHA: etcdd-"), "{version}");
 }
 

@@ -99,8 +99,7 @@ fn a_compaction_at_the_revision_of_a_backup_is_no_new_history() {
 fn backups_of_an_earlier_release_are_restored_and_continued() {
     let mut site = Site::start();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/backup/93cde8e.tar.gz");
-    let mut tar = Command::new("tar");
-    assert!(tar.args(["-xzf", archive, "-C", &site.path("")]).status().expect("runs").success());
+    succeed(Command::new("tar").args(["-xzf", archive, "-C", &site.path("")]));
     site.verify("--number=1");
     assert_eq!(site.backup("restore restored")[0]["unknown_leases"], 0);
     // The saved cluster had this peer URL. A single member does not connect to it.
@@ -133,8 +132,7 @@ fn verify_finds_the_server_under_its_name_in_the_image() {
     }
     // A program that is started through a link would search beside the link's target. `cp` writes
     // the copy, because a file that this process has open for writing cannot be executed.
-    let mut copy = Command::new("cp");
-    assert!(copy.arg(&site.ctl.path).arg(site.path("bin")).status().expect("runs").success());
+    succeed(Command::new("cp").arg(&site.ctl.path).arg(site.path("bin")));
     site.ctl.path = site.path("bin/etcdctl").into();
     site.verify("");
 }

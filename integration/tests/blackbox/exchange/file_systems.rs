@@ -6,9 +6,9 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use integration::{PATIENCE, eventually};
+use integration::{PATIENCE, eventually, succeed};
 
-use super::host::{Host, Keys, remove, run};
+use super::host::{Host, Keys, remove};
 use super::{Programs, flag};
 
 /// Writes more than the size from which removed files are emptied in steps, and restarts.
@@ -55,7 +55,7 @@ fn directories_that_cannot_be_synced_are_no_fault() {
             (&ours.etcdutl, ["snapshot", "restore", &stopped, &first]),
             (&ours.etcdutl, ["snapshot", "save", &stopped, &second]),
         ] {
-            run(Command::new(&env).env_clear().args(&settings).arg(program).args(arguments));
+            succeed(Command::new(&env).env_clear().args(&settings).arg(program).args(arguments));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Member, PATIENCE, eventually};
+use integration::{Cluster, Consistency, Member, PATIENCE, eventually, succeed};
 
 use super::{Programs, flag};
 
@@ -73,7 +73,9 @@ impl Host {
         let library = self.path("faults.so");
         if !library.exists() {
             let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/exchange/faults.c");
-            run(Command::new("cc").args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library));
+            succeed(
+                Command::new("cc").args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library),
+            );
         }
         ["env".to_owned(), format!("LD_PRELOAD={}", library.display()), setting.to_owned()]
     }
@@ -136,19 +138,13 @@ pub(crate) fn has_placeholder(root: &Path) -> bool {
         && fs::read_to_string(db).is_ok_and(|text| text.contains("etcdutl snapshot save"))
 }
 
-#[track_caller]
-pub(super) fn run(command: &mut Command) {
-    let output = command.output().expect("it starts");
-    assert!(output.status.success(), "{command:?}: {output:?}");
-}
-
 /// `rm -rf`
 pub(super) fn remove(path: &Path) {
-    run(Command::new("rm").arg("-rf").arg(path));
+    succeed(Command::new("rm").arg("-rf").arg(path));
 }
 
 /// Replaces `to` with a copy of `from`.
 pub(super) fn copy(from: &Path, to: &Path) {
     remove(to);
-    run(Command::new("cp").args(["-r", "--sparse=always"]).args([from, to]));
+    succeed(Command::new("cp").args(["-r", "--sparse=always"]).args([from, to]));
 }

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{PATIENCE, eventually};
+use integration::{PATIENCE, eventually, succeed};
 use tempfile::TempDir;
 
-use super::host::{Host, Keys, copy, remove, run};
+use super::host::{Host, Keys, copy, remove};
 use super::{Programs, digests, flag};
 
 /// A host on which etcd has written a key and has stopped.
@@ -107,7 +107,7 @@ fn a_backup_of_etcd_that_is_copied_over_the_directory_serves_again() {
     let (ours, backup) = (Programs::ours(), host.path("backup"));
     copy(&host.root, &backup);
     continue_with_etcdd(&mut host, &mut keys.clone());
-    run(Command::new("cp").arg("-r").args([&backup.join("member"), &host.root]));
+    succeed(Command::new("cp").arg("-r").args([&backup.join("member"), &host.root]));
     host.serve(&Programs::of("3.7"), &keys);
     host.put(&mut keys, "after the rollback");
     host.member().terminate();
@@ -196,7 +196,7 @@ fn a_deleted_key_of_the_v2_api_does_not_prevent_the_move() {
         host.serve(&theirs, &keys);
         let endpoints = format!("--endpoints={}", host.member().client_url);
         let mut etcdctl = Command::new(&theirs.etcdctl);
-        run(etcdctl.env_clear().env("ETCDCTL_API", "2").arg(endpoints).args(command));
+        succeed(etcdctl.env_clear().env("ETCDCTL_API", "2").arg(endpoints).args(command));
         // The commit index becomes durable with the next entry.
         eventually(PATIENCE, "a put", || host.member().client().put("other", ""));
         host.member().terminate();

@@ -10,17 +10,17 @@ use std::path::Path;
 use std::process::Command;
 use std::time::SystemTime;
 
-use integration::{Cluster, Etcdctl, PATIENCE, eventually};
+use integration::{Cluster, Etcdctl, PATIENCE, eventually, succeed};
 use serde_json::json;
 
 use super::history::AS_ROOT;
-use super::host::{Host, Keys, has_placeholder, run};
+use super::host::{Host, Keys, has_placeholder};
 use super::in_place::crash_everywhere;
 use super::{Programs, flag};
 
 fn unpack(name: &str, into: &Path) {
     let archive = format!("{}/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    run(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(into));
+    succeed(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(into));
 }
 
 /// Checks the hash that the release returned for its last revision.

@@ -1,7 +1,6 @@
 //! The life of a cluster, and the lines that each step causes.
 
 use std::path::Path;
-use std::process::Command;
 
 use integration::{Cluster, Etcdctl, Joining, PATIENCE, Server, eventually, free_address};
 use serde_json::Value;
@@ -114,11 +113,8 @@ impl Life {
         self.step();
         let member = &mut self.cluster.members[0];
         member.wipe();
-        let mut restore = Command::new(etcdutl);
-        restore.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(&member.data_dir);
-        restore.args(["--name=m0", "--initial-cluster-token=integration"]);
-        restore.args(["--initial-cluster", &member.listing()]);
-        restore.args(["--initial-advertise-peer-urls", &member.peer_url]);
+        let mut restore = member.restore_command(etcdutl, &file, &member.listing());
+        restore.arg("--initial-cluster-token=integration");
         let output = restore.output().expect("etcdutl starts");
         let printed = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{printed}");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Member, PATIENCE, Server, eventually};
+use integration::{Cluster, Consistency, Member, PATIENCE, Server, eventually, succeed};
 
 use super::{REPAIRED, value, wait_for};
 
@@ -65,8 +65,7 @@ fn a_member_with_an_old_copy_ends_or_is_repaired() {
         let member = &mut cluster.members[(leader + 1) % 3];
         let go_back = |member: &mut Member, value| {
             member.terminate();
-            let copied = Command::new("cp").arg("-r").args([&member.data_dir, &copy]).status();
-            assert!(copied.is_ok_and(|status| status.success()));
+            succeed(Command::new("cp").arg("-r").args([&member.data_dir, &copy]));
             member.start();
             write(member, value);
             member.terminate();
@@ -93,17 +92,12 @@ fn a_restored_member_is_not_repaired_from_the_old_cluster() {
     write(&cluster.members[leader], "saved");
     let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[leader..=leader]);
     etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]);
-    let listing: Vec<String> = cluster.members.iter().map(Member::listing).collect();
+    let (etcdutl, listing) = (Server::under_test().beside("etcdutl"), cluster.listing());
     let restore = |member: &mut Member| {
         member.kill();
         member.wipe();
-        let restored = Command::new(Server::under_test().beside("etcdutl"))
-            .args(["snapshot", "restore", "--initial-cluster-token=integration"])
-            .args(["--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url])
-            .args(["--initial-cluster", &listing.join(","), "--data-dir"])
-            .args([&member.data_dir, &file])
-            .output();
-        assert!(restored.is_ok_and(|output| output.status.success()));
+        let mut restore = member.restore_command(&etcdutl, &file, &listing);
+        succeed(restore.arg("--initial-cluster-token=integration"));
     };
     let first = &mut cluster.members[(leader + 1) % 3];
     write(first, "unwanted");
