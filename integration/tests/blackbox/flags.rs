@@ -56,6 +56,11 @@ const fn inside(
     Row { flag, value, key, written, shown: "" }
 }
 
+/// A flag whose key is in a section, and whose value is the same there.
+const fn moved(flag: &'static str, value: &'static str, key: &'static str) -> Row {
+    inside(flag, value, key, value)
+}
+
 /// A flag without a key.
 const fn keyless(flag: &'static str, value: &'static str) -> Row {
     Row { flag, value, key: "", written: "", shown: "" }
@@ -68,13 +73,13 @@ const ROWS: [Row; 111] = [
     same("auth-token-ttl", "200", ""),
     same("auto-compaction-mode", "revision", r#""auto-compaction-mode":"revision""#),
     typed("auto-compaction-retention", "1000", "'1000'", ""),
-    inside("auto-tls", "true", "client-transport-security.auto-tls", "true"),
+    moved("auto-tls", "true", "client-transport-security.auto-tls"),
     typed("backend-batch-interval", "1s", "1000000000", ""),
     same("backend-batch-limit", "100", ""),
     same("backend-bbolt-freelist-type", "map", ""),
     same("bcrypt-cost", "5", ""),
     same("bootstrap-defrag-threshold-megabytes", "100", ""),
-    inside("cert-file", "{dir}/m.pem", "client-transport-security.cert-file", "{dir}/m.pem"),
+    moved("cert-file", "{dir}/m.pem", "client-transport-security.cert-file"),
     typed("cipher-suites", SUITE, "[TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256]", ""),
     inside(
         "client-cert-allowed-hostname",
@@ -82,47 +87,35 @@ const ROWS: [Row; 111] = [
         "client-transport-security.allowed-hostname",
         "[a.example, b.example]",
     ),
-    inside("client-cert-auth", "true", "client-transport-security.client-cert-auth", "true"),
-    inside(
-        "client-cert-file",
-        "{dir}/m.pem",
-        "client-transport-security.client-cert-file",
-        "{dir}/m.pem",
-    ),
+    moved("client-cert-auth", "true", "client-transport-security.client-cert-auth"),
+    moved("client-cert-file", "{dir}/m.pem", "client-transport-security.client-cert-file"),
     keyless("client-crl-file", "{dir}/none.crl"),
-    inside(
-        "client-key-file",
-        "{dir}/m-key.pem",
-        "client-transport-security.client-key-file",
-        "{dir}/m-key.pem",
-    ),
+    moved("client-key-file", "{dir}/m-key.pem", "client-transport-security.client-key-file"),
     typed("compact-hash-check-time", "2m", "120000000000", r#"time-interval":"2m0s""#),
     same("compaction-batch-limit", "100", ""),
     typed("compaction-sleep-interval", "1s", "1000000000", ""),
     typed("corrupt-check-time", "1h", "3600000000000", r#"time-interval":"1h0m0s""#),
     same("cors", "http://a.example:80", r#""cors":["http://a.example:80"]"#),
     same("data-dir", "{dir}/data", r#""data-dir":"{dir}/data""#),
-    inside("discovery-cacert", "ca.pem", "discovery-config.client.secure.cacert", "ca.pem")
+    moved("discovery-cacert", "ca.pem", "discovery-config.client.secure.cacert")
         .showing(r#""discovery-cacert":"ca.pem""#),
-    inside("discovery-cert", "m.pem", "discovery-config.client.secure.cert", "m.pem")
+    moved("discovery-cert", "m.pem", "discovery-config.client.secure.cert")
         .showing(r#""discovery-cert":"m.pem""#),
     inside("discovery-dial-timeout", "7s", "discovery-config.client.dial-timeout", "7000000000")
         .showing(r#""discovery-dial-timeout":"7s""#),
     inside("discovery-endpoints", "{client}", "discovery-config.client.endpoints", "['{client}']"),
     // Its other value is an error.
     keyless("discovery-fallback", "exit"),
-    inside(
+    moved(
         "discovery-insecure-skip-tls-verify",
         "true",
         "discovery-config.client.secure.insecure-skip-tls-verify",
-        "true",
     )
     .showing(r#""discovery-insecure-skip-tls-verify":true"#),
-    inside(
+    moved(
         "discovery-insecure-transport",
         "false",
         "discovery-config.client.secure.insecure-transport",
-        "false",
     )
     .showing(r#""discovery-insecure-transport":false"#),
     inside(
@@ -139,9 +132,9 @@ const ROWS: [Row; 111] = [
         "9000000000",
     )
     .showing(r#""discovery-keepalive-timeout":"9s""#),
-    inside("discovery-key", "m-key.pem", "discovery-config.client.secure.key", "m-key.pem")
+    moved("discovery-key", "m-key.pem", "discovery-config.client.secure.key")
         .showing(r#""discovery-key":"m-key.pem""#),
-    inside("discovery-password", "b", "discovery-config.client.auth.password", "b"),
+    moved("discovery-password", "b", "discovery-config.client.auth.password"),
     inside(
         "discovery-request-timeout",
         "4s",
@@ -151,8 +144,8 @@ const ROWS: [Row; 111] = [
     .showing(r#""discovery-request-timeout":"4s""#),
     same("discovery-srv", "a.example", ""),
     same("discovery-srv-name", "a", ""),
-    inside("discovery-token", "a", "discovery-config.token", "a"),
-    inside("discovery-user", "a", "discovery-config.client.auth.username", "a")
+    moved("discovery-token", "a", "discovery-config.token"),
+    moved("discovery-user", "a", "discovery-config.client.auth.username")
         .showing(r#""discovery-user":"a""#),
     same("distributed-tracing-address", "{collector}", ""),
     same("distributed-tracing-instance-id", "a", ""),
@@ -181,7 +174,7 @@ const ROWS: [Row; 111] = [
     same("initial-cluster-state", "new", r#""initial-cluster-state":"new""#),
     same("initial-cluster-token", "a", r#""initial-cluster-token":"a""#),
     same("initial-election-tick-advance", "false", r#""initial-election-tick-advance":false"#),
-    inside("key-file", "{dir}/m-key.pem", "client-transport-security.key-file", "{dir}/m-key.pem"),
+    moved("key-file", "{dir}/m-key.pem", "client-transport-security.key-file"),
     same("listen-client-http-urls", "{http}", ""),
     same("listen-client-urls", "{client}", r#""listen-client-urls":["{client}"]"#),
     same("listen-metrics-urls", "{metrics}", r#""listen-metrics-urls":["{metrics}"]"#),
@@ -200,42 +193,21 @@ const ROWS: [Row; 111] = [
     same("memory-mlock", "true", ""),
     same("metrics", "extensive", ""),
     same("name", "m", r#""name":"m""#),
-    inside("peer-auto-tls", "true", "peer-transport-security.auto-tls", "true"),
+    moved("peer-auto-tls", "true", "peer-transport-security.auto-tls"),
     inside("peer-cert-allowed-cn", "m,n", "peer-transport-security.allowed-cn", "[m, n]"),
     inside(HOST_NAME, "a.example", "peer-transport-security.allowed-hostname", "[a.example]"),
-    inside("peer-cert-file", "{dir}/m.pem", "peer-transport-security.cert-file", "{dir}/m.pem"),
-    inside("peer-client-cert-auth", "true", "peer-transport-security.client-cert-auth", "true"),
-    inside(
-        "peer-client-cert-file",
-        "{dir}/m.pem",
-        "peer-transport-security.client-cert-file",
-        "{dir}/m.pem",
-    ),
-    inside(
-        "peer-client-key-file",
-        "{dir}/m-key.pem",
-        "peer-transport-security.client-key-file",
-        "{dir}/m-key.pem",
-    ),
+    moved("peer-cert-file", "{dir}/m.pem", "peer-transport-security.cert-file"),
+    moved("peer-client-cert-auth", "true", "peer-transport-security.client-cert-auth"),
+    moved("peer-client-cert-file", "{dir}/m.pem", "peer-transport-security.client-cert-file"),
+    moved("peer-client-key-file", "{dir}/m-key.pem", "peer-transport-security.client-key-file"),
     keyless("peer-crl-file", "{dir}/none.crl"),
-    inside(
-        "peer-key-file",
-        "{dir}/m-key.pem",
-        "peer-transport-security.key-file",
-        "{dir}/m-key.pem",
-    ),
-    inside(
+    moved("peer-key-file", "{dir}/m-key.pem", "peer-transport-security.key-file"),
+    moved(
         "peer-skip-client-san-verification",
         "true",
         "peer-transport-security.skip-client-san-verification",
-        "true",
     ),
-    inside(
-        "peer-trusted-ca-file",
-        "{dir}/ca.pem",
-        "peer-transport-security.trusted-ca-file",
-        "{dir}/ca.pem",
-    ),
+    moved("peer-trusted-ca-file", "{dir}/ca.pem", "peer-transport-security.trusted-ca-file"),
     same("pre-vote", "false", r#""pre-vote":false"#),
     same("quota-backend-bytes", "3000000000", r#""quota-backend-bytes":3000000000"#),
     keyless("raft-read-timeout", "7s"),
@@ -243,12 +215,12 @@ const ROWS: [Row; 111] = [
     same("self-signed-cert-validity", "2", ""),
     same("snapshot-catchup-entries", "400", r#""snapshot-catchup-entries":400"#),
     same("snapshot-count", "500", r#""snapshot-count":500"#),
-    inside("socket-reuse-address", "true", "socket-options.reuse-address", "true"),
-    inside("socket-reuse-port", "true", "socket-options.reuse-port", "true"),
+    moved("socket-reuse-address", "true", "socket-options.reuse-address"),
+    moved("socket-reuse-port", "true", "socket-options.reuse-port"),
     same("strict-reconfig-check", "false", ""),
     same("tls-max-version", "TLS1.3", ""),
     same("tls-min-version", "TLS1.2", ""),
-    inside("trusted-ca-file", "{dir}/ca.pem", "client-transport-security.trusted-ca-file", CA),
+    moved("trusted-ca-file", "{dir}/ca.pem", "client-transport-security.trusted-ca-file"),
     same("unsafe-no-fsync", "true", ""),
     same("v2-deprecation", "gone", ""),
     same("wal-dir", "{dir}/wal", r#""wal-dir":"{dir}/wal""#),
@@ -257,7 +229,6 @@ const ROWS: [Row; 111] = [
     typed("watch-progress-notify-interval", "1m", "60000000000", ""),
 ];
 
-const CA: &str = "{dir}/ca.pem";
 const SUITE: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
 
 /// Flags that this file does not list: the one for the file itself, and the one that starts no
