@@ -9,12 +9,12 @@ use host::{Ending, Error};
 use node::Intake;
 use prost::Message;
 use state::Published;
+use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::yield_now;
-use transport::{
-    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Transport, UnreadableSnapshot,
-};
+use transport::{Lane, Peer, Transport};
 use units::{EntryKind, NodeId};
 
+use crate::strangers::Recorder;
 use crate::world::{CLUSTER, World, local, put, read, urls, within, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,27 +120,6 @@ fn look(published: &Published) -> Result<(), Fault> {
     published.snapshot.view().get(ANY, b"a").map(drop)
 }
 
-/// A peer that ignores all messages.
-struct Deaf;
-
-impl Sink for Deaf {
-    fn frame(&self, _: NodeId, _: Lane, _: Bytes) {}
-
-    fn call(&self, _: NodeId, _: Bytes, _: Box<dyn Answer>) {}
-
-    fn called(&self, _: CallTicket, _: Result<Bytes, CallError>) {}
-
-    fn snapshot(&self, _: NodeId, _: Bytes, _: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
-        Err(UnreadableSnapshot("this peer ignores snapshots".into()))
-    }
-
-    fn snapshot_sent(&self, _: NodeId, _: bool) {}
-
-    fn unreachable(&self, _: NodeId) {}
-
-    fn removed(&self, _: NodeId) {}
-}
-
 /// Commands that cannot be decoded are kept out of the log, with all others in the same frame. The
 /// others are accepted in a frame of their own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,7 +128,7 @@ async fn a_malformed_proposal_of_a_peer_stops_no_member() {
     let leader = world.leader().await;
     let broken = world.other_than(leader);
     world.kill(broken);
-    let network = world.network.join(CLUSTER, broken, Arc::new(Deaf));
+    let network = world.network.join(CLUSTER, broken, Arc::new(Recorder(unbounded_channel().0)));
     network.set_peers(&[Peer { id: leader, urls: urls(leader) }]);
     let propose = |entries: &[&[u8]]| {
         let entries = entries.iter().map(|data| (EntryKind::Normal, Bytes::copy_from_slice(data)));

@@ -33,7 +33,7 @@ struct Stranger {
 }
 
 /// Passes on all answers and requests that reach the stranger. A snapshot counts as the secret.
-struct Recorder(UnboundedSender<Bytes>);
+pub(crate) struct Recorder(pub(crate) UnboundedSender<Bytes>);
 
 impl Stranger {
     fn new(world: &World, member: NodeId) -> Self {
