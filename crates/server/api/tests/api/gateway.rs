@@ -50,9 +50,7 @@ async fn send(world: &World, path: &str, text: &str) -> (u16, String) {
 
 /// Waits until users can be added, because all members know such commands.
 async fn accept_users(world: &World) {
-    let mut published = world.handle.watch_published();
-    let newest = published.wait_for(|state| state.level == Level::NEWEST);
-    drop(within("the newest level", newest).await.expect("the member runs"));
+    world.until("the newest level", |state| state.level == Level::NEWEST).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

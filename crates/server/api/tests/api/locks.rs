@@ -30,9 +30,7 @@ async fn a_lock_goes_to_the_next_caller() {
         async move { client.lock(request).await }
     });
     // The second caller waits as soon as its key exists.
-    let mut published = world.handle.watch_published();
-    let waits = published.wait_for(|state| state.snapshot.revision().0 == 3);
-    drop(within("the second key", waits).await.expect("the member runs"));
+    world.until("the second key", |state| state.snapshot.revision().0 == 3).await;
     tokio::select! {
         biased;
         early = &mut waiting => panic!("the lock is held, but {early:?}"),
@@ -54,12 +52,9 @@ async fn a_caller_that_gives_up_leaves_no_key() {
         let (mut client, request) = (world.lock(), request(second));
         async move { client.lock(request).await }
     });
-    let mut published = world.handle.watch_published();
-    let waits = published.wait_for(|state| state.snapshot.revision().0 == 3);
-    drop(within("the second key", waits).await.expect("the member runs"));
+    world.until("the second key", |state| state.snapshot.revision().0 == 3).await;
     waiting.abort();
-    let gone = published.wait_for(|state| state.snapshot.revision().0 == 4);
-    drop(within("its deletion", gone).await.expect("the member runs"));
+    world.until("its deletion", |state| state.snapshot.revision().0 == 4).await;
     let all = RangeRequest { key: "l/".into(), range_end: "l0".into(), ..Default::default() };
     let kept = world.kv().range(all).await.expect("it is readable").into_inner().kvs;
     assert_eq!(kept.iter().map(|kv| &kv.key[..]).collect::<Vec<_>>(), [b"l/1"]);

@@ -60,9 +60,7 @@ async fn pages_are_etcds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_version_is_known_once_the_cluster_has_one() {
     let world = World::new().await;
-    let mut published = world.handle.watch_published();
-    let known = published.wait_for(|state| state.cluster_version.is_some()).await;
-    assert!(known.is_ok());
+    world.until("a version", |state| state.cluster_version.is_some()).await;
     let (head, body) = world.page(request(Method::GET, "/version")).await;
     assert_eq!(head.headers()["content-type"], "application/json");
     assert_eq!(body, "{\"etcdserver\":\"3.7.1\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}");

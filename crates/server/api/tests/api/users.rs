@@ -48,10 +48,8 @@ async fn log_in(world: &World, name: &str, password: &str) -> Result<String, ton
 /// the keys from `a` to `b`, and read those from `b` to `c`.
 async fn secured() -> (World, String, String) {
     let world = World::new().await;
-    let mut published = world.handle.watch_published();
     // Users can be added once all members know such commands.
-    let newest = published.wait_for(|state| state.level == Level::NEWEST);
-    drop(within("the newest level", newest).await.expect("the member runs"));
+    world.until("the newest level", |state| state.level == Level::NEWEST).await;
     let mut auth = world.auth();
     for name in ["root", "ann"] {
         let (name, password) = (name.to_owned(), format!("{name}-password"));

@@ -28,7 +28,7 @@ use proto::v3lockpb::lock_client::LockClient;
 use raft::Raft;
 use raftlog::Identity;
 use raftlog::memory::Disk;
-use state::{Member, Quota};
+use state::{Member, Published, Quota};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::watch;
@@ -148,6 +148,14 @@ impl World {
     /// The service for clients, in the form that generated clients need.
     pub(crate) fn plain(&self) -> Plain {
         Plain(self.clients.clone())
+    }
+
+    /// Waits until the state that the member has applied fulfils a condition.
+    pub(crate) async fn until(&self, what: &str, holds: impl Fn(&Published) -> bool) {
+        let mut published = self.handle.watch_published();
+        drop(
+            within(what, published.wait_for(|state| holds(state))).await.expect("the member runs"),
+        );
     }
 
     /// Requests a page.
