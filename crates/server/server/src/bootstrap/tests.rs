@@ -8,21 +8,13 @@ use units::{ClusterId, NodeId};
 
 use super::{Origin, Refused, origin};
 use crate::ask::Reach;
-use crate::config::{Invocation, Settings, parse};
 use crate::{Config, Parts};
-
-fn settings(arguments: &[&str]) -> Settings {
-    match parse(arguments.iter().map(|text| (*text).to_owned()), []) {
-        Ok(Invocation::Run(settings)) => settings,
-        other => panic!("{arguments:?}: {other:?}"),
-    }
-}
 
 fn config(name: &str, cluster: &str, more: &[&str]) -> Config {
     let (name, cluster) = (format!("--name={name}"), format!("--initial-cluster={cluster}"));
     let mut arguments = vec![name.as_str(), cluster.as_str()];
     arguments.extend(more);
-    Config::from_settings(&settings(&arguments)).expect("the flags are valid")
+    Config::from_flags(arguments).expect("the flags are valid")
 }
 
 fn member(id: u64, url: &str, client_urls: &[&str]) -> Member {

@@ -6,7 +6,7 @@ use super::{
     LogFormat, LogLevel, LogOutput, Settings, parse,
 };
 
-fn settings(arguments: &[&str]) -> Settings {
+pub(super) fn settings(arguments: &[&str]) -> Settings {
     match parse(arguments.iter().map(|text| (*text).to_owned()), []) {
         Ok(Invocation::Run(settings)) => settings,
         other => panic!("{arguments:?}: {other:?}"),

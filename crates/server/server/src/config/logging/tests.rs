@@ -1,13 +1,10 @@
 use std::time::Duration;
 
-use super::super::flags::{Invocation, parse};
+use super::super::tests::settings;
 use super::{BadConfig, LogConfig, LogOutput, Rotation};
 
 fn log(arguments: &[&str]) -> Result<LogConfig, BadConfig> {
-    match parse(arguments.iter().map(|text| (*text).to_owned()), []) {
-        Ok(Invocation::Run(settings)) => LogConfig::from_settings(&settings),
-        other => panic!("{arguments:?}: {other:?}"),
-    }
+    LogConfig::from_settings(&settings(arguments))
 }
 
 fn refusal(arguments: &[&str]) -> String {
