@@ -113,10 +113,6 @@ pub struct Status {
     pub revision: i64,
     /// The raft term.
     pub raft_term: u64,
-    /// The index of the last log entry that this member knows to be committed.
-    pub raft_index: u64,
-    /// The index of the last log entry that this member has applied.
-    pub raft_applied_index: u64,
     /// Whether the member is a learner.
     pub is_learner: bool,
     /// The problems that the member reports: alarms, or no leader.
@@ -268,8 +264,6 @@ impl Client {
             leader: answer.leader,
             revision: header.revision,
             raft_term: answer.raft_term,
-            raft_index: answer.raft_index,
-            raft_applied_index: answer.raft_applied_index,
             is_learner: answer.is_learner,
             errors: answer.errors,
         })

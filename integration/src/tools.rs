@@ -157,24 +157,9 @@ impl Tools {
         installed("etcd-3.7/etcd")
     }
 
-    /// A Python that can import `etcd3`.
-    pub fn python(&self) -> PathBuf {
-        installed("python/bin/python")
-    }
-
-    /// A Python that can import `botocore`.
-    pub fn python_for_s3(&self) -> PathBuf {
-        installed("python-for-s3/bin/python")
-    }
-
     /// A Python with the clients that use the JSON gateway: `etcd3gw`, `tooz` and `patroni`.
     pub fn python_over_json(&self) -> PathBuf {
         installed("python-over-json/bin/python")
-    }
-
-    /// The folder with `etcd3` and the other packages for Node.
-    pub fn node_modules(&self) -> PathBuf {
-        installed("node/node_modules")
     }
 
     /// The folder with PostgreSQL's programs.
@@ -191,11 +176,6 @@ impl Tools {
     /// installs it.
     pub fn kubernetes(&self) -> PathBuf {
         installed("kubernetes/bin")
-    }
-
-    /// The program that `go tool pprof` runs.
-    pub fn pprof(&self) -> PathBuf {
-        installed("bin/pprof")
     }
 
     /// The client program `client-go` or `client-rust`.

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use proto::etcdserverpb::{CompactionRequest, DefragmentRequest};
 
-use crate::histogram::Histogram;
 use crate::message::{Noise, Template, bytes_of, number_of};
 use crate::outcome::{Meter, Outcome};
 use crate::pace::Pace;
@@ -239,16 +238,5 @@ impl Writer {
             pool.turn(deadline, &mut |_, event, _| self.on(event))?;
         }
         Ok(())
-    }
-}
-
-impl Upkeep {
-    /// The latencies of the puts of all phases.
-    pub fn latencies(&self) -> Histogram {
-        let mut all = Histogram::default();
-        for phase in [&self.calm, &self.compaction, &self.defragment] {
-            all.merge(&phase.outcome.latencies);
-        }
-        all
     }
 }

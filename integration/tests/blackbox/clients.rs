@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use harness::installed;
 use integration::{Cluster, Tools, run_script};
 
 #[test]
@@ -59,7 +60,7 @@ fn node_with_three_members() {
 
 /// The command that runs a script of `clients/python`, which uses gRPC.
 pub(crate) fn python(script: &str) -> Command {
-    run_python(&Tools::installed().python(), script)
+    run_python(&installed("python/bin/python"), script)
 }
 
 fn compiled(name: &str) -> Command {
@@ -79,7 +80,7 @@ fn run_python(python: &Path, script: &str) -> Command {
 
 fn node() -> Command {
     let mut command = Command::new("node");
-    command.env("NODE_PATH", Tools::installed().node_modules()).arg(client_file("node/client.js"));
+    command.env("NODE_PATH", installed("node/node_modules")).arg(client_file("node/client.js"));
     command
 }
 

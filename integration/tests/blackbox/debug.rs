@@ -4,7 +4,8 @@ use std::fs;
 use std::io::Write;
 use std::process::Command;
 
-use integration::{Cluster, Load, PATIENCE, Tools, eventually, succeed};
+use harness::installed;
+use integration::{Cluster, Load, PATIENCE, eventually, succeed};
 
 use crate::gateway::connect;
 use crate::paths::{request, send};
@@ -12,7 +13,7 @@ use crate::paths::{request, send};
 /// The functions of a profile, as `go tool pprof -top` prints them.
 fn top(cluster: &Cluster, profile: &str) -> String {
     let url = format!("{}/debug/pprof/{profile}", cluster.members[0].client_url);
-    let mut pprof = Command::new(Tools::installed().pprof());
+    let mut pprof = Command::new(installed("bin/pprof"));
     pprof.env("PPROF_TMPDIR", cluster.path());
     succeed(pprof.args(["-top", "-timeout=120", "-nodefraction=0", &url]))
 }

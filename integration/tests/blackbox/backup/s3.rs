@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use harness::installed;
 use integration::{Missing, free_address, skip};
 use tls::authority::{Authority, Subject};
 
@@ -16,7 +17,7 @@ fn serve(site: &mut Site) -> Process {
     fs::write(&trusted, authority.certificate()).expect("written");
     let pair = authority.certify(Subject::here("s3")).write(site.cluster.path(), "s3");
     fs::create_dir(site.path("bucket")).expect("created");
-    let mut command = Command::new(Tools::installed().python_for_s3());
+    let mut command = Command::new(installed("python-for-s3/bin/python"));
     command.args(["-c", include_str!("s3.py")]);
     command.arg(site.cluster.path()).args([pair.certificate, pair.key]);
     let server = Process::spawn(&mut command, None);
