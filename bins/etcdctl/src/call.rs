@@ -41,6 +41,11 @@ impl Call {
         &self.flags.arguments
     }
 
+    /// The arguments of a command that takes `N` of them. Any other number fails with `message`.
+    pub(crate) fn exactly<const N: usize>(&self, message: &str) -> Result<&[Vec<u8>; N], Failure> {
+        self.arguments().try_into().map_err(|_| Failure::arguments(message))
+    }
+
     /// The client that the global flags configure. It has logged in.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         self.logged_in(self.session()?.client.clone())

@@ -7,20 +7,20 @@ use crate::failure::{Failure, write_out};
 use crate::print::Answer;
 
 pub(crate) fn enable(call: &Call) -> Result<(), Failure> {
-    refuse_arguments(call, "enable")?;
+    let [] = call.exactly("auth enable command does not accept any arguments")?;
     let client = call.client()?;
     call.answer(enable_with_root_role(&client))?;
     write_out(b"Authentication Enabled\n")
 }
 
 pub(crate) fn disable(call: &Call) -> Result<(), Failure> {
-    refuse_arguments(call, "disable")?;
+    let [] = call.exactly("auth disable command does not accept any arguments")?;
     call.answer(call.client()?.auth_disable())?;
     write_out(b"Authentication Disabled\n")
 }
 
 pub(crate) fn status(call: &Call) -> Result<(), Failure> {
-    refuse_arguments(call, "status")?;
+    let [] = call.exactly("auth status command does not accept any arguments")?;
     let response = call.answer(call.client()?.auth_status())?;
     call.show(Answer::AuthStatus(&response))
 }
@@ -37,12 +37,4 @@ async fn enable_with_root_role(client: &Client) -> Result<(), Error> {
             outcome => return outcome.map(drop),
         }
     }
-}
-
-fn refuse_arguments(call: &Call, command: &str) -> Result<(), Failure> {
-    if call.arguments().is_empty() {
-        return Ok(());
-    }
-    let message = format!("auth {command} command does not accept any arguments");
-    Err(Failure::arguments(message))
 }

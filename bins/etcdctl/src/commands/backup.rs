@@ -94,9 +94,8 @@ pub(crate) fn prune(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
-    let [target, file] = call.arguments() else {
-        return Err(Failure::arguments("backup restore expects two arguments <target> <filename>"));
-    };
+    let [target, file] =
+        call.exactly("backup restore expects two arguments <target> <filename>")?;
     let ttl_s = call.flags.int("lease-ttl");
     if !(1..=LEASE_TTL_MAX_S).contains(&ttl_s) {
         return Err(Failure::arguments(format!("--lease-ttl must be 1 to {LEASE_TTL_MAX_S}")));
@@ -159,10 +158,8 @@ fn describe(backup: &Manifest) -> String {
 
 /// The store of a command that has no other argument.
 fn only_store(call: &Call, command: &str) -> Result<Store, Failure> {
-    match call.arguments() {
-        [target] => store(call, target),
-        _ => Err(Failure::arguments(format!("backup {command} expects one argument <target>"))),
-    }
+    let [target] = call.exactly(&format!("backup {command} expects one argument <target>"))?;
+    store(call, target)
 }
 
 fn store(call: &Call, target: &[u8]) -> Result<Store, Failure> {

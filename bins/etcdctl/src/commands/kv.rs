@@ -123,9 +123,7 @@ pub(crate) fn del(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn compaction(call: &Call) -> Result<(), Failure> {
-    let [revision] = call.arguments() else {
-        return Err(Failure::arguments("compaction command needs 1 argument"));
-    };
+    let [revision] = call.exactly("compaction command needs 1 argument")?;
     let revision = parse_int(&text(revision), Base::Ten)
         .map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
     let compaction = match call.flags.bool("physical") {

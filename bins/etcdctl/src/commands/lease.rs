@@ -16,9 +16,7 @@ pub(crate) static TIMETOLIVE_FLAGS: [Flag; 1] =
     [Flag::new("keys", FlagType::Bool, "also print the keys that are attached to the lease")];
 
 pub(crate) fn grant(call: &Call) -> Result<(), Failure> {
-    let [ttl] = call.arguments() else {
-        return Err(Failure::arguments("lease grant command needs TTL argument"));
-    };
+    let [ttl] = call.exactly("lease grant command needs TTL argument")?;
     let ttl_s = parse_int(&text(ttl), Base::Ten)
         .map_err(|error| Failure::arguments(format!("bad TTL ({error})")))?;
     let response = call
@@ -28,9 +26,7 @@ pub(crate) fn grant(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn revoke(call: &Call) -> Result<(), Failure> {
-    let [id] = call.arguments() else {
-        return Err(Failure::arguments("lease revoke command needs 1 argument"));
-    };
+    let [id] = call.exactly("lease revoke command needs 1 argument")?;
     let id = lease_id(id)?;
     let response = call
         .outcome(call.client()?.revoke(id))?
@@ -39,9 +35,7 @@ pub(crate) fn revoke(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn timetolive(call: &Call) -> Result<(), Failure> {
-    let [id] = call.arguments() else {
-        return Err(Failure::arguments("lease timetolive command needs lease ID as argument"));
-    };
+    let [id] = call.exactly("lease timetolive command needs lease ID as argument")?;
     let id = lease_id(id)?;
     // etcd's `etcdctl` ignores `--command-timeout` here too.
     let client = call.client()?.with_timeout(None);
@@ -60,9 +54,7 @@ pub(crate) fn list(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn keep_alive(call: &Call) -> Result<(), Failure> {
-    let [id] = call.arguments() else {
-        return Err(Failure::arguments("lease keep-alive command needs lease ID as argument"));
-    };
+    let [id] = call.exactly("lease keep-alive command needs lease ID as argument")?;
     let id = lease_id(id)?;
     let client = call.client()?;
     if call.flags.bool("once") {

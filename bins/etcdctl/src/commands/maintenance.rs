@@ -11,9 +11,7 @@ use crate::failure::{Exit, Failure, write_out};
 use crate::print::Answer;
 
 pub(crate) fn alarm_list(call: &Call) -> Result<(), Failure> {
-    if !call.arguments().is_empty() {
-        return Err(Failure::arguments("alarm list command accepts no arguments"));
-    }
+    let [] = call.exactly("alarm list command accepts no arguments")?;
     let response = call.answer(call.client()?.alarms())?;
     call.show(Answer::Alarms(&response))
 }
@@ -21,9 +19,7 @@ pub(crate) fn alarm_list(call: &Call) -> Result<(), Failure> {
 /// Disarms every alarm with a request of its own, and prints the alarms as one answer. It has no
 /// header, because it combines several responses.
 pub(crate) fn alarm_disarm(call: &Call) -> Result<(), Failure> {
-    if !call.arguments().is_empty() {
-        return Err(Failure::arguments("alarm disarm command accepts no arguments"));
-    }
+    let [] = call.exactly("alarm disarm command accepts no arguments")?;
     let client = call.client()?;
     let mut ended = AlarmResponse::default();
     for alarm in call.answer(client.alarms())?.alarms {
@@ -58,9 +54,7 @@ pub(crate) fn defrag(call: &Call) -> Result<(), Failure> {
 /// Sends the request to the leader, because no other member accepts it. The leader must be one of
 /// the endpoints.
 pub(crate) fn move_leader(call: &Call) -> Result<(), Failure> {
-    let [target] = call.arguments() else {
-        return Err(Failure::arguments("move-leader command needs 1 argument"));
-    };
+    let [target] = call.exactly("move-leader command needs 1 argument")?;
     let target = parse_uint(&text(target), Base::Sixteen)
         .map_err(|error| Failure::arguments(error.to_string()))?;
     let endpoints = &call.settings()?.endpoints;

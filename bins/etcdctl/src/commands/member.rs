@@ -92,9 +92,7 @@ pub(crate) fn update(call: &Call) -> Result<(), Failure> {
 }
 
 fn member_id(call: &Call) -> Result<u64, Failure> {
-    let [id] = call.arguments() else {
-        return Err(Failure::arguments("member ID is not provided"));
-    };
+    let [id] = call.exactly("member ID is not provided")?;
     parse_uint(&text(id), Base::Sixteen).map_err(|error| {
         Failure::arguments(format!("bad member ID arg ({error}), expecting ID in Hex"))
     })

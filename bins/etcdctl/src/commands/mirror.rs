@@ -44,9 +44,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(30);
 
 pub(crate) fn make_mirror(call: &Call) -> Result<(), Failure> {
     let operations_max = operations_max(&call.flags)?;
-    let [endpoint] = call.arguments() else {
-        return Err(Failure::arguments("make-mirror takes one destination argument"));
-    };
+    let [endpoint] = call.exactly("make-mirror takes one destination argument")?;
     let prefix = call.flags.string("prefix");
     let new_prefix = match (call.flags.string("dest-prefix"), call.flags.bool("no-dest-prefix")) {
         ("", false) => prefix,

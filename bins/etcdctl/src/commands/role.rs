@@ -32,9 +32,7 @@ pub(crate) fn get(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn list(call: &Call) -> Result<(), Failure> {
-    if !call.arguments().is_empty() {
-        return Err(Failure::arguments("role list command requires no arguments"));
-    }
+    let [] = call.exactly("role list command requires no arguments")?;
     let response = call.answer(call.client()?.roles())?;
     call.show(Answer::Roles(&response))
 }
@@ -78,13 +76,9 @@ pub(crate) fn revoke_permission(call: &Call) -> Result<(), Failure> {
 
 /// The only argument of a command, which names a role.
 fn name(call: &Call, command: &str) -> Result<String, Failure> {
-    match call.arguments() {
-        [name] => Ok(text(name).into_owned()),
-        _ => {
-            let message = format!("role {command} command requires role name as its argument");
-            Err(Failure::arguments(message))
-        }
-    }
+    let [name] =
+        call.exactly(&format!("role {command} command requires role name as its argument"))?;
+    Ok(text(name).into_owned())
 }
 
 /// The first key and the end of a permission's interval. A permission for one key has no end.

@@ -16,9 +16,7 @@ use crate::progress::Progress;
 use crate::signals::until_signal;
 
 pub(crate) fn save(call: &Call) -> Result<(), Failure> {
-    let [name] = call.arguments() else {
-        return Err(Failure::arguments("snapshot save expects one argument <filename>"));
-    };
+    let [name] = call.exactly("snapshot save expects one argument <filename>")?;
     let interrupted = |failure| Failure { exit: Exit::Interrupted, ..failure };
     let settings = call.settings()?;
     let [endpoint] = &settings.endpoints[..] else {

@@ -24,9 +24,7 @@ pub(crate) static FLAGS: [Flag; 1] =
         .short('i')];
 
 pub(crate) fn txn(call: &Call) -> Result<(), Failure> {
-    if !call.arguments().is_empty() {
-        return Err(Failure::arguments("txn command does not accept argument"));
-    }
+    let [] = call.exactly("txn command does not accept argument")?;
     let client = call.client()?;
     let mut lines = stdin().lock();
     let txn = read(&mut lines, &|prompt| match call.flags.bool("interactive") {

@@ -56,9 +56,7 @@ pub(crate) fn get(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn list(call: &Call) -> Result<(), Failure> {
-    if !call.arguments().is_empty() {
-        return Err(Failure::arguments("user list command requires no arguments"));
-    }
+    let [] = call.exactly("user list command requires no arguments")?;
     let response = call.answer(call.client()?.users())?;
     call.show(Answer::Users(&response))
 }
@@ -71,10 +69,8 @@ pub(crate) fn passwd(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn grant_role(call: &Call) -> Result<(), Failure> {
-    let [user, role] = call.arguments() else {
-        let message = "user grant command requires user name and role name as its argument";
-        return Err(Failure::arguments(message));
-    };
+    let [user, role] =
+        call.exactly("user grant command requires user name and role name as its argument")?;
     let (user, role) = (text(user), text(role));
     let response = call.answer(call.client()?.user_grant_role(&user, &role))?;
     let line = format!("Role {role} is granted to user {user}");
@@ -82,10 +78,8 @@ pub(crate) fn grant_role(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn revoke_role(call: &Call) -> Result<(), Failure> {
-    let [user, role] = call.arguments() else {
-        let message = "user revoke-role requires user name and role name as its argument";
-        return Err(Failure::arguments(message));
-    };
+    let [user, role] =
+        call.exactly("user revoke-role requires user name and role name as its argument")?;
     let (user, role) = (text(user), text(role));
     let response = call.answer(call.client()?.user_revoke_role(&user, &role))?;
     let line = format!("Role {role} is revoked from user {user}");
@@ -94,13 +88,9 @@ pub(crate) fn revoke_role(call: &Call) -> Result<(), Failure> {
 
 /// The only argument of a command, which names a user.
 fn name(call: &Call, command: &str) -> Result<String, Failure> {
-    match call.arguments() {
-        [name] => Ok(text(name).into_owned()),
-        _ => {
-            let message = format!("user {command} command requires user name as its argument");
-            Err(Failure::arguments(message))
-        }
-    }
+    let [name] =
+        call.exactly(&format!("user {command} command requires user name as its argument"))?;
+    Ok(text(name).into_owned())
 }
 
 /// The name and the password of a new user. There is no password if the user can only log in with a

@@ -37,9 +37,7 @@ const MEMORY_BYTES_MAX: usize = 16 << 20;
 const INVALID_LINES_MAX: usize = 10;
 
 pub(crate) fn import(call: &Call) -> Result<(), Failure> {
-    let [file] = call.arguments() else {
-        return Err(Failure::arguments("import expects one argument <filename>, or - for stdin"));
-    };
+    let [file] = call.exactly("import expects one argument <filename>, or - for stdin")?;
     let mut report = Report::new(call, ["created", "updated", "unchanged", "expired", "dry_run"])?;
     let bytes_max = call.settings()?.send_bytes_max;
     let copy = checked(Lines::new(BufReader::new(open(file)?), bytes_max), bytes_max);

@@ -88,9 +88,7 @@ pub(crate) fn top(call: &Call) -> Result<(), Failure> {
 }
 
 fn request(call: &Call) -> Result<TopRequest, Failure> {
-    if !call.arguments().is_empty() {
-        return Err(Failure::arguments("top accepts no arguments"));
-    }
+    let [] = call.exactly("top accepts no arguments")?;
     let Ok(interval_ms @ 100..=3_600_000) = call.flags.duration("interval").as_millis().try_into()
     else {
         return Err(Failure::arguments("--interval must be 100ms to 1h"));
