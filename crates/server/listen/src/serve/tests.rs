@@ -5,7 +5,8 @@ use axum::routing::get;
 use harness::PATIENCE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::sync::watch;
+use tokio::sync::watch::{self, Sender};
+use tokio::task::JoinHandle;
 use urls::Urls;
 
 use super::{Bound, Listening, Options, Workers, for_all_clients};
@@ -23,6 +24,13 @@ async fn listening_at(url: &str) -> Result<Listening, BindError> {
     Bound::bind(&urls, Ports::Exclusive).await.and_then(Bound::listen)
 }
 
+/// Serves in a task, until the sender says to stop.
+fn serve(bound: Listening, router: Router, options: Options) -> (Sender<bool>, JoinHandle<()>) {
+    let (stop, stopped) = watch::channel(false);
+    let service = for_all_clients(router);
+    (stop, tokio::spawn(bound.serve(service, Workers::threads(), options, stopped, PATIENCE)))
+}
+
 #[tokio::test]
 async fn requests_under_way_are_answered_before_the_end() {
     // No other test uses this host, so the port stays closed after the end.
@@ -35,15 +43,7 @@ async fn requests_under_way_are_answered_before_the_end() {
         let mut gone = gone.clone();
         async move { gone.wait_for(|gone| *gone).await.map_or("lost", |_| "done") }
     };
-    let (stop, stopped) = watch::channel(false);
-    let router = Router::new().route("/", get(answer));
-    let serving = tokio::spawn(bound.serve(
-        for_all_clients(router),
-        Workers::threads(),
-        Options::PEERS,
-        stopped,
-        PATIENCE,
-    ));
+    let (stop, serving) = serve(bound, Router::new().route("/", get(answer)), Options::PEERS);
     let mut client = TcpStream::connect(address).await.expect("it listens");
     client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
     begin.clone().wait_for(|begun| *begun).await.expect("it begins");
@@ -66,15 +66,7 @@ async fn a_connection_that_does_not_answer_a_ping_is_closed() {
     let soon = Duration::from_millis(50);
     let options =
         Options { keepalive: Keepalive { interval: soon, timeout: soon }, ..Options::PEERS };
-    let (_stop, stopped) = watch::channel(false);
-    let serving = bound.serve(
-        for_all_clients(Router::new()),
-        Workers::threads(),
-        options,
-        stopped,
-        Duration::ZERO,
-    );
-    let serving = tokio::spawn(serving);
+    let (_stop, serving) = serve(bound, Router::new(), options);
     let mut client = TcpStream::connect(address).await.expect("it listens");
     client.write_all(PREFACE).await.expect("written");
     client.write_all(&SETTINGS).await.expect("written");
@@ -114,14 +106,7 @@ async fn the_file_of_a_unix_socket_exists_as_long_as_the_server_listens() {
     let error = listening_at(&url).await.err().expect("the socket is in use").to_string();
     assert_eq!(error, format!("listen unix {}: bind: address already in use", path.display()));
     let router = Router::new().route("/", get(async || "done"));
-    let (stop, stopped) = watch::channel(false);
-    let serving = tokio::spawn(bound.serve(
-        for_all_clients(router),
-        Workers::threads(),
-        Options::PEERS,
-        stopped,
-        PATIENCE,
-    ));
+    let (stop, serving) = serve(bound, router, Options::PEERS);
     let mut client = UnixStream::connect(&path).await.expect("it listens");
     let request = b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     client.write_all(request).await.expect("written");
