@@ -1,7 +1,8 @@
 //! Compares `proto/` with a table of etcd's descriptors.
 //!
-//! Both are converted to a set of facts, one for each file, message, field, enum value, method and
-//! extension. A fact that is in only one set is a difference.
+//! The descriptors of `proto/` are converted to a table of the same form. Each table is then
+//! converted to a set of facts, one for each property of a file, message, field, enum value, method
+//! or extension. A fact that is in only one set is a difference.
 
 use std::{
     collections::BTreeSet,
@@ -10,9 +11,9 @@ use std::{
 
 use protox::prost_reflect::{
     Cardinality, DescriptorPool, DynamicMessage, EnumDescriptor, FieldDescriptor, FileDescriptor,
-    Kind, MessageDescriptor, MethodDescriptor, Syntax,
+    Kind, MessageDescriptor, MethodDescriptor,
 };
-use serde::Deserialize;
+use serde_json::{Value, json};
 
 const TABLE: &str = include_str!("../rpc.json");
 
@@ -28,7 +29,7 @@ fn protos_are_etcds() {
         missing.is_empty() && surplus.is_empty(),
         "only in etcd: {missing:#?}\nonly in proto/: {surplus:#?}"
     );
-    let fields = table.iter().filter(|fact| fact.starts_with("field ")).count();
+    let fields = table.iter().filter(|fact| fact.contains(" json_name ")).count();
     assert!(fields > 360, "the table has lost most of its {fields} fields");
 }
 
@@ -36,19 +37,19 @@ fn protos_are_etcds() {
 #[test]
 fn every_change_is_a_difference() {
     let proto = facts_of_proto();
-    let changes: [fn(&mut Table); 12] = [
-        |table| table.files[0].syntax = "proto2".into(),
-        |table| drop(table.files[0].messages.pop()),
-        |table| drop(table.message("RangeRequest").fields.pop()),
-        |table| table.message("RangeRequest").fields[0].number = 99,
-        |table| table.message("RangeRequest").fields[0].kind = "string".into(),
-        |table| table.message("RangeResponse").fields[1].label = "optional".into(),
-        |table| table.message("WatchRequest").fields[0].oneof = None,
-        |table| table.message("ConfState").fields[0].packed = Some(true),
-        |table| table.message("HealthListResponse").fields[0].map = false,
-        |table| table.message("Message").fields[0].presence = "implicit".into(),
-        |table| table.message("InternalRaftRequest").reserved_numbers.clear(),
-        |table| table.files.iter_mut().for_each(|file| file.services.clear()),
+    let changes: [fn(&mut Value); 12] = [
+        |table| table["files"][0]["syntax"] = json!("proto2"),
+        |table| drop(list(&mut table["files"][0]["messages"]).pop()),
+        |table| drop(list(&mut message(table, "RangeRequest")["fields"]).pop()),
+        |table| message(table, "RangeRequest")["fields"][0]["number"] = json!(99),
+        |table| message(table, "RangeRequest")["fields"][0]["type"] = json!("string"),
+        |table| message(table, "RangeResponse")["fields"][1]["label"] = json!("optional"),
+        |table| message(table, "WatchRequest")["fields"][0]["oneof"] = Value::Null,
+        |table| message(table, "ConfState")["fields"][0]["packed"] = json!(true),
+        |table| message(table, "HealthListResponse")["fields"][0]["map"] = Value::Null,
+        |table| message(table, "Message")["fields"][0]["presence"] = json!("implicit"),
+        |table| message(table, "InternalRaftRequest")["reserved_numbers"] = json!([]),
+        |table| list(&mut table["files"]).iter_mut().for_each(|file| file["services"] = json!([])),
     ];
     for (index, change) in changes.into_iter().enumerate() {
         let mut changed = table();
@@ -57,165 +58,39 @@ fn every_change_is_a_difference() {
     }
 }
 
-#[derive(Deserialize)]
-struct Table {
-    files: Vec<File>,
-}
-
-#[derive(Deserialize)]
-struct File {
-    file: String,
-    package: String,
-    syntax: String,
-    services: Vec<Service>,
-    messages: Vec<Message>,
-    enums: Vec<Enum>,
-    extensions: Vec<Extension>,
-}
-
-#[derive(Deserialize)]
-struct Service {
-    name: String,
-    methods: Vec<Method>,
-}
-
-#[derive(Deserialize)]
-struct Method {
-    name: String,
-    input: String,
-    output: String,
-    client_streaming: bool,
-    server_streaming: bool,
-}
-
-#[derive(Deserialize)]
-struct Message {
-    name: String,
-    since: Option<String>,
-    fields: Vec<Field>,
-    #[serde(default)]
-    enums: Vec<Enum>,
-    #[serde(default)]
-    reserved_numbers: Vec<(i32, i32)>,
-    #[serde(default)]
-    reserved_names: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Field {
-    name: String,
-    number: u32,
-    #[serde(rename = "type")]
-    kind: String,
-    label: String,
-    oneof: Option<String>,
-    #[serde(default)]
-    map: bool,
-    default: Option<String>,
-    json_name: String,
-    packed: Option<bool>,
-    presence: String,
-    since: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Enum {
-    name: String,
-    since: Option<String>,
-    values: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct Value {
-    name: String,
-    number: i32,
-    since: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Extension {
-    extends: String,
-    name: String,
-    number: u32,
-    #[serde(rename = "type")]
-    kind: String,
-    label: String,
-}
-
-impl Table {
-    fn message(&mut self, name: &str) -> &mut Message {
-        let mut messages = self.files.iter_mut().flat_map(|file| &mut file.messages);
-        messages.find(|message| message.name == name).expect("the table has this message")
-    }
-}
-
-fn table() -> Table {
+fn table() -> Value {
     serde_json::from_str(TABLE).expect("the table is well-formed")
 }
 
-fn facts_of_table(table: &Table) -> Facts {
-    let mut facts = Facts::new();
-    for file in &table.files {
-        let package = &file.package;
-        facts.insert(format!("file {} package {package} {}", file.file, file.syntax));
-        for service in &file.services {
-            for method in &service.methods {
-                facts.insert(method.fact(&format!("{package}.{}", service.name)));
-            }
-        }
-        for one in &file.messages {
-            message_facts(one, package, &mut facts);
-        }
-        for one in &file.enums {
-            enum_facts(one, package, &mut facts);
-        }
-        for one in &file.extensions {
-            let Extension { extends, name, number, kind, label } = one;
-            facts
-                .insert(format!("extension {package}.{name} of {extends} {number} {kind} {label}"));
-        }
-    }
-    facts
+fn list(value: &mut Value) -> &mut Vec<Value> {
+    value.as_array_mut().expect("the table has a list here")
 }
 
-fn message_facts(message: &Message, package: &str, facts: &mut Facts) {
-    let name = format!("{package}.{}", message.name);
-    facts.insert(format!("message {name} since {:?}", message.since));
-    facts.extend(message.fields.iter().map(|field| field.fact(&name)));
-    for (first, last) in &message.reserved_numbers {
-        facts.insert(format!("reserved {name} {first}..={last}"));
-    }
-    for reserved in &message.reserved_names {
-        facts.insert(format!("reserved {name} {reserved}"));
-    }
-    for one in &message.enums {
-        enum_facts(one, &name, facts);
-    }
+fn message<'a>(table: &'a mut Value, name: &str) -> &'a mut Value {
+    let files = list(&mut table["files"]).iter_mut();
+    let mut messages = files.flat_map(|file| list(&mut file["messages"]));
+    messages.find(|message| message["name"] == name).expect("the table has this message")
 }
 
-fn enum_facts(one: &Enum, scope: &str, facts: &mut Facts) {
-    let name = format!("{scope}.{}", one.name);
-    facts.insert(format!("enum {name} since {:?}", one.since));
-    for Value { name: value, number, since } in &one.values {
-        facts.insert(format!("value {name}.{value} {number} since {since:?}"));
-    }
+fn facts_of_table(table: &Value) -> Facts {
+    facts("file", &table["files"])
 }
 
-impl Method {
-    fn fact(&self, service: &str) -> String {
-        let Self { name, input, output, client_streaming, server_streaming } = self;
-        format!("method {service}.{name} {client_streaming} {input} {server_streaming} {output}")
-    }
-}
-
-impl Field {
-    fn fact(&self, message: &str) -> String {
-        let Self { name, number, kind, label, oneof, map, .. } = self;
-        let Self { default, json_name, packed, presence, since, .. } = self;
-        format!(
-            "field {message}.{name} {number} {label} {kind} oneof {oneof:?} map {map} default \
-             {default:?} json {json_name} packed {packed:?} presence {presence} since {since:?}"
-        )
+/// The facts of a property at `path`. The order of lists does not matter. A property that is null
+/// or an empty list has no facts, like one that is missing.
+fn facts(path: &str, value: &Value) -> Facts {
+    match value {
+        Value::Null => Facts::new(),
+        // A pair of numbers is a range, which is one fact.
+        Value::Array(items) if !items.iter().any(Value::is_number) => {
+            items.iter().flat_map(|item| facts(path, item)).collect()
+        }
+        Value::Object(properties) => {
+            let name = properties.get("name").unwrap_or(&value["file"]);
+            let of_property = |(key, value)| facts(&format!("{path} {name} {key}"), value);
+            properties.iter().flat_map(of_property).collect()
+        }
+        _ => Facts::from([format!("{path} {value}")]),
     }
 }
 
@@ -227,7 +102,7 @@ fn facts_of_proto() -> Facts {
     let pool = compiler.descriptor_pool();
     let files = pool.files().filter(|file| file.package_name() != "google.protobuf");
     let files = files.filter(|file| !file.name().starts_with("etcdd/"));
-    facts_of_table(&Table { files: files.map(|file| read_file(&pool, &file)).collect() })
+    facts("file", &files.map(|file| read_file(&pool, &file)).collect())
 }
 
 /// Every `.proto` file under `folder`, so that the comparison covers all of them.
@@ -240,95 +115,91 @@ fn protos(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn read_file(pool: &DescriptorPool, file: &FileDescriptor) -> File {
-    let services = file.services().map(|service| Service {
-        name: service.name().into(),
-        methods: service.methods().map(|method| read_method(&method)).collect(),
+fn read_file(pool: &DescriptorPool, file: &FileDescriptor) -> Value {
+    let services = file.services().map(|service| {
+        let methods: Value = service.methods().map(|method| read_method(&method)).collect();
+        json!({ "name": service.name(), "methods": methods })
     });
-    let extensions = file.extensions().map(|extension| Extension {
-        extends: extension.containing_message().full_name().into(),
-        name: extension.name().into(),
-        number: extension.number(),
-        kind: format!("{:?}", extension.kind()),
-        label: format!("{:?}", extension.cardinality()).to_lowercase(),
+    let extensions = file.extensions().map(|extension| {
+        json!({
+            "extends": extension.containing_message().full_name(),
+            "name": extension.name(),
+            "number": extension.number(),
+            "type": format!("{:?}", extension.kind()),
+            "label": format!("{:?}", extension.cardinality()).to_lowercase(),
+        })
     });
-    File {
-        file: file.name().into(),
-        package: file.package_name().into(),
-        syntax: match file.syntax() {
-            Syntax::Proto2 => "proto2".into(),
-            Syntax::Proto3 => "proto3".into(),
-        },
-        services: services.collect(),
-        messages: file.messages().map(|message| read_message(pool, &message)).collect(),
-        enums: file.enums().map(|one| read_enum(pool, &one)).collect(),
-        extensions: extensions.collect(),
-    }
+    json!({
+        "file": file.name(),
+        "package": file.package_name(),
+        "syntax": format!("{:?}", file.syntax()).to_lowercase(),
+        "services": Value::from_iter(services),
+        "messages": Value::from_iter(file.messages().map(|message| read_message(pool, &message))),
+        "enums": Value::from_iter(file.enums().map(|one| read_enum(pool, &one))),
+        "extensions": Value::from_iter(extensions),
+    })
 }
 
-fn read_method(method: &MethodDescriptor) -> Method {
-    Method {
-        name: method.name().into(),
-        input: method.input().full_name().into(),
-        output: method.output().full_name().into(),
-        client_streaming: method.is_client_streaming(),
-        server_streaming: method.is_server_streaming(),
-    }
+fn read_method(method: &MethodDescriptor) -> Value {
+    json!({
+        "name": method.name(),
+        "input": method.input().full_name(),
+        "output": method.output().full_name(),
+        "client_streaming": method.is_client_streaming(),
+        "server_streaming": method.is_server_streaming(),
+    })
 }
 
-fn read_message(pool: &DescriptorPool, message: &MessageDescriptor) -> Message {
+fn read_message(pool: &DescriptorPool, message: &MessageDescriptor) -> Value {
     let name = message.full_name();
     assert!(message.child_messages().all(|child| child.is_map_entry()), "{name} nests messages");
     let proto = message.descriptor_proto();
     // The end of a descriptor's range is exclusive.
-    let reserved = proto.reserved_range.iter().map(|range| (range.start(), range.end() - 1));
-    Message {
-        name: message.name().into(),
-        since: since(pool, "msg", message.options()),
-        fields: message.fields().map(|field| read_field(pool, &field)).collect(),
-        enums: message.child_enums().map(|one| read_enum(pool, &one)).collect(),
-        reserved_numbers: reserved.collect(),
-        reserved_names: proto.reserved_name.clone(),
-    }
+    let reserved = proto.reserved_range.iter().map(|range| json!([range.start(), range.end() - 1]));
+    json!({
+        "name": message.name(),
+        "since": since(pool, "msg", message.options()),
+        "fields": Value::from_iter(message.fields().map(|field| read_field(pool, &field))),
+        "enums": Value::from_iter(message.child_enums().map(|one| read_enum(pool, &one))),
+        "reserved_numbers": Value::from_iter(reserved),
+        "reserved_names": proto.reserved_name,
+    })
 }
 
-fn read_field(pool: &DescriptorPool, field: &FieldDescriptor) -> Field {
+fn read_field(pool: &DescriptorPool, field: &FieldDescriptor) -> Value {
     let repeated = field.cardinality() == Cardinality::Repeated;
     let presence = match (repeated, field.supports_presence()) {
         (true, _) => "none",
         (false, true) => "explicit",
         (false, false) => "implicit",
     };
-    Field {
-        name: field.name().into(),
-        number: field.number(),
-        kind: match field.kind() {
-            Kind::Message(message) => message.full_name().into(),
-            Kind::Enum(one) => one.full_name().into(),
-            scalar => format!("{scalar:?}"),
-        },
-        label: format!("{:?}", field.cardinality()).to_lowercase(),
-        oneof: field.containing_oneof().map(|oneof| oneof.name().into()),
-        map: field.is_map(),
-        default: field.field_descriptor_proto().default_value.clone(),
-        json_name: field.json_name().into(),
-        packed: repeated.then(|| field.is_packed()),
-        presence: presence.into(),
-        since: since(pool, "field", field.options()),
-    }
+    let kind = match field.kind() {
+        Kind::Message(message) => message.full_name().into(),
+        Kind::Enum(one) => one.full_name().into(),
+        scalar => format!("{scalar:?}"),
+    };
+    json!({
+        "name": field.name(),
+        "number": field.number(),
+        "type": kind,
+        "label": format!("{:?}", field.cardinality()).to_lowercase(),
+        "oneof": field.containing_oneof().map(|oneof| oneof.name().to_owned()),
+        "map": field.is_map().then_some(true),
+        "default": field.field_descriptor_proto().default_value,
+        "json_name": field.json_name(),
+        "packed": repeated.then(|| field.is_packed()),
+        "presence": presence,
+        "since": since(pool, "field", field.options()),
+    })
 }
 
-fn read_enum(pool: &DescriptorPool, one: &EnumDescriptor) -> Enum {
-    let values = one.values().map(|value| Value {
-        name: value.name().into(),
-        number: value.number(),
-        since: since(pool, "enum_value", value.options()),
+fn read_enum(pool: &DescriptorPool, one: &EnumDescriptor) -> Value {
+    let values = one.values().map(|value| {
+        let since = since(pool, "enum_value", value.options());
+        json!({ "name": value.name(), "number": value.number(), "since": since })
     });
-    Enum {
-        name: one.name().into(),
-        since: since(pool, "enum", one.options()),
-        values: values.collect(),
-    }
+    let since = since(pool, "enum", one.options());
+    json!({ "name": one.name(), "since": since, "values": Value::from_iter(values) })
 }
 
 /// The release that an option of `versionpb` contains, if the option is set.
