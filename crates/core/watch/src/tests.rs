@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use backend::{Backend, MemBackend, MemDisk};
 use bytes::Bytes;
+use fastrand::Rng;
 use mvcc::{Changes, EventKind, Interval, LargeRevision, Previous, Snapshot};
 use units::{Revision, Time};
 
@@ -522,17 +523,18 @@ fn a_closed_stream_leaves_nothing_behind() {
 /// the history finds.
 #[test]
 fn random_watchers_receive_exactly_their_history() {
+    let key = |random: &mut Rng| ["a", "b", "ba", "c", "d", "e"][random.usize(..6)];
     for seed in 1..=60 {
-        let mut random = Random(seed);
-        let mut world = World::with_ring([0, 2_000, 1 << 20][random.below(3)]);
+        let mut random = Rng::with_seed(seed);
+        let mut world = World::with_ring([0, 2_000, 1 << 20][random.usize(..3)]);
         let mut wanted: Vec<(WatchId, Interval, i64)> = Vec::new();
         for _ in 0..400 {
-            match random.below(10) {
+            match random.usize(..10) {
                 0 => {
-                    let (start, end) = (random.key(), random.key());
-                    let range_end = ["", "\0", end.as_str()][random.below(3)];
-                    let from = random.below(world.history.len() + 8) as i64;
-                    let create = create(&start, range_end, from);
+                    let (start, end) = (key(&mut random), key(&mut random));
+                    let range_end = ["", "\0", end][random.usize(..3)];
+                    let from = random.usize(..world.history.len() + 8) as i64;
+                    let create = create(start, range_end, from);
                     if ![&b""[..], &b"\0"[..]].contains(&range_end.as_bytes()) && end <= start {
                         continue;
                     }
@@ -543,10 +545,7 @@ fn random_watchers_receive_exactly_their_history() {
                 }
                 1 => world.take(),
                 2 => world.catch_up(),
-                _ => {
-                    let key = random.key();
-                    world.put(&key);
-                }
+                _ => world.put(key(&mut random)),
             }
         }
         world.catch_up();
@@ -575,21 +574,6 @@ fn random_watchers_receive_exactly_their_history() {
                 .collect();
             assert_eq!(heard, expected, "seed {seed}, watcher {}", id.0);
         }
-    }
-}
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        usize::try_from(self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33).unwrap() % bound
-    }
-
-    fn key(&mut self) -> String {
-        String::from(["a", "b", "ba", "c", "d", "e"][self.below(6)])
     }
 }
 

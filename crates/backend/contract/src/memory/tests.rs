@@ -80,16 +80,13 @@ fn an_engine_that_is_dropped_late_does_not_unlock_its_successor() {
 #[test]
 fn the_tree_is_a_sorted_map() {
     let (mut tree, mut model) = (Tree::default(), BTreeMap::<Bytes, Bytes>::new());
-    let mut state = 11_u64;
-    let mut random = |bound: u64| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 33) % bound
-    };
+    let mut random = fastrand::Rng::with_seed(11);
     for step in 0..20_000_u64 {
-        let key = Bytes::from(format!("{:03}", random(600)));
-        match random(40) {
+        let key = Bytes::from(format!("{:03}", random.u32(..600)));
+        match random.u32(..40) {
             0 => {
-                let (end, all) = (Bytes::from(format!("{:03}", random(600))), random(20) == 0);
+                let (end, all) =
+                    (Bytes::from(format!("{:03}", random.u32(..600))), random.u32(..20) == 0);
                 let end = (!all).then_some(end);
                 tree.remove_range(&key, end.as_deref());
                 model.retain(|have, _| *have < key || end.as_ref().is_some_and(|end| have >= end));
@@ -106,7 +103,7 @@ fn the_tree_is_a_sorted_map() {
         }
         assert_eq!(tree.get(&key), model.get(&key).cloned());
         if step % 16 == 0 {
-            let high = Bytes::from(format!("{:03}", random(600)));
+            let high = Bytes::from(format!("{:03}", random.u32(..600)));
             let bounds = (Bound::Excluded(&*key), Bound::Included(&*high));
             let mut seen = Vec::new();
             tree.visit(bounds, Direction::Descending, &mut |key, value| {

@@ -88,12 +88,9 @@ impl Disk {
 
 /// Bytes that cannot be compressed.
 fn noise(number: u32, round: usize) -> Vec<u8> {
-    let mut state = u64::from(number) << 8 | round as u64;
-    let mut next = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(0x9e37_79b9);
-        state.to_be_bytes()
-    };
-    (0..RECORD_BYTES / 8).flat_map(|_| next()).collect()
+    let mut bytes = vec![0; RECORD_BYTES];
+    fastrand::Rng::with_seed(u64::from(number) << 8 | round as u64).fill(&mut bytes);
+    bytes
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use backend::{Batch, Bounds, Direction, Projection, Step, Table, View};
+use fastrand::Rng;
 use home::ContentDir;
 use lsm_tree::Cache;
 use tempfile::TempDir;
@@ -35,17 +36,8 @@ type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 struct World {
     tree: Tree,
     models: [Model; 3],
-    random: Random,
+    random: Rng,
     holder: TempDir,
-}
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888);
-        (self.0 >> 33) % end
-    }
 }
 
 impl World {
@@ -58,20 +50,19 @@ impl World {
         let tree =
             Tree::create(Folder::new(ContentDir::new(holder.path().join("tree")), cache), merging);
         let tree = tree.expect("the tree is created");
-        Self { tree, models: Default::default(), random: Random(seed), holder }
+        Self { tree, models: Default::default(), random: Rng::with_seed(seed), holder }
     }
 
     fn change(&mut self, step: u64) {
         let mut batch = Batch::new();
-        for _ in 0..=self.random.below(3) {
-            let at = usize::try_from(self.random.below(3)).expect("it is below 3");
+        for _ in 0..=self.random.u64(..3) {
+            let at = self.random.usize(..3);
             let key = if at == 1 { step.to_be_bytes().to_vec() } else { self.key() };
-            if self.random.below(4) == 0 {
+            if self.random.u64(..4) == 0 {
                 batch.delete(TABLES[at], key.clone());
                 self.models[at].remove(&key);
             } else {
-                let length = usize::try_from(self.random.below(900)).expect("it is below 900");
-                let value = vec![step.to_be_bytes()[7]; length];
+                let value = vec![step.to_be_bytes()[7]; self.random.usize(..900)];
                 batch.put(TABLES[at], key.clone(), value.clone());
                 self.models[at].insert(key, value);
             }
@@ -81,7 +72,7 @@ impl World {
 
     /// Returns keys of several lengths. Some are prefixes of others.
     fn key(&mut self) -> Vec<u8> {
-        let number = self.random.below(3000).to_be_bytes();
+        let number = self.random.u64(..3000).to_be_bytes();
         let mut key = number[6..].to_vec();
         key.resize(2 + usize::from(number[7] % 12), number[7]);
         key
@@ -89,8 +80,8 @@ impl World {
 
     fn bound(&mut self, at: usize) -> Bound<Vec<u8>> {
         let key =
-            if at == 1 { self.random.below(CHANGES).to_be_bytes().to_vec() } else { self.key() };
-        match self.random.below(5) {
+            if at == 1 { self.random.u64(..CHANGES).to_be_bytes().to_vec() } else { self.key() };
+        match self.random.u64(..5) {
             0 => Bound::Unbounded,
             1 | 2 => Bound::Excluded(key),
             _ => Bound::Included(key),
@@ -108,7 +99,7 @@ impl World {
                 let bounds = (as_slice(&bounds.0), as_slice(&bounds.1));
                 let seek_every = [u64::MAX, 1, 3][usize::try_from(round % 3).expect("it is small")];
                 for direction in [Direction::Ascending, Direction::Descending] {
-                    let walk = Walk { seek_every, by: self.random.below(300), direction };
+                    let walk = Walk { seek_every, by: self.random.u16(..300), direction };
                     let found = walk.over(view, TABLES[at], bounds);
                     assert_eq!(found, walk.over_model(model, bounds), "{bounds:?} {direction:?}");
                 }
@@ -124,7 +115,7 @@ impl World {
 /// A scan that seeks forward at some of the records.
 struct Walk {
     seek_every: u64,
-    by: u64,
+    by: u16,
     direction: Direction,
 }
 
@@ -167,10 +158,9 @@ impl Walk {
         // Change the last two bytes of an ascending key, and the first two bytes of other keys.
         let at = if key.len() == 8 && key[0] == 0 && key[1] == 0 { 6 } else { 0 };
         let number = u16::from_be_bytes([key[at], key[at + 1]]);
-        let by = u16::try_from(self.by).expect("it is below 300");
         let number = match self.direction {
-            Direction::Ascending => number.saturating_add(by),
-            Direction::Descending => number.saturating_sub(by),
+            Direction::Ascending => number.saturating_add(self.by),
+            Direction::Descending => number.saturating_sub(self.by),
         };
         target[at..at + 2].copy_from_slice(&number.to_be_bytes());
         Some(target)

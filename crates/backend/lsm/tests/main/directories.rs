@@ -186,16 +186,11 @@ fn deleted_records_are_merged_away_a_few_files_at_a_time() {
     let directory = holder.path().join("engine");
     let options = Options { memtable_bytes: 512 << 10, ..SMALL };
     let engine = LsmBackend::open(&directory, options).expect("the engine opens");
-    let mut noise = 1_u64;
+    let mut random = fastrand::Rng::with_seed(1);
     for number in 0..COUNT {
-        let value: Vec<u8> = std::iter::repeat_with(|| {
-            // The output of this generator compresses badly.
-            noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            noise.to_be_bytes()
-        })
-        .take(128)
-        .flatten()
-        .collect();
+        // Random bytes cannot be compressed.
+        let mut value = vec![0; 1024];
+        random.fill(&mut value);
         let mut batch = Batch::new();
         batch.put(TABLE, key(number), value);
         engine.write(batch).expect("it is written");

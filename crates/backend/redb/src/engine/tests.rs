@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use backend::{Projection, Step, Table};
+use fastrand::Rng;
 use parking_lot::{Mutex, MutexGuard};
 use std::ops::Bound;
 use tempfile::TempDir;
@@ -28,7 +29,7 @@ struct Power {
     failures: u64,
     /// The number of calls until the next power failure, if one is scheduled.
     calls_left: Option<u64>,
-    random: u64,
+    random: Rng,
 }
 
 #[derive(Debug, Default)]
@@ -55,7 +56,7 @@ struct Handle {
 impl PowerDisk {
     fn of_seed(seed: u64) -> Self {
         let this = Self::default();
-        this.power().random = seed;
+        this.power().random.seed(seed);
         this
     }
 
@@ -81,13 +82,13 @@ impl PowerDisk {
 
 impl Image {
     /// Keeps all unsynced changes, none of them, or a random selection of sectors and lengths.
-    fn crash(&mut self, random: &mut u64) {
-        let all = below(random, 4) == 0;
-        let none = !all && below(random, 4) == 0;
+    fn crash(&mut self, random: &mut Rng) {
+        let all = random.u8(..4) == 0;
+        let none = !all && random.u8(..4) == 0;
         for change in std::mem::take(&mut self.unsynced) {
             match change {
                 _ if none => {}
-                Change::Length(length) if all || below(random, 2) == 0 => {
+                Change::Length(length) if all || random.bool() => {
                     self.durable.resize(length, 0);
                 }
                 Change::Length(_) => {}
@@ -95,7 +96,7 @@ impl Image {
                     let end = (offset + data.len()).min(self.durable.len());
                     for at in (offset..end).step_by(SECTOR_BYTES) {
                         let sector = at..end.min(at + SECTOR_BYTES);
-                        if all || below(random, 2) == 0 {
+                        if all || random.bool() {
                             let data = &data[sector.start - offset..sector.end - offset];
                             self.durable[sector].copy_from_slice(data);
                         }
@@ -192,15 +193,6 @@ impl Medium for Handle {
             Ok(())
         })
     }
-}
-
-/// SplitMix64: a small generator that yields the same numbers on every platform.
-fn below(random: &mut u64, limit: u64) -> u64 {
-    *random = random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut mixed = *random;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (mixed ^ (mixed >> 31)) % limit
 }
 
 struct Subject {

@@ -265,13 +265,7 @@ fn a_snapshot_names_members_once_and_in_order() {
 /// message, but never a panic. A decoded message can be encoded and decoded again.
 #[test]
 fn damaged_frames_do_no_harm() {
-    let mut random = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut draw = move || {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        usize::try_from(random >> 33).expect("31 bits fit")
-    };
+    let mut random = fastrand::Rng::with_seed(1);
     let judge = |frame: Vec<u8>| {
         if let Ok((message, intake)) = decode(FROM, TO, &frame.into()) {
             let again = decode(FROM, TO, &encode(&message, intake.unwrap_or_default()));
@@ -292,16 +286,16 @@ fn damaged_frames_do_no_harm() {
         }
         for _ in 0..500 {
             let mut damaged = frame.to_vec();
-            for _ in 0..1 + draw() % 4 {
-                let place = draw() % damaged.len();
-                damaged[place] = u8::try_from(draw() % 256).expect("a byte");
+            for _ in 0..random.u8(1..=4) {
+                let place = random.usize(..damaged.len());
+                damaged[place] = random.u8(..);
             }
             judge(damaged);
         }
     }
     for length in 0..2000 {
         let mut noise = vec![VERSION];
-        noise.extend((0..length % 64).map(|_| u8::try_from(draw() % 256).expect("a byte")));
+        noise.extend((0..length % 64).map(|_| random.u8(..)));
         judge(noise);
     }
 }

@@ -65,31 +65,25 @@ fn check(log: &Log, model: &Model) {
 #[test]
 fn terms_always_match_a_simple_list() {
     for seed in 1..200_u64 {
-        let mut bits = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut roll = |sides: u64| {
-            bits ^= bits << 13;
-            bits ^= bits >> 7;
-            bits ^= bits << 17;
-            bits % sides
-        };
+        let mut random = fastrand::Rng::with_seed(seed);
         let mut log = Log::new(Position::default(), Vec::new(), Position::default());
         let mut model = Model { head: 0, terms: vec![0] };
         for _ in 0..60 {
-            match roll(8) {
+            match random.u64(..8) {
                 0 => {
-                    let keep = model.head + roll(model.terms.len() as u64);
+                    let keep = model.head + random.u64(..model.terms.len() as u64);
                     log.truncate(Index(keep));
                     model.terms.truncate((keep - model.head) as usize + 1);
                 }
                 1 => {
-                    let head = model.head + roll(model.terms.len() as u64);
+                    let head = model.head + random.u64(..model.terms.len() as u64);
                     log.trim(Index(head));
                     model.terms.drain(..(head - model.head) as usize);
                     model.head = head;
                 }
-                2 => log.evict(Index(model.last()), roll(400) as usize),
+                2 => log.evict(Index(model.last()), random.usize(..400)),
                 _ => {
-                    let term = model.terms[model.terms.len() - 1].max(1) + roll(6) / 5;
+                    let term = model.terms[model.terms.len() - 1].max(1) + random.u64(..6) / 5;
                     log.push(entry(model.last() + 1, term));
                     model.terms.push(term);
                 }

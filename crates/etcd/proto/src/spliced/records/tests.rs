@@ -32,14 +32,6 @@ const LENGTHS: [usize; 16] = [
     0,
 ];
 
-/// A pseudorandom number (xorshift).
-fn drawn(state: &mut u64) -> usize {
-    *state ^= *state << 13;
-    *state ^= *state >> 7;
-    *state ^= *state << 17;
-    usize::try_from(*state >> 33).expect("it has 31 bits")
-}
-
 #[track_caller]
 fn assert_laid_out(wanted: &[Bytes], records: &Records) {
     assert_eq!(records.len(), wanted.len());
@@ -56,17 +48,17 @@ fn assert_laid_out(wanted: &[Bytes], records: &Records) {
 
 #[test]
 fn the_encoding_is_the_same_as_prosts() {
-    let mut state = 1;
+    let mut random = fastrand::Rng::with_seed(1);
     for round in 0..300 {
         let (mut wanted, mut records) = (Vec::new(), Records::default());
         for _ in 0..round % 40 {
             // Most records are small, so that many share a piece.
-            let length = match drawn(&mut state) % 8 {
-                0 => LENGTHS[drawn(&mut state) % LENGTHS.len()],
-                _ => LENGTHS[drawn(&mut state) % 5],
+            let length = match random.usize(..8) {
+                0 => LENGTHS[random.usize(..LENGTHS.len())],
+                _ => LENGTHS[random.usize(..5)],
             };
             let record = Bytes::from(vec![u8::try_from(wanted.len()).expect("few"); length]);
-            match drawn(&mut state) % 2 {
+            match random.usize(..2) {
                 0 => records.push(&record),
                 _ => records.push_shared(record.clone()),
             }
