@@ -337,4 +337,4 @@ fn table_ends(runs: &[Vec<File>]) -> Vec<Vec<u8>> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

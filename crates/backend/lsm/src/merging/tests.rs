@@ -5,15 +5,12 @@ use std::fs;
 use std::sync::Arc;
 
 use backend::{Batch, Table, View};
-use home::ContentDir;
-use lsm_tree::Cache;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use super::{MORE_BYTES, MergeSpace, Merging, Stop};
-use crate::file::Folder;
-use crate::pace::Throttle;
+use super::MORE_BYTES;
 use crate::plan::WasteLimit;
+use crate::tree::tests::parts;
 use crate::tree::{Merged, Tree};
 
 /// Larger than everything that a test writes, so that only the number of files triggers merges.
@@ -39,12 +36,8 @@ impl Disk {
         let looks = Arc::new(Mutex::new(VecDeque::new()));
         let found = Arc::clone(&looks);
         let spare = move || found.lock().pop_front().unwrap_or(u64::MAX);
-        let room = Arc::new(MergeSpace::new(Box::new(spare)));
-        let (stop, throttle) = (Stop::default(), Throttle::default());
-        let merging = Merging { stop, room, throttle, file_bytes: FILE_BYTES };
-        let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
-        let tree =
-            Tree::create(Folder::new(ContentDir::new(holder.path().join("tree")), cache), merging);
+        let (folder, merging) = parts(holder.path(), FILE_BYTES, spare);
+        let tree = Tree::create(folder, merging);
         let this = Self { tree: tree.expect("the tree is created"), holder, looks };
         for round in 0..FLUSHES {
             this.write(round);

@@ -1,19 +1,15 @@
 //! Scans of tables in memtables and files, compared with maps.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use backend::{Batch, Bounds, Direction, Projection, Step, Table, View};
 use fastrand::Rng;
-use home::ContentDir;
-use lsm_tree::Cache;
 use tempfile::TempDir;
 
-use crate::file::Folder;
-use crate::merging::{MergeSpace, Merging, Stop};
-use crate::pace::Throttle;
 use crate::plan::WasteLimit;
+use crate::tree::tests::parts;
 use crate::tree::{Merged, Tree};
 use crate::view::LsmView;
 
@@ -43,13 +39,8 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let holder = tempfile::tempdir().expect("there is room for a directory");
-        let room = Arc::new(MergeSpace::new(Box::new(|| u64::MAX)));
-        let (stop, throttle) = (Stop::default(), Throttle::default());
-        let merging = Merging { stop, room, throttle, file_bytes: FILE_BYTES };
-        let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
-        let tree =
-            Tree::create(Folder::new(ContentDir::new(holder.path().join("tree")), cache), merging);
-        let tree = tree.expect("the tree is created");
+        let (folder, merging) = parts(holder.path(), FILE_BYTES, || u64::MAX);
+        let tree = Tree::create(folder, merging).expect("the tree is created");
         Self { tree, models: Default::default(), random: Rng::with_seed(seed), holder }
     }
 
@@ -132,7 +123,8 @@ impl Walk {
     }
 
     fn over_model(&self, model: &Model, bounds: Bounds<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let mut all: Vec<_> = model.iter().filter(|(key, _)| holds(bounds, key)).collect();
+        let is_within = |key: &[u8]| RangeBounds::<[u8]>::contains(&bounds, key);
+        let mut all: Vec<_> = model.iter().filter(|(key, _)| is_within(key)).collect();
         if self.direction == Direction::Descending {
             all.reverse();
         }
@@ -169,19 +161,6 @@ impl Walk {
 
 fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
     bound.as_ref().map(Vec::as_slice)
-}
-
-fn holds((low, high): Bounds<'_>, key: &[u8]) -> bool {
-    let low = match low {
-        Bound::Included(low) => low <= key,
-        Bound::Excluded(low) => low < key,
-        Bound::Unbounded => true,
-    };
-    low && match high {
-        Bound::Included(high) => key <= high,
-        Bound::Excluded(high) => key < high,
-        Bound::Unbounded => true,
-    }
 }
 
 #[test]

@@ -12,12 +12,17 @@ use crate::merging::{MergeSpace, Stop};
 
 const TABLES: [Table; 2] = [Table { id: 1, name: "one" }, Table { id: 2, name: "two" }];
 
-fn parts(path: &std::path::Path) -> (Arc<Folder>, Merging) {
-    let room = Arc::new(MergeSpace::new(Box::new(|| u64::MAX)));
+/// The arguments for a tree in `tree` below `path`, on a disk whose free space `spare` returns.
+pub(crate) fn parts(
+    path: &std::path::Path,
+    file_bytes: u64,
+    spare: impl Fn() -> u64 + Send + Sync + 'static,
+) -> (Arc<Folder>, Merging) {
+    let room = Arc::new(MergeSpace::new(Box::new(spare)));
     let (stop, throttle) = (Stop::default(), Throttle::default());
     let cache = Arc::new(lsm_tree::Cache::with_capacity_bytes(1 << 20));
     let folder = Folder::new(home::ContentDir::new(path.join("tree")), cache);
-    (folder, Merging { stop, room, throttle, file_bytes: 1 << 20 })
+    (folder, Merging { stop, room, throttle, file_bytes })
 }
 
 #[test]
@@ -56,7 +61,7 @@ fn the_library_and_this_tree_take_turns_on_one_directory() {
         }
         drop(theirs);
 
-        let (folder, merging) = parts(holder.path());
+        let (folder, merging) = parts(holder.path(), 1 << 20, || u64::MAX);
         let ours = Tree::open(folder, merging).expect("the tree opens");
         for flush in 0..4 {
             let mut batch = Batch::new();
@@ -92,7 +97,7 @@ fn content(tree: &Tree) -> BTreeMap<Vec<u8>, Vec<u8>> {
 #[test]
 fn appended_values_get_their_own_file_which_is_compressed_if_they_compress() {
     let holder = tempfile::tempdir().expect("there is room for a directory");
-    let (folder, merging) = parts(holder.path());
+    let (folder, merging) = parts(holder.path(), 1 << 20, || u64::MAX);
     let tree = Tree::create(folder, merging).expect("the tree is created");
     let mut random = fastrand::Rng::with_seed(2);
     for (round, highest) in [(0, u8::MAX), (1, 0)] {

@@ -1,28 +1,16 @@
 //! Runs the contract's suite with limits so small that files are constantly written and merged.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use backend::{Backend, Fault};
-use tempfile::TempDir;
 
 use crate::open_small;
 
-struct Subject {
-    _holder: TempDir,
-    directory: PathBuf,
-}
-
-impl Subject {
-    fn new() -> Self {
-        let holder = tempfile::tempdir().expect("there is room for a directory");
-        let directory = holder.path().join("engine");
-        Self { _holder: holder, directory }
-    }
-}
+struct Subject(home::testing::Subject);
 
 impl backend::suite::Subject for Subject {
     fn open(&self) -> Result<Box<dyn Backend>, Fault> {
-        open_small(&self.directory)
+        self.0.open()
     }
 
     /// An engine does not sync when it is dropped, so this has the effect of a crash. The module
@@ -32,9 +20,9 @@ impl backend::suite::Subject for Subject {
     }
 
     fn directory(&self) -> Option<&Path> {
-        Some(&self.directory)
+        self.0.directory()
     }
 }
 
-backend::suite!(Subject::new());
-backend::returns_space!(Subject::new());
+backend::suite!(Subject(home::testing::Subject::new(open_small)));
+backend::returns_space!(Subject(home::testing::Subject::new(open_small)));
