@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use core::time::Duration;
 use std::eprintln;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -516,12 +516,12 @@ fn a_broken_snapshot_does_not_arrive(world: &mut dyn World) {
 
 fn a_second_snapshot_ends_at_once(world: &mut dyn World) {
     let (one, _two) = pair(world);
-    let (mut slow, gate) = (Chunks::new(&["slow"]), Gate::new());
+    let (mut slow, gate) = (Chunks::new(&["slow"]), Arc::new(Once::new()));
     slow.gate = Some(gate.clone());
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(slow));
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(Chunks::new(&["second"])));
     one.heard.wait_until("the second ends", |heard| heard.sent == [(TWO, false)]);
-    gate.open();
+    gate.call_once(|| {});
     one.heard.wait_until("the first arrives", |heard| heard.sent == [(TWO, false), (TWO, true)]);
 }
 
@@ -529,7 +529,8 @@ fn a_second_snapshot_ends_at_once(world: &mut dyn World) {
 struct Chunks {
     left: std::collections::VecDeque<Bytes>,
     breaks: bool,
-    gate: Option<Arc<Gate>>,
+    /// The first chunk waits until this is called.
+    gate: Option<Arc<Once>>,
 }
 
 impl Chunks {
@@ -548,26 +549,5 @@ impl Source for Chunks {
             None if self.breaks => Err(UnreadableSnapshot("broken on purpose".to_string())),
             chunk => Ok(chunk),
         }
-    }
-}
-
-/// Blocks threads until it is opened.
-struct Gate {
-    open: Mutex<bool>,
-    opened: Condvar,
-}
-
-impl Gate {
-    fn new() -> Arc<Self> {
-        Arc::new(Self { open: Mutex::new(false), opened: Condvar::new() })
-    }
-
-    fn open(&self) {
-        *self.open.lock() = true;
-        self.opened.notify_all();
-    }
-
-    fn wait(&self) {
-        self.opened.wait_while(&mut self.open.lock(), |open| !*open);
     }
 }
