@@ -29,23 +29,6 @@ pub(crate) struct Tally {
     pub(crate) stuck: usize,
 }
 
-impl Tally {
-    pub(crate) fn add(&mut self, other: &Self) {
-        self.elections += other.elections;
-        self.entries += other.entries;
-        self.truncations += other.truncations;
-        self.changes += other.changes;
-        self.joint += other.joint;
-        self.snapshots += other.snapshots;
-        self.log_reads += other.log_reads;
-        self.reads_answered += other.reads_answered;
-        self.reads_lost += other.reads_lost;
-        self.transfers += other.transfers;
-        self.crashes += other.crashes;
-        self.stuck += other.stuck;
-    }
-}
-
 /// Checks every event against the earlier ones.
 #[derive(Default)]
 pub(crate) struct Oracle {

@@ -46,6 +46,7 @@ impl Dice {
 }
 
 /// The probability of each fault, in thousandths. Most faults are absent from most clusters.
+#[derive(Default)]
 struct Trouble {
     lose: usize,
     double: usize,
@@ -395,19 +396,7 @@ impl World {
     fn heal(&mut self) {
         self.cluster.cut.clear();
         self.paused.clear();
-        self.trouble = Trouble {
-            lose: 0,
-            double: 0,
-            reorder: 0,
-            crash: 0,
-            cut: 0,
-            pause: 0,
-            change: 0,
-            transfer: 0,
-            trim: 0,
-            slow_disk: 0,
-            haste: 120,
-        };
+        self.trouble = Trouble { haste: 120, ..Trouble::default() };
         for id in self.cluster.ids() {
             if self.cluster.member(id).machine.is_none() && !self.retired.contains(&id) {
                 self.restart(id);
@@ -500,14 +489,15 @@ pub(crate) fn nothing_committed_is_lost(make: Make) {
     });
     let mut tally = Tally::default();
     for seed in range.unwrap_or(SEEDS) {
-        let world = std::panic::AssertUnwindSafe(|| {
+        let world = std::panic::AssertUnwindSafe(move || {
             let mut world = World::new(make, seed);
+            world.oracle.tally = tally;
             world.live(STEPS);
             world.come_to_rest();
             world.oracle.tally
         });
         match std::panic::catch_unwind(world) {
-            Ok(of_world) => tally.add(&of_world),
+            Ok(so_far) => tally = so_far,
             Err(panic) => {
                 eprintln!("failed with RAFT_SEEDS={seed}..{}", seed + 1);
                 std::panic::resume_unwind(panic);

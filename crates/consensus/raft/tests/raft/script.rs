@@ -36,11 +36,12 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt::Write as _;
+use std::iter::from_fn;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::suite::{Cluster, Member, encode};
-use consensus::{Body, Config, Limits, Marker, Message, ReadPolicy, ReadTicket, Refused, Role};
+use consensus::{Body, Config, Limits, Marker, Message, ReadPolicy, ReadTicket, Role};
 use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term};
 
@@ -323,10 +324,8 @@ impl Script {
         let id = node(args)?;
         let refused = match name {
             "propose" => {
-                let mut commands = Vec::new();
-                while let Some(command) = args.next_pos() {
-                    commands.push(Bytes::copy_from_slice(command.as_bytes()));
-                }
+                let commands =
+                    from_fn(|| args.next_pos()).map(|word| word.to_owned().into()).collect();
                 self.cluster.call(id, |machine, now| machine.propose(now, commands))
             }
             "fill" => {
@@ -366,7 +365,7 @@ impl Script {
         };
         match refused {
             Some(Ok(())) => Ok(String::new()),
-            Some(Err(refused)) => Ok(self::refused(id, refused)),
+            Some(Err(refused)) => Ok(format!("n{id} refuses: {refused}\n")),
             None => Err(format!("member {id} is down").into()),
         }
     }
@@ -382,16 +381,9 @@ impl Script {
 
     /// The given members, or all.
     fn nodes(&self, args: &mut ArgumentConsumer<'_>) -> Result<Vec<NodeId>, Box<dyn Error>> {
-        let mut named = Vec::new();
-        while let Some(one) = args.next_pos() {
-            named.push(id(one)?);
-        }
+        let named = from_fn(|| args.next_pos()).map(id).collect::<Result<Vec<_>, _>>()?;
         Ok(if named.is_empty() { self.cluster.ids() } else { named })
     }
-}
-
-fn refused(id: NodeId, refused: Refused) -> String {
-    format!("n{id} refuses: {refused}\n")
 }
 
 /// The options of `cluster`: `pre_vote=false`, `check_quorum=false`, `reads=lease`, and limits by
