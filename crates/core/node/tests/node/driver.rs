@@ -581,11 +581,7 @@ fn optional_key<T: FromStr<Err: Error + 'static>>(
 }
 
 fn tickets(args: &mut ArgumentConsumer<'_>) -> Answer<Vec<Ticket>> {
-    let mut tickets = Vec::new();
-    while let Some(ticket) = args.next_pos() {
-        tickets.push(Ticket(ticket.parse()?));
-    }
-    Ok(tickets)
+    std::iter::from_fn(|| args.next_pos()).map(|word| Ok(Ticket(word.parse()?))).collect()
 }
 
 fn question(args: &mut ArgumentConsumer<'_>) -> Answer<ReadTicket> {

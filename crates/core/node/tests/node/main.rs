@@ -25,37 +25,14 @@ fn run(topic: &str) {
     }
 }
 
-#[test]
-fn proposals() {
-    run("proposals");
+/// Defines a test for each topic.
+macro_rules! topics {
+    ($($topic:ident),*) => {
+        $(#[test]
+        fn $topic() {
+            run(stringify!($topic));
+        })*
+    };
 }
 
-#[test]
-fn reads() {
-    run("reads");
-}
-
-#[test]
-fn membership() {
-    run("membership");
-}
-
-#[test]
-fn snapshots() {
-    run("snapshots");
-}
-
-#[test]
-fn trim() {
-    run("trim");
-}
-
-#[test]
-fn intake() {
-    run("intake");
-}
-
-#[test]
-fn lanes() {
-    run("lanes");
-}
+topics!(intake, lanes, membership, proposals, reads, snapshots, trim);
