@@ -1,8 +1,9 @@
 //! Responses that were recorded from a genuine etcd, compared byte for byte.
 
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use prost::Message;
 use serde_json::Value;
@@ -116,18 +117,5 @@ fn invalid(invalid: InvalidRequest) -> String {
 
 /// Decodes base64, which the fixture uses.
 fn decode(text: &Value) -> Bytes {
-    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let text = text.as_str().expect("it is text").trim_end_matches('=');
-    let (mut bits, mut count) = (0u32, 0);
-    let mut bytes = Vec::new();
-    for letter in text.bytes() {
-        let place = LETTERS.iter().position(|one| *one == letter).expect("it is base64");
-        bits = (bits << 6) | u32::try_from(place).expect("there are 64");
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count).to_le_bytes()[0]);
-        }
-    }
-    bytes.into()
+    STANDARD.decode(text.as_str().expect("it is text")).expect("it is base64").into()
 }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use backend::{Backend, MemBackend, MemDisk, Projection, Step, View};
 use mvcc::Interval;
 use prost::Message;
-use proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestHeader};
+use proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 use proto::membershippb::ClusterVersionSetRequest;
 use units::{Entry, EntryKind};
 
@@ -47,36 +47,19 @@ fn log(world: &mut World) -> Vec<Entry> {
             ..Command::default()
         },
         Command {
-            compaction: Some(proto::etcdserverpb::CompactionRequest {
-                revision: 5,
-                physical: false,
-            }),
+            compaction: Some(CompactionRequest { revision: 5, physical: false }),
             ..Command::default()
         },
         Command { put: Some(leased("le")), ..Command::default() },
-        Command {
-            lease_revoke: Some(proto::etcdserverpb::LeaseRevokeRequest { id: 4 }),
-            ..Command::default()
-        },
+        Command { lease_revoke: Some(LeaseRevokeRequest { id: 4 }), ..Command::default() },
         Command::default(),
     ];
     let mut entries = Vec::new();
     for (id, url) in [(1, "http://a"), (2, "http://b")] {
-        let change = MemberChange::Add(member(id, url)).to_conf_change(id);
-        let change = proto::raftpb::ConfChange {
-            id: Some(change.id),
-            r#type: Some(0),
-            node_id: Some(id),
-            context: Some(change.context),
-        };
-        entries.push(world.entry(EntryKind::ConfChange, change.encode_to_vec()));
+        entries.push(world.change_entry(&MemberChange::Add(member(id, url))));
     }
     entries.push(world.entry(EntryKind::Normal, vec![]));
-    for command in commands {
-        let header = Some(RequestHeader { id: 8, ..RequestHeader::default() });
-        let command = Command { header, ..command };
-        entries.push(world.entry(EntryKind::Normal, command.encode_to_vec()));
-    }
+    entries.extend(commands.map(|command| world.command_entry(command)));
     entries
 }
 

@@ -77,8 +77,8 @@ fn a_permission_with_an_empty_key_permits_no_command() {
     assert_eq!(world.published().level_for(&put_of_ann("a")), Ok(Ok(Level::FIRST)));
     assert_eq!(world.published().level_for(&put_of_ann("z")), Ok(Err(denied)));
     // If an older member proposes it, all members do the same.
-    assert!(world.run_for(put_of_ann("z")).is_ok());
+    assert!(world.run(put_of_ann("z")).is_ok());
     raise(&mut world);
-    assert_eq!(world.run_for(put_of_ann("z")), Err(denied));
-    assert!(world.run_for(put_of_ann("a")).is_ok());
+    assert_eq!(world.run(put_of_ann("z")), Err(denied));
+    assert!(world.run(put_of_ann("a")).is_ok());
 }

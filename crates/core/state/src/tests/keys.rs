@@ -4,8 +4,8 @@ use alloc::vec;
 
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestHeader, TxnRequest};
-use units::{EntryKind, Index, Revision};
+use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, TxnRequest};
+use units::{Index, Revision};
 
 use super::world::{World, all, bytes, delete, op, put, range};
 use crate::check::{self, InvalidRequest};
@@ -133,19 +133,10 @@ fn a_transaction_that_reads_what_is_compacted_writes_nothing() {
 #[test]
 fn a_group_is_one_batch_and_each_command_sees_those_before_it() {
     let mut world = World::new();
-    let command = |put| Command {
-        header: Some(RequestHeader { id: 3, ..RequestHeader::default() }),
-        put: Some(put),
-        ..Command::default()
-    };
-    let mut entries = vec![];
-    for value in ["1", "2", "3"] {
-        let data = prost::Message::encode_to_vec(&command(PutRequest {
-            prev_kv: true,
-            ..put("k", value)
-        }));
-        entries.push(world.entry(EntryKind::Normal, data));
-    }
+    let entries = ["1", "2", "3"].map(|value| {
+        let put = Some(PutRequest { prev_kv: true, ..put("k", value) });
+        world.command_entry(Command { put, ..Command::default() })
+    });
     let applied = world.machine.apply_group(world.now, &entries, &|_| true).expect("no faults");
     assert_eq!(world.disk.unsynced(), 1);
     let seen = applied.completions.into_iter().map(|completion| match completion.result {

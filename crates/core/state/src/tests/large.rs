@@ -9,10 +9,10 @@ use backend::{Backend, MemBackend, Records};
 use mvcc::{LargeRevision, Selection, change_memory};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{
-    DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestHeader, TxnRequest,
+    DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest,
 };
 use proto::spliced::Response;
-use units::{Entry, EntryKind, Revision};
+use units::Revision;
 
 use super::world::{CONFIG, World, all, delete, op, put, range, unspliced};
 use crate::{ANSWER_BYTES_MAX, Command, Export, Machine, Outcome, Published, read};
@@ -66,11 +66,6 @@ fn state(published: &Published) -> impl PartialEq + core::fmt::Debug + use<> {
         read::range(published, &request).expect("no faults").map(|response| response.count)
     });
     (records, newest, counts, published.applied, published.size(), published.leases)
-}
-
-fn entry(world: &mut World, command: Command) -> Entry {
-    let header = Some(RequestHeader { id: 7, ..RequestHeader::default() });
-    world.entry(EntryKind::Normal, crate::encode(&Command { header, ..command }).to_vec())
 }
 
 #[test]
@@ -128,7 +123,7 @@ fn a_crash_after_any_piece_leaves_the_whole_command_without_a_log() {
 fn a_group_ends_when_its_changes_take_too_much_memory() {
     let mut world = cramped();
     let deletion = |number| of_txn(all([op(delete(&format!("k{number:02}"), ""))]));
-    let entries: Vec<_> = (0..KEYS).map(|number| entry(&mut world, deletion(number))).collect();
+    let entries: Vec<_> = (0..KEYS).map(|number| world.command_entry(deletion(number))).collect();
     let first = world.machine.apply_group(world.now, &entries, &|_| true).expect("no faults");
     assert_eq!((first.completions.len(), first.events.len()), (3, 3));
     world.machine.apply(world.now, &entries).expect("no faults");
@@ -153,7 +148,7 @@ fn only_the_member_that_waits_reads_an_answer_and_only_up_to_a_limit() {
             && read::is_answer_too_large(waiting.published(), &txn).expect("no faults");
         assert_eq!(foreseen, is_foreseen);
         assert_eq!(waiting.run(of_txn(txn.clone())), Ok(Outcome::Done));
-        let entry = entry(&mut other, of_txn(txn));
+        let entry = other.command_entry(of_txn(txn));
         let applied = other.machine.apply(other.now, &[entry]).expect("no faults");
         assert!(applied.completions.is_empty(), "an answer was read");
         assert_eq!(applied.published.snapshot.revision(), Revision(KEYS as i64 + 2));

@@ -70,17 +70,6 @@ pub(super) fn secured() -> World {
     world
 }
 
-impl World {
-    /// The result of a command whose header names its user.
-    pub(super) fn run_for(&mut self, command: Command) -> Result<Outcome, Refusal> {
-        let data = crate::encode(&command).to_vec();
-        let entry = self.entry(units::EntryKind::Normal, data);
-        let mut applied =
-            self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults");
-        applied.completions.remove(0).result
-    }
-}
-
 pub(super) fn written(command: PutRequest) -> Command {
     Command { put: Some(command), ..Command::default() }
 }
@@ -90,7 +79,7 @@ fn commands_are_checked_when_they_are_applied() {
     let mut world = secured();
     let denied = Err(Refusal::Auth(Denial::Denied));
     let revision = world.published().auth.revision();
-    let mut run = |user, revision, command| world.run_for(of(user, revision, command)).map(|_| ());
+    let mut run = |user, revision, command| world.run(of(user, revision, command)).map(|_| ());
     assert_eq!(run("", 0, written(put("a", "1"))), Err(Refusal::Auth(Denial::UserEmpty)));
     assert_eq!(run("ann", revision, written(put("a", "1"))), Ok(()));
     assert_eq!(run("ann", revision, written(put("c", "1"))), denied);
@@ -118,18 +107,18 @@ fn a_lease_can_be_revoked_by_those_who_can_write_its_keys() {
     let revision = world.published().auth.revision();
     assert_eq!(world.grant(5, 60), Ok(60));
     let attached = written(PutRequest { lease: 5, ..put("z", "1") });
-    world.run_for(of("root", revision, attached)).expect("root can write it");
+    world.run(of("root", revision, attached)).expect("root can write it");
     let lease_revoke = Some(LeaseRevokeRequest { id: 5 });
     let revoke = Command { lease_revoke, ..Command::default() };
     let denied = Err(Refusal::Auth(Denial::Denied));
-    assert_eq!(world.run_for(of("ann", revision, revoke.clone())).map(|_| ()), denied);
+    assert_eq!(world.run(of("ann", revision, revoke.clone())).map(|_| ()), denied);
     let attach = written(PutRequest { lease: 5, ..put("a", "1") });
-    assert_eq!(world.run_for(of("ann", revision, attach)).map(|_| ()), denied);
+    assert_eq!(world.run(of("ann", revision, attach)).map(|_| ()), denied);
     let caller = Caller { user: "ann", revision };
     let read = permit::lease(world.published(), caller, Access::Read, LeaseId(5));
     assert_eq!(read.expect("no faults").map(|_| ()), denied);
     // The leader revokes expired leases for the administrator. The auth revision does not matter.
-    world.run_for(of("root", 0, revoke)).expect("root can revoke it");
+    world.run(of("root", 0, revoke)).expect("root can revoke it");
 }
 
 /// A permit spares another check of the lease's keys as long as the check would have the same
@@ -140,7 +129,7 @@ fn a_permit_for_a_lease_ends_with_a_new_key_or_another_role() {
     assert_eq!(world.grant(5, 60), Ok(60));
     let put_by = |world: &mut World, user, request| {
         let revision = world.published().auth.revision();
-        world.run_for(of(user, revision, written(request))).expect("it is permitted");
+        world.run(of(user, revision, written(request))).expect("it is permitted");
     };
     let ann = |world: &World| Caller { user: "ann", revision: world.published().auth.revision() };
     let check = |world: &World| {
@@ -162,12 +151,12 @@ fn a_permit_for_a_lease_ends_with_a_new_key_or_another_role() {
 
     put_by(&mut world, "root", put("z", "1"));
     let permit = check(&world).expect("ann can write the key that is left");
-    world.run_for(of("root", 0, grant("x", "y"))).expect("root can change roles");
+    world.run(of("root", 0, grant("x", "y"))).expect("root can change roles");
     assert!(!permit.holds(world.published(), ann(&world)), "the role has changed");
 
     // Authentication is enabled again without a new revision.
     let disable = Command { auth_disable: Some(AuthDisableRequest {}), ..Command::default() };
-    world.run_for(of("root", 0, disable)).expect("root can disable it");
+    world.run(of("root", 0, disable)).expect("root can disable it");
     let permit = check(&world).expect("nothing is checked");
     let enable = Command { auth_enable: Some(AuthEnableRequest {}), ..Command::default() };
     world.run(enable).expect("there is an administrator");
@@ -183,7 +172,7 @@ fn a_lease_is_shared_by_users_that_can_write_all_of_its_keys() {
     let mut attach = |user, key| {
         let revision = world.published().auth.revision();
         let attached = written(PutRequest { lease: 5, ..put(key, "1") });
-        world.run_for(of(user, revision, attached)).map(drop)
+        world.run(of(user, revision, attached)).map(drop)
     };
     let denied = Err(Refusal::Auth(Denial::Denied));
     assert_eq!(
@@ -202,8 +191,7 @@ fn a_lease_is_shared_by_users_that_can_write_all_of_its_keys() {
 fn changes_of_users_are_reported_without_secrets() {
     let mut world = secured();
     let mut run = |command| {
-        let entry = world.entry(units::EntryKind::Normal, crate::encode(&command).to_vec());
-        let applied = world.machine.apply_group(world.now, &[entry], &|_| true).expect("no faults");
+        let applied = world.apply(command);
         assert!(!alloc::format!("{applied:?}").contains(&STANDARD.encode("a hash")));
         let [managed] = &applied.managed[..] else { panic!("one command was applied") };
         let roles = (managed.former_roles.join(" "), managed.roles.join(" "));
@@ -248,9 +236,7 @@ fn tokens_come_and_go_through_the_log() {
     assert!(!alloc::format!("{applied:?}").contains("abc"), "the token is not shown");
     let auth_disable = Some(AuthDisableRequest {});
     let disable = of("root", 0, Command { auth_disable, ..Command::default() });
-    let entry = world.entry(units::EntryKind::Normal, crate::encode(&disable).to_vec());
-    let applied = world.machine.apply_group(world.now, &[entry], &|_| true).expect("no faults");
-    assert_eq!(applied.tokens, [TokenChange::AllEnded]);
+    assert_eq!(world.apply(disable).tokens, [TokenChange::AllEnded]);
 }
 
 #[test]
@@ -262,9 +248,9 @@ fn a_revoked_permission_ends_at_once() {
         range_end: "c".into(),
     };
     let revoke = Command { auth_role_revoke_permission: Some(revoke), ..Command::default() };
-    world.run_for(of("root", 0, revoke)).expect("root can revoke it");
+    world.run(of("root", 0, revoke)).expect("root can revoke it");
     let revision = world.published().auth.revision();
-    let refused = world.run_for(of("ann", revision, written(put("a", "1"))));
+    let refused = world.run(of("ann", revision, written(put("a", "1"))));
     assert_eq!(refused.map(|_| ()), Err(Refusal::Auth(Denial::Denied)));
 }
 
@@ -280,7 +266,7 @@ fn malformed_hashes() {
             ..AuthUserAddRequest::default()
         };
         let command = Command { auth_user_add: Some(request), ..Command::default() };
-        world.run_for(of("root", 0, command)).map(|_| ())
+        world.run(of("root", 0, command)).map(|_| ())
     };
     assert_eq!(add("", false), Err(Refusal::Auth(Denial::UserEmpty)));
     assert_eq!(add("ann", false), Err(Refusal::Auth(Denial::UserExists)));

@@ -7,11 +7,11 @@ use core::time::Duration;
 
 use backend::{Backend, MemBackend, MemDisk};
 use bytes::Bytes;
-use mvcc::{Budget, Interval};
+use mvcc::Budget;
 use prost::Message;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
-    RangeRequest, RangeResponse, RequestHeader, RequestOp, TxnRequest, request_op::Request,
+    RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op::Request,
 };
 use proto::mvccpb::KeyValue;
 use proto::raftpb;
@@ -86,11 +86,15 @@ impl World {
         entry
     }
 
+    /// Appends a command to the log, with a request id so that it has a completion.
+    pub(super) fn command_entry(&mut self, mut command: Command) -> Entry {
+        command.header.get_or_insert_default().id = 7;
+        self.entry(EntryKind::Normal, crate::encode(&command).to_vec())
+    }
+
     /// Applies one entry in a group of its own.
     pub(super) fn apply(&mut self, command: Command) -> Applied {
-        let header = Some(RequestHeader { id: 7, ..RequestHeader::default() });
-        let command = Command { header, ..command };
-        let entry = self.entry(EntryKind::Normal, crate::encode(&command).to_vec());
+        let entry = self.command_entry(command);
         self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults")
     }
 
@@ -173,7 +177,7 @@ impl World {
         keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect()
     }
 
-    pub(super) fn change(&mut self, change: &MemberChange) -> Result<(), Refusal> {
+    pub(super) fn change_entry(&mut self, change: &MemberChange) -> Entry {
         let change = change.to_conf_change(9);
         let change = raftpb::ConfChange {
             id: Some(change.id),
@@ -181,7 +185,11 @@ impl World {
             node_id: change.node.map(|node| node.0),
             context: Some(change.context),
         };
-        let entry = self.entry(EntryKind::ConfChange, change.encode_to_vec());
+        self.entry(EntryKind::ConfChange, change.encode_to_vec())
+    }
+
+    pub(super) fn change(&mut self, change: &MemberChange) -> Result<(), Refusal> {
+        let entry = self.change_entry(change);
         let mut applied = self.machine.apply(self.now, &[entry]).expect("no faults");
         let completion = applied.completions.remove(0);
         assert_eq!(applied.changes, [(completion.index, completion.result.is_ok())]);
@@ -198,21 +206,9 @@ impl World {
     }
 
     pub(super) fn keys(&self) -> Vec<String> {
-        let all = Interval::all();
-        let mut keys = Vec::new();
-        let reader = self.published().snapshot.reader();
-        let walk = mvcc::Walk {
-            order: backend::Direction::Ascending,
-            projection: backend::Projection::Keys,
-            ahead: usize::MAX,
-        };
-        reader
-            .scan(&all, reader.newest(), walk, &mut |found| {
-                keys.push(String::from_utf8_lossy(found.key()).into_owned());
-                core::ops::ControlFlow::Continue(())
-            })
-            .expect("no faults");
-        keys
+        let all = RangeRequest { keys_only: true, ..range("\0", "\0") };
+        let kvs = self.range(&all).expect("the newest can be read").kvs;
+        kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
     }
 }
 
