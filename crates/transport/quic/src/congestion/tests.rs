@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Endpoint, ServerConfig};
+use tempfile::TempDir;
 use tls::{Acceptor, Settings};
 use tokio::net::UdpSocket;
 use tokio::runtime::Runtime;
@@ -14,13 +15,24 @@ use crate::dialer::Dialer;
 use crate::tuning;
 use crate::wire::PROTOCOL;
 
-/// A member that accepts all connections.
-pub(crate) fn member(settings: &Settings) -> Endpoint {
+/// Settings with a self-signed certificate, and the folder that contains it.
+pub(crate) fn self_made() -> (TempDir, Settings) {
+    let folder = TempDir::new().expect("a folder can be created");
+    let own = tls::self_made(folder.path(), &["127.0.0.1"], 1).expect("it can be made");
+    (folder, Settings { own: Some(own), trusts_any_server: true, ..Settings::default() })
+}
+
+pub(crate) fn server_config(settings: &Settings) -> ServerConfig {
     let secured = Acceptor::new(settings, &[PROTOCOL]).config().expect("the files are there");
     let secured = QuicServerConfig::try_from(secured).expect("TLS 1.3 is among the versions");
     let mut config = ServerConfig::with_crypto(Arc::new(secured));
     config.transport_config(tuning::transport());
-    let endpoint = Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into());
+    config
+}
+
+/// A member that accepts all connections.
+pub(crate) fn member(settings: &Settings) -> Endpoint {
+    let endpoint = Endpoint::server(server_config(settings), (Ipv4Addr::LOCALHOST, 0).into());
     let endpoint = endpoint.expect("a loopback port is free");
     let accepting = endpoint.clone();
     tokio::spawn(async move {
@@ -75,9 +87,7 @@ async fn is_far(dialer: &Dialer, address: SocketAddr) -> bool {
 
 #[test]
 fn the_shortest_round_trip_decides_whether_a_peer_is_far_away() {
-    let folder = tempfile::tempdir().expect("a folder can be created");
-    let own = tls::self_made(folder.path(), &["127.0.0.1"], 1).expect("it can be made");
-    let settings = Settings { own: Some(own), trusts_any_server: true, ..Settings::default() };
+    let (_folder, settings) = self_made();
     let dialer = Dialer::new(&settings, None).expect("TLS 1.3 is among the versions");
     Runtime::new().expect("a runtime can be built").block_on(async {
         let member = member(&settings);

@@ -3,12 +3,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, ServerConfig};
 use quinn_proto::{Connection, ConnectionHandle, DatagramEvent, Dir, Endpoint};
-use tls::{Acceptor, Connector, Settings};
+use tls::Connector;
 
 use super::FIRST_FLIGHT_BYTES_MAX;
+use crate::congestion::tests::{self_made, server_config};
 use crate::tuning;
 use crate::wire::PROTOCOL;
 
@@ -71,14 +72,9 @@ impl Side {
 
 /// How many bytes a client with much to send sends before an acknowledgement can arrive.
 fn first_flight(delay: Duration) -> u64 {
-    let folder = tempfile::tempdir().expect("a folder can be created");
-    let own = tls::self_made(folder.path(), &["127.0.0.1"], 1).expect("it can be made");
-    let settings = Settings { own: Some(own), trusts_any_server: true, ..Settings::default() };
-    let secured = Acceptor::new(&settings, &[PROTOCOL]).config().expect("the files are there");
-    let secured = QuicServerConfig::try_from(secured).expect("TLS 1.3 is among the versions");
-    let mut config = ServerConfig::with_crypto(Arc::new(secured));
-    config.transport_config(tuning::transport());
-    let (mut client, mut server) = (Side::new(1, None), Side::new(2, Some(config)));
+    let (_folder, settings) = self_made();
+    let (mut client, mut server) =
+        (Side::new(1, None), Side::new(2, Some(server_config(&settings))));
 
     let secured = Connector::new(&settings, &[PROTOCOL]).config().expect("the files are there");
     let secured = QuicClientConfig::try_from(secured).expect("TLS 1.3 is among the versions");
