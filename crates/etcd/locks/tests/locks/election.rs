@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use locks::{Error, Keyspace, Ownership, campaign, leader, observe, proclaim, resign};
+use locks::{Error, Ownership, campaign, leader, observe, proclaim, resign};
 use parking_lot::Mutex;
 use proto::mvccpb::KeyValue;
 
@@ -126,13 +126,7 @@ fn observers_see_the_last_leader() {
         for number in 1..=4 {
             driver.spawn(compete(store.clone(), number));
         }
-        let compacted = store.clone();
-        driver.spawn(async move {
-            for _ in 0..40 {
-                compacted.pause().await;
-                compacted.compact();
-            }
-        });
+        driver.spawn(store.clone().compact_often());
         assert_eq!(driver.run(), seen.len(), "seed {seed}: a candidate waits for ever");
         assert_eq!(store.keys(), [], "seed {seed}: a key was left behind");
 
@@ -149,19 +143,4 @@ fn observers_see_the_last_leader() {
             assert!(seen.windows(2).all(|pair| pair[0] != pair[1]), "seed {seed}: seen twice");
         }
     }
-}
-
-#[test]
-fn futures_can_move_between_threads() {
-    fn assert_send(_: &impl Send) {}
-    fn check<K: Keyspace>(keyspace: &K, leadership: &Ownership) {
-        assert_send(&campaign(keyspace, NAME, 1, Bytes::new()));
-        assert_send(&proclaim(keyspace, leadership, Bytes::new()));
-        assert_send(&resign(keyspace, leadership));
-        assert_send(&leader(keyspace, NAME));
-        assert_send(&observe(keyspace, NAME).next());
-    }
-    let (mut driver, store) = start(4);
-    let leadership = win(&mut driver, &store, 1, "one");
-    check(&store, &leadership);
 }

@@ -80,13 +80,7 @@ fn sessions_hold_the_lock_one_after_the_other() {
         for lease in 1..=5 {
             driver.spawn(compete(store.clone(), lease, Arc::clone(&turns)));
         }
-        let compacted = store.clone();
-        driver.spawn(async move {
-            for _ in 0..40 {
-                compacted.pause().await;
-                compacted.compact();
-            }
-        });
+        driver.spawn(store.clone().compact_often());
         assert_eq!(driver.run(), 0, "seed {seed}: a session waits for ever");
         assert_eq!(store.keys(), [], "seed {seed}: a key was left behind");
     }
@@ -214,6 +208,11 @@ fn futures_can_move_between_threads() {
         assert_send(&lock(keyspace, NAME, 1));
         assert_send(&try_lock(keyspace, NAME, 1));
         assert_send(&unlock(keyspace, held));
+        assert_send(&locks::campaign(keyspace, NAME, 1, "value".into()));
+        assert_send(&locks::proclaim(keyspace, held, "value".into()));
+        assert_send(&locks::resign(keyspace, held));
+        assert_send(&locks::leader(keyspace, NAME));
+        assert_send(&locks::observe(keyspace, NAME).next());
     }
     let (mut driver, store) = start(9);
     let held = take(&mut driver, &store, 1);

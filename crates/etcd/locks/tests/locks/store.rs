@@ -41,6 +41,7 @@ pub(crate) struct Store {
     unfinished: Unfinished,
 }
 
+#[derive(Default)]
 struct State {
     random: Rng,
     revision: i64,
@@ -57,17 +58,7 @@ struct State {
 
 impl Store {
     pub(crate) fn new(seed: u64, spawner: Spawner) -> Self {
-        let state = State {
-            random: Rng::with_seed(seed),
-            revision: 1,
-            compacted: 0,
-            keys: BTreeMap::new(),
-            history: Vec::new(),
-            ended_leases: BTreeSet::new(),
-            outages: 0,
-            waiting: Vec::new(),
-            reads: 0,
-        };
+        let state = State { random: Rng::with_seed(seed), revision: 1, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)), spawner, unfinished: Unfinished::default() }
     }
 
@@ -119,12 +110,16 @@ impl Store {
         state.change(|state| keys.iter().for_each(|key| state.delete(key)));
     }
 
-    /// Discards the whole history. Watches that need it fail, as if their connections had broken.
-    pub(crate) fn compact(&self) {
-        let mut state = self.state();
-        state.compacted = state.revision;
-        state.history.clear();
-        state.change(|_| {});
+    /// Discards the whole history again and again. Watches that need it fail, as if their
+    /// connections had broken.
+    pub(crate) async fn compact_often(self) {
+        for _ in 0..40 {
+            self.pause().await;
+            let mut state = self.state();
+            state.compacted = state.revision;
+            state.history.clear();
+            state.change(|_| {});
+        }
     }
 
     /// Makes all running watches fail.
