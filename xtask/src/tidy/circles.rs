@@ -12,7 +12,6 @@ use super::{Complaint, source::Source, workspace::Workspace};
 
 /// How many modules of each crate are on circles. A crate without a row has none.
 const RECORDED: &[(&str, usize)] = &[
-    ("benches/floor", 3),
     ("benches/load", 6),
     ("benches/parts", 5),
     ("bins/etcdctl", 11),

@@ -1,9 +1,9 @@
 //! The entry points of the owners' threads, and when another thread does their work inline.
 //!
-//! A single request needs all three owners, on several members, and waking a thread takes longer
-//! than the work itself. So a thread that has work for an idle owner does it inline. With many
-//! requests in flight this is slower, because queued work is done in batches. Then all work is left
-//! to the owners' threads.
+//! A single request needs the node, the log and the state machine, on several members, and waking a
+//! thread takes longer than the work itself. So a thread that has work for an idle owner does it
+//! inline. With many requests in flight this is slower, because queued work is done in batches.
+//! Then all work is left to the owners' threads.
 
 use alloc::vec::Vec;
 

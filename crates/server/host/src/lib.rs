@@ -8,7 +8,8 @@
 //!
 //! Requests of clients and messages of peers go in. Answers come out, and views of the keyspace
 //! that any thread may read. `pipeline` decides what happens in which order, and `sim` runs the
-//! same code. This crate gives it threads and carries out its effects.
+//! same code. This crate gives it threads and carries out its effects. A further thread owns the
+//! machine for checks, repairs and versions, and `upkeep_tasks` carries out its tasks.
 //!
 //! # Modules
 //!
