@@ -58,7 +58,10 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
         let recorded = RECORDED.iter().find(|(known, _)| *known == folder);
         compare(folder, &circles(folder, &workspace.sources), recorded.map_or(0, |row| row.1))
     };
-    workspace.packages.iter().filter_map(|package| complaint(&package.folder)).collect()
+    // A recorded folder that has no crate has no circles, so its row is reported, too.
+    let folders = workspace.packages.iter().map(|package| package.folder.as_str());
+    let folders: BTreeSet<&str> = folders.chain(RECORDED.iter().map(|row| row.0)).collect();
+    folders.into_iter().filter_map(complaint).collect()
 }
 
 /// Prints all circles, one in each line.

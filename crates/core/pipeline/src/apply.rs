@@ -399,8 +399,9 @@ impl Applier {
         Ok(order::Work::Installed { marker: wanted })
     }
 
-    /// Continues with the copy of a repair, at the same applied position. After an inner error,
-    /// nothing has changed.
+    /// Continues with the copy of a repair, at the same applied position. The environment applies
+    /// the last entries to the copy, replaces the engine's content with it atomically, and opens a
+    /// new state machine. After an inner error, nothing has changed.
     fn replace<E: Environment>(
         &mut self,
         environment: &E,

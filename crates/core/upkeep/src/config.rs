@@ -28,6 +28,8 @@ pub struct Config {
     pub checks: Checks,
     /// Whether the member repairs itself when the alarm CORRUPT names it.
     pub auto_repair: bool,
+    /// Whether the owner can store a copy. Otherwise the member refuses its repair.
+    pub has_second_engine: bool,
 }
 
 /// The pauses between the leader's checks of the cluster. `None` disables a check.

@@ -41,7 +41,7 @@ pub enum Effect {
     /// The log may be trimmed again.
     ReleaseLog,
     /// Answer all operators that wait for the repair of this member.
-    Repaired {
+    RepairEnded {
         /// The member.
         member: NodeId,
         /// The outcome of its repair.

@@ -55,7 +55,7 @@ pub enum TaskError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RepairError {
-    /// The data was replaced, but the announcement of that has failed.
+    /// The data was replaced, but the proposal that clears the alarm has failed.
     #[error("its data is repaired, but its alarm is not cleared: {0}")]
     AlarmStays(TaskError),
     /// The copy is not what the majority has.

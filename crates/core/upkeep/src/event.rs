@@ -51,7 +51,7 @@ pub enum Event {
         state: Arc<Published>,
     },
     /// An operator requests the repair of this member, which can be the local one.
-    /// [`Effect::Repaired`](crate::Effect::Repaired) follows.
+    /// [`Effect::RepairEnded`](crate::Effect::RepairEnded) follows.
     Repair(NodeId),
     /// A snapshot or a repair has replaced the data with this state. This replaces
     /// [`Applied`](Self::Applied).

@@ -38,7 +38,7 @@ impl Facts {
     }
 
     /// If this member leads, the other voter that has been connected for the longest time.
-    pub(crate) fn successor(&self) -> Option<NodeId> {
+    pub(crate) fn successor_if_leading(&self) -> Option<NodeId> {
         let voters = self.state.conf_state.voters.iter().filter(|id| **id != self.config.node);
         let connected = voters.filter_map(|id| Some((self.connected.get(id)?, *id)));
         self.leading.and(connected.min()).map(|(_, id)| id)

@@ -228,10 +228,7 @@ impl Upkeep {
     ) -> Option<Result<Answer, RepairError>> {
         let (io, facts, kept) = (&mut self.io, &self.facts, &mut self.kept_states);
         Some(match action {
-            RepairAction::Begin => {
-                self.repair.begin(io, facts);
-                Ok(Answer::Done(()))
-            }
+            RepairAction::Begin => self.repair.begin(io, facts).map(Answer::Done),
             RepairAction::Outcome => self.repair.outcome()?.clone().map(Answer::Done),
             RepairAction::Roster => Ok(Answer::Roster(Roster::of(&facts.state.members))),
             RepairAction::Prepare => kept.prepare(io, facts, step),

@@ -235,6 +235,7 @@ fn upkeep(clock: Clock, config: &Config, published: &Published) -> Upkeep {
         election_timeout: config.consensus.election_timeout,
         checks: config.checks,
         auto_repair: config.auto_repair,
+        has_second_engine: config.scratch.is_some(),
     };
     Upkeep::new(clock.now(), config, published)
 }

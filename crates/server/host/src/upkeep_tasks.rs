@@ -95,13 +95,13 @@ impl UpkeepTasks {
                     this.queues.upkeep.post(Event::Finished { id, result });
                 });
             }
-            Effect::Repaired { member, outcome } => {
+            Effect::RepairEnded { member, outcome } => {
                 for (_, operator) in self.repairs.lock().extract_if(.., |(id, _)| *id == member) {
                     // The operator may have stopped waiting.
                     drop(operator.send(outcome.clone()));
                 }
             }
-            effect => unreachable!("the pipeline or the thread carries out {effect:?}"),
+            effect => unreachable!("`pipeline::run_upkeep` or `threads::effects` takes {effect:?}"),
         }
     }
 
@@ -137,7 +137,7 @@ impl UpkeepTasks {
             Task::StoreChunk(chunk) => self.second_engine.store(chunk).await?,
             Task::Transfer(to) => self.handover.transfer(to).await?,
             Task::ReceiveCopy { .. } | Task::Replace | Task::ReportState | Task::Status => {
-                unreachable!("{task:?} is carried out elsewhere")
+                unreachable!("`begin` or `pipeline::run_upkeep` takes {task:?}")
             }
         }
         Ok(Output::Done)

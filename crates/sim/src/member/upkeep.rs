@@ -48,6 +48,7 @@ impl RunningUpkeep {
             election_timeout: Duration::from_secs(1),
             checks: parameters.checks,
             auto_repair: parameters.auto_repair,
+            has_second_engine: true,
         };
         let queue = ThreadQueue::new(Upkeep::new(now, config, state));
         Self { queue, copy: RefCell::default(), compactions: RefCell::default() }

@@ -27,7 +27,7 @@ impl World {
         }
         match effect {
             Effect::Answer { id: question, answer } => self.answer(id, question, answer),
-            Effect::Repaired { member, outcome } => {
+            Effect::RepairEnded { member, outcome } => {
                 self.note(if outcome.is_ok() { "repair succeeded" } else { "repair failed" });
                 self.log.add(self.now, || format!("{id} learns of {member}'s repair: {outcome:?}"));
             }

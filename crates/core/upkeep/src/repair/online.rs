@@ -19,7 +19,7 @@ use crate::question::Roster;
 use crate::request_error::{RequestError, TimeoutCause};
 
 /// How often a repaired member proposes to clear its alarm. An election can lose a proposal.
-const ANNOUNCEMENTS_MAX: usize = 3;
+const PROPOSALS_MAX: usize = 3;
 
 type Outcome = Result<(), RepairError>;
 
@@ -27,16 +27,16 @@ type Outcome = Result<(), RepairError>;
 pub(crate) enum OnlineRepair {
     /// The member gets a verified copy.
     Fetching(Box<Fetch>),
-    /// The member applies its log up to the copy's index, at most until this time.
-    Applying(Index, Time),
+    /// The member applies its log up to the mark, at most until this time.
+    ReachingMark(Index, Time),
     /// The copy applies most of the later entries, while the state machine continues.
-    Replaying(TaskId),
+    ReplayingOnCopy(TaskId),
     /// A leader hands over, because it could not renew leases while its data is replaced.
     Transferring(TaskId),
     /// The copy applies the last entries, and replaces the data.
     Replacing(TaskId),
     /// The member clears its alarm, with the number of this proposal.
-    Announcing(usize, TaskId),
+    ClearingAlarm(usize, TaskId),
     /// That proposal has failed, and the member waits for an election.
     Pausing(usize, Time),
     /// The copy is removed. An error in any state leads here.
@@ -50,7 +50,10 @@ impl OnlineRepair {
     pub(crate) const AT_START: Self = Self::Idle(Err(RepairError::Restarted));
 
     /// Begins a repair, unless one runs.
-    pub(crate) fn begin(&mut self, io: &mut Io, facts: &Facts) {
+    pub(crate) fn begin(&mut self, io: &mut Io, facts: &Facts) -> Outcome {
+        if !facts.config.has_second_engine {
+            return Err(RequestError::NotCapable.into());
+        }
         if self.outcome().is_some() {
             info!("local-member-id" = %io.node, "starting a repair");
             // The copy needs the entries after the mark, which is proposed after this.
@@ -58,6 +61,7 @@ impl OnlineRepair {
             let voters = Roster::of(&facts.state.members).ids();
             *self = Self::Fetching(Box::new(Fetch::begin(io, voters)));
         }
+        Ok(())
     }
 
     /// The outcome of the last repair; `None` while it runs.
@@ -73,16 +77,16 @@ impl OnlineRepair {
     fn next(&mut self, io: &mut Io, facts: &Facts) -> Option<Result<Self, RepairError>> {
         Some(match *self {
             Self::Fetching(ref mut fetch) => fetch.wait(io)?.map(|copy| {
-                Self::Applying(copy.position.index, io.now + facts.config.request_timeout)
+                Self::ReachingMark(copy.position.index, io.now + facts.config.request_timeout)
             }),
-            Self::Applying(index, _) if io.has_reached(facts.state.applied.index, index) => {
-                Ok(Self::Replaying(io.run(Task::Replay)))
+            Self::ReachingMark(index, _) if io.has_reached(facts.state.applied.index, index) => {
+                Ok(Self::ReplayingOnCopy(io.run(Task::Replay)))
             }
-            Self::Applying(_, until) => {
+            Self::ReachingMark(_, until) => {
                 io.wait_until(until)?;
                 Err(RequestError::TimedOut(TimeoutCause::Applying).into())
             }
-            Self::Replaying(task) => match (io.result(task)?, facts.successor()) {
+            Self::ReplayingOnCopy(task) => match (io.result(task)?, facts.successor_if_leading()) {
                 (Ok(_), Some(to)) => Ok(Self::Transferring(io.run(Task::Transfer(to)))),
                 (Ok(_), None) => Ok(Self::Replacing(io.run(Task::Replace))),
                 (Err(error), _) => Err(error.into()),
@@ -93,15 +97,17 @@ impl OnlineRepair {
                 }
                 Ok(Self::Replacing(io.run(Task::Replace)))
             }
-            Self::Replacing(task) => io.result(task)?.map(|_| announce(io, 1)).map_err(Into::into),
-            Self::Announcing(number, task) => match io.result(task)? {
+            Self::Replacing(task) => {
+                io.result(task)?.map(|_| clear_alarm(io, 1)).map_err(Into::into)
+            }
+            Self::ClearingAlarm(number, task) => match io.result(task)? {
                 Ok(_) => Ok(discard(io, Ok(()))),
-                Err(error) if number == ANNOUNCEMENTS_MAX => Err(RepairError::AlarmStays(error)),
+                Err(error) if number == PROPOSALS_MAX => Err(RepairError::AlarmStays(error)),
                 Err(_) => Ok(Self::Pausing(number, io.now + facts.config.election_timeout)),
             },
             Self::Pausing(number, until) => {
                 io.wait_until(until)?;
-                Ok(announce(io, number + 1))
+                Ok(clear_alarm(io, number + 1))
             }
             Self::Discarding(ref outcome, task) => {
                 if let Err(error) = io.result(task)? {
@@ -124,8 +130,8 @@ impl OnlineRepair {
     }
 }
 
-fn announce(io: &mut Io, number: usize) -> OnlineRepair {
-    OnlineRepair::Announcing(number, io.propose_urgently(Mark::Repaired(io.node).command()))
+fn clear_alarm(io: &mut Io, number: usize) -> OnlineRepair {
+    OnlineRepair::ClearingAlarm(number, io.propose_urgently(Mark::Repaired(io.node).command()))
 }
 
 fn discard(io: &mut Io, outcome: Outcome) -> OnlineRepair {

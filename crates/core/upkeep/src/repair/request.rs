@@ -20,7 +20,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(crate) struct RepairRequests {
     /// The step that each member was last sent: `Begin`, and then `Outcome` until it has one.
-    requests: BTreeMap<NodeId, (Attempt, SentStep)>,
+    requests: BTreeMap<NodeId, SentStep>,
     /// The read with which this member makes sure that its alarm is current.
     confirming: Option<TaskId>,
     pause: Duration,
@@ -30,10 +30,9 @@ pub(crate) struct RepairRequests {
 impl RepairRequests {
     /// Asks a member to repair itself, unless it was asked already.
     pub(crate) fn request(&mut self, io: &mut Io, member: NodeId) {
-        self.requests.entry(member).or_insert_with(|| {
-            let attempt = Attempt::new(io, member);
-            (attempt, attempt.ask(io, member, RepairAction::Begin))
-        });
+        self.requests
+            .entry(member)
+            .or_insert_with(|| Attempt::new(io, member).ask(io, member, RepairAction::Begin));
     }
 
     pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
@@ -41,11 +40,11 @@ impl RepairRequests {
     }
 
     fn follow_requests(&mut self, io: &mut Io) -> Option<()> {
-        let mut requests = self.requests.values_mut();
-        let (answer, (attempt, step)) = requests.find_map(|one| Some((one.1.answer(io)?, one)))?;
+        let mut steps = self.requests.values_mut();
+        let (answer, step) = steps.find_map(|step| Some((step.answer(io)?, step)))?;
         let (member, outcome) = match (step.action, answer) {
             (RepairAction::Begin, Ok(_)) | (_, Ok(Answer::Pending(()))) => {
-                *step = attempt.ask(io, step.to, RepairAction::Outcome);
+                *step = step.attempt.ask(io, step.to, RepairAction::Outcome);
                 return Some(());
             }
             (_, Ok(Answer::Done(()))) => (step.to, Ok(())),
@@ -57,7 +56,7 @@ impl RepairRequests {
             self.pause = if outcome.is_ok() { PAUSE_MIN } else { doubled };
             self.paused_until = io.now + self.pause;
         }
-        io.effects.push_back(Effect::Repaired { member, outcome });
+        io.effects.push_back(Effect::RepairEnded { member, outcome });
         Some(())
     }
 

@@ -20,6 +20,7 @@ pub(super) struct Attempt {
 /// A step that waits for its answer.
 #[derive(Clone, Copy)]
 pub(super) struct SentStep {
+    pub(super) attempt: Attempt,
     pub(super) to: NodeId,
     pub(super) action: RepairAction,
     task: TaskId,
@@ -39,7 +40,8 @@ impl Attempt {
     }
 
     pub(super) fn ask(self, io: &mut Io, to: NodeId, action: RepairAction) -> SentStep {
-        SentStep { to, action, task: io.run(Task::Ask { to, question: self.question(action) }) }
+        let task = io.run(Task::Ask { to, question: self.question(action) });
+        SentStep { attempt: self, to, action, task }
     }
 
     /// Chooses at random, so that one broken member does not make every attempt fail.

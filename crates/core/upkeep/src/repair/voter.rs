@@ -67,6 +67,7 @@ impl KeptStates {
     }
 
     /// Keeps the state after a mark and begins to hash it, if this member waits for that mark.
+    /// The state machine ends a group of entries at each mark, and reports that state.
     pub(crate) fn marked(&mut self, io: &mut Io, repair: u64, state: &Arc<Published>) {
         let waiting = |kept: &&mut KeptState| kept.repair == repair && kept.state.is_none();
         if let Some(kept) = self.0.values_mut().find(waiting) {

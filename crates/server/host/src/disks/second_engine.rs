@@ -116,7 +116,7 @@ impl SecondEngine {
         }
     }
 
-    /// Stores the content of a snapshot, if it is the copy that this member has asked for.
+    /// Stores a snapshot that the transport delivers, if it is the copy that this member awaits.
     pub(crate) fn accept(
         &self,
         arrived: &(NodeId, Bytes),

@@ -51,3 +51,12 @@ async fn the_log_is_not_trimmed_during_a_repair() {
     within("the repair", async { tokio::join!(repair, writes) }).await;
     world.assert_equal().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_a_second_engine_refuses_its_repair() {
+    // A repair that had begun would fail for another reason, because there is no other voter.
+    let world = World::with(1, |_| {});
+    let id = world.leader().await;
+    let Unrepaired(why) = world.member(id).repair(id).await.unwrap_err();
+    assert!(why.ends_with(&host::Error::NotCapable.to_string()), "{why}");
+}

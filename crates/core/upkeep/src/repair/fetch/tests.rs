@@ -1,9 +1,10 @@
 use alloc::string::ToString;
 
+use transport::CallError;
 use units::Time;
 
 use super::*;
-use crate::effect::Effect;
+use crate::effect::{Effect, Output, ReceivedCopy, Task};
 use crate::question::Question;
 
 /// The number of voters in the copy.

@@ -1,0 +1,112 @@
+//! Receives the copy from one member of the majority, and verifies it.
+
+use backend::Fault;
+use bytes::Bytes;
+use node::Marker;
+use tracing::info;
+use transport::CallError;
+use units::{NodeId, planted};
+
+use super::step::{Attempt, SentStep};
+use crate::digest::Digest;
+use crate::effect::{Output, ReceivedCopy, Task, TaskId};
+use crate::error::{RepairError, TaskError};
+use crate::io::Io;
+use crate::question::{Answer, RepairAction, copy_header};
+
+/// A copy on its way into the second engine.
+pub(super) struct Download {
+    attempt: Attempt,
+    sender: NodeId,
+    confirmed: Digest,
+    receiving: TaskId,
+    /// The question to the sender, until it has sent everything.
+    step: Option<SentStep>,
+    /// The chunk that is stored, if the sender answers with chunks.
+    storing: Option<TaskId>,
+    /// Whether the sender has shown that it knows `Send`.
+    is_sending: bool,
+    /// The error of the sender.
+    failure: Option<RepairError>,
+}
+
+impl Download {
+    /// Prepares the second engine for the snapshot, and then asks a member to send it.
+    pub(super) fn begin(
+        io: &mut Io,
+        attempt: Attempt,
+        confirmed: Digest,
+        majority: &[NodeId],
+    ) -> Self {
+        let sender = attempt.choose(majority);
+        info!("remote-peer-id" = %sender, "content" = %confirmed, "fetching a copy for a repair");
+        let receiving = io.run(Task::ReceiveCopy { from: sender, header: copy_header(attempt.id) });
+        let step = Some(attempt.ask(io, sender, RepairAction::Send));
+        let (storing, is_sending, failure) = (None, false, None);
+        Self { attempt, sender, confirmed, receiving, step, storing, is_sending, failure }
+    }
+
+    /// Checks that the second engine has what a majority of the right voters has confirmed.
+    pub(super) fn verify(
+        &self,
+        copy: ReceivedCopy,
+        voters: &[NodeId],
+    ) -> Result<Marker, RepairError> {
+        let Self { sender, confirmed, .. } = *self;
+        if copy.digest != confirmed && !planted!(CopyUnverified) {
+            return Err(RepairError::CopyDiffers { sender, found: copy.digest, confirmed });
+        }
+        if copy.voters != voters {
+            return Err(RepairError::OtherVoters);
+        }
+        info!("content" = %confirmed, "verified the copy for a repair");
+        Ok(copy.marker)
+    }
+
+    /// Waits until the copy is stored.
+    pub(super) fn wait(&mut self, io: &mut Io) -> Option<Result<ReceivedCopy, RepairError>> {
+        self.follow_sender(io);
+        Some(match (io.result(self.receiving)?, self.failure.take()) {
+            (Ok(Output::Copy(copy)), _) => Ok(copy),
+            (Ok(output), _) => unreachable!("expected a copy, got {output:?}"),
+            // The content has ended early because of the sender. After any other error of the
+            // engine, the sender fails because of that.
+            (Err(TaskError::Engine(Fault::Corrupt { .. })), Some(failure)) => Err(failure),
+            (Err(error), _) => Err(error.into()),
+        })
+    }
+
+    /// Repeats the question to the sender until it has sent everything or has failed. An older
+    /// version does not answer `Send`. It answers `Chunk` with the next bytes of the copy.
+    fn follow_sender(&mut self, io: &mut Io) -> Option<()> {
+        let (attempt, sender) = (self.attempt, self.sender);
+        if self.storing.and_then(|task| io.result(task)).is_some_and(|stored| stored.is_ok()) {
+            self.step = Some(attempt.ask(io, sender, RepairAction::Chunk));
+        }
+        let step = self.step?;
+        let may_be_older = step.action == RepairAction::Send && !self.is_sending;
+        let no_answer = TaskError::Call(CallError::NoAnswer).into();
+        self.step = match step.answer(io)? {
+            Ok(Answer::Pending(())) => {
+                self.is_sending = true;
+                Some(attempt.ask(io, sender, step.action))
+            }
+            Err(RepairError::Member(_, error)) if may_be_older && *error == no_answer => {
+                Some(attempt.ask(io, sender, RepairAction::Chunk))
+            }
+            Ok(Answer::Chunk(chunk)) if !chunk.is_empty() => {
+                self.storing = Some(io.run(Task::StoreChunk(chunk)));
+                None
+            }
+            last => {
+                if !matches!(last, Ok(Answer::Done(()) | Answer::Chunk(_))) {
+                    self.failure = Some(last.err().unwrap_or_else(|| step.unexpected()));
+                }
+                // This ends the content, so `receiving` ends even if some of it is missing.
+                io.run(Task::StoreChunk(Bytes::new()));
+                None
+            }
+        };
+        Some(())
+    }
+}
