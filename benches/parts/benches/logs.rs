@@ -1,9 +1,7 @@
-//! Measures how logs append and sync entries, one at a time and many at once, and the same for the
-//! storage that they use.
+//! Measures how logs append and sync entries, one at a time and many at once.
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use parts_bench::raw;
 use raftlog::{Identity, Marker, RaftLog};
 use server::{LogSite, Parts};
 use tempfile::TempDir;
@@ -56,25 +54,14 @@ fn logs(criterion: &mut Criterion) {
         let identity = Identity { node: NodeId(1), cluster: ClusterId(2) };
         let opened = part.create(&site, identity).expect(SOUND);
         let data = Bytes::from(vec![b'x'; ENTRY_BYTES]);
-        let mut growing = Growing { log: opened.log, last: 0, trimmed: 0, data: data.clone() };
-        measure(criterion, name, &mut |len| growing.add(len));
-        if let Some(mut raw) = raw::open_log(name, &directory.path().join("raw")) {
-            let mut next = 1;
-            measure(criterion, &format!("{name}, raw"), &mut |len| {
-                raw.append(next, len, &data);
-                next += len;
-            });
+        let mut growing = Growing { log: opened.log, last: 0, trimmed: 0, data };
+        for len in [1, 100] {
+            let mut group = criterion.benchmark_group(format!("append {len} and sync"));
+            group.throughput(Throughput::Elements(len));
+            group.sample_size(30);
+            group.bench_function(name, |bencher| bencher.iter(|| growing.add(len)));
+            group.finish();
         }
-    }
-}
-
-fn measure(criterion: &mut Criterion, name: &str, add: &mut dyn FnMut(u64)) {
-    for len in [1, 100] {
-        let mut group = criterion.benchmark_group(format!("append {len} and sync"));
-        group.throughput(Throughput::Elements(len));
-        group.sample_size(30);
-        group.bench_function(name, |bencher| bencher.iter(|| add(len)));
-        group.finish();
     }
 }
 

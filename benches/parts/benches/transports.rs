@@ -1,19 +1,23 @@
-//! Measures how transports send frames and snapshots between two members on this machine, and the
-//! same for their libraries.
+//! Measures how transports send frames and snapshots between two members on this machine.
 
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::yield_now;
 use std::time::Duration;
 
+use axum::Router;
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use parts_bench::raw::{Heard, Way, connect, serve, thread};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use hyper_util::service::TowerToHyperService;
+use parking_lot::{Condvar, Mutex};
 use server::tls::{Settings, self_made};
 use server::{Carrier, Parts, Scheme, TransportOptions, TransportPart, TransportSite};
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Runtime};
 use transport::memory::Network;
 use transport::{
     Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Transport, UnreadableSnapshot,
@@ -33,12 +37,18 @@ const HEARTBEAT_BYTES: usize = 30;
 const PIECE_BYTES: usize = 1 << 20;
 const PIECES: usize = 32;
 
+/// The flow-control window of a stream and of a connection, as on a member's peer port.
+const WINDOW_BYTES: u32 = 4 << 20;
+
+/// How long to wait for sent bytes before the benchmark fails.
+const PATIENCE: Duration = Duration::from_secs(30);
+
 const CLUSTER: ClusterId = ClusterId(1);
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 
 /// Two members that are connected by a transport.
-struct Ours {
+struct Pair {
     one: Arc<dyn Transport>,
     _two: Arc<dyn Transport>,
     sink_of_one: Arc<CountingSink>,
@@ -85,6 +95,38 @@ impl Sink for CountingSink {
     fn removed(&self, _by: NodeId) {}
 }
 
+/// Counts the bytes that a member has received.
+#[derive(Debug, Default)]
+struct Heard {
+    count: Mutex<Count>,
+    enough: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Count {
+    heard: usize,
+    wanted: usize,
+}
+
+impl Heard {
+    /// Adds received bytes.
+    fn add(&self, bytes: usize) {
+        let mut count = self.count.lock();
+        count.heard += bytes;
+        if count.heard >= count.wanted {
+            self.enough.notify_one();
+        }
+    }
+
+    /// Waits for this number of bytes, in addition to those of earlier calls.
+    fn wait_for(&self, bytes: usize) {
+        let mut count = self.count.lock();
+        count.wanted += bytes;
+        self.enough.wait_while_for(&mut count, |count| count.heard < count.wanted, PATIENCE);
+        assert!(count.heard >= count.wanted, "bytes are missing after {PATIENCE:?}: {count:?}");
+    }
+}
+
 /// A snapshot that repeats the same piece.
 struct Pieces {
     piece: Bytes,
@@ -99,28 +141,29 @@ impl Source for Pieces {
     }
 }
 
-impl Way for Ours {
-    fn send(&mut self, frames: &[Bytes]) {
+impl Pair {
+    /// Sends frames, and waits until they have arrived.
+    fn send(&self, frames: &[Bytes]) {
         for frame in frames {
             self.one.send(TWO, Lane::Append, frame.clone());
         }
         self.sink_of_two.heard.wait_for(frames.iter().map(Bytes::len).sum());
     }
 
-    fn ask(&mut self, frame: &Bytes) {
+    /// Sends a heartbeat, and waits until the other member has sent it back.
+    fn ask(&self, frame: &Bytes) {
         self.one.send(TWO, Lane::Heartbeat, frame.clone());
         self.sink_of_one.heard.wait_for(frame.len());
     }
 
-    fn pass(&mut self, piece: &Bytes, pieces: usize) {
+    /// Sends a snapshot, and waits until both members know that it has arrived.
+    fn pass(&self, piece: &Bytes, pieces: usize) {
         let source = Pieces { piece: piece.clone(), left: pieces };
         self.one.send_snapshot(TWO, Bytes::from_static(b"header"), Box::new(source));
         self.sink_of_two.heard.wait_for(pieces * piece.len());
         self.sink_of_one.heard.wait_for(1);
     }
-}
 
-impl Ours {
     /// Starts and connects two members with this part.
     fn of(part: &dyn TransportPart) -> Self {
         let directory = TempDir::new().expect("a temporary directory can be created");
@@ -128,7 +171,9 @@ impl Ours {
         let own = own.expect("a certificate can be created");
         let tls = Settings { own: Some(own), trusts_any_server: true, ..Settings::default() };
         let sinks = [(); 2].map(|()| Arc::<CountingSink>::default());
-        let runtimes = [(); 2].map(|()| thread());
+        // A member has one thread for all traffic with its peers.
+        let runtime = |()| Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtimes = [(); 2].map(runtime).map(|built| built.expect("a thread can be started"));
         let start = |id, sink: &Arc<CountingSink>, runtime| {
             start(part, id, Arc::clone(sink), &tls, runtime)
         };
@@ -202,21 +247,42 @@ fn start(
     (transport, url)
 }
 
-fn measure(criterion: &mut Criterion, name: &str, way: &mut dyn Way) {
+/// Serves `router` over HTTP/2 on a free port of this machine, and returns the address.
+fn serve(runtime: &Runtime, router: Router) -> SocketAddr {
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port is free");
+    let address = listener.local_addr().expect("the socket is bound");
+    runtime.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            stream.set_nodelay(true).expect("TCP sockets support this option");
+            let mut builder = auto::Builder::new(TokioExecutor::new());
+            builder
+                .http2()
+                .initial_stream_window_size(WINDOW_BYTES)
+                .initial_connection_window_size(WINDOW_BYTES);
+            let service = TowerToHyperService::new(router.clone());
+            tokio::spawn(async move {
+                drop(builder.serve_connection(TokioIo::new(stream), service).await);
+            });
+        }
+    });
+    address
+}
+
+fn measure(criterion: &mut Criterion, name: &str, pair: &Pair) {
     let frames = vec![Bytes::from(vec![b'x'; FRAME_BYTES]); BATCH];
     let mut group = criterion.benchmark_group("send a hundred frames");
     group.throughput(Throughput::Elements(BATCH as u64));
-    group.bench_function(name, |bencher| bencher.iter(|| way.send(&frames)));
+    group.bench_function(name, |bencher| bencher.iter(|| pair.send(&frames)));
     group.finish();
     let heartbeat = Bytes::from(vec![b'x'; HEARTBEAT_BYTES]);
     let mut group = criterion.benchmark_group("there and back");
-    group.bench_function(name, |bencher| bencher.iter(|| way.ask(&heartbeat)));
+    group.bench_function(name, |bencher| bencher.iter(|| pair.ask(&heartbeat)));
     group.finish();
     let piece = Bytes::from(vec![b'x'; PIECE_BYTES]);
     let mut group = criterion.benchmark_group("pass a snapshot of 32 MiB");
     group.throughput(Throughput::Bytes((PIECES * PIECE_BYTES) as u64));
     group.sample_size(20);
-    group.bench_function(name, |bencher| bencher.iter(|| way.pass(&piece, PIECES)));
+    group.bench_function(name, |bencher| bencher.iter(|| pair.pass(&piece, PIECES)));
     group.finish();
 }
 
@@ -224,12 +290,9 @@ fn transports(criterion: &mut Criterion) {
     let parts = Parts::compiled_in();
     for name in parts.transports.names() {
         let part = parts.transports.get(name).expect("`names` returns existing parts");
-        measure(criterion, name, &mut Ours::of(&*part));
-        if let Some(mut way) = connect(name) {
-            measure(criterion, &format!("{name}, raw"), &mut *way);
-        }
+        measure(criterion, name, &Pair::of(&*part));
     }
-    measure(criterion, "memory", &mut Ours::within_memory());
+    measure(criterion, "memory", &Pair::within_memory());
 }
 
 criterion_group!(benches, transports);

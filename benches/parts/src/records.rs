@@ -9,6 +9,9 @@ pub const PAGE: usize = 500;
 /// The length of a value.
 const VALUE_BYTES: usize = 256;
 
+/// A put: its revision, the key, and the value.
+pub type Put = ([u8; 8], Vec<u8>, Vec<u8>);
+
 /// The key with this number, in the form of Kubernetes.
 pub fn key(number: u64) -> Vec<u8> {
     format!("/registry/pods/default/{number:08}").into_bytes()
@@ -33,8 +36,8 @@ impl Records {
         key(self.rng.u64(..KEYS))
     }
 
-    /// A put of this key: its revision, the key, and a random value that cannot be compressed.
-    pub fn put(&mut self, key: Vec<u8>) -> ([u8; 8], Vec<u8>, Vec<u8>) {
+    /// A put of this key, with a random value that cannot be compressed.
+    pub fn put(&mut self, key: Vec<u8>) -> Put {
         self.revision += 1;
         let mut value = vec![0; VALUE_BYTES];
         self.rng.fill(&mut value);
@@ -42,7 +45,7 @@ impl Records {
     }
 
     /// This number of puts of random keys.
-    pub fn puts(&mut self, len: usize) -> Vec<([u8; 8], Vec<u8>, Vec<u8>)> {
+    pub fn puts(&mut self, len: usize) -> Vec<Put> {
         (0..len)
             .map(|_| {
                 let key = self.any_key();
