@@ -19,10 +19,10 @@
 mod counts;
 mod profile;
 
-use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use crate::build::{finish, target};
+use crate::build::{finish, target, usage};
 
 pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     matrix [--quick] …: compare the parts of etcdd; \
@@ -31,56 +31,39 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     snapshot …: save and restore a large database; \
     profile [put|get]: instructions by function; counts [put|get]: system calls and other events";
 
-pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    let (result, name) = match arguments.split_first() {
-        Some((first, _)) if first == "versus" => (versus(arguments), "versus"),
-        Some((first, _)) if first == "matrix" => (matrix(arguments), "matrix"),
-        Some((first, rest)) if first == "kubernetes" => (kubernetes(rest), "kubernetes"),
-        Some((first, _)) if first == "snapshot" => (with_tools(arguments), "snapshot"),
-        Some((first, _)) if first == "checks" => (with_tools(arguments), "checks"),
-        Some((first, _)) if first == "growth" => (versus(arguments), "growth"),
-        Some((first, rest)) if first == "profile" => (profile(rest), "profile"),
-        Some((first, rest)) if first == "counts" => (counts(rest), "counts"),
-        _ => {
-            eprintln!("usage: cargo xtask bench versus [arguments of etcdd-load versus]");
-            eprintln!("       cargo xtask bench matrix [arguments of etcdd-load matrix]");
-            eprintln!("       cargo xtask bench kubernetes [--dev] [arguments of etcdd-load]");
-            eprintln!("       cargo xtask bench snapshot [--mebibytes=N] [--alone]");
-            eprintln!("       cargo xtask bench checks [--alone]");
-            eprintln!("       cargo xtask bench growth [--keys=N,…]");
-            eprintln!("       cargo xtask bench profile [put|get|serializable-get|txn|…]");
-            eprintln!("       cargo xtask bench counts [put|get|… [PROGRAM]]");
-            return ExitCode::from(2);
-        }
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{name}: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
+const USAGE: &str = "\
+bench versus [arguments of etcdd-load versus]
+       cargo xtask bench matrix [arguments of etcdd-load matrix]
+       cargo xtask bench kubernetes [--dev] [arguments of etcdd-load]
+       cargo xtask bench snapshot [--mebibytes=N] [--alone]
+       cargo xtask bench checks [--alone]
+       cargo xtask bench growth [--keys=N,…]
+       cargo xtask bench profile [put|get|serializable-get|txn|…]
+       cargo xtask bench counts [put|get|… [PROGRAM]]";
 
-fn versus(arguments: &[String]) -> Result<(), String> {
-    let target = target()?;
-    build(packages(arguments), &[])?;
-    load(&target.join("release"), arguments, &target.join("bench"))
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    let Some((name, rest)) = arguments.split_first() else { usage(USAGE) };
+    match name.as_str() {
+        "versus" | "growth" => load(&build(packages(arguments), &[])?, arguments, "bench"),
+        "matrix" => matrix(arguments),
+        "kubernetes" => kubernetes(arguments),
+        "snapshot" | "checks" => with_tools(arguments),
+        "profile" => profile::run(&build(&["etcdd-load", "etcdd"], &[])?, rest),
+        "counts" => counts::run(&build(&["etcdd-load", "etcdd"], &[])?, rest),
+        _ => usage(USAGE),
+    }
 }
 
 fn kubernetes(arguments: &[String]) -> Result<(), String> {
-    let target = target()?;
     let (dev, rest): (Vec<String>, Vec<String>) =
         arguments.iter().cloned().partition(|argument| argument == "--dev");
-    let packages = packages(&rest);
-    let profile = if dev.is_empty() { "release" } else { "debug" };
-    if dev.is_empty() {
-        build(packages, &[])?;
+    let programs = if dev.is_empty() {
+        build(packages(&rest), &[])?
     } else {
-        finish(&mut cargo_build(packages, &[]))?;
-    }
-    let arguments = [vec!["kubernetes".to_owned()], rest].concat();
-    load(&target.join(profile), &arguments, &target.join("bench/kubernetes"))
+        finish(&mut cargo_build(packages(&rest), &[]))?;
+        target()?.join("debug")
+    };
+    load(&programs, &rest, "bench/kubernetes")
 }
 
 /// The packages that a comparison needs. etcdd is not built if `--bin` names another server.
@@ -90,43 +73,32 @@ fn packages(arguments: &[String]) -> &'static [&'static str] {
 }
 
 fn matrix(arguments: &[String]) -> Result<(), String> {
-    let target = target()?;
     // Our `etcdctl` is needed to add members with `quic` URLs, which etcd's `etcdctl` rejects.
-    build(&["etcdd-load", "etcdd", "etcdd-etcdctl"], &["etcdd/parts"])?;
-    load(&target.join("release"), arguments, &target.join("bench/matrix"))
+    let programs = build(&["etcdd-load", "etcdd", "etcdd-etcdctl"], &["etcdd/parts"])?;
+    load(&programs, arguments, "bench/matrix")
 }
 
-/// Runs the load generator of this folder of programs. Its results go to `folder`, unless the
-/// arguments name another one.
-fn load(programs: &Path, arguments: &[String], folder: &Path) -> Result<(), String> {
+/// Runs the load generator of this folder of programs. Its results go to `folder` in the target
+/// directory, unless the arguments name another one.
+fn load(programs: &Path, arguments: &[String], folder: &str) -> Result<(), String> {
     let mut load = Command::new(programs.join("etcdd-load"));
     load.args(arguments);
     if !arguments.iter().any(|argument| argument.starts_with("--output=")) {
-        load.arg(format!("--output={}", folder.display()));
+        load.arg(format!("--output={}", target()?.join(folder).display()));
     }
     finish(&mut load)
 }
 
 fn with_tools(arguments: &[String]) -> Result<(), String> {
-    build(&["etcdd-load", "etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], &[])?;
-    finish(Command::new(target()?.join("release/etcdd-load")).args(arguments))
+    let programs = build(&["etcdd-load", "etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], &[])?;
+    finish(Command::new(programs.join("etcdd-load")).args(arguments))
 }
 
-fn profile(arguments: &[String]) -> Result<(), String> {
-    let target = target()?;
-    build(&["etcdd-load", "etcdd"], &[])?;
-    profile::run(&target.join("release"), arguments)
-}
-
-fn counts(arguments: &[String]) -> Result<(), String> {
-    let target = target()?;
-    build(&["etcdd-load", "etcdd"], &[])?;
-    counts::run(&target.join("release"), arguments)
-}
-
-/// Builds packages in the release profile, with these additional features.
-fn build(packages: &[&str], features: &[&str]) -> Result<(), String> {
-    finish(cargo_build(packages, features).arg("--release"))
+/// Builds packages in the release profile, with these additional features. Returns the folder of
+/// the programs.
+fn build(packages: &[&str], features: &[&str]) -> Result<PathBuf, String> {
+    finish(cargo_build(packages, features).arg("--release"))?;
+    Ok(target()?.join("release"))
 }
 
 fn cargo_build(packages: &[&str], features: &[&str]) -> Command {

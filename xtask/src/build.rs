@@ -1,19 +1,29 @@
 //! The folders of the workspace and of Cargo's build products, and functions that run programs.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{self, Command, Stdio};
 
-use cargo_metadata::MetadataCommand;
+use cargo_metadata::{Metadata, MetadataCommand};
 
 /// The root folder of the workspace.
 pub(crate) fn top() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is a folder of the workspace")
 }
 
+/// The packages and settings of the workspace.
+pub(crate) fn metadata() -> Result<Metadata, String> {
+    MetadataCommand::new().current_dir(top()).no_deps().exec().map_err(|error| error.to_string())
+}
+
 /// Cargo's target directory.
 pub(crate) fn target() -> Result<PathBuf, String> {
-    let metadata = MetadataCommand::new().current_dir(top()).no_deps().exec();
-    metadata.map(|metadata| metadata.target_directory.into()).map_err(|error| error.to_string())
+    Ok(metadata()?.target_directory.into())
+}
+
+/// Prints the arguments that a task accepts, and exits with the code 2.
+pub(crate) fn usage(arguments: &str) -> ! {
+    eprintln!("usage: cargo xtask {arguments}");
+    process::exit(2)
 }
 
 /// Runs a command in the root folder of the workspace. An exit code other than 0 is an error.

@@ -5,11 +5,9 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
-use cargo_metadata::{MetadataCommand, Package};
-
-use crate::build::{self, finish, top};
+use crate::build::{self, finish, metadata, top};
 
 pub(crate) const DOES: &str = "create the archive etcdd-v<version>-<os>-<arch>.tar.gz: \
     [--features=PARTS] [--binaries=FOLDER] [--output=FOLDER]";
@@ -36,17 +34,9 @@ const FILES: [&str; 6] = [
 /// The folders whose pages and pictures are copied, because the README links to them.
 const PAGES: [&str; 2] = ["benches", "docs"];
 
-pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    match Options::read(arguments).and_then(|options| archive(&options)) {
-        Ok(archive) => {
-            println!("{}", archive.display());
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("dist: {error}");
-            ExitCode::FAILURE
-        }
-    }
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    println!("{}", archive(&Options::read(arguments)?)?.display());
+    Ok(())
 }
 
 /// The options of the tasks `dist` and `image`.
@@ -98,7 +88,7 @@ impl Options {
     /// The features to enable for each package. Not every package has every feature.
     fn features_by_program(&self) -> Result<Vec<(&'static str, String)>, String> {
         let wanted: Vec<&str> = self.features.iter().flat_map(|all| all.split(',')).collect();
-        let packages = packages()?;
+        let packages = metadata()?.packages;
         let having = |feature: &str, name: &str| {
             let mut named = packages.iter().filter(|package| *package.name == *name);
             named.any(|package| package.features.contains_key(feature))
@@ -157,28 +147,18 @@ fn archive(options: &Options) -> Result<PathBuf, String> {
         }
     }
     let archive = options.output.join(format!("{name}.tar.gz"));
-    // Order, owners and times are fixed, so that equal contents give equal archives.
-    let mut tar = Command::new("tar");
-    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg(format!("--mtime=@{}", committed()?)).arg("--mode=go-w");
-    tar.arg("-C").arg(&options.output).arg("-czf").arg(&archive).arg(&name);
-    finish(&mut tar)?;
+    let mut tar = reproducible_tar(&options.output)?;
+    finish(tar.arg("--mode=go-w").arg("-czf").arg(&archive).arg(&name))?;
     Ok(archive)
 }
 
 /// The version of etcdd.
 pub(crate) fn version() -> Result<String, String> {
-    let packages = packages()?;
+    let packages = metadata()?.packages;
     let etcdd = packages.iter().find(|package| *package.name == *"etcdd");
     etcdd
         .map(|package| package.version.to_string())
         .ok_or_else(|| "the workspace has no package etcdd".to_owned())
-}
-
-/// All packages of the workspace.
-fn packages() -> Result<Vec<Package>, String> {
-    let metadata = MetadataCommand::new().current_dir(top()).no_deps().exec();
-    Ok(metadata.map_err(|error| error.to_string())?.packages)
 }
 
 /// The operating system and the architecture, with the names that Go uses.
@@ -195,10 +175,14 @@ pub(crate) fn architecture() -> &'static str {
     }
 }
 
-/// The time of the newest commit, in seconds since 1970.
-pub(crate) fn committed() -> Result<u64, String> {
-    let text = build::output(Command::new("git").args(["log", "-1", "--format=%ct"]))?;
-    text.trim().parse().map_err(|_| format!("git log printed {text:?} instead of a time"))
+/// A `tar` command for files in this folder. Order, owners and times are fixed, so that equal
+/// contents give equal archives. All files get the time of the newest commit.
+pub(crate) fn reproducible_tar(folder: &Path) -> Result<Command, String> {
+    let committed = build::output(Command::new("git").args(["log", "-1", "--format=%ct"]))?;
+    let mut tar = Command::new("tar");
+    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
+    tar.arg(format!("--mtime=@{}", committed.trim())).arg("-C").arg(folder);
+    Ok(tar)
 }
 
 fn completion(program: &Path, shell: &str) -> Result<String, String> {

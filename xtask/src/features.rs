@@ -3,11 +3,11 @@
 //!
 //! This task also checks that no package of the workspace adds parts to the defaults.
 
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
-use cargo_metadata::{DependencyKind, MetadataCommand, Package};
+use cargo_metadata::{DependencyKind, Package};
 
-use crate::build::{finish, top};
+use crate::build::{finish, metadata};
 
 pub(crate) const DOES: &str =
     "check that the programs compile with each part alone, with none and with all";
@@ -16,42 +16,24 @@ const PROGRAMS: [&str; 3] = ["etcdd", "etcdd-etcdutl", "etcdd-etcdctl"];
 /// The libraries in which the features of the programs compile the parts in.
 const LIBRARIES: [&str; 2] = ["etcdd-server", "etcdd-datadir"];
 
-/// The features of one check.
-enum Choice<'a> {
-    None,
-    One(&'a str),
-    All,
-}
-
-pub(crate) fn run(_: &[String]) -> ExitCode {
-    let packages = match MetadataCommand::new().current_dir(top()).no_deps().exec() {
-        Ok(metadata) => metadata.packages,
-        Err(error) => {
-            eprintln!("cargo metadata failed: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
+pub(crate) fn run(_: &[String]) -> Result<(), String> {
+    let packages = metadata()?.packages;
     if let Some(package) = packages.iter().find(|package| adds_parts(package)) {
-        eprintln!(
+        return Err(format!(
             "{} enables features of {}, which adds parts to every server that is built with it: \
              remove these features from its dependencies",
             package.name,
             LIBRARIES.join(" or ")
-        );
-        return ExitCode::FAILURE;
+        ));
     }
     for program in PROGRAMS {
-        let features = features(&packages, program);
-        let each = features.iter().map(|feature| Choice::One(feature));
-        for choice in [Choice::None].into_iter().chain(each).chain([Choice::All]) {
-            if let Err(error) = clippy(program, &choice) {
-                eprintln!("{program} with {}: {error}", choice.in_words());
-                return ExitCode::FAILURE;
-            }
-            println!("{program} with {}: ok", choice.in_words());
+        clippy(program, "no features", &[])?;
+        for feature in features(&packages, program) {
+            clippy(program, &format!("{feature} alone"), &["--features", feature])?;
         }
+        clippy(program, "all features", &["--all-features"])?;
     }
-    ExitCode::SUCCESS
+    Ok(())
 }
 
 /// Whether a package enables parts by its dependencies.
@@ -75,25 +57,13 @@ fn features<'a>(packages: &'a [Package], program: &str) -> Vec<&'a str> {
     names.map(String::as_str).filter(|name| !matches!(*name, "parts" | "parts-in-rust")).collect()
 }
 
-/// Runs clippy with these features. It also reports code that they leave unused.
-fn clippy(program: &str, choice: &Choice<'_>) -> Result<(), String> {
+/// Runs clippy with the features that `flags` choose and `choice` describes. It also reports code
+/// that they leave unused.
+fn clippy(program: &str, choice: &str, flags: &[&str]) -> Result<(), String> {
     let mut command = Command::new(env!("CARGO"));
     command.args(["clippy", "--quiet", "--package", program, "--no-default-features"]);
-    command.args(["--config", ".cargo/no-cxx.toml"]);
-    match choice {
-        Choice::None => {}
-        Choice::One(feature) => _ = command.args(["--features", feature]),
-        Choice::All => _ = command.arg("--all-features"),
-    }
-    finish(command.args(["--", "-D", "warnings"]))
-}
-
-impl Choice<'_> {
-    fn in_words(&self) -> String {
-        match self {
-            Self::None => "no features".to_owned(),
-            Self::One(feature) => format!("{feature} alone"),
-            Self::All => "all features".to_owned(),
-        }
-    }
+    command.args(["--config", ".cargo/no-cxx.toml"]).args(flags).args(["--", "-D", "warnings"]);
+    finish(&mut command).map_err(|error| format!("{program} with {choice}: {error}"))?;
+    println!("{program} with {choice}: ok");
+    Ok(())
 }

@@ -8,13 +8,12 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
-use cargo_metadata::MetadataCommand;
 use serde_json::json;
 
-use crate::build::{finish, output, top};
-use crate::dist::{Options, PROGRAMS, architecture, committed, failed, platform, version};
+use crate::build::{finish, metadata, output};
+use crate::dist::{Options, PROGRAMS, architecture, failed, platform, reproducible_tar, version};
 
 pub(crate) const DOES: &str = "create the image etcdd:<version of etcd>-<release>, for `docker \
     load`: [--repository=NAME] and the options of dist";
@@ -44,19 +43,10 @@ const COMMAND: &str = "/usr/local/bin/etcd";
 const WORKING_DIRECTORY: &str = "/var/lib/etcd/";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    let made = split_repository(arguments)
-        .and_then(|(repository, others)| image(&Options::read(&others)?, repository));
-    match made {
-        Ok(image) => {
-            println!("{}", image.display());
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("image: {error}");
-            ExitCode::FAILURE
-        }
-    }
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    let (repository, others) = split_repository(arguments)?;
+    println!("{}", image(&Options::read(&others)?, repository)?.display());
+    Ok(())
 }
 
 /// The value of `--repository`, and the other arguments.
@@ -133,8 +123,7 @@ pub(crate) fn tag() -> Result<String, String> {
 
 /// The main tag, which is set in `Cargo.toml`.
 fn release() -> Result<String, String> {
-    let metadata = MetadataCommand::new().current_dir(top()).no_deps().exec();
-    let metadata = metadata.map_err(|error| error.to_string())?.workspace_metadata;
+    let metadata = metadata()?.workspace_metadata;
     let version = version()?;
     let tag = metadata["image-tags"][&version].as_str();
     tag.map(str::to_owned)
@@ -189,8 +178,7 @@ fn libraries(program: &Path) -> Result<Vec<String>, String> {
     Ok(paths.collect())
 }
 
-/// Archives the contents of a folder. Order, owners and times are fixed, so that equal contents
-/// give equal archives.
+/// Archives the contents of a folder.
 fn tar(folder: &Path, archive: &Path) -> Result<(), String> {
     let entries = fs::read_dir(folder).map_err(|error| failed("reading", folder, &error))?;
     let mut names = Vec::new();
@@ -202,10 +190,7 @@ fn tar(folder: &Path, archive: &Path) -> Result<(), String> {
     }
     // `--sort` orders the contents of folders, but not the names in the arguments.
     names.sort();
-    let mut tar = Command::new("tar");
-    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg(format!("--mtime=@{}", committed()?));
-    finish(tar.arg("-C").arg(folder).arg("-cf").arg(archive).args(names))
+    finish(reproducible_tar(folder)?.arg("-cf").arg(archive).args(names))
 }
 
 fn checksum(file: &Path) -> Result<String, String> {
@@ -237,10 +222,8 @@ mod tests {
     use std::collections::BTreeSet;
     use std::fs;
 
-    use cargo_metadata::MetadataCommand;
-
     use super::{release, split_repository, tag, tags};
-    use crate::build::top;
+    use crate::build::{metadata, top};
 
     #[test]
     fn the_image_has_the_name_that_kubeadm_uses() {
@@ -265,8 +248,7 @@ mod tests {
     /// release.
     #[test]
     fn each_release_has_a_tag_of_its_own() {
-        let metadata = MetadataCommand::new().current_dir(top()).no_deps().exec();
-        let metadata = metadata.expect("cargo metadata succeeds").workspace_metadata;
+        let metadata = metadata().expect("cargo metadata succeeds").workspace_metadata;
         let tags = metadata["image-tags"].as_object().expect("Cargo.toml has image tags");
         let numbers = tags.values().filter_map(|tag| tag.as_str()?.rsplit_once('-'));
         let numbers: BTreeSet<u32> = numbers.flat_map(|(_, number)| number.parse()).collect();

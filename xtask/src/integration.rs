@@ -4,13 +4,13 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::build::{finish, output, target, top};
+use crate::build::{finish, output, target, top, usage};
 use crate::dist::Options;
 use crate::image::{REPOSITORY, image, tag};
 use crate::test::Parts;
@@ -25,26 +25,13 @@ const QUICK: [&str; 2] = ["usual", "compose"];
 /// The timeout for the start of a Docker engine.
 const STARTS_IN: Duration = Duration::from_secs(60);
 
-pub(crate) fn run(arguments: &[String]) -> ExitCode {
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let names: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let tests: &[&str] = match &names[..] {
         ["--quick"] => &QUICK,
         names if names.iter().all(|name| !name.starts_with('-')) => names,
-        _ => {
-            eprintln!("usage: cargo xtask integration [--quick | NAME …]");
-            return ExitCode::from(2);
-        }
+        _ => usage("integration [--quick | NAME …]"),
     };
-    match suite(tests) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("integration: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn suite(tests: &[&str]) -> Result<(), String> {
     finish(Command::new("integration/setup").arg("containers"))?;
     finish(Parts::All.cargo("build").args(["--bins", "--test", "containers"]))?;
     let target = target()?;

@@ -21,7 +21,7 @@ struct Task {
     name: &'static str,
     /// The description that the usage text shows.
     does: &'static str,
-    run: fn(&[String]) -> ExitCode,
+    run: fn(&[String]) -> Result<(), String>,
 }
 
 const TASKS: [Task; 9] = [
@@ -41,7 +41,9 @@ fn main() -> ExitCode {
     if let Some((name, rest)) = arguments.split_first()
         && let Some(task) = TASKS.iter().find(|task| task.name == name)
     {
-        return (task.run)(rest);
+        let Err(error) = (task.run)(rest) else { return ExitCode::SUCCESS };
+        eprintln!("{name}: {error}");
+        return ExitCode::FAILURE;
     }
     eprintln!("usage: cargo xtask <task> [arguments]\n");
     for Task { name, does, .. } in TASKS {

@@ -17,7 +17,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
 use cargo_metadata::{Dependency, DependencyKind, MetadataCommand, Package};
 use rustdoc_types::{Crate, FORMAT_VERSION};
@@ -45,16 +45,15 @@ const OFFERED: [&str; 10] = [
 /// The output of `cargo xtask semver list` for the last release. A shallow clone lacks its commit.
 const RELEASED: &str = include_str!("semver/released.txt");
 
-pub(crate) fn run(arguments: &[String]) -> ExitCode {
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let list = |commit| list_commit(commit, &Listing::default());
-    let result = match arguments[..] {
+    match arguments[..] {
         [] => check(),
         ["list", commit] => list(commit).map(|api| print!("# The API of {commit}.\n{api}")),
         ["compare", old, new] => list(old).and_then(|old| compare(&old, &list_commit(new, &old)?)),
         _ => Err(format!("usage: cargo xtask semver: {DOES}")),
-    };
-    result.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| 0.into())
+    }
 }
 
 fn check() -> Result<(), String> {

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::io::{self, Seek};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitCode};
+use std::process::{Child, Command};
 use std::{env, thread};
 
 use cargo_metadata::Message;
@@ -25,16 +25,10 @@ const OF_RELEASES: [&str; 2] = ["ETCDD_FIRST_RELEASE", "ETCDD_SECOND_RELEASE"];
 const OF_ROCKSDB: [&str; 4] =
     ["etcdd-backend-rocksdb", "etcdd-parts-bench", "etcdd-raftlog-rocksdb", "etcdd-store-rocksdb"];
 
-pub(crate) fn run(arguments: &[String]) -> ExitCode {
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let (flags, others) = arguments.iter().partition::<Vec<_>, _>(|word| *word == "--all-parts");
     let parts = if flags.is_empty() { Parts::InRust } else { Parts::All };
-    match all(parts, &others) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("test: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    all(parts, &others)
 }
 
 /// The parts that are tested.

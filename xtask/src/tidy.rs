@@ -17,10 +17,12 @@ mod vague;
 mod words;
 mod workspace;
 
-use std::{error::Error, process::ExitCode};
+use std::error::Error;
 
 use complaint::Complaint;
 use workspace::Workspace;
+
+use crate::build::usage;
 
 pub(crate) const DOES: &str =
     "check layers, circles, purity, sizes, words, manifests, unsafe code; or list: circles";
@@ -37,28 +39,19 @@ const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 9] = [
     words::check,
 ];
 
-pub(crate) fn run(arguments: &[String]) -> ExitCode {
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let complaints = match arguments {
         [] => complaints(),
         [list] if list == "circles" => {
             Workspace::load().inspect(circles::print).map(|_| Vec::new())
         }
-        _ => {
-            eprintln!("usage: cargo xtask tidy [circles]");
-            return ExitCode::from(2);
-        }
+        _ => usage("tidy [circles]"),
     };
-    let complaints = match complaints {
-        Ok(complaints) => complaints,
-        Err(error) => {
-            eprintln!("cannot read the workspace: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
+    let complaints = complaints.map_err(|error| format!("cannot read the workspace: {error}"))?;
     for complaint in &complaints {
         println!("{complaint}");
     }
-    if complaints.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if complaints.is_empty() { Ok(()) } else { Err(format!("complaints: {}", complaints.len())) }
 }
 
 fn complaints() -> Result<Vec<Complaint>, Box<dyn Error>> {
