@@ -9,9 +9,9 @@ use proto::etcdserverpb::{CompactionRequest, SnapshotRequest};
 use crate::message::{bytes_of, number_of};
 use crate::plot::chart::{Panel, Scale, panels};
 use crate::request::{RANGE, get_any};
-use crate::snapshot::{Failure, MIB, PATIENCE, wait_until_idle};
+use crate::snapshot::{Failure, PATIENCE, wait_until_idle};
 use crate::upkeep::COMPACT;
-use crate::usage::bytes_below;
+use crate::usage::{MIB, bytes_below};
 use crate::versus::{Side, VALUE_BYTES};
 use crate::wire::{Event, framed};
 use crate::{Amount, Load, Pool, Report, Usage, fill, run};
@@ -84,7 +84,7 @@ fn measure(
     let disk = bytes_below(&member.data_dir)? as f64 / MIB;
     let p99 = |load| -> Result<f64, Failure> {
         let outcome = run(&mut connect()?, load, AMOUNT, &pids)?;
-        let p99 = outcome.latencies.quantile(0.99).as_secs_f64() * 1000.0;
+        let p99 = outcome.latencies.quantile_ms(0.99);
         outcome.failure.map_or(Ok(p99), |failure| Err(failure.into()))
     };
     let gets = p99(Load::Get { keys, serializable: false })?;

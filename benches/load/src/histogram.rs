@@ -50,6 +50,11 @@ impl Histogram {
         Duration::from_nanos(self.nanoseconds.value_at_quantile(share)).min(self.longest)
     }
 
+    /// The [quantile](Self::quantile) in milliseconds.
+    pub fn quantile_ms(&self, share: f64) -> f64 {
+        self.quantile(share).as_secs_f64() * 1_000.0
+    }
+
     /// Adds the times of another histogram.
     pub fn merge(&mut self, other: &Self) {
         self.nanoseconds.add(&other.nanoseconds).expect("all histograms have the same limits");

@@ -397,7 +397,7 @@ fn maintain(
 
 /// The outcome as text. Without the CPU time and the memory if they were not measured.
 fn summary(outcome: &Outcome) -> String {
-    let quantile = |share| outcome.latencies.quantile(share).as_secs_f64() * 1_000.0;
+    let quantile = |share| outcome.latencies.quantile_ms(share);
     let mut text = format!(
         "{:.0} per second; p50 {:.3} ms, p99 {:.3} ms, p99.9 {:.3} ms, longest {:.3} ms",
         outcome.per_second(),

@@ -99,7 +99,7 @@ const NINES: (f64, f64) = (0.301, 4.0);
 fn quantiles(latencies: &Histogram) -> [(f64, f64); 38] {
     std::array::from_fn(|step| {
         let nines = NINES.0 + (NINES.1 - NINES.0) * step as f64 / 37.0;
-        (nines, latencies.quantile(1.0 - 10_f64.powf(-nines)).as_secs_f64() * 1_000.0)
+        (nines, latencies.quantile_ms(1.0 - 10_f64.powf(-nines)))
     })
 }
 

@@ -72,8 +72,7 @@ impl Recorder {
         for (measure, share) in
             [(Measure::P50Ms, 0.5), (Measure::P99Ms, 0.99), (Measure::P999Ms, 0.999)]
         {
-            let time = outcome.latencies.quantile(share);
-            self.note(load, measure, time.as_secs_f64() * 1_000.0);
+            self.note(load, measure, outcome.latencies.quantile_ms(share));
         }
         let (server, members, _) = self.turn;
         self.report.note_curve(server, members, load, &outcome.latencies);

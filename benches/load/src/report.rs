@@ -1,6 +1,5 @@
 //! The measurements of several servers side by side, as Markdown and as JSON.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -156,7 +155,7 @@ impl Report {
         if references.is_empty() {
             return self.markdown_of_one();
         }
-        let mut text = format!(
+        let introduction = format!(
             "{}\n\nEach cell: reference / {candidate} = how many times better {candidate} is \
              (below 1: worse), by the medians of the rounds; ✓ or ✗ where there is a target.\n\n",
             self.conditions
@@ -165,47 +164,28 @@ impl Report {
         let columns: Vec<(usize, usize)> = (0..references.len())
             .flat_map(|reference| members.iter().map(move |&members| (reference, members)))
             .collect();
-        text += "| load | measure |";
-        for &(reference, members) in &columns {
-            write!(text, " {}, {} |", references[reference], plural(members, "member"))
-                .expect("writing to a String does not fail");
-        }
-        text += " target |\n|---|---|";
-        text += &"---|".repeat(columns.len() + 1);
-        text.push('\n');
-        for row in self.rows().iter().filter(|row| row.measure.is_of_servers()) {
-            let cells: Vec<String> = columns.iter().map(|&column| self.cell(row, column)).collect();
-            writeln!(
-                text,
-                "| {} | {} | {} | {} |",
-                row.load,
-                row.measure.name(),
-                cells.join(" | "),
-                self.target(row).map(Target::text).unwrap_or_default()
-            )
-            .expect("writing to a String does not fail");
-        }
-        for failure in &self.failures {
-            writeln!(text, "\nFailed: {failure}").expect("writing to a String does not fail");
-        }
-        text
+        let heading = |&(reference, members): &(usize, usize)| self.heading(reference, members);
+        let headings = columns.iter().map(heading).chain(["target".to_owned()]);
+        let table = table(headings, self.rows(), |row| {
+            let cells = columns.iter().map(|&column| self.cell(row, column));
+            cells.chain([self.target(row).map(Target::text).unwrap_or_default()]).collect()
+        });
+        format!("{introduction}{table}{}", failed(self.failures.iter().map(String::as_str)))
     }
 
     /// The table for a report with a single server, without comparisons.
     fn markdown_of_one(&self) -> String {
         let members = self.members();
-        let mut text = format!("{}\n\n| load | measure |", self.conditions);
-        for &members in &members {
-            text += &format!(" {}, {} |", self.servers[0], plural(members, "member"));
-        }
-        text += &format!("\n|---|---|{}\n", "---|".repeat(members.len()));
-        for row in self.rows().iter().filter(|row| row.measure.is_of_servers()) {
-            let number = |&members| readable(self.median(0, members, row.load, row.measure));
-            let numbers: Vec<String> = members.iter().map(number).collect();
-            text +=
-                &format!("| {} | {} | {} |\n", row.load, row.measure.name(), numbers.join(" | "));
-        }
-        text
+        let headings = members.iter().map(|&members| self.heading(0, members));
+        let table = table(headings, self.rows(), |row| {
+            let median = |&members: &usize| self.median(0, members, row.load, row.measure);
+            members.iter().map(median).map(readable).collect()
+        });
+        format!("{}\n\n{table}", self.conditions)
+    }
+
+    fn heading(&self, server: usize, members: usize) -> String {
+        format!("{}, {}", self.servers[server], plural(members, "member"))
     }
 
     fn target(&self, row: &Row<'_>) -> Option<Target> {
@@ -268,7 +248,7 @@ impl Report {
     }
 
     fn curve_json(&self, curve: &Curve) -> Value {
-        let ms = |share: &f64| json!([share, millis(curve.latencies.quantile(*share))]);
+        let ms = |share: &f64| json!([share, curve.latencies.quantile_ms(*share)]);
         json!({
             "members": curve.members,
             "load": curve.load,
@@ -289,6 +269,28 @@ impl Report {
             "marks": marks.collect::<Vec<_>>(),
         })
     }
+}
+
+/// A Markdown table. It leaves out the rows that describe the generator. `cells` returns a text for
+/// each heading.
+pub(crate) fn table<'a>(
+    headings: impl Iterator<Item = String>,
+    rows: impl IntoIterator<Item = Row<'a>>,
+    cells: impl Fn(&Row<'a>) -> Vec<String>,
+) -> String {
+    let headings: Vec<String> = headings.map(|heading| format!(" {heading} |")).collect();
+    let rule = "---|".repeat(headings.len());
+    let mut text = format!("| load | measure |{}\n|---|---|{rule}\n", headings.concat());
+    for row in rows.into_iter().filter(|row| row.measure.is_of_servers()) {
+        let cells = cells(&row).join(" | ");
+        text += &format!("| {} | {} | {cells} |\n", row.load, row.measure.name());
+    }
+    text
+}
+
+/// A paragraph for each failure.
+pub(crate) fn failed<'a>(failures: impl Iterator<Item = &'a str>) -> String {
+    failures.map(|failure| format!("\nFailed: {failure}\n")).collect()
 }
 
 fn millis(time: Duration) -> f64 {

@@ -9,6 +9,7 @@ use std::{fs, thread};
 
 use integration::{Client, Cluster, Etcdctl, Process};
 
+use crate::usage::MIB;
 use crate::versus::Side;
 use crate::{Histogram, Pool, Usage, fill};
 
@@ -32,8 +33,6 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 
 /// The share of a processor below which a server has finished its work in the background.
 const IDLE_SHARE: f64 = 0.05;
-
-pub(crate) const MIB: f64 = 1024.0 * 1024.0;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
@@ -167,7 +166,7 @@ pub(crate) fn with_puts<T>(
                 times.note(began.elapsed());
                 thread::sleep(PUT_PAUSE);
             }
-            times.quantile(0.99).as_secs_f64() * 1000.0
+            times.quantile_ms(0.99)
         });
         let result = work();
         is_done.store(true, Ordering::Relaxed);

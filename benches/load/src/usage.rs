@@ -10,6 +10,9 @@ use rustix::fs::{major, minor, syncfs};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::time::{ClockId, clock_gettime};
 
+/// The bytes of a mebibyte.
+pub(crate) const MIB: f64 = (1 << 20) as f64;
+
 /// Entries of the folder `member` that do not belong to the engine: the raft log, and the space
 /// that etcdd reserves for a full disk. The names of other raft logs begin with [`OTHER_LOGS`].
 const NOT_OF_ENGINES: [&str; 2] = ["wal", "reserve"];

@@ -19,7 +19,7 @@ use crate::recorder::Recorder;
 use crate::report::{Report, plural};
 use crate::request::{Load, RANGE, get_any};
 use crate::upkeep::{Steady, upkeep};
-use crate::usage::{Usage, bytes_below, disk_written, engine_bytes};
+use crate::usage::{MIB, Usage, bytes_below, disk_written, engine_bytes};
 use crate::users;
 use crate::watch::{Watching, watch};
 use crate::wire::Broken;
@@ -65,8 +65,6 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(1);
 /// How long to wait between two attempts. It limits the precision, so it is much shorter than the
 /// shortest restart.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(2);
-
-const MIB: f64 = (1 << 20) as f64;
 
 /// A server that takes part in a comparison.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ use super::compactor::Compactor;
 use super::findings::Findings;
 use super::lists::Lists;
 use super::requests::{Call, Outbox, Request, Role};
-use super::samples::{Sample, quantile_ms, series};
+use super::samples::{Sample, series};
 use super::updates::Updates;
 use super::watches::{STREAM, Watches};
 use super::{News, Scenario};
@@ -311,9 +311,9 @@ impl Clients {
             all.merge(&latencies);
             samples.push((format!("{name}_count"), latencies.len() as f64));
             if !latencies.is_empty() {
-                samples.push((format!("{name}_p50_ms"), quantile_ms(&latencies, 0.5)));
-                samples.push((format!("{name}_p99_ms"), quantile_ms(&latencies, 0.99)));
-                samples.push((format!("{name}_longest_ms"), quantile_ms(&latencies, 1.0)));
+                samples.push((format!("{name}_p50_ms"), latencies.quantile_ms(0.5)));
+                samples.push((format!("{name}_p99_ms"), latencies.quantile_ms(0.99)));
+                samples.push((format!("{name}_longest_ms"), latencies.quantile_ms(1.0)));
             }
         }
         let findings = &self.measured.findings;

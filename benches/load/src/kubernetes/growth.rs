@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::samples::{Sample, mean, series, values};
+use crate::usage::MIB;
 
 /// Shorter runs are not checked, because logs, history and events need this time to reach their
 /// final size.
@@ -18,8 +19,6 @@ const ALLOWANCES: [(&str, &str, f64); 3] = [
     (series::RESIDENT_BYTES, "bytes of resident memory", 16.0 * MIB),
     (series::DESCRIPTORS, "file descriptors", 16.0),
 ];
-
-const MIB: f64 = (1 << 20) as f64;
 
 /// Descriptions of the resources whose use has grown by more than the tolerance. It compares the
 /// means of all members and samples.

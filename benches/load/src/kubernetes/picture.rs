@@ -6,8 +6,7 @@ use std::time::Duration;
 use super::samples::{Sample, series};
 use crate::plot::chart::{FAINT, Panel, Scale, panels};
 use crate::report::Report;
-
-const BYTES_PER_MIB: f64 = 1_048_576.0;
+use crate::usage::MIB;
 
 /// Each panel: its title, its series, the factor between the units of the series and the title, and
 /// its scale.
@@ -15,10 +14,10 @@ const PANELS: [(&str, &str, f64, Scale); 9] = [
     ("updates, p99 ms", series::UPDATE_P99, 1.0, Scale::Logarithmic),
     ("pages of 500 objects, p99 ms", series::LIST_P99, 1.0, Scale::Logarithmic),
     ("watch events, p99 ms", series::WATCH_P99, 1.0, Scale::Logarithmic),
-    ("data directory, MiB", series::DATA_BYTES, BYTES_PER_MIB, Scale::Linear),
-    ("of it the engine's files, MiB", series::ENGINE_BYTES, BYTES_PER_MIB, Scale::Linear),
-    ("dbSizeInUse, MiB", series::DB_IN_USE_BYTES, BYTES_PER_MIB, Scale::Linear),
-    ("resident memory, MiB", series::RESIDENT_BYTES, BYTES_PER_MIB, Scale::Linear),
+    ("data directory, MiB", series::DATA_BYTES, MIB, Scale::Linear),
+    ("of it the engine's files, MiB", series::ENGINE_BYTES, MIB, Scale::Linear),
+    ("dbSizeInUse, MiB", series::DB_IN_USE_BYTES, MIB, Scale::Linear),
+    ("resident memory, MiB", series::RESIDENT_BYTES, MIB, Scale::Linear),
     ("file descriptors", series::DESCRIPTORS, 1.0, Scale::Linear),
     ("CPU seconds since the start", series::CPU_SECONDS, 1.0, Scale::Linear),
 ];

@@ -5,8 +5,6 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::histogram::Histogram;
-
 /// Names of the series that the summary reads. Times are in milliseconds.
 pub(super) mod series {
     pub(crate) const UPDATE_P99: &str = "update_p99_ms";
@@ -85,9 +83,4 @@ pub(super) fn values<'a>(
 pub(super) fn mean(values: impl Iterator<Item = f64>) -> Option<f64> {
     let (count, sum) = values.fold((0_u32, 0.0), |(count, sum), value| (count + 1, sum + value));
     (count > 0).then(|| sum / f64::from(count))
-}
-
-/// A quantile of latencies, in milliseconds.
-pub(super) fn quantile_ms(latencies: &Histogram, share: f64) -> f64 {
-    latencies.quantile(share).as_secs_f64() * 1_000.0
 }

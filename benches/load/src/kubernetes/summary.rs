@@ -1,6 +1,5 @@
 //! The results of a run as a table, and the decision whether it was successful.
 
-use std::fmt::Write;
 use std::fs;
 use std::io;
 use std::ops::Range;
@@ -10,14 +9,13 @@ use std::time::Duration;
 
 use super::clients::Measured;
 use super::lists::PAGE_LEN;
-use super::samples::{Sample, mean, quantile_ms, series, values};
+use super::samples::{Sample, mean, series, values};
 use super::{MEMBERS, Scenario, growth, picture};
 use crate::histogram::Histogram;
 use crate::measure::Measure;
 use crate::recorder::{clock, write_whole};
 use crate::report::{Report, Sample as Number};
-
-const MIB: f64 = (1 << 20) as f64;
+use crate::usage::MIB;
 
 /// The results of a run.
 #[derive(Debug)]
@@ -72,16 +70,14 @@ impl Summary {
             let (findings, grown) = (&measured.findings, &self.grown[system]);
             let violations = findings.violations + grown.len() as u64;
             let name = &self.report.servers[system];
-            let mut add = |line: String| {
-                writeln!(text, "{line}").expect("writing to a String does not fail");
-            };
-            add(format!("\n{name}: {violations} violations, {} errors", findings.errors_all()));
+            text +=
+                &format!("\n{name}: {violations} violations, {} errors\n", findings.errors_all());
             let errors = findings.errors.iter();
             let lines = errors.map(|(reason, count)| format!("{count} × {reason}"));
             let violations = findings.texts.iter().chain(grown);
             let lines = lines.chain(violations.map(|violation| format!("VIOLATION: {violation}")));
             for (position, line) in lines.enumerate() {
-                add(format!("{}- {line}", if position == 0 { "\n" } else { "" }));
+                text += &format!("{}- {line}\n", if position == 0 { "\n" } else { "" });
             }
         }
         text
@@ -118,7 +114,7 @@ fn note(report: &mut Report, server: usize, load: &str, numbers: &[(Measure, f64
 fn note_clients(report: &mut Report, system: usize, scenario: Scenario, measured: &Measured) {
     let times = |latencies: &Histogram| {
         [(Measure::P50Ms, 0.5), (Measure::P99Ms, 0.99), (Measure::LongestMs, 1.0)]
-            .map(|(measure, share)| (measure, quantile_ms(latencies, share)))
+            .map(|(measure, share)| (measure, latencies.quantile_ms(share)))
     };
     let per_second = measured.updates.len() as f64 / scenario.duration.as_secs_f64();
     note(report, system, "updates", &[(Measure::PerSecond, per_second)]);

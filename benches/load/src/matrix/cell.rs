@@ -1,7 +1,5 @@
 //! The measurements of one combination with a certain number of members, and their file format.
 
-use std::fmt::Write;
-
 use serde_json::{Value, json};
 
 use super::parts::{Combination, combinations, durable_combinations};
@@ -23,10 +21,9 @@ pub struct Cell {
 /// The name of the cell, and of its file. It contains the number of keys, because a combination has
 /// several cells that differ in it.
 pub(super) fn name(combination: Combination, members: usize, plan: &Plan) -> String {
-    let mut name = format!("{}, {}", combination.name(), plural(members, "member"));
     let far = if plan.weather.is_some() { ", far apart" } else { "" };
-    write!(name, ", {} keys{far}", plan.keys_max).expect("writing to a String does not fail");
-    dashed(&name)
+    let (name, members) = (combination.name(), plural(members, "member"));
+    dashed(&format!("{name}, {members}, {} keys{far}", plan.keys_max))
 }
 
 /// A name with dashes instead of commas and spaces, for the name of a file.

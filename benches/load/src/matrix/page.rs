@@ -32,8 +32,7 @@ pub(super) fn html(cells: &[Cell], conditions: &str) -> String {
         section(&mut text, &table).expect("writing to a String does not fail");
     }
     for failure in failures(cells) {
-        writeln!(text, "<p>Failed: {}</p>", escaped(failure))
-            .expect("writing to a String does not fail");
+        text += &format!("<p>Failed: {}</p>\n", escaped(failure));
     }
     text + "</html>\n"
 }

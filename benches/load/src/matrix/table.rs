@@ -1,13 +1,11 @@
 //! The matrix as tables. Rows are measures of loads, columns are combinations.
 
-use std::fmt::Write;
-
 use serde_json::json;
 
 use super::cell::Cell;
 use super::parts::Combination;
 use crate::measure::Measure;
-use crate::report::{plural, readable};
+use crate::report::{self, Row, failed, plural, readable};
 
 /// Explains the empty cells of a table.
 pub(super) const EMPTY: &str = "An empty cell (–) was not measured: members without durable data \
@@ -81,25 +79,15 @@ pub(super) fn markdown(cells: &[Cell], conditions: &str) -> String {
          the usual combination (below 1: worse). {EMPTY}\n"
     );
     for table in tables(cells) {
-        write!(text, "\n## {}\n\n| load | measure |", plural(table.members, "member"))
-            .expect("writing to a String does not fail");
-        for column in &table.columns {
-            write!(text, " {} |", column.name).expect("writing to a String does not fail");
-        }
-        text += "\n|---|---|";
-        text += &"---|".repeat(table.columns.len());
-        text.push('\n');
-        for &row in &table.rows {
-            let numbers = table.columns.iter().map(|column| words(&table, column, row));
-            let numbers = numbers.collect::<Vec<_>>().join(" | ");
-            writeln!(text, "| {} | {} | {numbers} |", row.0, row.1.name())
-                .expect("writing to a String does not fail");
-        }
+        text += &format!("\n## {}\n\n", plural(table.members, "member"));
+        let headings = table.columns.iter().map(|column| column.name.clone());
+        let rows = table.rows.iter().map(|&(load, measure)| Row { load, measure });
+        text += &report::table(headings, rows, |row| {
+            let columns = table.columns.iter();
+            columns.map(|column| words(&table, column, (row.load, row.measure))).collect()
+        });
     }
-    for failure in failures(cells) {
-        writeln!(text, "\nFailed: {failure}").expect("writing to a String does not fail");
-    }
-    text
+    text + &failed(failures(cells))
 }
 
 /// The columns of [`by_combination`]: heading, load and measure.
@@ -126,7 +114,7 @@ pub(super) fn by_combination(cells: &[Cell]) -> String {
         let Combination { log, engine, transport, .. } = cell.combination;
         text += &format!("| `{log}` | `{engine}` | `{transport}` | {} |\n", ratios.join(" | "));
     }
-    failures(cells).fold(text, |text, failure| format!("{text}\nFailed: {failure}\n"))
+    text + &failed(failures(cells))
 }
 
 /// The text of a table's cell: the number, and the gain over the default combination.
