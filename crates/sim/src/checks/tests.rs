@@ -30,7 +30,7 @@ fn position(term: u64, index: u64) -> Position {
 }
 
 #[test]
-fn two_leaders_of_a_term_are_seen() {
+fn two_leaders_in_one_term_are_detected() {
     let mut checks = Checks::default();
     checks.leads(NodeId(1), Term(2)).unwrap();
     checks.leads(NodeId(1), Term(2)).unwrap();
@@ -39,7 +39,7 @@ fn two_leaders_of_a_term_are_seen() {
 }
 
 #[test]
-fn a_leader_without_what_was_committed_is_seen() {
+fn a_leader_without_a_committed_entry_is_detected() {
     let mut checks = Checks::default();
     checks.founded(&[entry(1, 1, "a"), entry(1, 2, "b")]);
     checks.is_complete(NodeId(1), Term(2), |durable| durable == position(1, 2)).unwrap();
@@ -47,7 +47,7 @@ fn a_leader_without_what_was_committed_is_seen() {
 }
 
 #[test]
-fn two_entries_or_ways_of_one_name_are_seen() {
+fn different_entries_or_prefixes_at_one_position_are_detected() {
     let mut checks = Checks::default();
     made(&mut checks, &entry(2, 5, "a"));
     checks.made(NodeId(2), &entry(2, 5, "a")).unwrap();
@@ -60,7 +60,7 @@ fn two_entries_or_ways_of_one_name_are_seen() {
 }
 
 #[test]
-fn entries_that_no_leader_created_are_seen() {
+fn entries_that_no_leader_created_are_detected() {
     let mut checks = Checks::default();
     checks.founded(&[entry(1, 1, "a")]);
     checks.found(&entry(1, 1, "a")).unwrap();
@@ -82,7 +82,7 @@ fn made(checks: &mut Checks, entry: &Entry) {
 }
 
 #[test]
-fn a_commit_without_a_quorum_is_seen() {
+fn a_commit_without_a_quorum_is_detected() {
     let mut checks = Checks::default();
     made(&mut checks, &entry(2, 1, "a"));
     let leader = (NodeId(1), Term(2));
@@ -94,7 +94,7 @@ fn a_commit_without_a_quorum_is_seen() {
 }
 
 #[test]
-fn another_entry_than_the_committed_one_is_seen() {
+fn an_entry_that_differs_from_the_committed_one_is_detected() {
     let mut checks = Checks::default();
     checks.founded(&[entry(2, 1, "a"), entry(2, 2, "b")]);
     checks.handed_out(&entry(2, 1, "a")).unwrap();
@@ -108,7 +108,7 @@ fn another_entry_than_the_committed_one_is_seen() {
 }
 
 #[test]
-fn states_that_differ_are_seen() {
+fn diverging_states_are_detected() {
     let mut checks = Checks::default();
     checks.state(NodeId(1), Index(5), 7).unwrap();
     checks.state(NodeId(2), Index(5), 7).unwrap();
@@ -119,7 +119,7 @@ fn states_that_differ_are_seen() {
 }
 
 #[test]
-fn revisions_left_out_or_made_up_are_seen() {
+fn skipped_or_spurious_revisions_are_detected() {
     let changes = |revision| Arc::new(Changes { revision: Revision(revision), events: Vec::new() });
     let mut checks = Checks::default();
     checks.events(Revision(1), &[changes(2), changes(3)], Revision(3)).unwrap();
@@ -128,7 +128,7 @@ fn revisions_left_out_or_made_up_are_seen() {
 }
 
 #[test]
-fn what_a_disk_has_lost_is_seen() {
+fn the_loss_of_persisted_data_is_detected() {
     let found = |entries: &[(u64, u64)], found: HardState| {
         let mut durable = DurableData::default();
         durable.given(&[entry(1, 1, "a"), entry(1, 2, "b")], Some(state(1)));
@@ -150,7 +150,7 @@ fn state(term: u64) -> HardState {
 }
 
 #[test]
-fn answers_from_the_past_are_seen() {
+fn stale_answers_are_detected() {
     let at = |index, revision| ReadPoint { index: Index(index), revision: Revision(revision) };
     let mut history = History::default();
     history.wrote(history.floor(), at(5, 3)).unwrap();
@@ -162,7 +162,7 @@ fn answers_from_the_past_are_seen() {
 }
 
 #[test]
-fn leases_that_end_early_are_seen() {
+fn leases_that_expire_early_are_detected() {
     let at = |seconds| Time(Duration::from_secs(seconds));
     let mut lives = LeaseDeadlines::default();
     lives.renewed(at(1), 7, 3);
@@ -174,7 +174,7 @@ fn leases_that_end_early_are_seen() {
 }
 
 #[test]
-fn compactions_of_history_that_must_be_kept_are_seen() {
+fn compactions_of_history_that_must_be_kept_are_detected() {
     let at = |seconds| Time(Duration::from_secs(seconds));
     let mut past = RevisionTimes::default();
     past.begins(at(10), Revision(1));
@@ -215,7 +215,7 @@ fn with_users() -> (Checks, Index) {
 }
 
 #[test]
-fn reads_without_permission_are_seen() {
+fn reads_without_permission_are_detected() {
     let (mut checks, last) = with_users();
     let record = KeyValue { key: Bytes::from_static(b"k07"), ..KeyValue::default() };
     let kvs = [record.encode_to_vec()].into_iter().collect();
@@ -227,7 +227,7 @@ fn reads_without_permission_are_seen() {
 }
 
 #[test]
-fn users_and_renewals_that_differ_are_seen() {
+fn users_and_renewals_that_differ_are_detected() {
     let (mut checks, last) = with_users();
     checks.has_users(NodeId(1), Index(0), &Auth::default()).unwrap();
     checks.has_users(NodeId(1), last, &Auth::default()).unwrap_err();

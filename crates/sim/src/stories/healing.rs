@@ -20,7 +20,7 @@ fn grant() -> Command {
 /// waiting for its end, and must not undo the healing. So events that are due are executed before
 /// the healing.
 #[test]
-fn what_waits_for_a_pause_to_end_does_not_undo_the_healing() {
+fn a_fault_that_a_pause_delays_does_not_undo_the_healing() {
     let mut story = Story::of(1);
     let (node, pause) = (NodeId(1), Duration::from_millis(500));
     story.pause(1, pause);
@@ -39,7 +39,7 @@ fn what_waits_for_a_pause_to_end_does_not_undo_the_healing() {
 /// its former time again. So a lease would not end within the time in which a healed cluster must
 /// finish its work. For this reason, healing also corrects the clocks.
 #[test]
-fn leases_end_where_a_clock_was_set_back_by_minutes() {
+fn leases_expire_after_a_clock_was_set_back_by_minutes() {
     let mut story = Story::like(Parameters { leases_end: true, ..calm(1) });
     story.passes(Duration::from_secs(1));
     story.command(grant());
@@ -54,7 +54,7 @@ fn leases_end_where_a_clock_was_set_back_by_minutes() {
 /// do not wait any more. Finishing these may take minutes. A healed cluster has this time as long
 /// as it makes progress.
 #[test]
-fn a_long_queue_takes_its_time() {
+fn a_healed_cluster_has_time_for_its_backlog_while_it_makes_progress() {
     let sync = exactly(Duration::from_millis(300));
     let slow = Parameters { sync, message_bytes: 64, inflight_messages: 1, ..calm(3) };
     let mut story = Story::like(Parameters { leases_end: true, ..slow });
@@ -70,7 +70,7 @@ fn a_long_queue_takes_its_time() {
 /// without writing it. A member that restarts and trusts the cache would commit this data, and lose
 /// it when the power fails. So a start writes the data again.
 #[test]
-fn a_start_after_a_failed_sync_makes_durable_what_it_shows() {
+fn a_restart_after_a_failed_sync_persists_the_cached_entries() {
     let mut story = Story::of(1);
     for round in 0..5 {
         story.put("a", "first");

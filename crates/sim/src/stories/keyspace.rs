@@ -46,7 +46,7 @@ fn an_empty_keyspace_hashes_the_same_while_it_is_compacted() {
 /// range to the end of the keyspace. A watcher receives each change with the key's value before the
 /// transaction. This also holds for a watcher that reads the changes later, from the engine.
 #[test]
-fn what_a_key_held_before_a_command_that_changed_it_thrice() {
+fn each_event_of_a_transaction_has_the_value_before_the_transaction() {
     let mut story = Story::of(1);
     let (key, end) = (Bytes::from_static(b"a"), Bytes::from_static(b"\0"));
     let delete = DeleteRangeRequest { key: key.clone(), range_end: end, prev_kv: false };
@@ -68,7 +68,7 @@ fn what_a_key_held_before_a_command_that_changed_it_thrice() {
 /// A watcher on a paused member receives everything that it has missed when the member continues.
 /// The simulator must run the member's background work for this.
 #[test]
-fn who_watches_a_member_that_stands_still_hears_of_all_when_it_goes_on() {
+fn a_watcher_on_a_paused_member_receives_all_events_after_the_pause() {
     let mut story = Story::of(1);
     story.put("a", "1");
     story.put("a", "2");

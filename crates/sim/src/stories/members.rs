@@ -18,7 +18,7 @@ fn voters(story: &Story) -> &[NodeId] {
 /// a member that rejects a vote also reports what is committed. From this, the other voter learns
 /// that it is the only one.
 #[test]
-fn the_last_voter_learns_that_it_is() {
+fn the_last_voter_learns_from_a_rejected_vote_that_it_is_alone() {
     for part in ConsensusPart::ALL {
         the_last_voter_learns(part);
     }
@@ -76,7 +76,7 @@ fn no_member_leaves_too_soon(part: ConsensusPart) {
 /// through members that do not know of the earlier removals yet. The last voter must become the
 /// leader.
 #[test]
-fn three_become_one_by_the_word_of_one_that_is_behind() {
+fn the_last_voter_leads_after_removals_through_lagging_members() {
     for part in ConsensusPart::ALL {
         three_become_one(part);
     }
@@ -99,7 +99,7 @@ fn three_become_one(part: ConsensusPart) {
 /// A leader that has removed itself continues until the remaining members know that. This includes
 /// a member that was disconnected and needs a snapshot. Then one of them leads.
 #[test]
-fn a_leader_that_leaves_feeds_who_lags() {
+fn a_removed_leader_replicates_to_a_lagging_member_before_it_leaves() {
     for part in ConsensusPart::ALL {
         let mut story = Story::by(part, 3);
         let leader = story.leader();
@@ -125,7 +125,7 @@ fn a_leader_that_leaves_feeds_who_lags() {
 /// received messages from a quorum for too long, and steps down. The entry is committed
 /// nevertheless. So the simulator must not rely on a leader's effects to learn of its commits.
 #[test]
-fn what_a_leader_commits_with_its_last_breath_counts() {
+fn an_entry_that_a_leader_commits_while_it_steps_down_is_committed() {
     for part in ConsensusPart::ALL {
         let engine_sync = exactly(Duration::from_secs(1_000));
         let mut story = Story::like(Parameters { part, engine_sync, ..calm(3) });

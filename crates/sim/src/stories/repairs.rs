@@ -70,7 +70,7 @@ fn wrong_data_of_a_follower_is_found_and_repaired() {
 }
 
 #[test]
-fn a_leader_with_wrong_data_names_itself_and_hands_over() {
+fn a_leader_with_wrong_data_reports_itself_and_transfers_leadership() {
     let mut story = Story::like(with_upkeep(3));
     let leader = story.leader();
     story.diverges(leader, Some(Distortion::WrongValue));

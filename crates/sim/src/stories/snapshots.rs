@@ -50,7 +50,7 @@ fn the_log_stays_until_a_snapshot_is_installed() {
 /// If an installation takes longer than the log is kept, the member will need another snapshot. The
 /// leader must not send it before the first one is installed, because the member could not use it.
 #[test]
-fn who_installs_a_snapshot_is_sent_no_other_one() {
+fn a_member_that_installs_a_snapshot_is_sent_no_other_one() {
     let (mut story, _) = comes_back(Duration::from_secs(100));
     story.passes(Duration::from_secs(30));
     for _ in 0..30 {
@@ -90,7 +90,7 @@ fn installs_until(calls: u64, power_off_permille: u64) -> (Story, u64) {
 /// of the process. The next start must finish it. This includes a crash after the log has renamed
 /// its files and before the member has reported the installation.
 #[test]
-fn an_installation_that_is_cut_short_anywhere_is_finished_by_a_start() {
+fn a_restart_finishes_a_snapshot_installation_interrupted_at_any_point() {
     let mut cut_short = 0;
     for (calls, power_off_permille) in (0..10).flat_map(|calls| [(calls, 0), (calls, 1_000)]) {
         let (mut story, late) = installs_until(calls, power_off_permille);

@@ -9,7 +9,7 @@ const EVENTS: u64 = 2_000;
 /// here.
 const OF_LEAVING: [u64; 1] = [2_105];
 
-fn are_sound(seeds: impl IntoIterator<Item = u64>, part: ConsensusPart) {
+fn run_worlds(seeds: impl IntoIterator<Item = u64>, part: ConsensusPart) {
     for seed in seeds {
         if let Err(failure) = run(seed, &Options { part, ..Options::of(EVENTS) }) {
             panic!("seed {seed}, after {} events: {}", failure.events, failure.violation);
@@ -18,18 +18,18 @@ fn are_sound(seeds: impl IntoIterator<Item = u64>, part: ConsensusPart) {
 }
 
 #[test]
-fn many_worlds_are_sound() {
-    are_sound(1..=150, ConsensusPart::Raft);
+fn random_worlds_violate_no_invariant() {
+    run_worlds(1..=150, ConsensusPart::Raft);
 }
 
 #[test]
-fn worlds_of_another_consensus_are_sound() {
-    are_sound((1..=50).chain(OF_LEAVING), ConsensusPart::Raftrs);
+fn worlds_with_raftrs_violate_no_invariant() {
+    run_worlds((1..=50).chain(OF_LEAVING), ConsensusPart::Raftrs);
 }
 
 #[test]
-fn worlds_of_either_consensus_are_sound() {
-    are_sound((1..=50).chain(OF_LEAVING), ConsensusPart::Either);
+fn worlds_with_mixed_consensus_violate_no_invariant() {
+    run_worlds((1..=50).chain(OF_LEAVING), ConsensusPart::Either);
 }
 
 #[test]

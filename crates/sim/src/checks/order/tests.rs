@@ -131,14 +131,14 @@ fn swapped(succeeded: bool) -> Seen {
 }
 
 #[test]
-fn calls_one_after_the_other() {
+fn sequential_calls_must_see_earlier_writes() {
     Drawn::default().put((1, 2), "a", "1").get((3, 4), "a", Some("1")).explained();
     Drawn::default().put((1, 2), "a", "1").get((3, 4), "a", Some("2")).unexplained(1);
     Drawn::default().put((1, 2), "a", "1").get((3, 4), "a", None).unexplained(1);
 }
 
 #[test]
-fn a_read_beside_a_write_shows_either() {
+fn a_read_during_a_write_returns_the_old_or_the_new_value() {
     let begun = || Drawn::default().put((1, 2), "a", "1").put((3, 6), "a", "2");
     begun().get((4, 5), "a", Some("1")).explained();
     begun().get((4, 5), "a", Some("2")).explained();
@@ -147,14 +147,14 @@ fn a_read_beside_a_write_shows_either() {
 
 /// A new leader has accepted a write. The old leader does not know that, and answers reads.
 #[test]
-fn a_deposed_leader_shows_the_past() {
+fn a_stale_read_from_a_deposed_leader_is_not_linearizable() {
     let begun = || Drawn::default().put((1, 2), "a", "1").put((3, 4), "a", "2");
     begun().get((5, 6), "a", Some("2")).get((7, 8), "a", Some("1")).unexplained(3);
     begun().get((5, 6), "a", Some("2")).list((7, 8), &[("a", "1")]).unexplained(3);
 }
 
 #[test]
-fn concurrent_writes_come_in_one_order_for_all() {
+fn all_clients_must_see_concurrent_writes_in_one_order() {
     let begun = || Drawn::default().put((1, 4), "a", "1").put((1, 4), "a", "2");
     begun().get((5, 6), "a", Some("1")).get((5, 6), "a", Some("1")).explained();
     begun().get((5, 6), "a", Some("2")).get((7, 8), "a", Some("2")).explained();
@@ -164,7 +164,7 @@ fn concurrent_writes_come_in_one_order_for_all() {
 /// Each key can be explained alone, but both together cannot. The history is sequentially
 /// consistent for each key, but not linearizable.
 #[test]
-fn keys_are_ordered_together() {
+fn one_order_must_explain_the_calls_on_all_keys() {
     let begun = || Drawn::default().put((1, 2), "a", "1").put((1, 2), "b", "1");
     let both = || begun().put((3, 9), "a", "2").put((3, 9), "b", "2");
     let one = || both().list((4, 5), &[("a", "2"), ("b", "1")]);
@@ -184,7 +184,7 @@ fn a_call_of_unknown_outcome_may_take_effect_at_any_time_or_never() {
 }
 
 #[test]
-fn many_calls_of_unknown_outcome_are_no_problem() {
+fn the_search_ends_despite_many_calls_of_unknown_outcome() {
     let mut drawn = Drawn::default();
     for (nth, letter) in ('a'..='p').enumerate() {
         drawn = drawn.lost_put(1 + nth as u64, &letter.to_string(), "1").lost_put(2, "q", "2");
@@ -197,7 +197,7 @@ fn many_calls_of_unknown_outcome_are_no_problem() {
 }
 
 #[test]
-fn deletions_take_what_is_there() {
+fn a_deletion_must_report_the_keys_that_exist() {
     let begun = || Drawn::default().put((1, 2), "a", "1").put((1, 2), "b", "1");
     begun().delete((3, 4), 2).list((5, 6), &[]).explained();
     begun().delete((3, 4), 1).unexplained(2);
@@ -207,7 +207,7 @@ fn deletions_take_what_is_there() {
 }
 
 #[test]
-fn a_transaction_is_one_step() {
+fn a_transaction_must_be_atomic() {
     let pair = |key| {
         let op = |key| RequestOp { request: Some(Request::RequestPut(put_request(key, "9"))) };
         let success = vec![op(key), op("z")];
@@ -220,7 +220,7 @@ fn a_transaction_is_one_step() {
 }
 
 #[test]
-fn a_comparison_with_a_revision_came_out_as_it_was_seen() {
+fn a_comparison_of_revisions_has_the_result_that_the_client_saw() {
     let begun = || Drawn::default().put((1, 2), "a", "0");
     let seen = |succeeded| begun().call((3, 4), swap("a", "1", "2"), swapped(succeeded));
     seen(true).get((5, 6), "a", Some("1")).explained();
@@ -235,7 +235,7 @@ fn a_comparison_with_a_revision_came_out_as_it_was_seen() {
 }
 
 #[test]
-fn leases_live_until_they_end() {
+fn a_lease_must_exist_from_its_grant_until_its_end() {
     let begun = || {
         let granted = Drawn::default().call((1, 2), Operation::Grant(7), Seen::Done);
         granted.call((3, 4), leased("a", "1", 7), Seen::Answer(stored()))
@@ -262,7 +262,7 @@ fn leases_live_until_they_end() {
 
 /// If the search gives up, it must report that, and not that it has found an order.
 #[test]
-fn what_is_too_hard_is_said_to_be() {
+fn a_search_that_exceeds_its_limit_reports_that_it_gave_up() {
     let mut drawn = Drawn::default();
     for nth in 0..40 {
         drawn = drawn.lost_put(1, &format!("a{nth}"), "1").unknown(1, delete("a", "\0"));
