@@ -282,7 +282,7 @@ impl Applier {
                 self.hub.handle(now, event);
                 self.tell_watchers(environment)?;
             }
-            Work::Watchers { ticket } => answer(ticket, Answer::Watchers(self.hub.numbers()))?,
+            Work::Watchers { ticket } => answer(ticket, Answer::Watchers(self.hub.counts()))?,
             Work::Withdraw { ticket } => self.too_late.retain(|(waiting, _)| *waiting != ticket),
         }
         Ok(None)

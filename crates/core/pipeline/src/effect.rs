@@ -154,5 +154,5 @@ pub enum Answer {
     /// The node's state.
     Status(Box<node::Status>),
     /// The numbers of watch streams and watchers.
-    Watchers(watch::Numbers),
+    Watchers(watch::WatcherCounts),
 }

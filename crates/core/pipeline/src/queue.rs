@@ -61,7 +61,7 @@ pub struct WorkQueue<O: Owner> {
     work: VecDeque<O::Work>,
     is_closed: bool,
     /// Whether the member is broken, so that an owner that was taken will not be used again.
-    is_lost: bool,
+    is_aborted: bool,
 }
 
 /// Work that was not accepted.
@@ -97,7 +97,7 @@ pub enum Next<O> {
 impl<O: Owner> WorkQueue<O> {
     /// An empty queue with its owner.
     pub fn new(owner: O) -> Self {
-        Self { owner: Some(owner), work: VecDeque::new(), is_closed: false, is_lost: false }
+        Self { owner: Some(owner), work: VecDeque::new(), is_closed: false, is_aborted: false }
     }
 
     /// The owner, unless a thread has taken it.
@@ -115,9 +115,9 @@ impl<O: Owner> WorkQueue<O> {
         self.is_closed
     }
 
-    /// Whether [`lose`](Self::lose) was called.
-    pub fn is_lost(&self) -> bool {
-        self.is_lost
+    /// Whether [`abort`](Self::abort) was called.
+    pub fn is_aborted(&self) -> bool {
+        self.is_aborted
     }
 
     /// Whether work waits.
@@ -154,7 +154,7 @@ impl<O: Owner> WorkQueue<O> {
         if self.is_closed || has_work { None } else { self.owner.take() }
     }
 
-    /// Puts the owner back. If [`lose`](Self::lose) was called in the meantime, this returns the
+    /// Puts the owner back. If [`abort`](Self::abort) was called in the meantime, this returns the
     /// owner, and the caller drops it.
     ///
     /// # Panics
@@ -162,7 +162,7 @@ impl<O: Owner> WorkQueue<O> {
     /// If the owner was not taken.
     pub fn put_back(&mut self, owner: O) -> Option<O> {
         assert!(self.owner.is_none(), "an owner was put back into a queue that already has one");
-        if self.is_lost {
+        if self.is_aborted {
             return Some(owner);
         }
         self.owner = Some(owner);
@@ -178,7 +178,7 @@ impl<O: Owner> WorkQueue<O> {
     pub fn next(&mut self, now: Time, work: &mut VecDeque<O::Work>) -> Next<O> {
         assert!(work.is_empty(), "the thread must finish its work before it takes more");
         let Some(owner) = self.owner.take() else {
-            return if self.is_lost { Next::End(None) } else { Next::Wait(None) };
+            return if self.is_aborted { Next::End(None) } else { Next::Wait(None) };
         };
         if self.has_work() {
             mem::swap(&mut self.work, work);
@@ -202,8 +202,8 @@ impl<O: Owner> WorkQueue<O> {
 
     /// Closes the queue and drops the waiting work, because an owner has failed and the member must
     /// stop.
-    pub fn lose(&mut self) {
-        (self.is_closed, self.is_lost) = (true, true);
+    pub fn abort(&mut self) {
+        (self.is_closed, self.is_aborted) = (true, true);
         self.work.clear();
     }
 }

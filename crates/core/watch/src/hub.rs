@@ -70,7 +70,7 @@ pub struct Hub {
 
 /// How many streams and watchers there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Numbers {
+pub struct WatcherCounts {
     /// The open streams.
     pub streams: usize,
     /// The watchers of all streams.
@@ -178,11 +178,11 @@ impl Hub {
 
     /// The numbers of streams and watchers, for metrics. This looks at every watcher.
     #[must_use]
-    pub fn numbers(&self) -> Numbers {
+    pub fn counts(&self) -> WatcherCounts {
         let is_behind = |watcher: &&Watcher| {
             matches!(watcher.phase, Phase::Behind { .. } | Phase::Reading { .. })
         };
-        Numbers {
+        WatcherCounts {
             streams: self.streams.len(),
             watchers: self.watchers.len(),
             behind: self.watchers.values().filter(is_behind).count(),

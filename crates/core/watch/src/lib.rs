@@ -53,7 +53,7 @@ mod tests;
 pub use event::{
     Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId,
 };
-pub use hub::{Config, Hub, Numbers};
+pub use hub::{Config, Hub, WatcherCounts};
 pub use response::{Body, Delivery, Refusal, Response, RevisionEvents};
 pub use stored::{LazyResponse, Span, StoredEvents};
 

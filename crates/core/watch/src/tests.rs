@@ -13,8 +13,8 @@ use mvcc::{Changes, EventKind, Interval, LargeRevision, Previous, Snapshot};
 use units::{Revision, Time};
 
 use crate::{
-    Body, Config, Create, Effect, Event, Filters, Hub, LazyResponse, Numbers, ReadOutcome,
-    ReadRequest, Response, StreamId, WatchId,
+    Body, Config, Create, Effect, Event, Filters, Hub, LazyResponse, ReadOutcome, ReadRequest,
+    Response, StreamId, WatchId, WatcherCounts,
 };
 
 const STREAM: StreamId = StreamId(7);
@@ -514,8 +514,8 @@ fn a_closed_stream_leaves_nothing_behind() {
     world.create(create("a", "", 0));
     world.handle(Event::Close { stream: STREAM });
     world.put("a");
-    let nothing = Numbers { streams: 0, watchers: 0, behind: 0 };
-    assert_eq!((world.hub.numbers(), world.hub.deadline()), (nothing, None));
+    let nothing = WatcherCounts { streams: 0, watchers: 0, behind: 0 };
+    assert_eq!((world.hub.counts(), world.hub.deadline()), (nothing, None));
     assert_eq!(world.said(), ["0 created (1)", "1 created (1)"]);
 }
 
@@ -612,7 +612,7 @@ fn a_revision_that_is_not_in_memory_is_read_for_the_watchers_of_its_keys() {
     }
     world.said();
     world.delete_unlisted();
-    assert_eq!(world.hub.numbers().behind, 2);
+    assert_eq!(world.hub.counts().behind, 2);
     world.put("a");
     assert_eq!(world.said(), ["2 put a@3 (3)"]);
     world.catch_up();
@@ -647,7 +647,7 @@ fn a_compaction_right_after_an_unlisted_revision_ends_no_watcher_that_was_live()
     world.said();
     world.catch_up();
     assert_eq!(world.said(), ["0 compacted 4 (0)", "1 delete b@2 (4)", "1 put a@3 put a@4 (4)"]);
-    assert_eq!((world.hub.numbers().behind, kept.strong_count()), (0, 0));
+    assert_eq!((world.hub.counts().behind, kept.strong_count()), (0, 0));
     world.create(create("a", "", 3));
     world.catch_up();
     assert_eq!(world.said(), ["3 created (4)", "3 compacted 4 (0)"]);

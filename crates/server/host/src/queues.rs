@@ -66,10 +66,10 @@ impl Queues {
 
     /// Drops the work that waits, and answers the callers that wait with an error.
     pub(crate) fn abort(&self) {
-        self.orderer.lose();
-        self.log_writer.lose();
-        self.applier.lose();
-        self.upkeep.lose();
+        self.orderer.abort();
+        self.log_writer.abort();
+        self.applier.abort();
+        self.upkeep.abort();
         self.questions.close(|| None);
         self.waiters.close(|| Err(Error::Stopped));
         self.inquiries.close(|| Err(Error::Stopped));

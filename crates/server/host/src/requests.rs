@@ -205,7 +205,7 @@ impl Requests {
     }
 
     /// The numbers of watch streams and watchers.
-    pub(crate) async fn watchers(&self) -> Result<watch::Numbers, Error> {
+    pub(crate) async fn watchers(&self) -> Result<watch::WatcherCounts, Error> {
         match self.ask_applier(|ticket| StateWork::Watchers { ticket }).await? {
             Answer::Watchers(numbers) => Ok(numbers),
             answer => unreachable!("expected numbers of watchers, got {answer:?}"),

@@ -111,16 +111,16 @@ impl<O: Owner> BlockingQueue<O> {
     }
 
     /// Closes the queue and drops the work that waits, because this owner or another one is broken.
-    pub(crate) fn lose(&self) {
+    pub(crate) fn abort(&self) {
         let mut state = self.state.lock();
-        state.queue.lose();
+        state.queue.abort();
         self.notify(state);
     }
 
     /// Wakes the owner's thread, if it sleeps and has something to do.
     fn notify(&self, mut state: MutexGuard<'_, QueueState<O>>) {
         // If another thread has the owner, `put_back` wakes the owner's thread later.
-        let is_useful = state.queue.owner().is_some() || state.queue.is_lost();
+        let is_useful = state.queue.owner().is_some() || state.queue.is_aborted();
         let is_asleep = is_useful && state.asleep.take().is_some();
         // The lock is free before the thread wakes, because the thread takes it at once.
         drop(state);

@@ -114,12 +114,12 @@ fn a_sleeping_thread_is_woken_by_work_by_a_sooner_deadline_and_by_the_end() {
 }
 
 #[test]
-fn a_lost_owner_ends_the_queue() {
+fn an_aborted_queue_hands_out_no_more_work() {
     let queue = queue();
     queue.post(1);
     let mut work = VecDeque::new();
     drop(queue.begin(&mut work));
-    queue.lose();
+    queue.abort();
     work.clear();
     queue.post(2);
     assert!(queue.begin(&mut work).is_none());
