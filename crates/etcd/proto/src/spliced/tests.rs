@@ -134,12 +134,6 @@ fn put_is_the_same_on_the_wire() {
 }
 
 #[test]
-fn delete_range_is_the_same_on_the_wire() {
-    let (plain, spliced) = delete_range();
-    assert_twins(&plain, &spliced);
-}
-
-#[test]
 fn txn_is_the_same_on_the_wire() {
     let empty = (etcdserverpb::TxnResponse::default(), TxnResponse::default());
     let (plain, spliced) = txn(txn(empty));

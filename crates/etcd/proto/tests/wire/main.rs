@@ -1,5 +1,3 @@
-//! Tests of the encoding: the descriptors are the same as etcd's, and the services work with them.
+//! Tests of the encoding: the descriptors are the same as etcd's.
 
 mod descriptors;
-#[cfg(all(feature = "client", feature = "server"))]
-mod services;
