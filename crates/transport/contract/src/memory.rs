@@ -23,7 +23,7 @@ use crate::{
 /// The most frames that wait in one lane of one member. Small, so that tests reach the limit.
 const LANE_FRAMES_MAX: usize = 128;
 
-/// How long a request waits for its answer.
+/// How long a request waits for its answer by default.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A network. Clones share its members and faults.
@@ -50,6 +50,7 @@ struct State {
     cut: BTreeSet<(NodeId, NodeId)>,
     to_lose: BTreeMap<(NodeId, NodeId), usize>,
     snapshots: BTreeSet<(NodeId, NodeId)>,
+    call_timeout: Option<Duration>,
 }
 
 struct Member {
@@ -103,6 +104,11 @@ impl Network {
         assert!(former.is_none(), "member {id} has joined this network already");
         drop(state);
         Memory { network: self.clone(), id, joined }
+    }
+
+    /// Sets how long later requests wait for their answers. The default is one second.
+    pub fn set_call_timeout(&self, timeout: Duration) {
+        self.lock().call_timeout = Some(timeout);
     }
 
     /// Removes a member, as if its process had ended.
@@ -217,12 +223,13 @@ impl Transport for Memory {
         }
         state.introduce(self.id, to);
         let asked = Arc::clone(&state.members[&to].sink);
+        let timeout = state.call_timeout.unwrap_or(CALL_TIMEOUT);
         drop(state);
         let from = self.id;
         thread::spawn(move || {
             let (give, given) = mpsc::sync_channel(1);
             asked.call(from, request, Box::new(Giving(give)));
-            let answer = given.recv_timeout(CALL_TIMEOUT).map_err(|error| match error {
+            let answer = given.recv_timeout(timeout).map_err(|error| match error {
                 RecvTimeoutError::Disconnected => CallError::NoAnswer,
                 RecvTimeoutError::Timeout => CallError::TimedOut,
             });

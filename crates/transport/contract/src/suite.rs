@@ -38,6 +38,11 @@ pub trait World {
 
     /// Stops everything that belongs to the member, as if its process had ended.
     fn stop(&mut self, id: NodeId);
+
+    /// Gives members that start later timeouts of a few seconds for calls and for connecting. Only
+    /// cases that wait for a timeout call this. Other members can have timeouts that no case
+    /// reaches, so that the speed of the machine does not matter.
+    fn shorten_timeouts(&mut self) {}
 }
 
 /// Runs every case in a world of its own.
@@ -54,7 +59,7 @@ pub fn run(world: &mut dyn FnMut() -> Box<dyn World>) {
 
 type Case = fn(&mut dyn World);
 
-const CASES: [(&str, Case); 17] = [
+const CASES: [(&str, Case); 18] = [
     ("frames arrive in order", frames_arrive_in_order),
     ("large frames arrive whole", large_frames_arrive_whole),
     ("a lane does not wait for another", a_lane_does_not_wait_for_another),
@@ -68,7 +73,8 @@ const CASES: [(&str, Case); 17] = [
     ("a removed member is told", a_removed_member_is_told),
     ("a member known as removed is told", a_member_known_as_removed_is_told),
     ("calls are answered", calls_are_answered),
-    ("a call without an answer ends", a_call_without_an_answer_ends),
+    ("a call whose answer is dropped ends", a_call_whose_answer_is_dropped_ends),
+    ("a call without an answer times out", a_call_without_an_answer_times_out),
     ("a snapshot arrives whole", a_snapshot_arrives_whole),
     ("a broken snapshot does not arrive", a_broken_snapshot_does_not_arrive),
     ("a second snapshot ends at once", a_second_snapshot_ends_at_once),
@@ -265,22 +271,17 @@ fn send_until(
     what: &str,
     condition: &dyn Fn(&Heard) -> bool,
 ) {
-    let deadline = Instant::now() + PATIENCE;
-    while Instant::now() < deadline {
+    repeat_until(what, || {
         sender.transport.send(to, Lane::Append, Bytes::from_static(b"again"));
-        if listener.wait_for(AGAIN, condition) {
-            return;
-        }
-    }
-    panic!("timed out sending frames until {what}");
+        listener.wait_for(AGAIN, condition)
+    });
 }
 
-/// Waits until the member knows that the peer is connected. Frames may arrive earlier.
-fn wait_until_connected(member: &Running, peer: NodeId) {
+/// Repeats an attempt until it returns true.
+fn repeat_until(what: &str, mut attempt: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
-    while member.transport.connected(peer).is_none() {
-        assert!(Instant::now() < deadline, "timed out waiting until {peer} is connected");
-        member.heard.wait_for(AGAIN, &|_| false);
+    while !attempt() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
     }
 }
 
@@ -302,7 +303,9 @@ fn frames_arrive_in_order(world: &mut dyn World) {
             .collect();
         assert_eq!(numbers, Vec::from_iter(0..100), "{lane:?}");
     }
-    wait_until_connected(&one, TWO);
+    // Frames can arrive before the sender knows that the peer is connected.
+    let is_connected = |_: &Heard| one.transport.connected(TWO).is_some();
+    send_until(&one, TWO, &one.heard, "it is connected", &is_connected);
     assert!(one.heard.heard().unreachable.is_empty());
 }
 
@@ -337,16 +340,16 @@ fn a_full_lane_drops_frames_and_reports_it(world: &mut dyn World) {
     let (one, two) = pair(world);
     two.heard.hold(Some(Lane::Bulk));
     let frame = Bytes::from(vec![0; 1 << 16]);
-    let deadline = Instant::now() + PATIENCE;
-    while one.heard.heard().unreachable.is_empty() {
-        assert!(Instant::now() < deadline, "a lane that is not read accepts every frame");
+    repeat_until("the lane is full", || {
         one.transport.send(TWO, Lane::Bulk, frame.clone());
-    }
+        !one.heard.heard().unreachable.is_empty()
+    });
     assert_eq!(one.heard.heard().unreachable[0], TWO);
     two.heard.hold(None);
 }
 
 fn an_absent_peer_is_unreachable(world: &mut dyn World) {
+    world.shorten_timeouts();
     let one = start(world, CLUSTER, ONE);
     one.transport.send(TWO, Lane::Append, Bytes::from_static(b"unknown"));
     one.transport.call(TWO, CallTicket(1), Bytes::new());
@@ -372,6 +375,7 @@ fn an_absent_peer_is_unreachable(world: &mut dyn World) {
 }
 
 fn a_returning_peer_is_reached_again(world: &mut dyn World) {
+    world.shorten_timeouts();
     let (one, two) = pair(world);
     send_until(&one, TWO, &two.heard, "a frame arrives", &|heard| !heard.frames.is_empty());
     world.stop(TWO);
@@ -385,6 +389,7 @@ fn a_returning_peer_is_reached_again(world: &mut dyn World) {
 }
 
 fn changes_of_connections_are_reported(world: &mut dyn World) {
+    world.shorten_timeouts();
     let (one, two) = pair(world);
     let has_reported = |changes| {
         !one.transport.reports_connections()
@@ -473,17 +478,31 @@ fn calls_are_answered(world: &mut dyn World) {
     }
 }
 
-fn a_call_without_an_answer_ends(world: &mut dyn World) {
+fn a_call_whose_answer_is_dropped_ends(world: &mut dyn World) {
     let (one, two) = pair(world);
     two.heard.on_call(OnCall::Drop);
     one.transport.call(TWO, CallTicket(1), Bytes::from_static(b"dropped"));
-    one.heard.wait_until("the dropped one ends", |heard| heard.called.len() == 1);
+    one.heard.wait_until("the call ends", |heard| !heard.called.is_empty());
+    assert_eq!(one.heard.heard().called, [(CallTicket(1), Err(CallError::NoAnswer))]);
+}
+
+fn a_call_without_an_answer_times_out(world: &mut dyn World) {
+    // Only the caller has short timeouts, so that its peer does not give up first.
+    let two = start(world, CLUSTER, TWO);
     two.heard.on_call(OnCall::Keep(Vec::new()));
-    one.transport.call(TWO, CallTicket(2), Bytes::from_static(b"kept"));
-    one.heard.wait_until("the kept one ends", |heard| heard.called.len() == 2);
-    let heard = one.heard.heard();
-    assert_eq!(heard.called[0], (CallTicket(1), Err(CallError::NoAnswer)));
-    assert_eq!(heard.called[1], (CallTicket(2), Err(CallError::TimedOut)));
+    world.shorten_timeouts();
+    let one = start(world, CLUSTER, ONE);
+    one.transport.set_peers(&[world.peer(TWO)]);
+    let mut calls = 0_usize;
+    // On a slow machine, connecting can time out before the call does.
+    repeat_until("a call reaches the peer", || {
+        calls += 1;
+        one.transport.call(TWO, CallTicket(calls as u64), Bytes::from_static(b"kept"));
+        one.heard.wait_until("the call ends", |heard| heard.called.len() == calls);
+        one.heard.heard().called[calls - 1].1 != Err(CallError::Unreachable)
+    });
+    let last = one.heard.heard().called.pop();
+    assert_eq!(last, Some((CallTicket(calls as u64), Err(CallError::TimedOut))));
 }
 
 fn a_snapshot_arrives_whole(world: &mut dyn World) {

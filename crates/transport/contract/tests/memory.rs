@@ -1,6 +1,7 @@
 //! Tests of the network inside the process.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use transport::memory::Network;
 use transport::suite::{self, World};
@@ -21,11 +22,19 @@ impl World for Memory {
     fn stop(&mut self, id: NodeId) {
         self.0.leave(id);
     }
+
+    fn shorten_timeouts(&mut self) {
+        self.0.set_call_timeout(Duration::from_millis(100));
+    }
 }
 
 #[test]
 fn passes_the_suite() {
-    suite::run(&mut || Box::new(Memory(Network::default())));
+    suite::run(&mut || {
+        let network = Network::default();
+        network.set_call_timeout(Duration::from_secs(3600));
+        Box::new(Memory(network))
+    });
 }
 
 #[test]

@@ -4,11 +4,12 @@ use std::io::{ErrorKind, Read};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use links::suite::Timeouts;
 use tls::Settings;
 use tokio::runtime::{Builder, Runtime};
 use transport::suite::Recorder;
 use transport::{Peer, Transport};
-use transport_grpc::{CALL_TIMEOUT, Grpc, Options, SNAPSHOT_BYTES_PER_SECOND};
+use transport_grpc::{Grpc, Options};
 use units::{ClusterId, NodeId};
 
 const OWN: NodeId = NodeId(1);
@@ -39,16 +40,8 @@ fn member_before(proxy: &TcpListener, local_address: Option<IpAddr>) -> (Grpc, R
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.expect("a runtime can be built");
     let address = proxy.local_addr().expect("a bound listener has one");
-    let options = Options {
-        cluster: ClusterId(0xc1),
-        id: OWN,
-        urls: Vec::new(),
-        frame_bytes_max: 1 << 20,
-        call_timeout: CALL_TIMEOUT,
-        connect_timeout: CONNECT_TIMEOUT,
-        snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
-        local_address,
-    };
+    let options = Timeouts::Endless.options(ClusterId(0xc1), OWN, Vec::new());
+    let options = Options { connect_timeout: CONNECT_TIMEOUT, local_address, ..options };
     let sink = Recorder::new();
     let grpc = Grpc::new(options, &Settings::default(), runtime.handle().clone(), sink);
     grpc.set_peers(&[Peer { id: PEER, urls: vec![format!("http://{address}")] }]);

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::Duration;
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
-use links::suite::Waiting;
+use links::suite::{Timeouts, Waiting};
 use tempfile::TempDir;
 use tls::Acceptor;
 use tls::authority::{Authority, Subject};
@@ -17,7 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use transport::suite::{self, World};
 use transport::{Peer, Sink, Transport};
-use transport_grpc::{CONNECT_TIMEOUT, Grpc, Options, SNAPSHOT_BYTES_PER_SECOND};
+use transport_grpc::Grpc;
 use units::{ClusterId, NodeId};
 
 /// Members on loopback ports. Each has a runtime of its own, so that a blocked member does not
@@ -26,6 +25,7 @@ use units::{ClusterId, NodeId};
 struct Loopback {
     places: BTreeMap<NodeId, ReservedPort>,
     security: Option<Security>,
+    timeouts: Timeouts,
 }
 
 /// A certificate that all members present, and that they require from each other.
@@ -59,7 +59,8 @@ struct ReservedPort {
 
 impl Loopback {
     fn secured() -> Self {
-        Self { places: BTreeMap::new(), security: Some(Security::new()) }
+        let security = Some(Security::new());
+        Self { places: BTreeMap::new(), security, timeouts: Timeouts::Endless }
     }
 
     fn place(&mut self, id: NodeId) -> &mut ReservedPort {
@@ -87,16 +88,7 @@ impl World for Loopback {
             .expect("a runtime can be built");
         let security = self.security.as_ref().map(|security| security.settings.clone());
         let acceptor = security.as_ref().map(|settings| Acceptor::new(settings, &[b"h2"]));
-        let options = Options {
-            cluster,
-            id,
-            urls,
-            frame_bytes_max: 8 << 20,
-            call_timeout: Duration::from_secs(3),
-            connect_timeout: CONNECT_TIMEOUT,
-            snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
-            local_address: None,
-        };
+        let options = self.timeouts.options(cluster, id, urls);
         let security = security.unwrap_or_default();
         let sink = Arc::new(Waiting(sink));
         let transport = Grpc::new(options, &security, runtime.handle().clone(), sink);
@@ -111,6 +103,10 @@ impl World for Loopback {
         if let Some(runtime) = self.place(id).runtime.take() {
             runtime.shutdown_background();
         }
+    }
+
+    fn shorten_timeouts(&mut self) {
+        self.timeouts = Timeouts::Short;
     }
 }
 

@@ -1,11 +1,45 @@
 //! Lets transports on a Tokio runtime run the contract's suite.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::block_in_place;
 use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSnapshot};
-use units::NodeId;
+use units::{ClusterId, NodeId};
+
+use crate::{CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
+
+/// The timeouts of a member in a test.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum Timeouts {
+    /// No test reaches them.
+    #[default]
+    Endless,
+    /// A test can wait for them.
+    Short,
+}
+
+impl Timeouts {
+    /// The options of a member with these timeouts.
+    #[must_use]
+    pub fn options(self, cluster: ClusterId, id: NodeId, urls: Vec<String>) -> Options {
+        let (call_timeout, connect_timeout) = match self {
+            Self::Endless => (Duration::from_secs(3600), Duration::from_secs(3600)),
+            Self::Short => (Duration::from_secs(1), CONNECT_TIMEOUT),
+        };
+        Options {
+            cluster,
+            id,
+            urls,
+            frame_bytes_max: 8 << 20,
+            call_timeout,
+            connect_timeout,
+            snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
+            local_address: None,
+        }
+    }
+}
 
 /// Wraps a sink that may block in [`Sink::frame`], as the suite's does and a member's does not.
 /// Tokio moves the other tasks of the blocked thread to another thread, so that they do not wait.

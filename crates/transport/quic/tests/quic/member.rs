@@ -2,16 +2,15 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::time::Duration;
 use std::{fs, io};
 
-use links::suite::Waiting;
+use links::suite::{Timeouts, Waiting};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::Receiver;
 use transport::Sink;
-use transport_quic::{CONNECT_TIMEOUT, Options, Quic, QuicTunnel, SNAPSHOT_BYTES_PER_SECOND};
+use transport_quic::{Options, Quic, QuicTunnel};
 use units::{ClusterId, NodeId};
 
 /// The largest frame in these tests.
@@ -53,12 +52,14 @@ impl Security {
 pub(crate) struct ReservedSocket {
     socket: UdpSocket,
     runtime: Option<Runtime>,
+    /// The timeouts of the next member that starts here.
+    pub(crate) timeouts: Timeouts,
 }
 
 impl ReservedSocket {
     pub(crate) fn new() -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a loopback port is free");
-        Self { socket, runtime: None }
+        Self { socket, runtime: None, timeouts: Timeouts::Endless }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -89,16 +90,8 @@ impl ReservedSocket {
     ) -> io::Result<(Quic, Receiver<QuicTunnel>)> {
         let runtime = Builder::new_multi_thread().worker_threads(4).enable_all().build();
         let runtime = runtime.expect("a runtime can be built");
-        let options = Options {
-            cluster,
-            id,
-            urls: vec![self.url()],
-            frame_bytes_max: FRAME_BYTES_MAX,
-            call_timeout: Duration::from_secs(3),
-            connect_timeout: CONNECT_TIMEOUT,
-            snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
-            local_address: None,
-        };
+        let options = self.timeouts.options(cluster, id, vec![self.url()]);
+        let options = Options { frame_bytes_max: FRAME_BYTES_MAX, ..options };
         let socket = self.socket.try_clone().expect("a socket can be cloned");
         let handle = runtime.handle().clone();
         let started = Quic::new(options, security, vec![socket], handle, Arc::new(Waiting(sink)));

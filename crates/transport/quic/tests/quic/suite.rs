@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use links::suite::Timeouts;
 use tls::authority::{Authority, Subject};
 use transport::suite::{self, World};
 use transport::{Peer, Sink, Transport};
@@ -13,11 +14,12 @@ use crate::member::{ReservedSocket, Security};
 struct Loopback {
     places: BTreeMap<NodeId, ReservedSocket>,
     security: Security,
+    timeouts: Timeouts,
 }
 
 impl Loopback {
     fn new(security: Security) -> Self {
-        Self { places: BTreeMap::new(), security }
+        Self { places: BTreeMap::new(), security, timeouts: Timeouts::Endless }
     }
 }
 
@@ -28,11 +30,16 @@ impl World for Loopback {
 
     fn start(&mut self, cluster: ClusterId, id: NodeId, sink: Arc<dyn Sink>) -> Arc<dyn Transport> {
         let place = self.places.entry(id).or_insert_with(ReservedSocket::new);
+        place.timeouts = self.timeouts;
         Arc::new(place.start(cluster, id, &self.security.settings, sink).0)
     }
 
     fn stop(&mut self, id: NodeId) {
         self.places.entry(id).or_insert_with(ReservedSocket::new).stop();
+    }
+
+    fn shorten_timeouts(&mut self) {
+        self.timeouts = Timeouts::Short;
     }
 }
 
