@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{LeaseKeepAliveResponse, WatchResponse};
 use tonic::Status;
 
-use crate::member::{Answer, Member, RENEWAL, TTL, response, skip, soon};
+use crate::member::{Answer, Member, RENEWAL, TTL, client_of, options, response, skip, soon};
 
 const INVALID: &str = "etcdserver: invalid auth token";
 const OLD: &str = "etcdserver: revision of auth store is old";
@@ -15,7 +15,7 @@ fn user() -> Credentials {
 }
 
 fn client_with(member: &Member, credentials: Credentials) -> Client {
-    let options = Options::new([member.address.to_string()]);
+    let options = options([member.address.to_string()]);
     Client::new(Options { credentials: Some(credentials), ..options }).expect("it is an endpoint")
 }
 
@@ -119,7 +119,7 @@ async fn a_wrong_password_is_reported() {
 #[tokio::test]
 async fn a_client_without_credentials_tries_again_if_users_have_changed() {
     let member = Member::start();
-    let client = Client::new(Options::new([member.address.to_string()])).unwrap();
+    let client = client_of(&[&member]);
     member.will(Answer::Refuse(Status::invalid_argument(OLD)));
     client.put(Put::new("a", "1")).await.unwrap();
     assert_eq!(calls(&member), [("put", None), ("put", None)]);
@@ -188,7 +188,7 @@ async fn a_watch_whose_token_is_rejected_moves_to_a_new_stream() {
 #[tokio::test]
 async fn every_call_of_the_service_reaches_its_method() {
     let member = Member::start();
-    let client = Client::new(Options::new([member.address.to_string()])).unwrap();
+    let client = client_of(&[&member]);
     client.auth_enable().await.unwrap();
     client.auth_disable().await.unwrap();
     client.auth_status().await.unwrap();

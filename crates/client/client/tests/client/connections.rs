@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 use tokio::task::JoinSet;
 
-use crate::member::{Member, PATIENCE, RENEWAL, TTL, skip, soon};
+use crate::member::{Member, RENEWAL, TTL, options, skip, soon};
 
 #[tokio::test]
 async fn a_member_is_reached_at_a_unix_socket() {
@@ -26,7 +26,7 @@ async fn a_member_is_reached_at_a_unix_socket() {
         // The outcome does not matter: either side may close the connection first.
         drop(copy_bidirectional(&mut near, &mut far).await);
     });
-    let client = Client::new(Options::new([format!("unix://{}", path.display())]));
+    let client = Client::new(options([format!("unix://{}", path.display())]));
     let client = client.expect("it is an endpoint");
     client.put(Put::new("a", "1")).await.expect("the member answers");
     assert_eq!(member.methods(), ["put"]);
@@ -46,7 +46,7 @@ async fn a_write_goes_to_another_member_if_the_first_does_not_answer() {
     for scheme in ["http", "https"] {
         let endpoints = [format!("{scheme}://{silent}"), member.address.to_string()];
         let connect_timeout = Duration::from_secs(1);
-        let client = Client::new(Options { connect_timeout, ..Options::new(endpoints) });
+        let client = Client::new(Options { connect_timeout, ..options(endpoints) });
         let client = client.expect("these are endpoints");
         client.put(Put::new("a", "1")).await.expect("the member answers");
     }
@@ -129,11 +129,7 @@ async fn many_small_answers_that_wait_to_be_read_do_not_end_the_connection() {
 async fn connecting() -> (Client, TcpListener) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
-    // The server of these tests does not answer pings.
-    let keep_alive_every = Duration::from_secs(3600);
-    let options = Options { keep_alive_every, ..Options::new([address.to_string()]) };
-    let client = Client::new(options).expect("it is an endpoint");
-    (client.with_timeout(Some(PATIENCE)), listener)
+    (Client::new(options([address.to_string()])).expect("it is an endpoint"), listener)
 }
 
 async fn put(client: Client) {

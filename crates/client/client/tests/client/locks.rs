@@ -13,16 +13,12 @@ use crate::member::{Answer, Member, RENEWAL, TTL, client_of, skip, soon};
 
 /// Starts a session with the lease 7.
 async fn session(client: &Client, member: &mut Member) -> Session {
-    session_with_ttl(60, client, member).await
-}
-
-async fn session_with_ttl(ttl: i64, client: &Client, member: &mut Member) -> Session {
-    let grant = LeaseGrantResponse { id: 7, ttl, ..LeaseGrantResponse::default() };
+    let grant = LeaseGrantResponse { id: 7, ttl: TTL, ..LeaseGrantResponse::default() };
     member.will(Answer::Message(grant.encode_to_vec()));
-    let (session, ()) = tokio::join!(client.session(ttl), async {
+    let (session, ()) = tokio::join!(client.session(TTL), async {
         let mut peer = member.keep_alive_stream().await;
         let id = peer.request().await.id;
-        peer.answer(LeaseKeepAliveResponse { header: None, id, ttl });
+        peer.answer(LeaseKeepAliveResponse { header: None, id, ttl: TTL });
     });
     session.expect("the member grants the lease")
 }
@@ -136,7 +132,7 @@ async fn a_leader_proclaims_and_resigns() {
 #[tokio::test]
 async fn a_session_ends_when_it_is_closed() {
     let mut member = Member::start();
-    let session = session_with_ttl(TTL, &client_of(&[&member]), &mut member).await;
+    let session = session(&client_of(&[&member]), &mut member).await;
     assert_eq!(session.lease(), 7);
     let other = session.clone();
     session.close().await.unwrap();

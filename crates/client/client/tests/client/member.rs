@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use client::{Client, Options};
 use futures_util::{Stream, stream};
+use harness::PATIENCE;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::etcdserverpb::auth_server::AuthServer;
@@ -34,7 +35,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-pub(crate) use harness::{PATIENCE, soon};
+pub(crate) use harness::soon;
 
 /// A server on a runtime of its own, so that it can shut down with all its connections at once.
 pub(crate) struct Member {
@@ -170,7 +171,17 @@ impl Drop for Member {
 /// A client of these members.
 pub(crate) fn client_of(members: &[&Member]) -> Client {
     let endpoints = members.iter().map(|member| member.address.to_string());
-    Client::new(Options::new(endpoints)).expect("these are endpoints")
+    Client::new(options(endpoints)).expect("these are endpoints")
+}
+
+/// Options whose timeouts only end a test that hangs. The client sends no pings.
+pub(crate) fn options(endpoints: impl IntoIterator<Item = String>) -> Options {
+    Options {
+        connect_timeout: PATIENCE,
+        timeout: Some(PATIENCE),
+        keep_alive_every: Duration::from_secs(86_400),
+        ..Options::new(endpoints)
+    }
 }
 
 /// Advances the client's clock. Tests can thus use times that are longer than any delay of a busy
@@ -183,8 +194,8 @@ pub(crate) async fn skip(time: Duration) {
     tokio::time::resume();
 }
 
-/// The TTL of leases that are renewed, in seconds.
-pub(crate) const TTL: i64 = 30;
+/// The TTL of leases that are renewed, in seconds. Only [`skip`] reaches it.
+pub(crate) const TTL: i64 = 3000;
 
 /// The time between two renewals of a lease with this [`TTL`].
 pub(crate) const RENEWAL: Duration = Duration::from_secs(TTL.unsigned_abs() / 3);
