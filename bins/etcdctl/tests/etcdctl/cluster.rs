@@ -1,5 +1,7 @@
 //! Tests of `member`, `endpoint`, `alarm`, `defrag` and `move-leader`.
 
+use harness::{PATIENCE, eventually};
+
 use crate::pair::{Pair, Side};
 
 #[test]
@@ -97,8 +99,16 @@ fn endpoints() {
     pair.same(&["endpoint", "status", "-w", "protobuf"]);
     pair.same(&["endpoint", "hashkv", "--rev=500"]);
     let no_member = ["--endpoints=127.0.0.1:1", "--command-timeout=2s"];
-    pair.same(&[&no_member[..], &["endpoint", "health"]].concat());
-    let outcome = pair.ours.run(&[&no_member[..], &["endpoint", "status"]].concat(), "");
+    // On a slow machine, the running member can miss the timeout, too.
+    let outcome = eventually(PATIENCE, "answers of the running member", || {
+        let [ours, genuine] =
+            pair.outcomes(&[&no_member[..], &["endpoint", "health"]].concat(), "");
+        let status = pair.ours.run(&[&no_member[..], &["endpoint", "status"]].concat(), "");
+        if ours != genuine || status.out.is_empty() || !status.err.contains("connection refused") {
+            return Err(format!("{ours:?}, {genuine:?}, {status:?}"));
+        }
+        Ok(status)
+    });
     let why = "context deadline exceeded";
     let (logged, said) = outcome.err.split_once('\n').expect("standard error has two lines");
     assert!(logged.contains("connection refused"), "{logged}");

@@ -87,8 +87,10 @@ fn keep_alive_renews_a_lease_until_it_is_revoked() {
         }
         Ok(running)
     });
-    pair.same(&["lease", "revoke", "LEASE"]);
     for (running, side) in running.into_iter().zip([&pair.ours, &pair.genuine]) {
+        // The lease can also have expired by this time.
+        let revoked = side.run(&["lease", "revoke", "LEASE"], "");
+        assert!(revoked.code == Some(0) || revoked.err.contains("lease not found"), "{revoked:?}");
         let mut last = String::new();
         while !last.contains("expired") {
             last = side.normal(&running.next_lines(1)[0]);

@@ -4,6 +4,9 @@ use harness::Process;
 
 use crate::pair::Pair;
 
+/// The default lease of a lock is so short that it can expire on a slow machine.
+const TTL: &str = "--ttl=3600";
+
 /// The next lines of a running command, without the ids of leases.
 fn lines(running: &Process, count: usize) -> Vec<String> {
     let line = |line: String| match line.split_once('/') {
@@ -18,24 +21,24 @@ fn a_command_runs_under_a_lock() {
     let pair = Pair::start();
     let script = "echo ${ETCD_LOCK_KEY%/*} $ETCD_LOCK_REV \"$@\"; cat; exit 3";
     for _ in 0..2 {
-        pair.same(&["lock", "l", "--", "sh", "-c", script, "sh", "-x", "y"]);
+        pair.same(&["lock", TTL, "l", "--", "sh", "-c", script, "sh", "-x", "y"]);
     }
-    assert_eq!(pair.same(&["lock", "l", "echo", "done"]), "done\n");
+    assert_eq!(pair.same(&["lock", TTL, "l", "echo", "done"]), "done\n");
     pair.same(&["lock", "l", "--ttl=0", "true"]);
-    pair.same(&["lock", "l", "--", "sh", "-c", "kill $$"]);
-    pair.same(&["lock", "l", "/nonexistent"]);
-    pair.same(&["lock", "l", "nonexistent"]);
+    pair.same(&["lock", TTL, "l", "--", "sh", "-c", "kill $$"]);
+    pair.same(&["lock", TTL, "l", "/nonexistent"]);
+    pair.same(&["lock", TTL, "l", "nonexistent"]);
     pair.same(&["get", "l", "--prefix"]);
 }
 
 #[test]
 fn a_signal_releases_a_lock() {
     let pair = Pair::start();
-    let holders = pair.start_both(&["lock", "l"]);
+    let holders = pair.start_both(&["lock", TTL, "l"]);
     for holder in &holders {
         assert_eq!(lines(holder, 2), ["l/ID", ""]);
     }
-    let waiting = pair.start_both(&["lock", "l", "echo", "next"]);
+    let waiting = pair.start_both(&["lock", TTL, "l", "echo", "next"]);
     for (holder, waiting) in holders.into_iter().zip(waiting) {
         holder.terminate();
         assert_eq!(holder.end(), Some(0));

@@ -33,7 +33,7 @@ fn a_mirror_starts_at_a_revision_and_logs_in_at_its_destination() {
     run(&source, "txn", "\nput a/x 1\nput a/y 2\nput a/z 3\n\n\n");
     run(&destination, "user add root:secret", "");
     run(&destination, "auth enable", "");
-    let mirror = ["make-mirror", &destination.member.endpoint, "--prefix=a/", "--dial-timeout=30s"];
+    let mirror = ["make-mirror", &destination.member.endpoint, "--prefix=a/"];
     for (flag, code, why) in
         [("--rev=3", 1, "user name is empty"), ("--dest-user=root:bad", 2, "authentication failed")]
     {
@@ -41,7 +41,7 @@ fn a_mirror_starts_at_a_revision_and_logs_in_at_its_destination() {
         assert!(refused.code == Some(code) && refused.err.contains(why), "{refused:?}");
     }
 
-    let watch = ["watch", "--prefix", "", "--rev=1", "--user=root:secret", "--dial-timeout=30s"];
+    let watch = ["watch", "--prefix", "", "--rev=1", "--user=root:secret"];
     let watch = Process::spawn_without_stderr(destination.command(&watch));
     for (flags, events) in [
         (["--max-txn-ops=2", "--dest-prefix="], "PUT a/x 1 PUT a/y 2 PUT a/z 3"),
@@ -52,7 +52,7 @@ fn a_mirror_starts_at_a_revision_and_logs_in_at_its_destination() {
             Process::spawn_without_stderr(source.command(&[&mirror[..], &shared, &flags].concat()));
         assert_eq!(watch.next_lines(9).join(" "), events);
     }
-    let last = run(&destination, "get z -wfields --user=root:secret --dial-timeout=30s", "");
+    let last = run(&destination, "get z -wfields --user=root:secret", "");
     assert!(last.contains("\"ModRevision\" : 4\n"), "three transactions are expected: {last}");
 }
 

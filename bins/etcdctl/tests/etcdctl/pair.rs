@@ -8,7 +8,7 @@ use harness::Process;
 use prost::Message;
 use proto::etcdserverpb::MemberListResponse;
 
-use crate::program::{Member, Outcome, run};
+use crate::program::{Member, Outcome, PATIENT, run};
 
 /// The texts before and after a measurement: remaining seconds, durations and memory.
 const MEASURED: [(&str, &str); 6] = [
@@ -65,7 +65,7 @@ impl Side {
     /// replaced by the values of this side.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        command.arg("--endpoints").arg(&self.member.endpoint);
+        command.arg("--endpoints").arg(&self.member.endpoint).args(PATIENT);
         let member = self.names.iter().rev().find(|(_, name)| *name == "MEMBER");
         let member = member.map_or("", |(id, _)| id);
         command.args(arguments.iter().map(|argument| {
@@ -151,16 +151,25 @@ impl Pair {
 
     #[track_caller]
     pub(crate) fn same_with_input(&self, arguments: &[&str], input: &str) -> String {
-        let [ours, genuine] = [&self.ours, &self.genuine].map(|side| {
+        let [ours, genuine] = self.outcomes(arguments, input);
+        assert_eq!(ours, genuine, "etcdctl {} (left: ours)", arguments.join(" "));
+        ours.1
+    }
+
+    /// The exit code, the output and the errors of our program and of etcd's.
+    pub(crate) fn outcomes(
+        &self,
+        arguments: &[&str],
+        input: &str,
+    ) -> [(Option<i32>, String, Vec<String>); 2] {
+        [&self.ours, &self.genuine].map(|side| {
             let outcome = side.run(arguments, input);
             let mut out = side.normal(&String::from_utf8_lossy(&outcome.out));
             if out.starts_with(USAGE_OF_3_5) {
                 out.clear();
             }
             (outcome.code, out, complaints(&side.normal(&outcome.err)))
-        });
-        assert_eq!(ours, genuine, "etcdctl {} (left: ours)", arguments.join(" "));
-        ours.1
+        })
     }
 
     /// Grants a lease on both sides. Later commands refer to it as `LEASE`.

@@ -4,6 +4,10 @@ use std::process::Command;
 
 use harness::{MemberSetup, PATIENCE, Process, installed};
 
+/// Timeouts that only end a command that hangs. A later flag overrides them.
+pub(crate) const PATIENT: [&str; 3] =
+    ["--command-timeout=1m", "--dial-timeout=1m", "--keepalive-timeout=1m"];
+
 /// An etcd 3.5.1 server that is the only member of its cluster.
 pub(crate) struct Member {
     pub(crate) endpoint: String,

@@ -8,7 +8,7 @@ use harness::{PATIENCE, Process, eventually};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
-use crate::program::{Member, Outcome, run};
+use crate::program::{Member, Outcome, PATIENT, run};
 
 const GET_BRIEFLY: [&str; 3] = ["get", "k", "--command-timeout=1s"];
 
@@ -51,7 +51,7 @@ impl World {
 
     fn command(&self, endpoint: &str, files: &[(&str, &str)], more: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-        command.arg(format!("--endpoints={endpoint}"));
+        command.arg(format!("--endpoints={endpoint}")).args(PATIENT);
         for (flag, name) in files {
             command.arg(format!("--{flag}={}", self.file(name).display()));
         }
@@ -75,7 +75,7 @@ fn certificates_are_shown_and_asked_for() {
     assert_eq!(String::from_utf8_lossy(&skips.out), "k\nv\n", "{skips:?}");
 
     let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    command.args(["get", "k"]).env("ETCDCTL_ENDPOINTS", &https);
+    command.args(PATIENT).args(["get", "k"]).env("ETCDCTL_ENDPOINTS", &https);
     for (flag, name) in fits {
         command.env(format!("ETCDCTL_{}", flag.to_uppercase()), world.file(name));
     }

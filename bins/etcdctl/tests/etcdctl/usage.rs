@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use harness::{PATIENCE, eventually};
+
 use crate::pair::Pair;
 use crate::program::{Outcome, run};
 
@@ -112,15 +114,20 @@ fn help_is_printed() {
 #[test]
 fn no_member_listens() {
     let timeout = "--command-timeout=200ms";
-    let outcome = ours(&["get", "k", "--endpoints=127.0.0.1:1", timeout]);
-    let (logged, said) = outcome.err.split_once('\n').expect("standard error has two lines");
+    // On a slow machine, the command can time out before its first attempt has failed.
+    let failed = |endpoints, why| {
+        eventually(PATIENCE, why, || {
+            let outcome = ours(&["get", "k", endpoints, timeout]);
+            assert_eq!(outcome.code, Some(1), "{}", outcome.err);
+            if outcome.err.contains(why) { Ok(outcome.err) } else { Err(outcome.err) }
+        })
+    };
+    let err = failed("--endpoints=127.0.0.1:1", "connection refused");
+    let (logged, said) = err.split_once('\n').expect("standard error has two lines");
     assert!(logged.contains("retrying of unary invoker failed"), "{logged}");
     assert_eq!(said, "Error: context deadline exceeded\n");
-    assert_eq!(outcome.code, Some(1));
     let outcome = ours(&["get", "k", "--endpoints=", timeout]);
     assert_eq!(outcome.err, "Error: etcdclient: no available endpoints\n");
     assert_eq!(outcome.code, Some(2));
-    let outcome = ours(&["get", "k", "--endpoints=unix://a", timeout]);
-    assert!(outcome.err.contains("dial unix a: no such file"), "{}", outcome.err);
-    assert_eq!(outcome.code, Some(1), "{}", outcome.err);
+    failed("--endpoints=unix://a", "dial unix a: no such file");
 }
