@@ -9,7 +9,7 @@ use proto::Method;
 use state::Level;
 use tonic::codegen::Service as _;
 
-use crate::world::{World, within};
+use crate::world::{APPLYING, World, within};
 
 /// What `every_path_is_answered` sends, and the answers that it expects.
 const EXCHANGES: &str = include_str!("gateway.txt");
@@ -42,10 +42,19 @@ impl Answer {
     }
 }
 
-/// Sends a request, and returns the code and the first part of the text.
+/// Sends a request, and returns the code and the first part of the text. Repeats a question about a
+/// lease that times out.
 async fn send(world: &World, path: &str, text: &str) -> (u16, String) {
-    let mut answer = Answer::to(&world.clients, post(path, text.to_owned())).await;
-    (answer.code, answer.part().await)
+    within(path, async {
+        loop {
+            let mut answer = Answer::to(&world.clients, post(path, text.to_owned())).await;
+            let part = answer.part().await;
+            if !part.contains(APPLYING) {
+                return (answer.code, part);
+            }
+        }
+    })
+    .await
 }
 
 /// Waits until users can be added, because all members know such commands.
@@ -132,12 +141,13 @@ async fn errors_have_codes_of_http() {
 async fn a_stream_has_a_line_for_each_message() {
     let world = World::new().await;
     send(&world, "/v3/lease/grant", r#"{"ID":7,"TTL":100}"#).await;
+    send(&world, "/v3/lease/grant", r#"{"ID":8,"TTL":200}"#).await;
     let twice = r#"{"ID":7}{"ID":"8"} nonsense"#;
     let mut renewed = Answer::to(&world.clients, post("/v3/lease/keepalive", twice)).await;
     assert_eq!(renewed.code, 200);
     assert_eq!(renewed.headers["content-type"], "application/json");
     assert_eq!(renewed.headers["grpc-metadata-content-type"], "application/grpc");
-    for part in [r#""ID":"7","TTL":"100"}}"#, r#""ID":"8"}}"#] {
+    for part in [r#""ID":"7","TTL":"100"}}"#, r#""ID":"8","TTL":"200"}}"#] {
         let line = renewed.part().await;
         assert!(line.starts_with(r#"{"result":{"header":{"#), "{line}");
         assert!(line.ends_with(&format!("{part}\n")), "{line}");

@@ -1,35 +1,34 @@
 //! Leases.
 
-use futures_util::stream;
+use futures_util::{TryStreamExt, stream};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest,
 };
 use tonic::Code;
 
-use crate::world::{World, assert_refused, within};
+use crate::world::{TTL, World, assert_refused, in_time};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_lives_and_ends() {
     let world = World::new().await;
     let mut lease = world.lease();
-    let granted = lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await;
+    let granted = lease.lease_grant(LeaseGrantRequest { ttl: TTL, id: 0 }).await;
     let granted = granted.expect("it is granted").into_inner();
-    assert!(granted.id > 0 && granted.ttl == 60);
+    assert!(granted.id > 0 && granted.ttl == TTL);
     let put = PutRequest { key: "a".into(), lease: granted.id, ..PutRequest::default() };
     world.kv().put(put).await.expect("it is put");
     let asked = LeaseTimeToLiveRequest { id: granted.id, keys: true };
-    let left = lease.lease_time_to_live(asked).await.expect("it is known").into_inner();
-    assert!(left.ttl > 50 && left.granted_ttl == 60 && left.keys == ["a"]);
+    let left = in_time(async || lease.lease_time_to_live(asked).await).await;
+    let left = left.expect("it is known").into_inner();
+    assert!(left.ttl > TTL / 2 && left.granted_ttl == TTL && left.keys == ["a"]);
     // An unknown lease is answered with a TTL of 0.
-    let requests = [granted.id, 99].map(|id| LeaseKeepAliveRequest { id });
-    let answers = lease.lease_keep_alive(stream::iter(requests)).await.expect("it is opened");
-    let mut answers = answers.into_inner();
-    for ttl in [60, 0] {
-        let answer = within("an answer", answers.message()).await.expect("it goes on");
-        assert_eq!(answer.expect("it does not end").ttl, ttl);
-    }
-    assert_eq!(within("the end", answers.message()).await.expect("it ends well"), None);
+    let ttls = in_time(async || {
+        let requests = [granted.id, 99].map(|id| LeaseKeepAliveRequest { id });
+        let answers = lease.lease_keep_alive(stream::iter(requests)).await?.into_inner();
+        answers.map_ok(|answer| answer.ttl).try_collect::<Vec<_>>().await
+    });
+    assert_eq!(ttls.await.expect("the stream ends well"), [TTL, 0]);
     let all = lease.lease_leases(LeaseLeasesRequest {}).await.expect("they are known");
     assert_eq!(all.into_inner().leases.len(), 1);
     let revoked = lease.lease_revoke(LeaseRevokeRequest { id: granted.id }).await;
@@ -44,14 +43,16 @@ async fn invalid_lease_requests_get_etcds_errors() {
     let mut grant = async |id, ttl| lease.lease_grant(LeaseGrantRequest { ttl, id }).await;
     let granted = grant(-3, 0).await.expect("ids may be negative").into_inner();
     assert_eq!((granted.id, granted.ttl), (-3, 2), "a short TTL is raised");
+    grant(3, TTL).await.expect("the id is free");
     let words = "etcdserver: lease already exists";
-    assert_refused(grant(-3, 10).await, Code::FailedPrecondition, words);
+    assert_refused(grant(3, 10).await, Code::FailedPrecondition, words);
     let words = "etcdserver: too large lease TTL";
     assert_refused(grant(4, 9_000_000_001).await, Code::OutOfRange, words);
     let words = "etcdserver: requested lease not found";
     let unknown = LeaseRevokeRequest { id: 99 };
     assert_refused(lease.lease_revoke(unknown).await, Code::NotFound, words);
     let asked = LeaseTimeToLiveRequest { id: 99, keys: false };
-    let left = lease.lease_time_to_live(asked).await.expect("it is no error").into_inner();
+    let left = in_time(async || lease.lease_time_to_live(asked).await).await;
+    let left = left.expect("it is no error").into_inner();
     assert_eq!((left.id, left.ttl, left.granted_ttl), (99, -1, 0));
 }

@@ -5,10 +5,10 @@ use proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, Resig
 use proto::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::Code;
 
-use crate::world::{World, assert_refused, within};
+use crate::world::{TTL, World, assert_refused, within};
 
 async fn lease(world: &World, id: i64) -> i64 {
-    let granted = world.lease().lease_grant(LeaseGrantRequest { ttl: 60, id }).await;
+    let granted = world.lease().lease_grant(LeaseGrantRequest { ttl: TTL, id }).await;
     granted.expect("the id is free").into_inner().id
 }
 

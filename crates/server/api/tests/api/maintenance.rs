@@ -7,7 +7,7 @@ use proto::etcdserverpb::{
 };
 use tonic::Code;
 
-use crate::world::{MEMBER, QUOTA_BYTES, World, assert_refused};
+use crate::world::{MEMBER, QUOTA_BYTES, TTL, World, assert_refused};
 
 fn put(key: &str, value: Vec<u8>) -> PutRequest {
     PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() }
@@ -88,7 +88,7 @@ async fn the_hash_of_a_member_covers_more_than_keys() {
     {}
     let before = hash().await;
     assert_eq!(hash().await, before);
-    lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 7 }).await.expect("it is granted");
+    lease.lease_grant(LeaseGrantRequest { ttl: TTL, id: 7 }).await.expect("it is granted");
     assert_ne!(hash().await, before);
     let put = PutRequest { key: "a".into(), ..PutRequest::default() };
     let put = world.kv().put(put).await.expect("it is put").into_inner();

@@ -17,7 +17,7 @@ use state::Level;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 
-use crate::world::{World, assert_refused, within};
+use crate::world::{TTL, World, assert_refused, in_time, within};
 
 const DENIED: &str = "etcdserver: permission denied";
 const UNKNOWN: &str = "etcdserver: user name is empty";
@@ -114,7 +114,7 @@ async fn keys_are_read_and_written_with_permission() {
 async fn leases_belong_to_those_who_can_write_their_keys() {
     let (world, root, ann) = secured().await;
     let mut lease = world.lease();
-    let grant = LeaseGrantRequest { ttl: 60, id: 7 };
+    let grant = LeaseGrantRequest { ttl: TTL, id: 7 };
     assert_refused(lease.lease_grant(grant).await, Code::InvalidArgument, UNKNOWN);
     lease.lease_grant(with(&ann, grant)).await.expect("each user can have leases");
     let attached = PutRequest { lease: 7, ..put("z") };
@@ -128,13 +128,14 @@ async fn leases_belong_to_those_who_can_write_their_keys() {
     assert_refused(refused, Code::PermissionDenied, DENIED);
     assert_refused(lease.lease_revoke(revoke).await, Code::InvalidArgument, UNKNOWN);
     let asked = LeaseTimeToLiveRequest { id: 7, keys: true };
-    let refused = lease.lease_time_to_live(with(&ann, asked)).await;
+    let refused = in_time(async || lease.lease_time_to_live(with(&ann, asked)).await).await;
     assert_refused(refused, Code::PermissionDenied, DENIED);
     let asked = LeaseTimeToLiveRequest { id: 7, keys: false };
-    lease.lease_time_to_live(with(&ann, asked)).await.expect("the keys are not shown");
+    let left = in_time(async || lease.lease_time_to_live(with(&ann, asked)).await).await;
+    left.expect("the keys are not shown");
     let refused = lease.lease_leases(with(&ann, LeaseLeasesRequest {})).await;
     assert_refused(refused, Code::PermissionDenied, DENIED);
-    for (token, expected) in [(&ann, Err(Code::PermissionDenied)), (&root, Ok(60))] {
+    for (token, expected) in [(&ann, Err(Code::PermissionDenied)), (&root, Ok(TTL))] {
         let requests = tokio_stream(LeaseKeepAliveRequest { id: 7 });
         let answers = lease.lease_keep_alive(with(token, requests)).await.expect("it is opened");
         let answer = within("an answer", answers.into_inner().message()).await;
@@ -156,16 +157,16 @@ async fn leases_are_renewed_as_long_as_their_keys_can_be_written() {
         answer.map(|answer| answer.expect("there is one").ttl).map_err(|status| status.code())
     };
     let denied = Err(Code::PermissionDenied);
-    let grant = LeaseGrantRequest { ttl: 60, id: 8 };
+    let grant = LeaseGrantRequest { ttl: TTL, id: 8 };
     world.lease().lease_grant(with(&ann, grant)).await.expect("each user can have leases");
     let attached = |key| PutRequest { lease: 8, ..put(key) };
     world.kv().put(with(&ann, attached("a"))).await.expect("it is permitted");
-    assert_eq!([renewed().await, renewed().await], [Ok(60), Ok(60)]);
+    assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
     world.kv().put(with(&root, attached("z"))).await.expect("the administrator can write it");
     assert_eq!([renewed().await, renewed().await], [denied, denied]);
     world.kv().put(with(&root, put("z"))).await.expect("the administrator can write it");
-    assert_eq!([renewed().await, renewed().await], [Ok(60), Ok(60)]);
+    assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
     let role = "some".to_owned();
     let (key, range_end) = ("a".into(), "b".into());

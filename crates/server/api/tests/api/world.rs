@@ -47,6 +47,10 @@ pub(crate) const MEMBER: NodeId = NodeId(0x8e9e);
 pub(crate) const REQUEST_BYTES_MAX: usize = 100_000;
 pub(crate) const TXN_OPS_MAX: usize = 4;
 pub(crate) const QUOTA_BYTES: u64 = 1 << 20;
+/// The TTL of leases that no test outlasts, in seconds.
+pub(crate) const TTL: i64 = 3600;
+/// A part of the error of a question that has waited too long for the state machine.
+pub(crate) const APPLYING: &str = "waiting for the applied index";
 /// The lowest cost, so that tests are fast.
 const BCRYPT_COST: u64 = 4;
 
@@ -205,6 +209,22 @@ fn config(spool: PathBuf) -> Config {
     config.state.quota_bytes = Some(QUOTA_BYTES);
     config.request_bytes_max = REQUEST_BYTES_MAX;
     config
+}
+
+/// Repeats a question about a lease while it times out. The member waits only a second for its
+/// state machine.
+pub(crate) async fn in_time<T>(
+    mut call: impl AsyncFnMut() -> Result<T, Status>,
+) -> Result<T, Status> {
+    within("an answer", async {
+        loop {
+            match call().await {
+                Err(status) if status.message().contains(APPLYING) => {}
+                answer => return answer,
+            }
+        }
+    })
+    .await
 }
 
 /// Checks that a request was refused with this code and text.

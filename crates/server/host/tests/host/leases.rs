@@ -11,10 +11,13 @@ use units::{LeaseId, NodeId};
 
 use crate::elections::NEVER;
 use crate::world::{
-    World, local, put, put_with, until, until_idle, until_status, value_in, within,
+    World, in_time, local, put, put_with, until, until_idle, until_status, value_in, within,
 };
 
 const LEASE: LeaseId = LeaseId(77);
+
+/// A TTL that no test outlasts.
+const TTL_S: i64 = 3600;
 
 fn grant(ttl_s: i64) -> Command {
     let mut command = Command::default();
@@ -53,7 +56,7 @@ async fn an_expired_lease_deletes_its_keys_also_under_a_new_leader() {
             assert_eq!(local(member, "leased"), None);
         }
         let leader = world.member(world.leader().await);
-        assert_eq!(leader.time_to_live(LEASE, Keys::Named).await, Ok(None));
+        assert_eq!(in_time(|| leader.time_to_live(LEASE, Keys::Named)).await, Ok(None));
     }
     world.assert_equal().await;
 }
@@ -62,15 +65,15 @@ async fn an_expired_lease_deletes_its_keys_also_under_a_new_leader() {
 async fn any_member_renews_a_lease() {
     let world = World::new(3);
     let leader = world.leader().await;
-    grant_with_key(&world, leader, 60).await;
+    grant_with_key(&world, leader, TTL_S).await;
     for (_, member) in world.running() {
-        assert_eq!(within("a renewal", member.keep_alive(LEASE)).await, Ok(Some(60)));
-        assert_eq!(within("a renewal", member.keep_alive(LeaseId(5))).await, Ok(None));
-        let left = within("an answer", member.time_to_live(LEASE, Keys::Named)).await;
+        assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+        assert_eq!(in_time(|| member.keep_alive(LeaseId(5))).await, Ok(None));
+        let left = in_time(|| member.time_to_live(LEASE, Keys::Named)).await;
         let left = left.expect("there is a leader").expect("there is the lease");
-        assert!((left.remaining_s, left.ttl_s) <= (60, 60) && left.remaining_s > 30);
+        assert!(left.ttl_s == TTL_S && (TTL_S / 2..=TTL_S).contains(&left.remaining_s));
         assert_eq!(left.keys, ["leased"]);
-        let unknown = within("an answer", member.time_to_live(LeaseId(5), Keys::Omitted)).await;
+        let unknown = in_time(|| member.time_to_live(LeaseId(5), Keys::Omitted)).await;
         assert_eq!(unknown, Ok(None));
         until(member, "the lease", |seen| value_in(seen, "leased").is_some()).await;
         assert_eq!(within("an answer", member.leases()).await, Ok(vec![LEASE]));
@@ -81,16 +84,16 @@ async fn any_member_renews_a_lease() {
 async fn a_new_leader_gives_leases_their_ttl_plus_an_election_timeout() {
     let mut world = World::with(3, |config| config.state.lease.election_timeout = NEVER);
     let leader = world.leader().await;
-    grant_with_key(&world, leader, 600).await;
-    assert!(remaining_s(&world).await <= 600);
+    grant_with_key(&world, leader, TTL_S).await;
+    assert!(remaining_s(&world).await <= TTL_S);
     world.kill(leader);
-    assert!(remaining_s(&world).await > 600);
+    assert!(remaining_s(&world).await > TTL_S);
 }
 
 /// The remaining time of the lease, from the leader.
 async fn remaining_s(world: &World) -> i64 {
     let leader = world.member(world.leader().await);
-    let left = within("an answer", leader.time_to_live(LEASE, Keys::Omitted)).await;
+    let left = in_time(|| leader.time_to_live(LEASE, Keys::Omitted)).await;
     left.expect("there is a leader").expect("there is the lease").remaining_s
 }
 
@@ -107,7 +110,7 @@ async fn a_new_leader_goes_on_where_leases_were_checkpointed() {
         config.state.lease.checkpoint_every = Some(Duration::from_millis(100));
     });
     let leader = world.leader().await;
-    grant_with_key(&world, leader, 60).await;
+    grant_with_key(&world, leader, TTL_S).await;
     let granted = stored(&world.member(leader).published());
     assert!(granted.is_some());
     for (_, member) in world.running() {
@@ -122,10 +125,11 @@ async fn a_new_leader_goes_on_where_leases_were_checkpointed() {
     all.iter().for_each(|id| world.kill(*id));
     all.iter().for_each(|id| world.start(*id));
     let on_disk = remaining_s(&world).await;
-    assert!((1..60).contains(&in_memory) && (1..60).contains(&on_disk), "{in_memory} {on_disk}");
+    let less = 1..TTL_S;
+    assert!(less.contains(&in_memory) && less.contains(&on_disk), "{in_memory} {on_disk}");
     // A renewal restores the whole TTL.
     let leader = world.member(world.leader().await);
-    assert_eq!(within("a renewal", leader.keep_alive(LEASE)).await, Ok(Some(60)));
+    assert_eq!(in_time(|| leader.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,10 +139,8 @@ async fn a_keep_alive_that_comes_too_late_waits_for_the_end() {
     grant_with_key(&world, one, 1).await;
     let member = world.member(one);
     // A renewal that arrives after the key is gone does not restore the lease.
-    let mut published = member.watch_published();
-    let gone = published.wait_for(|seen| value_in(seen, "leased").is_none());
-    drop(within("its end", gone).await);
-    assert_eq!(within("an answer", member.keep_alive(LEASE)).await, Ok(None));
+    until(member, "its end", |seen| value_in(seen, "leased").is_none()).await;
+    assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(None));
 }
 
 /// Each thread does only its own work, so that a stalled engine stops nothing else.
@@ -163,7 +165,7 @@ async fn until_behind(member: &Handle, entries: u64) {
 async fn revoke_under_load(world: World) -> Result<Outcome, Error> {
     let one = world.leader().await;
     let (member, stall) = (world.member(one), &world.seats[&one].stall);
-    grant_with_key(&world, one, 60).await;
+    grant_with_key(&world, one, TTL_S).await;
     until_idle(member).await;
     stall.begin();
     let puts = puts(member, LAG_MAX + 1);
@@ -191,10 +193,12 @@ async fn revoke_under_load(world: World) -> Result<Outcome, Error> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_urgent_revocation_is_accepted_where_a_put_is_refused() {
-    let ordinary = World::with(1, |config| config.inline = THREADS);
+    // The puts wait for the engine, and must not time out.
+    let ordinary =
+        World::with(1, |config| (config.inline, config.request_timeout) = (THREADS, NEVER));
     assert_eq!(revoke_under_load(ordinary).await, Err(Error::TooManyRequests));
     let urgent = World::with(1, |config| {
-        config.inline = THREADS;
+        (config.inline, config.request_timeout) = (THREADS, NEVER);
         config.urgent_revocations = true;
     });
     let revoked = revoke_under_load(urgent).await;
@@ -204,13 +208,13 @@ async fn an_urgent_revocation_is_accepted_where_a_put_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewal_can_wait_for_committed_entries() {
     let world = World::with(1, |config| {
-        config.inline = THREADS;
+        (config.inline, config.request_timeout) = (THREADS, NEVER);
         config.renewals_wait = true;
     });
     let one = world.leader().await;
     let (member, stall) = (world.member(one), &world.seats[&one].stall);
-    grant_with_key(&world, one, 60).await;
-    assert_eq!(within("a renewal", member.keep_alive(LEASE)).await, Ok(Some(60)));
+    grant_with_key(&world, one, TTL_S).await;
+    assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
     until_idle(member).await;
     stall.begin();
     let puts = puts(member, 1);
@@ -219,5 +223,5 @@ async fn a_renewal_can_wait_for_committed_entries() {
     assert_eq!(renewed, Err(Error::TimedOut(Cause::Applying)));
     stall.end();
     within("the put", puts.join_all()).await;
-    assert_eq!(within("a renewal", member.keep_alive(LEASE)).await, Ok(Some(60)));
+    assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
 }

@@ -8,7 +8,7 @@ use state::{Member, MemberChange, Refusal, Version};
 use units::NodeId;
 
 use crate::elections::NEVER;
-use crate::world::{World, member, read, until, value_in, within, write};
+use crate::world::{World, in_time, member, read, until, value_in, within, write};
 
 const NEW: NodeId = NodeId(4);
 
@@ -146,7 +146,7 @@ async fn changes_that_could_cost_the_quorum_are_refused() {
     assert_eq!(added.err(), Some(Error::Unhealthy));
     let promoted = world.member(leader).change(MemberChange::Promote { id: stays }).await;
     assert_eq!(promoted.err(), Some(Error::Refused(Refusal::MemberNotLearner)));
-    let promoted = world.member(stays).change(MemberChange::Promote { id: NEW }).await;
+    let promoted = in_time(|| world.member(stays).change(MemberChange::Promote { id: NEW })).await;
     assert_eq!(promoted.err(), Some(Error::Refused(Refusal::MemberNotFound)));
     // A member that is disconnected can be removed.
     change(&world, leader, MemberChange::Remove { id: gone }).await;

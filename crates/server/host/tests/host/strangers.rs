@@ -54,6 +54,18 @@ impl Stranger {
         assert!(!answer.contains(SECRET), "{answer:?}");
         answer
     }
+
+    /// As [`Self::ask`], and asks again if the call has timed out.
+    async fn insist(&mut self, question: u32, numbers: &[u64]) -> String {
+        within("an answer in time", async {
+            let mut answer = String::new();
+            while answer.is_empty() {
+                answer = self.ask(question, numbers).await;
+            }
+            answer
+        })
+        .await
+    }
 }
 
 impl Sink for Recorder {
@@ -85,7 +97,7 @@ async fn the_steps_of_a_repair_return_no_data() {
     let leader = world.leader().await;
     write(world.member(leader), "key", SECRET).await;
     let (mut stranger, named) = (Stranger::new(&world, leader), world.other_than(leader).0);
-    assert!(stranger.ask(REPAIR, &[PREPARE, 99, 1]).await.contains("no such member"));
+    assert!(stranger.insist(REPAIR, &[PREPARE, 99, 1]).await.contains("no such member"));
     within("a copy for the named member", async {
         // An election can lose the mark.
         for repair in 2.. {
@@ -98,7 +110,7 @@ async fn the_steps_of_a_repair_return_no_data() {
         }
     })
     .await;
-    let refusal = stranger.ask(REPAIR, &[CHUNK, named, 1]).await;
+    let refusal = stranger.insist(REPAIR, &[CHUNK, named, 1]).await;
     assert!(refusal.contains("upgrade the member that is repaired"), "{refusal}");
 }
 
@@ -115,6 +127,6 @@ async fn the_leader_does_not_name_the_keys_of_a_lease() {
     member.propose(put_with(SECRET, "1", LeaseId(7))).await.expect("the lease exists");
     let mut stranger = Stranger::new(&world, leader);
     for with_keys in [0, 1] {
-        assert!(!stranger.ask(TIME_TO_LIVE, &[7, with_keys]).await.is_empty());
+        stranger.insist(TIME_TO_LIVE, &[7, with_keys]).await;
     }
 }

@@ -312,6 +312,23 @@ pub(crate) fn put_with(key: &str, value: &str, lease: LeaseId) -> Command {
     command
 }
 
+/// Repeats a request while it times out. A member waits only a second for a peer's answer, and for
+/// its own state machine before it answers a question about a lease.
+pub(crate) async fn in_time<T, F>(request: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    within("an answer", async {
+        loop {
+            match request().await {
+                Err(Error::TimedOut(_)) => {}
+                answer => return answer,
+            }
+        }
+    })
+    .await
+}
+
 /// Puts a value, and retries while there is no leader.
 pub(crate) async fn write(handle: &Handle, key: &str, value: &str) {
     within("a write", async {

@@ -10,7 +10,7 @@ use state::{Command, Refusal};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::seat::{Seat, get_page, listing, put, start, stop, within};
+use crate::seat::{Seat, get, get_page, listing, put, start, stop, within};
 
 /// The status line of the response to a GET request.
 async fn status(url: &str, path: &str) -> String {
@@ -96,7 +96,9 @@ async fn a_member_whose_data_differs_fails_the_initial_check() {
         move || seat.config(&cluster, &["--feature-gates=InitialCorruptCheck=true"])
     });
     let (first, second) = tokio::join!(start(a()), start(b()));
-    put(&seats[0], "a", "a value to be spoilt").await;
+    put(&seats[1], "a", "a value to be spoilt").await;
+    // Both members must have applied the put.
+    get(&seats[0], "a").await;
     stop(second).await;
     // Its data equals that of the other member.
     let second = start(b()).await;

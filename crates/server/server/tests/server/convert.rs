@@ -16,7 +16,9 @@ use proto::etcdserverpb::{
 use server::{Config, Conversion, Converted, Error, Member, Parts, Progress, Step};
 use tempfile::TempDir;
 
-use crate::seat::{Seat, get, listing, names, put, start, start_all, stop, stop_all, within};
+use crate::seat::{
+    Seat, across_elections, get, listing, names, put, start, start_all, stop, stop_all, within,
+};
 
 /// The lease that some keys are attached to.
 const LEASE: i64 = 4711;
@@ -54,8 +56,8 @@ async fn hash(seat: &Seat) -> u32 {
 async fn lease_keys(seat: &Seat) -> usize {
     let mut client = LeaseClient::new(seat.connect().await);
     let request = LeaseTimeToLiveRequest { id: LEASE, keys: true };
-    let answer = client.lease_time_to_live(request).await.expect("the lease exists").into_inner();
-    answer.keys.len()
+    let answer = across_elections(async || client.lease_time_to_live(request).await).await;
+    answer.into_inner().keys.len()
 }
 
 fn conversion(seat: &Seat, output: &Path, log: &str, engine: &str) -> Conversion {

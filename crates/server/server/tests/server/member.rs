@@ -4,7 +4,9 @@ use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::{MemberAddRequest, MemberListRequest};
 use server::{Error, Member};
 
-use crate::seat::{Seat, get, listing, names, put, start, start_all, stop, stop_all, within};
+use crate::seat::{
+    Seat, across_elections, get, listing, names, put, start, start_all, stop, stop_all,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_keeps_its_data_across_a_restart() {
@@ -100,24 +102,29 @@ async fn three_members_are_one_cluster_and_a_fourth_can_join() {
     // With this check, members could only be changed after all had been connected for a while.
     let mut members = start_all(&seats, &["--strict-reconfig-check=false"]).await;
     put(&seats[0], "k", "v").await;
-    for seat in &seats {
-        assert_eq!(get(seat, "k").await.as_deref(), Some(&b"v"[..]));
-    }
 
     let joining = Seat::new("d");
     let mut client = ClusterClient::new(seats[0].connect().await);
     let peer_urls = vec![joining.peer_url.clone()];
     let add = MemberAddRequest { peer_urls, is_learner: false };
-    let added = within("the change", client.member_add(add)).await.expect("it is added");
-    let added = added.into_inner();
-    assert_eq!(added.members.len(), 4);
+    across_elections(async || match client.member_add(add.clone()).await {
+        // An attempt that has failed can have added the member.
+        Err(status) if status.message() == "etcdserver: Peer URLs already exists" => Ok(()),
+        added => added.map(|added| assert_eq!(added.into_inner().members.len(), 4)),
+    })
+    .await;
+    // After these reads, each member that the new one can ask has applied the change.
+    for seat in &seats {
+        assert_eq!(get(seat, "k").await.as_deref(), Some(&b"v"[..]));
+    }
     let cluster = format!("{cluster},{}", joining.listing());
     let config = joining.config(&cluster, &["--initial-cluster-state=existing"]);
     members.push(start(config).await);
     assert_eq!(get(&joining, "k").await.as_deref(), Some(&b"v"[..]));
     let mut client = ClusterClient::new(joining.connect().await);
-    let listed = client.member_list(MemberListRequest { linearizable: true }).await;
-    let listed = listed.expect("it is known").into_inner().members;
+    let list = MemberListRequest { linearizable: true };
+    let listed = across_elections(async || client.member_list(list).await).await;
+    let listed = listed.into_inner().members;
     assert!(listed.iter().all(|member| !member.name.is_empty()), "{listed:?}");
 
     // One member is killed, and the others continue.

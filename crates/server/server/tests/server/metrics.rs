@@ -133,7 +133,7 @@ async fn work(channel: Channel) -> Streaming<WatchResponse> {
 
     let mut leases = LeaseClient::new(channel.clone());
     let id = 7;
-    leases.lease_grant(LeaseGrantRequest { ttl: 60, id }).await.expect("the id is free");
+    leases.lease_grant(LeaseGrantRequest { ttl: 3600, id }).await.expect("the id is free");
     let renewals = futures_util::stream::iter([LeaseKeepAliveRequest { id }]);
     let renewed = leases.lease_keep_alive(renewals).await.expect("it is opened");
     renewed.into_inner().message().await.expect("it is open").expect("it is renewed");

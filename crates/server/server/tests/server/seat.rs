@@ -121,7 +121,7 @@ pub(crate) async fn get(seat: &Seat, key: &'static str) -> Option<Vec<u8>> {
 }
 
 /// Repeats a call while the leader changes, because the former leader loses requests.
-async fn across_elections<T>(mut call: impl AsyncFnMut() -> Result<T, Status>) -> T {
+pub(crate) async fn across_elections<T>(mut call: impl AsyncFnMut() -> Result<T, Status>) -> T {
     within("an answer", async {
         loop {
             let status = match call().await {
