@@ -4,11 +4,16 @@ use std::fmt;
 use std::thread;
 
 use integration::{Server, Tools};
+use proto::etcdserverpb::LeaseRevokeRequest;
 
 use crate::answer::Answer;
 use crate::known::{self, Known};
 use crate::script::{Script, Step};
 use crate::session::Session;
+
+/// The id of a lease with the shortest TTL. It can expire before it is revoked, so the answer to
+/// its revocation is not compared.
+pub(crate) const SHORT_LEASE: i64 = 7_000_000;
 
 /// The server with which etcdd is compared.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -94,10 +99,12 @@ impl Reference {
     ) -> Result<(), Box<Difference>> {
         assert_eq!(ours.len(), theirs.len(), "each step has an answer");
         for (at, (ours, theirs)) in ours.iter().zip(theirs).enumerate() {
-            if ours == theirs {
+            let step = script.steps.get(at);
+            let revocation = step.filter(|step| step.calls("Lease.LeaseRevoke"));
+            let revoked = revocation.map(|step| step.request::<LeaseRevokeRequest>().id);
+            if ours == theirs || revoked == Some(SHORT_LEASE) {
                 continue;
             }
-            let step = script.steps.get(at);
             let (mut left, mut right) = (ours.clone(), theirs.clone());
             if let Some(step) = step {
                 // The differences between etcdd and 3.7 also apply to the other reference.

@@ -39,7 +39,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{env, fs, thread};
 
-use integration::Server;
+use integration::{PATIENCE, Server, eventually};
 use parking_lot::Mutex;
 
 use crate::answer::Answer;
@@ -63,6 +63,10 @@ const STEPS_WITH_ACCOUNTS: usize = 600;
 
 /// A script with this line does not run on etcd 3.5.1, because of a known difference.
 const NEWEST_ONLY: &str = "# 3.7 only";
+
+/// A script with this line needs some steps to happen before a token or a lease expires. A stalled
+/// server spoils it, so it is repeated until etcd 3.7 gives the same answers.
+const EXPIRING: &str = "# depends on expiry";
 
 /// The number of scripts that run at the same time. A server gets one request at a time, and mostly
 /// waits for its disk.
@@ -206,6 +210,10 @@ fn try_accounts(seed: u64, steps: usize) -> Result<(), String> {
 fn try_script(path: &Path) -> Result<(), String> {
     let text = fs::read_to_string(path).expect("scripts are text");
     let script = Script::parse(&text).unwrap_or_else(|why| panic!("{}: {why}", path.display()));
+    if text.lines().any(|line| line == EXPIRING) {
+        eventually(PATIENCE, &path.to_string_lossy(), || Reference::Etcd37.compare(&script));
+        return Ok(());
+    }
     let newest_only = text.lines().any(|line| line == NEWEST_ONLY);
     let older = (!newest_only).then_some(Reference::Etcd35);
     let ours = Session::run(Server::under_test(), &script);

@@ -31,9 +31,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// groups the events of a slow stream depending on timing.
 const WINDOW_BYTES: u32 = 64 << 20;
 
-/// How long a started call may take until it has answered or written a key.
-const START_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The interval between two checks for a written key.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -138,7 +135,7 @@ impl Session {
                     let identity = self.callers.identity();
                     WatchStream::open(&self.runtime, grpc, identity, &self.addresses)
                 });
-                self.runtime.block_on(stream.ask(step.request()))
+                self.runtime.block_on(stream.ask(step.request(), self.revision))
             }
         };
         self.revision = self.revision.max(answer.revision());
@@ -188,7 +185,7 @@ impl Session {
         let step = Step::Call { method: method.clone(), request: request.clone() };
         let request = self.callers.identity().sign(request.encode_to_vec().into());
         let mut call = StartedCall::start(&self.runtime, grpc, step, request);
-        let deadline = Instant::now() + START_TIMEOUT;
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
         while !method.is_server_streaming()
             && !self.runtime.block_on(call.has_answered(CHECK_INTERVAL))
             && !self.has_new_revision()
@@ -199,9 +196,9 @@ impl Session {
 
     /// Cancels a call. Waits until the server has deleted the key of a canceled call.
     fn cancel(&mut self, number: u8) {
-        drop(self.calls.remove(&number));
-        let deadline = Instant::now() + START_TIMEOUT;
-        while !self.has_new_revision() && Instant::now() < deadline {}
+        let was_started = self.calls.remove(&number).is_some();
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        while was_started && !self.has_new_revision() && Instant::now() < deadline {}
     }
 
     /// Whether the server has a newer revision than any answer so far. If the caller is not a user,

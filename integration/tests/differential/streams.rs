@@ -107,8 +107,8 @@ impl WatchStream {
         }
     }
 
-    /// Sends a request. Waits for the response if the server must send one.
-    pub(crate) async fn ask(&mut self, request: WatchRequest) -> Answer {
+    /// Sends a request. Waits for the response if a server at this revision must send one.
+    pub(crate) async fn ask(&mut self, request: WatchRequest, revision: i64) -> Answer {
         self.send(&request);
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
@@ -128,7 +128,8 @@ impl WatchStream {
                 self.answered(answer)
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                let answer = self.take(is_progress, SILENCE).await;
+                let is_due = !self.behind && self.reports_progress(revision);
+                let answer = self.take(is_progress, if is_due { PATIENCE } else { SILENCE }).await;
                 self.answered(answer)
             }
             None => Answer::default(),
@@ -142,8 +143,7 @@ impl WatchStream {
     /// are also canceled by a request, because the server sends no progress notifications while
     /// they exist.
     pub(crate) async fn settle(&mut self, revision: i64, other: Option<&Answer>) -> Answer {
-        let awaits_future = self.watchers.values().any(|&start| start > revision);
-        if self.watchers.is_empty() || awaits_future {
+        if !self.reports_progress(revision) {
             return Answer::default();
         }
         let was_behind = std::mem::take(&mut self.behind);
@@ -228,6 +228,11 @@ impl WatchStream {
             stays
         });
         self.received_len = len;
+    }
+
+    /// Whether the stream has watchers, and none of them starts after this revision.
+    fn reports_progress(&self, revision: i64) -> bool {
+        self.watchers.values().max().is_some_and(|&start| start <= revision)
     }
 
     fn send(&self, request: &WatchRequest) {

@@ -7,6 +7,7 @@ use proto::etcdserverpb::{
 };
 
 use super::{Audience, Generator};
+use crate::compare::SHORT_LEASE;
 
 /// The lease ids of scripts.
 const IDS: [i64; 6] = [1, 2, 3, 4, 5, 6];
@@ -34,7 +35,7 @@ impl Generator {
             // A lease with a short TTL is revoked at once, so that it does not expire later.
             2 => {
                 let ttl = self.pick(&[0, -1, 1, i64::MIN]);
-                let id = 7;
+                let id = SHORT_LEASE;
                 self.plan("Lease.LeaseGrant", &LeaseGrantRequest { id, ttl });
                 self.plan("Lease.LeaseRevoke", &LeaseRevokeRequest { id });
             }
