@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use crate::client::{Client, Status, User};
 use crate::etcdctl::Etcdctl;
 use crate::member::{Member, MemberNetwork};
+use crate::spoiled::HAD_ELECTION;
 use crate::tools::{Server, Tools};
 
 /// How many lines of each member's log a failing test prints.
@@ -212,6 +213,25 @@ impl Cluster {
         });
     }
 
+    /// Whether a running member has lost its leadership without a transfer, as a leader does that
+    /// has stalled. A leader that the test has killed or stopped does not count.
+    pub fn had_unplanned_election(&mut self) -> bool {
+        let mut leaders = 0;
+        for position in self.running() {
+            let mut leads = false;
+            for line in self.members[position].process().lines() {
+                if leads && line.contains("became follower at term") {
+                    return true;
+                }
+                leads |= line.contains("became leader at term");
+                leads &= !line.contains("leadership transfer starting");
+            }
+            leaders += usize::from(leads);
+        }
+        // A leader that is still stalled has not noticed its successor.
+        leaders > 1
+    }
+
     /// The id of a running member.
     pub fn member_id(&mut self, position: usize) -> u64 {
         let mut client = self.members[position].client().with_user(self.user);
@@ -267,7 +287,16 @@ impl Cluster {
     pub fn promote(&mut self, position: usize) {
         let etcdctl = self.etcdctl("3.5.1").to(&self.running_endpoints());
         let id = format!("{:x}", self.member_id(position));
-        eventually(PATIENCE, "member promote", || etcdctl.attempt(&["member", "promote", &id]));
+        let mut client = self.members[position].client().with_user(self.user);
+        eventually(PATIENCE, "member promote", || {
+            match etcdctl.attempt(&["member", "promote", &id]) {
+                // An attempt that has timed out may have been executed.
+                Err(error) if client.status().ok().is_none_or(|status| status.is_learner) => {
+                    Err(error)
+                }
+                _ => Ok(()),
+            }
+        });
     }
 
     /// Removes a running member from the cluster, and waits until its process exits by itself.
@@ -279,8 +308,7 @@ impl Cluster {
             .filter(|&running| running != position)
             .map(|running| self.members[running].client_url.clone())
             .collect();
-        let etcdctl = self.etcdctl("3.5.1").to(&others);
-        eventually(PATIENCE, "member remove", || etcdctl.attempt(&["member", "remove", &id]));
+        self.etcdctl("3.5.1").to(&others).remove_member(&id);
         self.members[position].wait_for_end()
     }
 
@@ -327,6 +355,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if thread::panicking() {
+            HAD_ELECTION.set(HAD_ELECTION.get() || self.had_unplanned_election());
             // Before the members are killed: the remaining ones would fill the end of their logs
             // with errors about lost connections.
             for member in &self.members {

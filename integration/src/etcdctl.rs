@@ -24,6 +24,41 @@ impl Etcdctl {
         Self { endpoints: endpoints.to_vec(), ..self.clone() }
     }
 
+    /// The same program for commands that wait for background work, such as `defrag`. Their
+    /// duration grows with the load of the machine, so the timeout only ends a test that hangs.
+    pub fn patient(mut self) -> Self {
+        self.flags.push("--command-timeout=10m".to_owned());
+        self
+    }
+
+    /// Removes the member with this hexadecimal id, as soon as the cluster accepts the change.
+    pub fn remove_member(&self, id: &str) {
+        let mut is_repeated = false;
+        eventually(PATIENCE, "member remove", || match self.attempt(&["member", "remove", id]) {
+            // An attempt that has timed out may have been executed.
+            Err(error) if !(is_repeated && error.contains("member not found")) => {
+                is_repeated |= !error.contains("member not found");
+                Err(error)
+            }
+            _ => Ok(()),
+        });
+    }
+
+    /// Repeats a change of members until it is refused for this reason. Shortly after an election
+    /// or another change, a cluster rejects it as unhealthy, or Raft drops it without an answer.
+    ///
+    /// # Panics
+    ///
+    /// If the change succeeds.
+    #[track_caller]
+    pub fn wait_for_refusal(&self, arguments: &[&str], reason: &str) {
+        let arguments = [arguments, &["--command-timeout=2s"]].concat();
+        eventually(PATIENCE, reason, || {
+            let error = self.attempt(&arguments).expect_err(reason);
+            if error.contains(reason) { Ok(()) } else { Err(error) }
+        });
+    }
+
     /// Runs a command that must succeed. Returns its output.
     ///
     /// # Panics
@@ -146,6 +181,11 @@ impl Etcdctl {
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.path);
+        let mut words = self.flags.iter().map(String::as_str).chain(arguments.iter().copied());
+        if words.any(|word| word.starts_with("--user")) {
+            // This timeout includes the check of the password, and its default is only 2 s.
+            command.arg("--dial-timeout=30s");
+        }
         command
             .env("ETCDCTL_API", "3")
             .arg(format!("--endpoints={}", self.endpoints.join(",")))

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use harness::{PATIENCE, eventually};
+use harness::{PATIENCE, eventually, until};
 use parking_lot::Mutex;
 
 use crate::client::{Client, Consistency};
@@ -63,13 +63,13 @@ impl Load {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Waits until this many further writes have been acknowledged.
+    /// Waits until this many further writes have been acknowledged. Only a cluster that stops
+    /// acknowledging causes a timeout, and a slow one does not.
     pub fn wait_for_more(&self, writes: u64) {
-        let wanted = self.acknowledged() + writes;
-        eventually(PATIENCE, "acknowledged writes", || match self.acknowledged() {
-            enough if enough >= wanted => Ok(()),
-            few => Err(format!("{few} of {wanted}")),
-        });
+        let before = self.acknowledged();
+        for count in before..before + writes {
+            until("an acknowledged write", || self.acknowledged() > count);
+        }
     }
 
     /// Stops the writers and merges their ledgers.

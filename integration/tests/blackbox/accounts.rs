@@ -6,7 +6,8 @@ use std::process::Command;
 use std::thread;
 
 use integration::{
-    Cluster, Etcdctl, Missing, PATIENCE, Server, Tools, User, eventually, run_script, skip,
+    Cluster, Etcdctl, Missing, PATIENCE, Server, Tools, User, eventually, repeat_if_spoiled,
+    run_script, skip,
 };
 use rustix::process::Signal;
 use serde_json::{Map, Value};
@@ -185,16 +186,20 @@ fn compare(name: &str, ask: impl Fn(&mut Cluster) -> Vec<String> + Sync) {
         let mut cluster = start(server);
         let answers = ask(&mut cluster);
         cluster.check_same_data();
-        answers
+        (cluster, answers)
     };
-    let (ours, theirs) = thread::scope(|scope| {
-        let theirs = scope.spawn(|| ask_all(&etcd));
-        (ask_all(Server::under_test()), theirs.join().expect("etcd answers the program"))
+    let ours = repeat_if_spoiled(|| {
+        // The clusters outlive the comparison, because an election in them can cause a difference.
+        let ((_our_cluster, ours), (_their_cluster, theirs)) = thread::scope(|scope| {
+            let theirs = scope.spawn(|| repeat_if_spoiled(|| ask_all(&etcd)));
+            (ask_all(Server::under_test()), theirs.join().expect("etcd answers the program"))
+        });
+        for (ours, theirs) in ours.iter().zip(&theirs) {
+            assert_eq!(ours, theirs, "{name}: the server under test answers the first line");
+        }
+        assert_eq!(ours.len(), theirs.len(), "{name}");
+        ours
     });
-    for (ours, theirs) in ours.iter().zip(&theirs) {
-        assert_eq!(ours, theirs, "{name}: the server under test answers the first line");
-    }
-    assert_eq!(ours.len(), theirs.len(), "{name}");
     println!("{name}, three members, leader killed and restarted: {} equal answers", ours.len());
     for answer in ours {
         println!("  {answer}");
@@ -224,8 +229,7 @@ fn use_etcdctl(cluster: &mut Cluster, version: &str) -> Vec<String> {
 fn sign_in(cluster: &mut Cluster, version: &str, user: &str) -> Etcdctl {
     let mut ctl = cluster.etcdctl(version).to(&cluster.running_endpoints());
     if !user.is_empty() {
-        // The login must end within this time, and its default is short for a busy machine.
-        ctl.flags.extend([format!("--user={user}"), "--dial-timeout=15s".to_owned()]);
+        ctl.flags.push(format!("--user={user}"));
     }
     ctl
 }

@@ -275,7 +275,7 @@ fn changes_of_users_begin_a_new_chain() {
     site.verify("");
     site.roll_back("");
     assert!(site.ctl.attempt(&["get", "k"]).is_err());
-    assert_eq!(site.run("get k --user=root:secret --dial-timeout=30s"), "k\nv\n");
+    assert_eq!(site.run("get k --user=root:secret"), "k\nv\n");
 }
 
 #[test]

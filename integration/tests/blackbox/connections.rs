@@ -5,7 +5,7 @@ use std::env;
 use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt};
-use integration::{Cluster, PATIENCE};
+use integration::{Cluster, PATIENCE, repeat_if_spoiled};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::request_op::Request as Operation;
@@ -52,44 +52,51 @@ const WINDOW_BYTES: u32 = 1 << 30;
 
 #[test]
 fn a_busy_connection_outlives_a_pause_of_its_member() {
-    let leases = env::var("ETCDD_LEASES").map_or(LEASES, |text| {
-        text.parse().unwrap_or_else(|_| panic!("ETCDD_LEASES is {text:?}, which is not a number"))
-    });
-    let watchers = leases / 5;
-    let mut cluster = Cluster::start(3);
-    let follower = (cluster.leader() + 1) % 3;
-    let member = &mut cluster.members[follower];
-    let runtime = Builder::new_current_thread().enable_all().build();
-    runtime.expect("a Tokio runtime can be created").block_on(async {
-        let channel = connect(&member.client_url).await;
-        grant(&channel, leases).await;
-        write(&channel, leases).await;
+    repeat_if_spoiled(|| {
+        let leases = env::var("ETCDD_LEASES").map_or(LEASES, |text| {
+            text.parse()
+                .unwrap_or_else(|_| panic!("ETCDD_LEASES is {text:?}, which is not a number"))
+        });
+        let watchers = leases / 5;
+        let mut cluster = Cluster::start(3);
+        let follower = (cluster.leader() + 1) % 3;
+        let member = &mut cluster.members[follower];
+        let runtime = Builder::new_current_thread().enable_all().build();
+        runtime.expect("a Tokio runtime can be created").block_on(async {
+            let channel = connect(&member.client_url).await;
+            grant(&channel, leases).await;
+            write(&channel, leases).await;
 
-        member.pause();
-        let (sent, sending) = oneshot::channel();
-        let renewed = tokio::spawn(renew(channel.clone(), leases, sent));
-        timeout(PATIENCE, sending)
-            .await
-            .expect("the renewals fit the window")
-            .expect("the task runs");
-        let (created, creating) = oneshot::channel();
-        let watched = tokio::spawn(watch(channel.clone(), watchers, created));
-        let put = PutRequest { key: "patient".into(), ..PutRequest::default() };
-        let mut kv = KvClient::new(channel.clone());
-        let patient = tokio::spawn(async move { kv.put(put).await });
-        cancel_reads(&channel).await;
-        member.resume();
+            member.pause();
+            let (sent, sending) = oneshot::channel();
+            let renewed = tokio::spawn(renew(channel.clone(), leases, sent));
+            timeout(PATIENCE, sending)
+                .await
+                .expect("the renewals fit the window")
+                .expect("the task runs");
+            let (created, creating) = oneshot::channel();
+            let watched = tokio::spawn(watch(channel.clone(), watchers, created));
+            let put = PutRequest { key: "patient".into(), ..PutRequest::default() };
+            let mut kv = KvClient::new(channel.clone());
+            let patient = tokio::spawn(async move { kv.put(put).await });
+            cancel_reads(&channel).await;
+            member.resume();
 
-        let written = timeout(PATIENCE, patient).await.expect("a put is answered");
-        written.expect("the task does not panic").expect("a put on the same connection succeeds");
-        renewed.await.expect("all renewals are answered");
-        creating.await.expect("all watchers are created");
-        write(&channel, watchers).await;
-        let watched = timeout(PATIENCE, watched).await.expect("all watchers get an event");
-        watched.expect("the task does not panic");
-        check(&channel, leases).await;
+            let written = timeout(PATIENCE, patient).await.expect("a put is answered");
+            written
+                .expect("the task does not panic")
+                .expect("a put on the same connection succeeds");
+            renewed.await.expect("all renewals are answered");
+            creating.await.expect("all watchers are created");
+            write(&channel, watchers).await;
+            let watched = timeout(PATIENCE, watched).await.expect("all watchers get an event");
+            watched.expect("the task does not panic");
+            check(&channel, leases).await;
+        });
+        println!(
+            "{leases} leases, {watchers} watchers, {CANCELLED} cancelled reads, one connection"
+        );
     });
-    println!("{leases} leases, {watchers} watchers, {CANCELLED} cancelled reads, one connection");
 }
 
 async fn connect(url: &str) -> Channel {

@@ -1,6 +1,8 @@
 //! The corruption checks raise no alarm in an intact cluster.
 
-use integration::{Cluster, Missing, PATIENCE, Release, Server, eventually, skip};
+use integration::{
+    Cluster, Missing, PATIENCE, Release, Server, eventually, repeat_if_spoiled, skip,
+};
 
 const CHECKS: [&str; 3] = [
     "--corrupt-check-time=5ms",
@@ -47,13 +49,15 @@ fn change_until(cluster: &mut Cluster, text: &str) {
 
 #[test]
 fn a_member_starts_that_has_missed_the_compaction_of_the_last_key() {
-    let mut cluster = Cluster::start_with(3, &["--feature-gates=InitialCorruptCheck=true"]);
-    let away = (cluster.leader() + 1) % 3;
-    let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[away..=away]);
-    for command in [&["put", "a", "1"][..], &["compact", "2", "--physical"], &["del", "a"]] {
-        etcdctl.run(command);
-    }
-    cluster.terminate(away);
-    etcdctl.to(&cluster.running_endpoints()).run(&["compact", "3"]);
-    cluster.members[away].start();
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start_with(3, &["--feature-gates=InitialCorruptCheck=true"]);
+        let away = (cluster.leader() + 1) % 3;
+        let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[away..=away]);
+        for command in [&["put", "a", "1"][..], &["compact", "2", "--physical"], &["del", "a"]] {
+            etcdctl.run(command);
+        }
+        cluster.terminate(away);
+        etcdctl.to(&cluster.running_endpoints()).run(&["compact", "3"]);
+        cluster.members[away].start();
+    });
 }

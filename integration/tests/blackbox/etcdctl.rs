@@ -1,27 +1,29 @@
 //! Runs all commands of etcd's `etcdctl`, of two releases, for keys, transactions, watches, leases
 //! and the cluster. Each runs before the leader is killed, while it is down, and after it is back.
 
-use integration::{Cluster, Etcdctl, PATIENCE, Process, Tools, eventually};
+use integration::{
+    Cluster, Etcdctl, LEASE_EXPIRED, PATIENCE, Process, Tools, eventually, repeat_if_spoiled,
+};
 use serde_json::Value;
 
 #[test]
 fn etcdctl_3_4_with_one_member() {
-    try_everything("3.4.23", 1);
+    repeat_if_spoiled(|| try_everything("3.4.23", 1));
 }
 
 #[test]
 fn etcdctl_3_4_with_three_members() {
-    try_everything("3.4.23", 3);
+    repeat_if_spoiled(|| try_everything("3.4.23", 3));
 }
 
 #[test]
 fn etcdctl_3_5_with_one_member() {
-    try_everything("3.5.1", 1);
+    repeat_if_spoiled(|| try_everything("3.5.1", 1));
 }
 
 #[test]
 fn etcdctl_3_5_with_three_members() {
-    try_everything("3.5.1", 3);
+    repeat_if_spoiled(|| try_everything("3.5.1", 3));
 }
 
 fn try_everything(version: &str, members: usize) {
@@ -73,16 +75,16 @@ struct LongRunning {
 impl LongRunning {
     fn start(ctl: &Etcdctl) -> Self {
         let watch = ctl.spawn(&["watch", "--prefix", "long/"]);
-        let lease = grant(ctl, 5);
-        let keeper = ctl.spawn(&["lease", "keep-alive", &lease]);
-        ctl.run(&["put", "leased-for-long", "here", &format!("--lease={lease}")]);
-        keeper.wait_for_line("keepalived with TTL(5)", PATIENCE).expect("keep-alive");
         // `watch` prints nothing when it has been created. So this writes until it prints an event.
         eventually(PATIENCE, "the watch's first event", || {
             ctl.run(&["put", "long/start", "started"]);
             watch.wait_for_line("started", std::time::Duration::from_millis(200))
         });
-        Self { watch, keeper, lease }
+        let lease = put_with_short_lease(ctl, "leased-for-long", 5);
+        let keeper = ctl.spawn(&["lease", "keep-alive", &lease]);
+        let mut long = Self { watch, keeper, lease };
+        long.wait_for_renewal(ctl);
+        long
     }
 
     /// Waits for the next renewal. `etcdctl` gives up if an election takes longer than the TTL. It
@@ -91,6 +93,7 @@ impl LongRunning {
         eventually(PATIENCE, "a renewal", || {
             let lines = self.keeper.lines_from(self.keeper.lines().len(), PATIENCE);
             if lines.is_empty() {
+                Self::check_key(ctl);
                 self.keeper = ctl.spawn(&["lease", "keep-alive", &self.lease]);
             }
             let is_renewed = lines.iter().any(|line| line.contains("keepalived with TTL(5)"));
@@ -102,12 +105,17 @@ impl LongRunning {
         ctl.run(&["put", "long/go-on", when]);
         self.watch.wait_for_line(when, PATIENCE).expect("the watch goes on");
         self.wait_for_renewal(ctl);
-        assert_eq!(ctl.run(&["get", "leased-for-long"]), "leased-for-long\nhere\n");
+        Self::check_key(ctl);
+    }
+
+    fn check_key(ctl: &Etcdctl) {
+        let found = ctl.run(&["get", "leased-for-long"]);
+        assert_eq!(found, "leased-for-long\nhere\n", "{LEASE_EXPIRED}");
     }
 
     fn end(mut self, ctl: &Etcdctl) {
         self.watch.kill();
-        ctl.run(&["lease", "revoke", &self.lease]);
+        ctl.attempt(&["lease", "revoke", &self.lease]).expect(LEASE_EXPIRED);
         assert_eq!(ctl.run(&["get", "leased-for-long"]), "");
         // The server reports that the lease has ended, so the command exits.
         self.keeper.wait(PATIENCE).expect("the keep-alive ends with its lease");
@@ -177,7 +185,8 @@ impl Phase {
         self.compaction();
         // Must come after the steps above, because the expiry of the key adds a revision that they
         // do not expect.
-        let expiring = self.expiring_key();
+        let expiring = self.key("lease/expiring");
+        put_with_short_lease(&self.ctl, &expiring, 1);
         self.members();
         self.endpoints();
         self.maintenance();
@@ -423,16 +432,16 @@ impl Phase {
 
     fn leases(&self) {
         let (a, b) = (&self.key("lease/a"), &self.key("lease/b"));
-        let output = self.run(&["lease", "grant", "60"]);
+        let output = self.run(&["lease", "grant", "3600"]);
         let lease = output.split_whitespace().nth(1).expect("an id").to_owned();
-        assert_eq!(output, format!("lease {lease} granted with TTL(60s)\n"));
+        assert_eq!(output, format!("lease {lease} granted with TTL(3600s)\n"));
         let with_lease = format!("--lease={lease}");
         self.run(&["put", a, "1", &with_lease]);
         self.run(&["put", b, "2", &with_lease]);
         self.run(&["put", b, "3", "--ignore-lease"]);
 
         let remaining = self.run(&["lease", "timetolive", &lease]);
-        let wanted = format!("lease {lease} granted with TTL(60s), remaining(");
+        let wanted = format!("lease {lease} granted with TTL(3600s), remaining(");
         assert!(remaining.starts_with(&wanted), "{remaining}");
         let in_any_order =
             [format!("attached keys([{a} {b}])\n"), format!("attached keys([{b} {a}])\n")];
@@ -444,12 +453,12 @@ impl Phase {
             if all { Ok(()) } else { Err(keys) }
         });
         let answer = self.ctl.json(&["lease", "timetolive", &lease, "--keys"]);
-        assert_eq!(answer["granted-ttl"], 60);
+        assert_eq!(answer["granted-ttl"], 3600);
         assert_eq!(answer["keys"].as_array().map(Vec::len), Some(2));
         assert!(self.run(&["lease", "list"]).lines().any(|line| line == lease));
         assert!(answer["id"] == self.ctl.json(&["get", a])["kvs"][0]["lease"]);
         let once = self.run(&["lease", "keep-alive", "--once", &lease]);
-        assert_eq!(once, format!("lease {lease} keepalived with TTL(60)\n"));
+        assert_eq!(once, format!("lease {lease} keepalived with TTL(3600)\n"));
 
         // A put without a lease detaches the key from its lease.
         self.run(&["put", a, "free"]);
@@ -465,19 +474,6 @@ impl Phase {
         self.fails(&["lease", "grant", "10000000000"], "etcdserver: too large lease TTL");
     }
 
-    /// Writes a key that expires soon.
-    fn expiring_key(&self) -> String {
-        let key = self.key("lease/expiring");
-        // On a slow machine, the lease can expire before the key is attached or read.
-        eventually(PATIENCE, "a key with a short lease", || {
-            let lease = format!("--lease={}", grant(&self.ctl, 1));
-            self.ctl.attempt(&["put", &key, "soon gone", &lease])?;
-            let value = self.run(&["get", &key, "--print-value-only"]);
-            if value == "soon gone\n" { Ok(()) } else { Err(value) }
-        });
-        key
-    }
-
     fn compaction(&self) {
         let key = &self.key("compaction");
         self.run(&["put", key, "old"]);
@@ -487,7 +483,7 @@ impl Phase {
         assert_eq!(self.run(&["compaction", &text]), format!("compacted revision {revision}\n"));
         self.run(&["put", key, "newer"]);
         let physical = (revision + 1).to_string();
-        let output = self.run(&["compaction", &physical, "--physical"]);
+        let output = self.ctl.clone().patient().run(&["compaction", &physical, "--physical"]);
         assert_eq!(output, format!("compacted revision {physical}\n"));
         let compacted = "etcdserver: mvcc: required revision has been compacted";
         self.fails(&["compaction", &text], compacted);
@@ -522,15 +518,9 @@ impl Phase {
         assert!(ids.len() == self.members && ids.is_sorted(), "sorted by id: {answer}");
         let table = self.run(&["member", "list", "--write-out=table"]);
         assert!(table.contains("| IS LEARNER |"), "{table}");
-        self.fails(&["member", "remove", "1"], "etcdserver: member not found");
-        // Raft drops a change of members while the previous one is not applied. The client then
-        // only notices a timeout.
-        eventually(PATIENCE, "the refusal", || {
-            match self.ctl.attempt(&["member", "promote", "1", "--command-timeout=2s"]) {
-                Err(error) if error.contains("etcdserver: member not found") => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
-        });
+        for change in ["remove", "promote"] {
+            self.ctl.wait_for_refusal(&["member", change, "1"], "etcdserver: member not found");
+        }
     }
 
     fn endpoints(&self) {
@@ -578,7 +568,7 @@ impl Phase {
 
     fn maintenance(&self) {
         for endpoint in &self.live.endpoints {
-            let output = self.ctl.to(std::slice::from_ref(endpoint)).run(&["defrag"]);
+            let output = self.ctl.to(std::slice::from_ref(endpoint)).patient().run(&["defrag"]);
             assert_eq!(output, format!("Finished defragmenting etcd member[{endpoint}]\n"));
         }
         assert_eq!(self.run(&["alarm", "list"]), "");
@@ -594,9 +584,9 @@ impl Phase {
 
     fn lock_and_elect(&self) {
         let name = &self.key("lock");
-        let first = self.ctl.spawn(&["lock", name]);
+        let first = self.ctl.spawn(&["lock", "--ttl=3600", name]);
         let holder = first.wait_for_line(name, PATIENCE).expect("the lock");
-        let mut second = self.ctl.spawn(&["lock", name, "echo", "second holds it"]);
+        let mut second = self.ctl.spawn(&["lock", "--ttl=3600", name, "echo", "second holds it"]);
         let prefix = &format!("{name}/");
         eventually(PATIENCE, "a waiting key", || {
             let keys = self.run(&["get", prefix, "--prefix", "--keys-only"]);
@@ -622,9 +612,16 @@ impl Phase {
     }
 }
 
-fn grant(ctl: &Etcdctl, ttl: u32) -> String {
-    let id = ctl.json(&["lease", "grant", &ttl.to_string()])["ID"].as_i64();
-    format!("{:x}", id.expect("a lease has an id"))
+/// Writes a key with a new lease, and returns the lease's id.
+fn put_with_short_lease(ctl: &Etcdctl, key: &str, ttl: u32) -> String {
+    // On a slow machine, the lease can expire before the key is attached or read.
+    eventually(PATIENCE, "a key with a short lease", || {
+        let id = ctl.json(&["lease", "grant", &ttl.to_string()])["ID"].as_i64();
+        let lease = format!("{:x}", id.expect("a lease has an id"));
+        ctl.attempt(&["put", key, "here", &format!("--lease={lease}")])?;
+        let value = ctl.run(&["get", key, "--print-value-only"]);
+        if value == "here\n" { Ok(lease) } else { Err(value) }
+    })
 }
 
 fn base64(text: &str) -> String {

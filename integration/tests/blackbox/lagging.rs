@@ -1,7 +1,9 @@
 //! Members that were down, paused or are new catch up: from the leader's log if it still has the
 //! entries, and else by a snapshot.
 
-use integration::{Cluster, Consistency, Joining, Load, Member, PATIENCE, Server, eventually};
+use integration::{
+    Cluster, Consistency, Joining, Load, Member, PATIENCE, Server, eventually, repeat_if_spoiled,
+};
 
 /// The log message of a member that has applied a snapshot from the leader.
 const RECEIVED: &str = "\"applied snapshot\"";
@@ -33,6 +35,10 @@ fn members_catch_up_by_log() {
 
 #[test]
 fn members_catch_up_by_snapshot() {
+    repeat_if_spoiled(catch_up_by_snapshot);
+}
+
+fn catch_up_by_snapshot() {
     // The member must miss more entries than the log keeps behind a snapshot. etcd before 3.6 has
     // no flag for that number.
     let (flags, far): (&[&str], u64) = if Server::under_test().version < (3, 6, 0) {

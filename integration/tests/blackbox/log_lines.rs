@@ -8,9 +8,10 @@
 mod life;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::{env, thread};
 
-use integration::{Server, Tools};
+use integration::{Server, Tools, repeat_if_spoiled};
 use serde_json::{Map, Value};
 
 use self::life::Life;
@@ -36,9 +37,10 @@ fn a_cluster_logs_the_lines_of_etcd_through_its_whole_life() {
     let (ours, etcd) = (Server::under_test(), Server::at(Tools::installed().etcd_3_7()));
     let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
     let own_etcdutl = if ours.is_etcdd() { ours.beside("etcdutl") } else { etcdutl.clone() };
+    let run = |server: &Server, etcdutl: &Path| repeat_if_spoiled(|| Life::run(server, etcdutl));
     let (ours, theirs) = thread::scope(|scope| {
-        let theirs = scope.spawn(|| Life::run(&etcd, &etcdutl));
-        (Life::run(ours, &own_etcdutl), theirs.join().expect("etcd logs all awaited lines"))
+        let theirs = scope.spawn(|| run(&etcd, &etcdutl));
+        (run(ours, &own_etcdutl), theirs.join().expect("etcd logs all awaited lines"))
     });
     assert_eq!(ours.awaited.len(), theirs.awaited.len());
     let pairs = ours.awaited.iter().zip(&theirs.awaited);

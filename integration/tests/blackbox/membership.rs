@@ -1,113 +1,115 @@
 //! Adds, promotes, replaces and removes members while clients write.
 
-use integration::{Cluster, Consistency, Joining, Load, PATIENCE, eventually};
+use integration::{Cluster, Consistency, Joining, Load, PATIENCE, eventually, repeat_if_spoiled};
 
 #[test]
 fn a_cluster_grows_from_one_to_three_and_back() {
-    let mut cluster = Cluster::start(1);
-    let load = Load::start("load", cluster.endpoints(), 4);
-    load.wait_for_more(50);
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start(1);
+        let load = Load::start("load", cluster.endpoints(), 4);
+        load.wait_for_more(50);
 
-    let voter = cluster.grow(Joining::AsVoter);
-    load.redirect(cluster.endpoints());
-    load.wait_for_more(50);
-    check_learners(&mut cluster, &[]);
+        let voter = cluster.grow(Joining::AsVoter);
+        load.redirect(cluster.endpoints());
+        load.wait_for_more(50);
+        check_learners(&mut cluster, &[]);
 
-    let learner = cluster.grow(Joining::AsLearner);
-    load.redirect(cluster.endpoints());
-    load.wait_for_more(50);
-    check_learners(&mut cluster, &[learner]);
-    let refused = cluster.members[learner].client().get("any", Consistency::Linearizable);
-    let failure = refused.expect_err("a learner serves no linearizable reads");
-    assert!(failure.says("etcdserver: rpc not supported for learner"), "{failure}");
-    cluster.promote(learner);
-    check_learners(&mut cluster, &[]);
-    load.wait_for_more(50);
+        let learner = cluster.grow(Joining::AsLearner);
+        load.redirect(cluster.endpoints());
+        load.wait_for_more(50);
+        check_learners(&mut cluster, &[learner]);
+        let refused = cluster.members[learner].client().get("any", Consistency::Linearizable);
+        let failure = refused.expect_err("a learner serves no linearizable reads");
+        assert!(failure.says("etcdserver: rpc not supported for learner"), "{failure}");
+        cluster.promote(learner);
+        check_learners(&mut cluster, &[]);
+        load.wait_for_more(50);
 
-    // A cluster of three voters tolerates the loss of one.
-    cluster.members[voter].kill();
-    load.wait_for_more(50);
-    cluster.members[voter].start();
-    cluster.leader();
+        // A cluster of three voters tolerates the loss of one.
+        cluster.members[voter].kill();
+        load.wait_for_more(50);
+        cluster.members[voter].start();
+        cluster.leader();
 
-    // The leader is removed first, so that the others must elect a new one.
-    let leader = cluster.leader();
-    let status = cluster.remove(leader);
-    assert!(status.success(), "a removed member exits with {status}");
-    load.wait_for_more(50);
-    let left = cluster.running();
-    let leader = cluster.leader();
-    let follower = left.into_iter().find(|&position| position != leader).expect("two are left");
-    let status = cluster.remove(follower);
-    assert!(status.success(), "a removed member exits with {status}");
-    load.redirect(cluster.running_endpoints());
-    load.wait_for_more(50);
+        // The leader is removed first, so that the others must elect a new one.
+        let leader = cluster.leader();
+        let status = cluster.remove(leader);
+        assert!(status.success(), "a removed member exits with {status}");
+        load.wait_for_more(50);
+        let left = cluster.running();
+        let leader = cluster.leader();
+        let follower = left.into_iter().find(|&position| position != leader).expect("two are left");
+        let status = cluster.remove(follower);
+        assert!(status.success(), "a removed member exits with {status}");
+        load.redirect(cluster.running_endpoints());
+        load.wait_for_more(50);
 
-    let ledger = load.finish();
-    let mut client = cluster.members[leader].client();
-    ledger.check_alone("load/", &mut client, Consistency::Linearizable);
-    let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
-    assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 1);
-    // The last member is a complete cluster, also after a restart.
-    cluster.members[leader].restart();
-    ledger.check("load/", &mut client, Consistency::Linearizable);
-    println!(
-        "1 → 2 (voter) → 3 (learner, promoted) → 2 (leader removed) → 1; {} writes",
-        ledger.len()
-    );
+        let ledger = load.finish();
+        let mut client = cluster.members[leader].client();
+        ledger.check_alone("load/", &mut client, Consistency::Linearizable);
+        let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
+        assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 1);
+        // The last member is a complete cluster, also after a restart.
+        cluster.members[leader].restart();
+        ledger.check("load/", &mut client, Consistency::Linearizable);
+        println!(
+            "1 → 2 (voter) → 3 (learner, promoted) → 2 (leader removed) → 1; {} writes",
+            ledger.len()
+        );
+    });
 }
 
 #[test]
 fn a_dead_member_is_replaced() {
-    let mut cluster = Cluster::start(3);
-    let load = Load::start("load", cluster.endpoints(), 4);
-    load.wait_for_more(50);
-    let dead = cluster.kill_leader();
-    cluster.leader();
-    load.wait_for_more(50);
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start(3);
+        let load = Load::start("load", cluster.endpoints(), 4);
+        load.wait_for_more(50);
+        let dead = cluster.kill_leader();
+        cluster.leader();
+        load.wait_for_more(50);
 
-    let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
-    let list = etcdctl.run(&["member", "list"]);
-    let name = format!(", {}, ", cluster.members[dead].name);
-    let line =
-        list.lines().find(|line| line.contains(&name)).expect("the list contains the dead member");
-    let id = line.split(',').next().expect("a line begins with an id");
-    eventually(PATIENCE, "member remove", || etcdctl.attempt(&["member", "remove", id]));
+        let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
+        let list = etcdctl.run(&["member", "list"]);
+        let name = format!(", {}, ", cluster.members[dead].name);
+        let line = list
+            .lines()
+            .find(|line| line.contains(&name))
+            .expect("the list contains the dead member");
+        let id = line.split(',').next().expect("a line begins with an id");
+        etcdctl.remove_member(id);
 
-    // A removed member cannot return. The others reject its connections, and it exits.
-    cluster.members[dead].spawn();
-    let status = cluster.members[dead].wait_for_end();
-    load.wait_for_more(50);
+        // A removed member cannot return. The others reject its connections, and it exits.
+        cluster.members[dead].spawn();
+        let status = cluster.members[dead].wait_for_end();
+        load.wait_for_more(50);
 
-    let new = cluster.grow(Joining::AsLearner);
-    cluster.promote(new);
-    load.redirect(cluster.running_endpoints());
-    load.wait_for_more(50);
-    let ledger = load.finish();
-    cluster.check_same_data();
-    for position in cluster.running() {
-        let mut client = cluster.members[position].client();
-        ledger.check_alone("load/", &mut client, Consistency::Serializable);
-    }
-    println!(
-        "a dead member was removed, rejected ({status}) and replaced; {} writes",
-        ledger.len()
-    );
+        let new = cluster.grow(Joining::AsLearner);
+        cluster.promote(new);
+        load.redirect(cluster.running_endpoints());
+        load.wait_for_more(50);
+        let ledger = load.finish();
+        cluster.check_same_data();
+        for position in cluster.running() {
+            let mut client = cluster.members[position].client();
+            ledger.check_alone("load/", &mut client, Consistency::Serializable);
+        }
+        println!(
+            "a dead member was removed, rejected ({status}) and replaced; {} writes",
+            ledger.len()
+        );
+    });
 }
 
 #[test]
 fn changes_that_would_harm_are_refused() {
+    repeat_if_spoiled(try_harmful_changes);
+}
+
+fn try_harmful_changes() {
     let mut cluster = Cluster::start(3);
     let etcdctl = cluster.etcdctl("3.5.1");
-    // Shortly after its start or a change of members, a cluster answers every change with
-    // "unhealthy cluster".
-    let refused = |arguments: &[&str], reason: &str| {
-        eventually(PATIENCE, "the refusal", || match etcdctl.attempt(arguments) {
-            Err(error) if error.contains(reason) => Ok(()),
-            Err(error) if error.contains("etcdserver: unhealthy cluster") => Err(error),
-            other => panic!("{arguments:?}: {other:?}"),
-        });
-    };
+    let refused = |arguments: &[&str], reason: &str| etcdctl.wait_for_refusal(arguments, reason);
     let taken = format!("--peer-urls={}", cluster.members[0].peer_url);
     refused(&["member", "add", "again", &taken], "etcdserver: Peer URLs already exists");
     refused(&["member", "remove", "1234"], "etcdserver: member not found");
@@ -127,7 +129,7 @@ fn changes_that_would_harm_are_refused() {
         &["member", "add", "second", "--learner", "--peer-urls=http://127.0.0.1:2"],
         "etcdserver: too many learner members in cluster",
     );
-    eventually(PATIENCE, "member remove", || etcdctl.attempt(&["member", "remove", id]));
+    etcdctl.remove_member(id);
 
     // One of three members is down. Without one of the other two, the cluster would lose its
     // majority.

@@ -1,35 +1,31 @@
 //! A member whose database has reached its quota accepts writes again after a compaction, a
 //! defragmentation and `alarm disarm`, as etcd's documentation describes.
 
-use integration::{Cluster, Failure};
-use serde_json::Value;
+use integration::{Cluster, PATIENCE, eventually};
 
 const QUOTA: &str = "--quota-backend-bytes=16000000";
 /// The number of keys. They are overwritten in turn, so nearly all stored data is history.
 const KEYS: usize = 5;
 /// This number of values always exceeds the quota.
 const WRITES_MAX: usize = 200;
-/// A defragmentation waits for background work, which is slow on a busy machine. These tests wait
-/// for its answer, and are not about its speed.
-const DEFRAG: [&str; 2] = ["defrag", "--command-timeout=10m"];
 
 /// Repeats the procedure several times, as it would happen in production.
 #[test]
 fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
     let mut cluster = Cluster::start_with(1, &[QUOTA]);
-    let etcdctl = cluster.etcdctl("3.5.1");
+    let etcdctl = cluster.etcdctl("3.5.1").patient();
     let value = "x".repeat(130_000);
     for round in 0..4 {
         let mut client = cluster.client();
-        let full = (0..WRITES_MAX)
-            .find_map(|write| client.put(&format!("key-{}", write % KEYS), &value).err());
-        let Some(Failure::Refused { message, .. }) = full else {
-            panic!("round {round}: no write above the quota was rejected: {full:?}");
-        };
-        assert_eq!(message, "etcdserver: mvcc: database space exceeded", "round {round}");
+        // A write that times out proves nothing, so the next one follows.
+        let is_full = (0..KEYS).cycle().take(WRITES_MAX).any(|key| {
+            let written = client.put(&format!("key-{key}"), &value);
+            written.is_err_and(|failure| failure.says("etcdserver: mvcc: database space exceeded"))
+        });
+        assert!(is_full, "round {round}: no write above the quota was rejected");
         let status = client.status().expect("a full member answers");
         etcdctl.run(&["compact", &status.revision.to_string()]);
-        etcdctl.run(&DEFRAG);
+        etcdctl.run(&["defrag"]);
         etcdctl.run(&["alarm", "disarm"]);
         assert_eq!(etcdctl.run(&["put", "after", "ok"]), "OK\n", "round {round}");
     }
@@ -40,19 +36,18 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
 #[test]
 fn the_size_of_the_database_has_fallen_when_defrag_answers() {
     let cluster = Cluster::start(1);
-    let (etcdctl, mut client) = (cluster.etcdctl("3.5.1"), cluster.client());
+    let (etcdctl, mut client) = (cluster.etcdctl("3.5.1").patient(), cluster.client());
     let value: String = (0..500_000).map(|_| fastrand::alphanumeric()).collect();
     for number in 0..100 {
-        client.put(&format!("key-{number}"), &value).expect("there is room");
+        eventually(PATIENCE, "a put", || client.put(&format!("key-{number}"), &value));
     }
     // This moves the values from memory to files.
-    etcdctl.run(&DEFRAG);
+    etcdctl.run(&["defrag"]);
     etcdctl.run(&["del", "--prefix", "key-"]);
     let revision = client.status().expect("the member runs").revision;
     // The hash of this compaction still reads the old files when it has ended.
     etcdctl.run(&["compact", "--physical", &revision.to_string()]);
-    etcdctl.run(&DEFRAG);
-    let status = etcdctl.run(&["endpoint", "status", "--write-out=json"]);
-    let status: Value = serde_json::from_str(&status).expect("it is JSON");
+    etcdctl.run(&["defrag"]);
+    let status = etcdctl.json(&["endpoint", "status"]);
     assert!(status[0]["Status"]["dbSize"].as_u64().is_some_and(|size| size < 500_000), "{status}");
 }

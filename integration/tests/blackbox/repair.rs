@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use integration::{
     Cluster, Consistency, Etcdctl, Joining, Load, Member, Missing, PATIENCE, Release, Server,
-    eventually, skip, succeed,
+    eventually, repeat_if_spoiled, skip, succeed,
 };
 
 const CHECK: &str = "--corrupt-check-time=300ms";
@@ -342,17 +342,22 @@ fn voters_of_the_second_release_send_a_copy() {
 
 #[test]
 fn only_root_repairs() {
-    let mut cluster = Cluster::start_with(3, &["--bcrypt-cost=4"]);
-    let (id, etcdctl) = (format!("{:x}", cluster.member_id(0)), etcdctl(&cluster, 0));
-    eventually(PATIENCE, "a user", || etcdctl.attempt(&["user", "add", "root:root"]));
-    etcdctl.run(&["user", "add", "ann:ann"]);
-    etcdctl.run(&["auth", "enable"]);
-    let repair = |user, id| etcdctl.attempt(&["--user", user, "member", "repair", id]);
-    assert!(repair("ann:ann", &id).unwrap_err().contains("permission denied"));
-    assert!(repair("root:root", "1").unwrap_err().contains("member not found"));
-    eventually(PATIENCE, "the repair", || repair("root:root", &id));
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start_with(3, &["--bcrypt-cost=4"]);
+        let (id, etcdctl) = (format!("{:x}", cluster.member_id(0)), etcdctl(&cluster, 0));
+        eventually(PATIENCE, "a user", || etcdctl.attempt(&["user", "add", "root:root"]));
+        etcdctl.run(&["user", "add", "ann:ann"]);
+        etcdctl.run(&["auth", "enable"]);
+        let repair = |user, id| etcdctl.attempt(&["--user", user, "member", "repair", id]);
+        assert!(repair("ann:ann", &id).unwrap_err().contains("permission denied"));
+        assert!(repair("root:root", "1").unwrap_err().contains("member not found"));
+        eventually(PATIENCE, "the repair", || repair("root:root", &id));
 
-    cluster.members[0].terminate();
-    cluster.members[0].start();
-    wait_for(&mut cluster.members[0], "authentication is enabled, but peers are not authenticated");
+        cluster.members[0].terminate();
+        cluster.members[0].start();
+        wait_for(
+            &mut cluster.members[0],
+            "authentication is enabled, but peers are not authenticated",
+        );
+    });
 }

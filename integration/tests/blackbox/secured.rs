@@ -8,7 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::{client_tls_flags, member_tls_flags, own_host};
-use integration::{Client, Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, free_address};
+use integration::{
+    Client, Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, free_address, repeat_if_spoiled,
+};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
@@ -99,21 +101,19 @@ pub(crate) fn refusal(ctl: &Etcdctl, flags: &[String], arguments: &[&str], why: 
 
 #[test]
 fn a_production_cluster_serves_clients_with_certificates() {
-    let certificates = Certificates::new();
-    let cluster = prepare(&certificates, 3, &[]);
-    serve_clients_with_certificates(&certificates, cluster);
+    repeat_if_spoiled(|| serve_clients_with_certificates(&[]));
     println!("three members, https for clients and peers; etcdctl 3.4.23, 3.5.1 and ours");
 }
 
 #[test]
 fn a_production_cluster_over_quic_serves_clients_with_certificates() {
-    let certificates = Certificates::new();
-    let cluster = prepare(&certificates, 3, &["--peer-transport=quic"]);
-    serve_clients_with_certificates(&certificates, cluster);
+    repeat_if_spoiled(|| serve_clients_with_certificates(&["--peer-transport=quic"]));
     println!("three members, https for clients and QUIC for peers");
 }
 
-fn serve_clients_with_certificates(certificates: &Certificates, mut cluster: Cluster) {
+fn serve_clients_with_certificates(flags: &[&str]) {
+    let certificates = &Certificates::new();
+    let mut cluster = prepare(certificates, 3, flags);
     cluster.start_all();
     let client = certificates.of_client("client");
     let clients: Vec<Etcdctl> =

@@ -105,9 +105,9 @@ fn backups_of_an_earlier_release_are_restored_and_continued() {
     // The saved cluster had this peer URL. A single member does not connect to it.
     site.restart_as("restored", "http://127.0.0.1:1");
 
-    assert_eq!(site.run("get a --user=reader:word --dial-timeout=30s"), "a\n2\n");
+    assert_eq!(site.run("get a --user=reader:word"), "a\n2\n");
     assert!(site.ctl.attempt(&["get", "c", "--user=reader:word"]).is_err());
-    site.ctl.flags = vec!["--user=root:secret".into(), "--dial-timeout=30s".into()];
+    site.ctl.flags = vec!["--user=root:secret".into()];
     assert_eq!(site.run("get a z"), "a\n2\nc\n1\nleased\n1\n");
     assert_eq!(site.state(), [7, 5, 2_697_702_326_u32].map(Value::from));
     let lease = site.run("lease timetolive --keys 462ca2b14efcdf11");

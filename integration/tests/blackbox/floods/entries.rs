@@ -139,8 +139,7 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
         text.parse().unwrap_or_else(|_| panic!("ETCDD_KEYS is {text:?}, which is not a number"))
     });
     let mut cluster = Cluster::start_with(2, &FLAGS);
-    let mut etcdctl = cluster.etcdctl("3.5.1");
-    etcdctl.flags.push("--command-timeout=10m".to_owned());
+    let etcdctl = cluster.etcdctl("3.5.1").patient();
     let leader = cluster.leader();
     let [link, follower] = [leader, 1 - leader].map(|at| Link::to(&cluster.members[at]));
     let mut leases = LeaseClient::new(link.channel.clone());

@@ -38,6 +38,7 @@ impl Life {
         life.change_members();
         life.raise_alarm();
         life.manage_users();
+        assert!(!life.cluster.had_unplanned_election(), "the lines depend on which member leads");
         life.restart_leader();
         life.shrink();
         life
@@ -87,7 +88,7 @@ impl Life {
         let compaction = ["compact tree index", "finished scheduled compaction"];
         self.expect(&[0], &compaction);
         self.expect(&[0], &["storing new hash", "failed to apply request"]);
-        etcdctl.run(&["defrag"]);
+        etcdctl.patient().run(&["defrag"]);
         self.expect(&[0], &["starting defragment", "defragmenting"]);
         self.expect(&[0], &["finished defragmenting directory", "finished defragment"]);
     }
@@ -139,7 +140,7 @@ impl Life {
         let id = members.find(|member| member["isLearner"] == true).map(|member| &member["ID"]);
         let id = id.and_then(Value::as_u64).expect("the learner is listed");
         self.name(learner, id);
-        etcdctl.attempt(&["member", "promote", &format!("{id:x}")]).expect_err("it has no data");
+        etcdctl.wait_for_refusal(&["member", "promote", &format!("{id:x}")], "in sync with leader");
         self.cluster.members[learner].start();
         self.expect(
             &[0],
@@ -175,12 +176,9 @@ impl Life {
         let update = ["member", "update", &id, &urls[1]];
         eventually(PATIENCE, "member update", || etcdctl.attempt(&update));
         self.expect(&BOTH, &["updated member", "updated remote peer"]);
-        eventually(PATIENCE, "member remove", || etcdctl.attempt(&["member", "remove", &id]));
+        etcdctl.remove_member(&id);
         self.expect(&BOTH, &["removed member", "removed remote peer"]);
-        eventually(PATIENCE, "a refusal", || match etcdctl.attempt(&["member", "remove", "123"]) {
-            Err(error) if error.contains("member not found") => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
+        etcdctl.wait_for_refusal(&["member", "remove", "123"], "member not found");
         self.expect(&BOTH, &["Validation on configuration change failed"]);
     }
 
