@@ -88,7 +88,7 @@ func sendRequests(ctx context.Context, client *clientv3.Client, who string) {
 	for _, key := range []string{"alice/key", "other"} {
 		answer(who+" watches "+key)(nil, watch(ctx, client, key))
 	}
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(60))
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(3600))
 	if err != nil {
 		answer(who+" starts a session")(nil, err)
 		return

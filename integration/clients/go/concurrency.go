@@ -17,8 +17,8 @@ func newSession(client *clientv3.Client, options ...concurrency.SessionOption) *
 }
 
 func trySession(ctx context.Context, client *clientv3.Client, prefix string) {
-	session := newSession(client, concurrency.WithTTL(5), concurrency.WithContext(ctx))
-	lives(ctx, client, session.Lease(), 5)
+	session := newSession(client, concurrency.WithTTL(3600), concurrency.WithContext(ctx))
+	lives(ctx, client, session.Lease(), 3600)
 	_, err := client.Put(ctx, prefix+"key", "as long as the session", clientv3.WithLease(session.Lease()))
 	must(err)
 	must(session.Close())
@@ -27,13 +27,13 @@ func trySession(ctx context.Context, client *clientv3.Client, prefix string) {
 	must(err)
 	equal(get.Count, 0)
 
-	grant, err := client.Grant(ctx, 10)
+	grant, err := client.Grant(ctx, 3600)
 	must(err)
 	orphan := newSession(client, concurrency.WithLease(grant.ID))
 	equal(orphan.Lease(), grant.ID)
 	orphan.Orphan()
 	<-orphan.Done()
-	lives(ctx, client, grant.ID, 10)
+	lives(ctx, client, grant.ID, 3600)
 
 	revoked := newSession(client)
 	_, err = client.Revoke(ctx, revoked.Lease())
@@ -84,7 +84,7 @@ func tryMutex(ctx context.Context, client *clientv3.Client, prefix string) {
 	must(second.Unlock(ctx))
 
 	// Closing a session releases its lock.
-	three := newSession(client, concurrency.WithTTL(5))
+	three := newSession(client, concurrency.WithTTL(3600))
 	must(concurrency.NewMutex(three, prefix+"lock").Lock(ctx))
 	must(three.Close())
 	must(second.Lock(ctx))

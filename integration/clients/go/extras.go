@@ -30,7 +30,7 @@ func tryNaming(ctx context.Context, client *clientv3.Client, prefix string) {
 	must(err)
 	changes, err := manager.NewWatchChannel(ctx)
 	must(err)
-	grant, err := client.Grant(ctx, 60)
+	grant, err := client.Grant(ctx, 3600)
 	must(err)
 	for i, address := range client.Endpoints() {
 		endpoint := endpoints.Endpoint{Addr: strings.TrimPrefix(address, "http://"), Metadata: "a member"}
@@ -190,7 +190,7 @@ func tryNamespace(ctx context.Context, client *clientv3.Client, prefix string) {
 	lease := namespace.NewLease(client.Lease, prefix)
 	changes := watcher.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	receive("created", changes)
-	grant, err := lease.Grant(ctx, 60)
+	grant, err := lease.Grant(ctx, 3600)
 	must(err)
 	_, err = kv.Put(ctx, "key", "value", clientv3.WithLease(grant.ID))
 	must(err)

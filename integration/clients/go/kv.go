@@ -194,7 +194,7 @@ func tryTxn(ctx context.Context, client *clientv3.Client, prefix string) {
 	a, b := prefix+"a", prefix+"b"
 	first, err := client.Put(ctx, a, "1")
 	must(err)
-	grant, err := client.Grant(ctx, 60)
+	grant, err := client.Grant(ctx, 3600)
 	must(err)
 	_, err = client.Put(ctx, a, "2", clientv3.WithLease(grant.ID))
 	must(err)

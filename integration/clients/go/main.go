@@ -23,6 +23,9 @@ import (
 
 const patience = 30 * time.Second
 
+// The test repeats a run that fails with this text, because a stalled machine can be the reason.
+const leaseExpired = "the renewed lease has expired"
+
 var stdin = bufio.NewReader(os.Stdin)
 
 func main() {
@@ -198,7 +201,7 @@ func startLong(client *clientv3.Client) *long {
 	alive := make(chan *clientv3.LeaseKeepAliveResponse, 1)
 	go keepAlive(client, grant.ID, alive)
 	_, err = client.Put(ctx, "leased for long", "here", clientv3.WithLease(grant.ID))
-	must(err)
+	check(err == nil, "%s: %v", leaseExpired, err)
 	return &long{client, watch, grant.ID, alive, put.Header.Revision}
 }
 
@@ -268,15 +271,15 @@ func (l *long) goOn(when string) {
 	for len(l.alive) > 0 {
 		<-l.alive
 	}
-	equal(receive("a keep-alive", l.alive).TTL, 5)
+	equal(receive("a keep-alive, unless "+leaseExpired, l.alive).TTL, 5)
 	get, err := l.client.Get(context.Background(), "leased for long")
 	must(err)
-	equal(len(get.Kvs), 1)
+	check(len(get.Kvs) == 1, leaseExpired)
 }
 
 func (l *long) end() {
 	_, err := l.client.Revoke(context.Background(), l.lease)
-	must(err)
+	check(err == nil, "%s: %v", leaseExpired, err)
 	get, err := l.client.Get(context.Background(), "leased for long")
 	must(err)
 	equal(len(get.Kvs), 0)

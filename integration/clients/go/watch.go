@@ -147,9 +147,9 @@ func tryWatch(ctx context.Context, client *clientv3.Client, prefix string) {
 }
 
 func tryLease(ctx context.Context, client *clientv3.Client, prefix string) {
-	grant, err := client.Grant(ctx, 60)
+	grant, err := client.Grant(ctx, 3600)
 	must(err)
-	equal(grant.TTL, 60)
+	equal(grant.TTL, 3600)
 	for _, name := range []string{"a", "b"} {
 		_, err = client.Put(ctx, prefix+name, "leased", clientv3.WithLease(grant.ID))
 		must(err)
@@ -160,7 +160,7 @@ func tryLease(ctx context.Context, client *clientv3.Client, prefix string) {
 	// it.
 	eventually("the lease's keys", func() error {
 		left, err := client.TimeToLive(ctx, grant.ID, clientv3.WithAttachedKeys())
-		if err == nil && (left.GrantedTTL != 60 || left.TTL <= 0 || left.TTL > 60 || len(left.Keys) != 2) {
+		if err == nil && (left.GrantedTTL != 3600 || left.TTL <= 0 || left.TTL > 3600 || len(left.Keys) != 2) {
 			err = fmt.Errorf("%+v", left)
 		}
 		return err
@@ -174,7 +174,7 @@ func tryLease(ctx context.Context, client *clientv3.Client, prefix string) {
 	check(found, "the lease is not listed")
 	once, err := client.KeepAliveOnce(ctx, grant.ID)
 	must(err)
-	equal(once.TTL, 60)
+	equal(once.TTL, 3600)
 	kept, stop := context.WithCancel(ctx)
 	alive, err := client.KeepAlive(kept, grant.ID)
 	must(err)

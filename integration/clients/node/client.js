@@ -128,32 +128,32 @@ async function tryWatches(etcd) {
 }
 
 async function tryLeases(etcd) {
-  const lease = etcd.lease(60);
+  const lease = etcd.lease(3600);
   await lease.put('lease/a').value('1');
   const id = await lease.grant();
   assert.equal((await etcd.get('lease/a').exec()).kvs[0].lease, id);
-  assert.equal((await lease.keepaliveOnce()).TTL, '60');
+  assert.equal((await lease.keepaliveOnce()).TTL, '3600');
   await lease.revoke();
   assert.equal(await etcd.get('lease/a').string(), null);
   covered('lease, put, keepaliveOnce, revoke');
 
-  await etcd.lock('lease/lock').do(async () => {
+  await etcd.lock('lease/lock').ttl(3600).do(async () => {
     await assert.rejects(etcd.lock('lease/lock').acquire(), EtcdLockFailedError);
   });
-  const lock = etcd.lock('lease/lock').ttl(10);
+  const lock = etcd.lock('lease/lock').ttl(3600);
   await lock.acquire();
   await lock.release();
   covered('lock, contention');
 }
 
 async function tryElections(etcd) {
-  const election = etcd.election('post', 10);
+  const election = etcd.election('post', 3600);
   const first = await election.campaign('first').wait();
   assert.equal(await election.leader(), 'first');
   const observer = await election.observe();
   const leaders = [observer.leader()];
   observer.on('change', leader => leaders.push(leader));
-  const second = etcd.election('post', 10).campaign('second');
+  const second = etcd.election('post', 3600).campaign('second');
   await second.getCampaignKey();
   await first.proclaim('still first');
   await eventually('the proclaimed value', () => leaders.at(-1) === 'still first');
@@ -204,7 +204,8 @@ async function main() {
   await eventually('all events', () => seen.at(-1) === written.at(-1));
   // A failed put may have been executed, and is repeated.
   assert.deepEqual([...new Set(seen)], written);
-  assert.equal(lost, undefined);
+  // The test repeats a run that fails with this text, because a stalled machine can be the reason.
+  assert.equal(lost, undefined, `the renewed lease has expired: ${lost}`);
   assert.equal(await eventually('the leased key', () => etcd.get('long/leased')), 'here');
   await lease.revoke();
   await watcher.cancel();

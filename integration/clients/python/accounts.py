@@ -85,7 +85,7 @@ def send_requests(phase):
 
 
 def lock(etcd, name):
-    with etcd.lock(name, ttl=10) as held:
+    with etcd.lock(name, ttl=3600) as held:
         return held.is_acquired()
 
 

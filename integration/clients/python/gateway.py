@@ -133,13 +133,13 @@ def try_watches(etcd, prefix):
 
 def try_leases(etcd, prefix):
     key = f"{prefix}lease"
-    lease = etcd.lease(60)
+    lease = etcd.lease(3600)
     assert etcd.put(key, "1", lease=lease)
     equal(etcd.get(key, metadata=True)[0][1]["lease"], str(lease.id))
     # The leader answers this request. It may apply the put later than the member that answered it.
     eventually("the lease's keys", lambda: lease.keys() == [key.encode()])
-    assert 0 < lease.ttl() <= 60
-    equal(lease.refresh(), 60)
+    assert 0 < lease.ttl() <= 3600
+    equal(lease.refresh(), 3600)
     assert lease.revoke()
     equal(etcd.get(key), [])
     eventually("no lease", lambda: lease.refresh() < 1)

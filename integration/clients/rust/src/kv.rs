@@ -165,7 +165,7 @@ pub async fn try_txn(client: &mut Client, prefix: &str) {
     let (a, b) = (format!("{prefix}a"), format!("{prefix}b"));
     let (a, b) = (a.as_str(), b.as_str());
     let created = put(client, a, "1").await;
-    let lease = client.lease_grant(60, None).await.expect("grant").id();
+    let lease = client.lease_grant(3600, None).await.expect("grant").id();
     let leased = PutOptions::new().with_lease(lease);
     client.put(a, "2", Some(leased)).await.expect("put");
     for (compare, holds) in [

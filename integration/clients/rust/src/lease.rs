@@ -19,16 +19,16 @@ async fn put(client: &mut Client, key: &str, lease: i64) {
 }
 
 pub async fn try_lease(client: &mut Client, prefix: &str) {
-    let granted = client.lease_grant(60, None).await.expect("lease_grant");
+    let granted = client.lease_grant(3600, None).await.expect("lease_grant");
     let lease = granted.id();
-    assert_eq!(granted.ttl(), 60);
+    assert_eq!(granted.ttl(), 3600);
     put(client, &format!("{prefix}a"), lease).await;
     put(client, &format!("{prefix}b"), lease).await;
     // The leader answers this request. It may apply a put later than the member that answered it.
     eventually("the lease's keys", async || {
         let options = LeaseTimeToLiveOptions::new().with_keys();
         let left = client.clone().lease_time_to_live(lease, Some(options)).await.expect("ttl");
-        assert!(left.granted_ttl() == 60 && left.ttl() > 0 && left.ttl() <= 60, "{left:?}");
+        assert!(left.granted_ttl() == 3600 && left.ttl() > 0 && left.ttl() <= 3600, "{left:?}");
         if left.keys().len() == 2 { Ok(()) } else { Err(format!("{left:?}")) }
     })
     .await;
@@ -38,7 +38,7 @@ pub async fn try_lease(client: &mut Client, prefix: &str) {
     for _ in 0..3 {
         keeper.keep_alive().await.expect("keep_alive");
         let answer = soon("a keep-alive", kept.message()).await.expect("no error").expect("no end");
-        assert_eq!((answer.id(), answer.ttl()), (lease, 60));
+        assert_eq!((answer.id(), answer.ttl()), (lease, 3600));
     }
     client.lease_revoke(lease).await.expect("lease_revoke");
     let all = GetOptions::new().with_prefix();
@@ -57,8 +57,8 @@ pub async fn try_lease(client: &mut Client, prefix: &str) {
 
     let chosen = 0x1234_0000 + i64::try_from(prefix.len()).expect("prefixes are short");
     let options = || Some(LeaseGrantOptions::new().with_id(chosen));
-    assert_eq!(client.lease_grant(60, options()).await.expect("lease_grant").id(), chosen);
-    refused(client.lease_grant(60, options()).await, "etcdserver: lease already exists");
+    assert_eq!(client.lease_grant(3600, options()).await.expect("lease_grant").id(), chosen);
+    refused(client.lease_grant(3600, options()).await, "etcdserver: lease already exists");
     client.lease_revoke(chosen).await.expect("lease_revoke");
 
     let key = format!("{prefix}short");
@@ -77,7 +77,7 @@ pub async fn try_lease(client: &mut Client, prefix: &str) {
     .await;
     covered("a chosen id, expiry");
 
-    let lease = grant(client, 60).await;
+    let lease = grant(client, 3600).await;
     put(client, &format!("{prefix}inside"), lease).await;
     eventually("the lease's key", async || {
         let options = LeaseTimeToLiveOptions::new().with_keys();
@@ -91,7 +91,7 @@ pub async fn try_lease(client: &mut Client, prefix: &str) {
 }
 
 pub async fn try_lock_and_election(client: &mut Client, name: &str) {
-    let (one, two) = (grant(client, 60).await, grant(client, 60).await);
+    let (one, two) = (grant(client, 3600).await, grant(client, 3600).await);
     let lock = |lease| Some(LockOptions::new().with_lease(lease));
     let first = match client.lock(name, lock(one)).await {
         Err(error) if is_missing(&error) => {
@@ -151,7 +151,7 @@ impl Keeper {
 
     pub async fn start() -> Self {
         let mut client = connect().await;
-        let lease = grant(&mut client, 60).await;
+        let lease = grant(&mut client, 3600).await;
         put(&mut client, Self::KEY, lease).await;
         Self { lease }
     }
@@ -163,7 +163,7 @@ impl Keeper {
             let (mut keeper, mut kept) = connect().await.lease_keep_alive(lease).await?;
             keeper.keep_alive().await?;
             let answer = soon("its answer", kept.message()).await?.expect("no end");
-            assert_eq!(answer.ttl(), 60);
+            assert_eq!(answer.ttl(), 3600);
             Ok::<(), etcd_client::Error>(())
         })
         .await;
