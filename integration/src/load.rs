@@ -73,16 +73,23 @@ impl Load {
     }
 
     /// Stops the writers and merges their ledgers.
-    pub fn finish(self) -> Ledger {
+    pub fn finish(mut self) -> Ledger {
         self.stop.store(true, Ordering::Relaxed);
         let mut whole = Ledger::default();
-        for writer in self.writers {
+        for writer in std::mem::take(&mut self.writers) {
             let ledger = writer.join().expect("a writer does not panic");
             whole.acknowledged.extend(ledger.acknowledged);
             whole.unknown.extend(ledger.unknown);
         }
         assert!(!whole.acknowledged.is_empty(), "no write to {} was acknowledged", self.prefix);
         whole
+    }
+}
+
+impl Drop for Load {
+    /// Stops the writers of a test that has failed, because the test may be repeated.
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
     }
 }
 
