@@ -1,4 +1,4 @@
-//! The measures of a report: their names and units, which direction is better, and their targets.
+//! The measures of a report: their names and units, and which direction is better.
 
 /// A quantity with its unit.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -126,89 +126,9 @@ impl Measure {
     }
 }
 
-/// The goal for a measure.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Target {
-    /// At least this many times better than the reference.
-    Better(f64),
-    /// At most this value.
-    AtMost(f64),
-}
-
-/// Each row applies to the loads whose names begin with its text.
-const TARGETS: &[(&str, Measure, Target)] = {
-    use Measure::{
-        CpuPerThousand, DiskMib, LongestToCalm, P50Ms, P99Ms, P99ToCalm, PerSecond, ResidentMib,
-        ResidentToFew, Seconds, SecondsToFew,
-    };
-    use Target::{AtMost, Better};
-    &[
-        // 15 MB.
-        ("idle", ResidentMib, AtMost(14.3)),
-        ("put, 1000 clients", CpuPerThousand, Better(3.0)),
-        ("transaction, 1000 clients", CpuPerThousand, Better(3.0)),
-        ("linearizable get, 1000 clients", CpuPerThousand, Better(3.0)),
-        ("put, 1000 clients", PerSecond, Better(3.0)),
-        ("transaction, 1000 clients", PerSecond, Better(3.0)),
-        ("linearizable get, 1000 clients", PerSecond, Better(3.0)),
-        ("put, 1 client", P50Ms, Better(1.0 / 0.6)),
-        ("page of 500", PerSecond, Better(8.0)),
-        ("whole range", PerSecond, Better(6.0)),
-        ("1000 watchers of 600 puts a second", P99Ms, Better(4.0)),
-        ("keep-alives of 10000 leases", PerSecond, Better(1.5)),
-        ("1000 puts a second during compaction", P99ToCalm, AtMost(1.5)),
-        ("1000 puts a second during Defragment", LongestToCalm, AtMost(1.0)),
-        ("1000000 keys", ResidentMib, Better(1.0 / 0.3)),
-        ("1000000 keys", DiskMib, Better(2.0)),
-        ("restart with 1000000 keys", Seconds, Better(1.0 / 0.12)),
-        // Memory and restart must not grow with the number of keys. The rest is a tolerance,
-        // because timing and elections vary.
-        ("1000000 keys", ResidentToFew, AtMost(1.25)),
-        ("restart with 1000000 keys", SecondsToFew, AtMost(1.25)),
-    ]
-};
-
-/// The target for a measure of a load, if there is one.
-pub(crate) fn target(load: &str, measure: Measure) -> Option<Target> {
-    let found = TARGETS.iter().find(|(prefix, of, ..)| *of == measure && begins(load, prefix));
-    found.map(|&(.., target)| target)
-}
-
-/// Whether `name` begins with `words`, and the last of them is a whole word.
-fn begins(name: &str, words: &str) -> bool {
-    name.strip_prefix(words).is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', ',']))
-}
-
-impl Target {
-    pub(crate) fn is_met(self, value: Option<f64>, better: Option<f64>) -> Option<bool> {
-        match self {
-            Self::Better(wanted) => better.map(|better| better >= wanted),
-            Self::AtMost(wanted) => value.map(|value| value <= wanted),
-        }
-    }
-
-    pub(crate) fn text(self) -> String {
-        match self {
-            Self::Better(wanted) => format!("≥ {wanted:.2}×"),
-            Self::AtMost(wanted) => format!("≤ {wanted}"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Measure, Target, target};
-
-    #[test]
-    fn targets_are_found_by_whole_words() {
-        let cpu = |load| target(load, Measure::CpuPerThousand);
-        assert_eq!(cpu("put, 1000 clients"), Some(Target::Better(3.0)));
-        assert_eq!(cpu("put, 10000 clients"), None);
-        assert_eq!(cpu("put of 1 KiB, 1000 clients"), None);
-        let page = target("page of 500 of 100000 keys, 4 clients", Measure::PerSecond);
-        assert_eq!(page, Some(Target::Better(8.0)));
-        assert_eq!(target("page of 5000 keys", Measure::PerSecond), None);
-    }
+    use super::Measure;
 
     #[test]
     fn measures_are_found_by_name() {
@@ -216,12 +136,5 @@ mod tests {
             assert_eq!(Measure::named(measure.name()), Some(measure));
         }
         assert_eq!(Measure::named("per minute"), None);
-    }
-
-    #[test]
-    fn a_target_needs_a_number_to_be_met() {
-        assert_eq!(Target::Better(2.0).is_met(Some(1.0), Some(2.1)), Some(true));
-        assert_eq!(Target::Better(2.0).is_met(Some(1.0), None), None);
-        assert_eq!(Target::AtMost(2.0).is_met(Some(2.5), Some(9.0)), Some(false));
     }
 }

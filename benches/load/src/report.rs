@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::histogram::Histogram;
-use crate::measure::{Measure, Target, target};
+use crate::measure::Measure;
 use crate::upkeep::SLOT;
 
 /// One measured number.
@@ -58,8 +58,6 @@ pub struct Report {
     pub samples: Vec<Sample>,
     /// All failures, as text.
     pub failures: Vec<String>,
-    /// Whether the servers differ in authentication. The targets are for other comparisons.
-    pub is_about_authentication: bool,
     pub(crate) curves: Vec<Curve>,
     pub(crate) timelines: Vec<Timeline>,
 }
@@ -157,7 +155,7 @@ impl Report {
         }
         let introduction = format!(
             "{}\n\nEach cell: reference / {candidate} = how many times better {candidate} is \
-             (below 1: worse), by the medians of the rounds; ✓ or ✗ where there is a target.\n\n",
+             (below 1: worse), by the medians of the rounds.\n\n",
             self.conditions
         );
         let members = self.members();
@@ -165,10 +163,8 @@ impl Report {
             .flat_map(|reference| members.iter().map(move |&members| (reference, members)))
             .collect();
         let heading = |&(reference, members): &(usize, usize)| self.heading(reference, members);
-        let headings = columns.iter().map(heading).chain(["target".to_owned()]);
-        let table = table(headings, self.rows(), |row| {
-            let cells = columns.iter().map(|&column| self.cell(row, column));
-            cells.chain([self.target(row).map(Target::text).unwrap_or_default()]).collect()
+        let table = table(columns.iter().map(heading), self.rows(), |row| {
+            columns.iter().map(|&column| self.cell(row, column)).collect()
         });
         format!("{introduction}{table}{}", failed(self.failures.iter().map(String::as_str)))
     }
@@ -188,24 +184,13 @@ impl Report {
         format!("{}, {}", self.servers[server], plural(members, "member"))
     }
 
-    fn target(&self, row: &Row<'_>) -> Option<Target> {
-        let target = target(row.load, row.measure);
-        target.filter(|_| !self.is_about_authentication)
-    }
-
     fn cell(&self, row: &Row<'_>, (reference, members): (usize, usize)) -> String {
         let of = |server| self.median(server, members, row.load, row.measure);
         let candidate = of(self.servers.len() - 1);
         let gain = self.gain(reference, members, row.load, row.measure);
-        let target = self.target(row);
-        let mark = match target.and_then(|target| target.is_met(candidate, gain)) {
-            None => "",
-            Some(true) => " ✓",
-            Some(false) => " ✗",
-        };
         let (of_reference, of_candidate) = (readable(of(reference)), readable(candidate));
         let gain = gain.map_or_else(String::new, |gain| format!(" = {gain:.2}×"));
-        format!("{of_reference} / {of_candidate}{gain}{mark}")
+        format!("{of_reference} / {of_candidate}{gain}")
     }
 
     /// The report as JSON, with the numbers of every round.
@@ -230,7 +215,6 @@ impl Report {
                     "members": members,
                     "load": row.load,
                     "measure": row.measure.name(),
-                    "target": self.target(&row).map(Target::text),
                     "servers": numbers,
                 }));
             }

@@ -92,8 +92,7 @@ impl Plan {
             plural(self.connections, "connection")
         );
         let servers = sides.iter().map(|side| side.name.clone()).collect();
-        let is_about_authentication = sides.iter().any(|side| side.authenticated);
-        Report { servers, conditions, is_about_authentication, ..Report::default() }
+        Report { servers, conditions, ..Report::default() }
     }
 }
 

@@ -15,7 +15,6 @@
 mod connection;
 mod frame;
 mod header;
-mod huffman;
 
 pub use connection::Broken;
 pub(crate) use connection::{Connection, Event, Failure, StreamId, Streams, framed};

@@ -348,7 +348,7 @@ class Follower:
 
 def main():
     follower = Follower("long/watch")
-    lease = connect().lease(3600)
+    lease = connect().lease(5)
     connect().put("long/leased", "here", lease=lease.id)
     stop = threading.Event()
     kept = queue.Queue()
@@ -391,7 +391,8 @@ def main():
     eventually("some renewals", lambda: kept.qsize() > 3)
     stop.set()
     keeper.join()
-    equal(set(kept.queue), {3600})
+    # The test repeats a run that fails with this text, because a stalled machine can be the reason.
+    assert set(kept.queue) == {5}, f"the renewed lease has expired: {list(kept.queue)}"
     equal(connect().get("long/leased")[0], b"here")
     connect().revoke_lease(lease.id)
     equal(connect().get("long/leased"), (None, None))

@@ -13,7 +13,6 @@ use super::{Complaint, source::Source, workspace::Workspace};
 /// How many modules of each crate are on circles. A crate without a row has none.
 const RECORDED: &[(&str, usize)] = &[
     ("benches/load", 6),
-    ("benches/parts", 5),
     ("bins/etcdctl", 11),
     ("crates/backend/fjall", 2),
     ("crates/backend/lsm", 6),

@@ -29,9 +29,9 @@ fn better_is_more_of_some_things_and_less_of_others() {
         ],
     );
     let text = report.markdown();
-    assert!(text.contains("| load | measure | old, 3 members | target |\n|---|---|---|---|\n"));
-    assert!(text.contains("| put | per second | 100 / 150 = 1.50× |  |\n"), "{text}");
-    assert!(text.contains("| put | p99 ms | 3.00 / 1.50 = 2.00× |  |\n"), "{text}");
+    assert!(text.contains("| load | measure | old, 3 members |\n|---|---|---|\n"));
+    assert!(text.contains("| put | per second | 100 / 150 = 1.50× |\n"), "{text}");
+    assert!(text.contains("| put | p99 ms | 3.00 / 1.50 = 2.00× |\n"), "{text}");
     let json = report.json();
     assert_eq!(json["rows"][1]["servers"]["old"]["candidate_better"], 2.0);
     assert_eq!(json["rows"][0]["servers"]["new"]["rounds"][0], 150.0);
@@ -46,30 +46,11 @@ fn a_server_alone_has_numbers_without_a_comparison() {
 }
 
 #[test]
-fn targets_stand_beside_what_was_reached() {
-    let (load, cpu) = ("put, 1000 clients", Measure::CpuPerThousand);
-    let report = report(
-        &["etcd", "etcdd"],
-        &[
-            (0, 1, load, cpu, 10.0),
-            (0, 3, load, cpu, 10.0),
-            (1, 1, load, cpu, 2.5),
-            (1, 3, load, cpu, 5.0),
-        ],
-    );
-    let text = report.markdown();
-    let row = "| 10.0 / 2.50 = 4.00× ✓ | 10.0 / 5.00 = 2.00× ✗ | ≥ 3.00× |";
-    assert!(text.contains(row), "{text}");
-    let text = Report { is_about_authentication: true, ..report }.markdown();
-    assert!(text.contains("| 10.0 / 2.50 = 4.00× | 10.0 / 5.00 = 2.00× |  |"), "{text}");
-}
-
-#[test]
 fn a_ratio_of_one_server_is_not_compared_with_the_reference() {
     let (load, to_calm) = ("1000 puts a second during compaction", Measure::P99ToCalm);
     let report = report(&["a", "b"], &[(0, 1, load, to_calm, 3.0), (1, 1, load, to_calm, 1.2)]);
     let text = report.markdown();
-    assert!(text.contains("| p99 ÷ calm p99 | 3.00 / 1.20 ✓ | ≤ 1.5 |"), "{text}");
+    assert!(text.contains("| p99 ÷ calm p99 | 3.00 / 1.20 |"), "{text}");
 }
 
 #[test]

@@ -15,9 +15,6 @@
 //! It suits members that are near each other, and works on every network that allows TCP. It shares
 //! the port on which peers answer HTTP, and uses the least processor time.
 //!
-//! Frames and heartbeats take as long as on `tonic`'s streams alone. A snapshot takes 1.5 times as
-//! long, because of its own connection and its checksums (`benches/PARTS.md`).
-//!
 //! # Invariants
 //!
 //! - Each lane to each peer has a connection of its own, so that neither a full window nor a lost

@@ -19,8 +19,7 @@
 //! change by a NAT.
 //!
 //! All traffic is encrypted, and this process acknowledges packets instead of the kernel. That
-//! takes processor time that gRPC over plain TCP does not need. Frames, heartbeats and snapshots
-//! take no longer than on `quinn`'s streams alone (`benches/PARTS.md`).
+//! takes processor time that gRPC over plain TCP does not need.
 //!
 //! # Invariants
 //!
