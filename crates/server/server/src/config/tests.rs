@@ -1,10 +1,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::{
-    AutoCompaction, BadConfig, Config, Invocation, Keepalive, LeaseCheckpoints, LogConfig,
-    LogFormat, LogLevel, LogOutput, Settings, parse,
-};
+use super::{AutoCompaction, Config, Invocation, Keepalive, LeaseCheckpoints, Settings, parse};
 
 pub(super) fn settings(arguments: &[&str]) -> Settings {
     match parse(arguments.iter().map(|text| (*text).to_owned()), []) {
@@ -13,13 +10,22 @@ pub(super) fn settings(arguments: &[&str]) -> Settings {
     }
 }
 
-fn config(arguments: &[&str]) -> Result<Config, BadConfig> {
-    Config::from_settings(&settings(arguments))
+pub(super) fn config(arguments: &[&str]) -> Config {
+    let config = Config::from_flags(arguments.iter().copied());
+    config.unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
+}
+
+/// Checks that each list of arguments is refused with its message.
+pub(super) fn assert_refused(cases: &[(&[&str], &str)]) {
+    for (arguments, words) in cases {
+        let error = Config::from_flags(arguments.iter().copied()).expect_err(words);
+        assert_eq!(error.to_string(), *words, "{arguments:?}");
+    }
 }
 
 #[test]
 fn nothing_given_is_one_member_on_the_usual_ports() {
-    let config = config(&[]).expect("the defaults are valid");
+    let config = config(&[]);
     assert_eq!(config.data_dir, Path::new("default.etcd"));
     assert_eq!(config.listen_client_urls.to_string(), "http://localhost:2379");
     assert_eq!(config.initial_cluster["default"].to_string(), "http://localhost:2380");
@@ -30,16 +36,15 @@ fn nothing_given_is_one_member_on_the_usual_ports() {
 
 #[test]
 fn a_name_alone_makes_a_cluster_of_one() {
-    let config = config(&["--name=a", "--initial-advertise-peer-urls=http://10.0.0.1:2380"])
-        .expect("the flags are valid");
+    let config = config(&["--name=a", "--initial-advertise-peer-urls=http://10.0.0.1:2380"]);
     assert_eq!(config.initial_cluster["a"].to_string(), "http://10.0.0.1:2380");
     assert_eq!(config.data_dir, Path::new("a.etcd"));
 }
 
 #[test]
 fn invalid_flags_for_discovery_and_checks_are_refused() {
-    for (arguments, words) in [
-        (&["--compact-hash-check-time=0"][..], "--compact-hash-check-time must be >0 (set to 0s)"),
+    assert_refused(&[
+        (&["--compact-hash-check-time=0"], "--compact-hash-check-time must be >0 (set to 0s)"),
         (&["--corrupt-check-time=-1m"], "--corrupt-check-time must be >0 (set to -1m0s)"),
         (&["--discovery-token=a"], "both --discovery-token and --discovery-endpoints must be set"),
         (&["--discovery-srv-name=a"], "--discovery-srv-name needs --discovery-srv"),
@@ -51,14 +56,12 @@ fn invalid_flags_for_discovery_and_checks_are_refused() {
             &["--discovery-fallback=proxy"],
             "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
         ),
-    ] {
-        assert_eq!(config(arguments).expect_err(words).to_string(), words);
-    }
+    ]);
 }
 
 #[test]
 fn peers_from_dns_need_a_certificate_for_the_domain_or_of_the_own_authority() {
-    let name = |flags: &[&str]| config(flags).expect("the flags are valid").peer_tls.server_name;
+    let name = |flags: &[&str]| config(flags).peer_tls.server_name;
     assert_eq!(name(&["--discovery-srv=a.test"]).as_deref(), Some("a.test"));
     assert_eq!(name(&["--discovery-srv=a.test", "--peer-trusted-ca-file=ca.pem"]), None);
     assert_eq!(name(&[]), None);
@@ -66,8 +69,8 @@ fn peers_from_dns_need_a_certificate_for_the_domain_or_of_the_own_authority() {
 
 #[test]
 fn invalid_settings_get_etcds_errors() {
-    for (arguments, words) in [
-        (&["--heartbeat-interval=0"][..], "--heartbeat-interval must be >0 (set to 0ms)"),
+    assert_refused(&[
+        (&["--heartbeat-interval=0"], "--heartbeat-interval must be >0 (set to 0ms)"),
         (&["--election-timeout=0"], "--election-timeout must be >0 (set to 0ms)"),
         (
             &["--election-timeout=300"],
@@ -126,10 +129,7 @@ fn invalid_settings_get_etcds_errors() {
             &["--listen-client-urls=quic://127.0.0.1:1", "--advertise-client-urls=http://a:1"],
             "URL quic://127.0.0.1:1: its scheme is not supported by this version of etcdd",
         ),
-    ] {
-        let error = config(arguments).expect_err("the configuration is invalid").to_string();
-        assert_eq!(error, words, "{arguments:?}");
-    }
+    ]);
 }
 
 #[test]
@@ -144,8 +144,7 @@ fn odd_values_are_taken_as_etcd_takes_them() {
         "--watch-progress-notify-interval=200ms",
         "--listen-client-urls=unix:///run/etcd.sock",
         "--advertise-client-urls=unix:/run/etcd.sock",
-    ])
-    .expect("the flags are valid");
+    ]);
     assert_eq!(config.quota_bytes, None);
     assert_eq!((config.txn_ops_max, config.learners_max), (0, 0));
     assert_eq!(config.watch_progress_interval, Duration::from_millis(200));
@@ -153,7 +152,7 @@ fn odd_values_are_taken_as_etcd_takes_them() {
 
 #[test]
 fn the_interval_of_progress_has_etcds_minimum() {
-    let config = config(&["--watch-progress-notify-interval=1ms"]).expect("the flag is valid");
+    let config = config(&["--watch-progress-notify-interval=1ms"]);
     assert_eq!(config.watch_progress_interval, Duration::from_millis(100));
 }
 
@@ -164,7 +163,7 @@ fn silent_connections_are_tested_as_gos_grpc_does() {
             &format!("--grpc-keepalive-interval={interval}"),
             &format!("--grpc-keepalive-timeout={timeout}"),
         ]);
-        let Keepalive { interval, timeout } = config.expect("the configuration is valid").keepalive;
+        let Keepalive { interval, timeout } = config.keepalive;
         (interval.as_secs(), timeout.as_millis())
     };
     assert_eq!(keepalive("10s", "3s"), (10, 3_000));
@@ -205,31 +204,27 @@ fn the_retention_of_history_has_many_forms() {
 
 #[test]
 fn other_retentions_are_refused() {
-    for (flag, words) in [
-        ("mode=", "undefined auto-compaction-mode"),
-        ("mode=Periodic", "unknown auto-compaction-mode \"Periodic\""),
+    assert_refused(&[
+        (&["--auto-compaction-mode="], "undefined auto-compaction-mode"),
+        (&["--auto-compaction-mode=Periodic"], "unknown auto-compaction-mode \"Periodic\""),
         (
-            "retention=1 h",
+            &["--auto-compaction-retention=1 h"],
             "error parsing CompactionRetention: time: unknown unit \" h\" in duration \"1 h\"",
         ),
         (
-            "retention=-1",
+            &["--auto-compaction-retention=-1"],
             "error parsing CompactionRetention: time: missing unit in duration \"-1\"",
         ),
-        ("retention=-1h", "error parsing CompactionRetention: -1h is negative"),
-    ] {
-        let error = config(&[&format!("--auto-compaction-{flag}")]).expect_err("it is refused");
-        assert_eq!(error.to_string(), words);
-    }
+        (
+            &["--auto-compaction-retention=-1h"],
+            "error parsing CompactionRetention: -1h is negative",
+        ),
+    ]);
 }
 
 #[test]
 fn gates_say_what_is_noted_of_leases() {
-    let noted = |gates: &str| {
-        let config =
-            config(&[&format!("--feature-gates={gates}")]).expect("the configuration is valid");
-        config.lease_checkpoints
-    };
+    let noted = |gates: &str| config(&[&format!("--feature-gates={gates}")]).lease_checkpoints;
     assert_eq!(noted(""), LeaseCheckpoints::Never);
     assert_eq!(noted("LeaseCheckpoint=true"), LeaseCheckpoints::Noted);
     let both = "LeaseCheckpoint=true,LeaseCheckpointPersist=true";
@@ -239,12 +234,9 @@ fn gates_say_what_is_noted_of_leases() {
 #[test]
 fn the_local_address_is_the_first_advertised_one_that_others_can_reach() {
     let local = |gate: &str, urls: &str| {
-        let (gate, urls) = (
-            format!("--feature-gates=SetMemberLocalAddr={gate}"),
-            format!("--initial-advertise-peer-urls={urls}"),
-        );
-        let config = config(&[&gate, &urls]).expect("the flags are valid");
-        config.local_address().map(|address| address.to_string())
+        let gate = format!("--feature-gates=SetMemberLocalAddr={gate}");
+        let urls = format!("--initial-advertise-peer-urls={urls}");
+        config(&[&gate, &urls]).local_address().map(|address| address.to_string())
     };
     // The cases of etcd's own test, and one of IPv6.
     let several = "https://127.0.0.1:2380,https://192.168.100.110:2380";
@@ -265,18 +257,16 @@ fn the_local_address_is_the_first_advertised_one_that_others_can_reach() {
 
 #[test]
 fn http_clients_are_configured() {
-    let all = config(&[]).expect("the defaults are valid").http;
+    let all = config(&[]).http;
     assert_eq!([all.cors, all.host_whitelist], [["*".to_owned()].into(), ["*".to_owned()].into()]);
-    let some = config(&["--cors=http://b:80,http://a:80", "--host-whitelist=b,a,b"]);
-    let some = some.expect("the flags are valid").http;
+    let some = config(&["--cors=http://b:80,http://a:80", "--host-whitelist=b,a,b"]).http;
     assert_eq!(some.cors, ["http://a:80", "http://b:80"].map(String::from).into());
     assert_eq!(some.host_whitelist, ["a", "b"].map(String::from).into());
-    let both = config(&["--listen-client-http-urls=http://localhost:2379"]);
-    assert_eq!(
-        both.expect_err("the address is taken").to_string(),
+    assert_refused(&[(
+        &["--listen-client-http-urls=http://localhost:2379"],
         "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url \
-         http://localhost:2379"
-    );
+         http://localhost:2379",
+    )]);
 }
 
 #[test]
@@ -296,15 +286,14 @@ fn the_log_lists_the_settings_as_etcd_does() {
         discovery-insecure-transport discovery-insecure-skip-tls-verify discovery-cert \
         discovery-key discovery-cacert discovery-user downgrade-check-interval max-learners \
         v2-deprecation";
-    let settings = [
+    let config = config(&[
         "--name=a",
         "--initial-advertise-peer-urls=HTTP://10.0.0.1:2380",
         "--snapshot-catchup-entries=1000",
         "--max-wals=7",
         "--quota-backend-bytes=-1",
         "--feature-gates=SetMemberLocalAddr=true,FastLeaseKeepAlive=false",
-    ];
-    let config = config(&settings).expect("the flags are valid");
+    ]);
     let fields = config.shown(false);
     assert_eq!(fields.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" "), names);
     let shown = |fields: &[(&str, serde_json::Value)], name: &str| {
@@ -328,42 +317,4 @@ fn the_log_lists_the_settings_as_etcd_does() {
         assert_eq!(shown(&fields, name).as_deref(), Some(value), "{name}");
     }
     assert_eq!(shown(&config.shown(true), "initial-cluster").as_deref(), Some("\"\""));
-}
-
-#[test]
-fn the_log_is_configured() {
-    let log = |arguments: &[&str]| LogConfig::from_settings(&settings(arguments));
-    assert_eq!(log(&[]), Ok(LogConfig::default()));
-    assert_eq!(
-        log(&["--log-level=warn", "--log-format=console", "--log-outputs=stdout,x.log,stdout"]),
-        Ok(LogConfig {
-            level: LogLevel::Warn,
-            format: LogFormat::Console,
-            outputs: vec![LogOutput::Stdout, LogOutput::File("x.log".into())],
-            rotation: None,
-        })
-    );
-    for (word, level) in [
-        ("", LogLevel::Info),
-        ("INFO", LogLevel::Info),
-        ("Info", LogLevel::Info),
-        ("warning", LogLevel::Warn),
-        ("dpanic", LogLevel::Panic),
-    ] {
-        let log = log(&[&format!("--log-level={word}"), "--log-format="]);
-        assert_eq!(log, Ok(LogConfig { level, ..LogConfig::default() }));
-    }
-    for level in ["loud", " info"] {
-        let error = BadConfig::LogLevel(level.to_owned());
-        assert_eq!(error.to_string(), format!("unrecognized level: {level:?}"));
-        assert_eq!(log(&[&format!("--log-level={level}")]), Err(error));
-    }
-    for (argument, words) in [
-        ("--logger=capnslog", "--logger=capnslog is removed in v3.5"),
-        ("--logger=x", "unknown logger option \"x\""),
-        ("--log-format=x", "unknown log format: x, supported values json, console"),
-        ("--log-outputs=default,stderr", "multi logoutput for \"default\" is not supported yet"),
-    ] {
-        assert_eq!(log(&[argument]), Err(BadConfig::Log(words.to_owned())));
-    }
 }

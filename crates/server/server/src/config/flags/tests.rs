@@ -2,8 +2,9 @@ use std::collections::BTreeSet;
 
 use super::{Invocation, Misuse, Remark, Settings, help, parse};
 use crate::config::table::FLAGS;
+use crate::config::tests::settings;
 
-fn settings(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Misuse> {
+fn try_settings(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Misuse> {
     let arguments = arguments.iter().map(|text| (*text).to_owned());
     let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     match parse(arguments, variables)? {
@@ -13,7 +14,7 @@ fn settings(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, 
 }
 
 fn refusal(arguments: &[&str], variables: &[(&str, &str)]) -> Misuse {
-    settings(arguments, variables).expect_err("it is misused")
+    try_settings(arguments, variables).expect_err("it is misused")
 }
 
 #[test]
@@ -26,25 +27,23 @@ fn flags_are_written_in_many_ways() {
         &["--name", "b", "--name", "a"],
         &["--name=a", "--"],
     ] {
-        let settings = settings(arguments, &[]).expect("the flags are valid");
+        let settings = settings(arguments);
         assert_eq!(settings.text("name"), "a", "{arguments:?}");
         assert!(settings.is_given("name") && !settings.is_given("data-dir"));
     }
     let gates = ["--feature-gates=LeaseCheckpoint=1", "--feature-gates=LeaseCheckpointPersist=1"];
-    let gates = settings(&gates, &[]).expect("the gates are valid");
+    let gates = settings(&gates);
     let is_on = |name| gates.gates().is_on(name);
     assert!(is_on("LeaseCheckpoint") && is_on("LeaseCheckpointPersist"));
-    let value = settings(&["--initial-cluster", "a=b"], &[]).expect("only the first = counts");
-    assert_eq!(value.text("initial-cluster"), "a=b");
+    let value = settings(&["--initial-cluster", "a=b"]);
+    assert_eq!(value.text("initial-cluster"), "a=b", "only the first = counts");
 }
 
 #[test]
 fn switches_need_no_value() {
-    assert!(settings(&["--pre-vote=true"], &[]).expect("the flags are valid").bool("pre-vote"));
-    assert!(
-        settings(&["--unsafe-no-fsync"], &[]).expect("the flags are valid").bool("unsafe-no-fsync")
-    );
-    assert!(!settings(&["-pre-vote=false"], &[]).expect("the flags are valid").bool("pre-vote"));
+    assert!(settings(&["--pre-vote=true"]).bool("pre-vote"));
+    assert!(settings(&["--unsafe-no-fsync"]).bool("unsafe-no-fsync"));
+    assert!(!settings(&["-pre-vote=false"]).bool("pre-vote"));
     // The argument after a switch is not its value.
     assert_eq!(
         refusal(&["--pre-vote", "false"], &[]),
@@ -91,7 +90,7 @@ fn variables_stand_in_for_flags() {
         ("ETCD_NONSENSE", "1"),
         ("PATH", "/bin"),
     ];
-    let settings = settings(&["--name=from-flag"], &variables).expect("the flags are valid");
+    let settings = try_settings(&["--name=from-flag"], &variables).expect("the flags are valid");
     assert_eq!(settings.text("name"), "from-flag");
     assert_eq!(settings.uint("max-txn-ops"), 7);
     assert!(!settings.is_given("data-dir"), "an empty variable sets nothing");
@@ -122,7 +121,7 @@ fn of_file(text: &str, arguments: &[&str]) -> Result<Settings, Misuse> {
     std::fs::write(&path, text).expect("it can be written");
     let file = format!("--config-file={}", path.display());
     let variables = [("ETCD_NAME", "variable"), ("ETCD_NONSENSE", "1"), ("ETCD_CONFIG_FILE", "x")];
-    settings(&[&[file.as_str()], arguments].concat(), &variables)
+    try_settings(&[&[file.as_str()], arguments].concat(), &variables)
 }
 
 #[test]
@@ -167,32 +166,21 @@ fn wrong_files_are_refused_in_etcds_words() {
 
 #[test]
 fn settings_without_effect_are_named() {
-    let read = settings(
-        &[
-            "--backend-bbolt-freelist-type=map",
-            "--feature-gates=TxnModeWriteWithSharedBuffer=false",
-        ],
-        &[("ETCD_MEMORY_MLOCK", "true")],
-    );
+    let gate = "--feature-gates=TxnModeWriteWithSharedBuffer=false";
+    let flags = ["--backend-bbolt-freelist-type=map", gate];
+    let read = try_settings(&flags, &[("ETCD_MEMORY_MLOCK", "true")]).expect("the flags are valid");
     let idle = |remark: &Remark| match remark {
         Remark::Idle { setting, .. } => Some(setting.clone()),
         _ => None,
     };
-    let read = read.expect("the flags are valid");
-    assert_eq!(
-        read.remarks.iter().filter_map(idle).collect::<Vec<_>>(),
-        [
-            "--backend-bbolt-freelist-type",
-            "ETCD_MEMORY_MLOCK",
-            "--feature-gates=TxnModeWriteWithSharedBuffer=false",
-        ]
-    );
+    let named: Vec<String> = read.remarks.iter().filter_map(idle).collect();
+    assert_eq!(named, ["--backend-bbolt-freelist-type", "ETCD_MEMORY_MLOCK", gate]);
 }
 
 #[test]
 fn an_empty_list_of_urls_changes_nothing() {
     let peers = |arguments: &[&str]| {
-        let settings = settings(arguments, &[]).expect("the flags are valid");
+        let settings = settings(arguments);
         assert!(settings.is_given("listen-peer-urls"));
         settings.urls("listen-peer-urls").to_string()
     };
@@ -205,9 +193,9 @@ fn an_empty_list_of_urls_changes_nothing() {
 
 #[test]
 fn flags_that_ask_for_nothing_are_accepted() {
-    assert!(settings(&["--memory-mlock=false", "--cors=*"], &[]).is_ok());
-    let ignored =
-        settings(&["--force=x", "--force", "--name=a"], &[]).expect("etcd ignores it too");
+    assert!(try_settings(&["--memory-mlock=false", "--cors=*"], &[]).is_ok());
+    // etcd ignores this flag, too.
+    let ignored = settings(&["--force=x", "--force", "--name=a"]);
     assert_eq!(ignored.remarks, [1, 2].map(|_| Remark::IgnoredFlag("force".to_owned())));
     assert_eq!(ignored.text("name"), "a");
 }
@@ -230,7 +218,6 @@ fn the_table_is_sorted_and_has_valid_defaults() {
 
 #[test]
 fn unknown_variables_show_no_password() {
-    let variable = ("ETCD_ROOT_PASSWORD".to_owned(), "secret".to_owned());
-    let Ok(Invocation::Run(settings)) = parse([], [variable]) else { panic!("it only warns") };
+    let settings = try_settings(&[], &[("ETCD_ROOT_PASSWORD", "secret")]).expect("it only warns");
     assert_eq!(settings.remarks, [Remark::UnknownVariable("ETCD_ROOT_PASSWORD=(hidden)".into())]);
 }

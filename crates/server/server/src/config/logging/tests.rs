@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::super::tests::settings;
-use super::{BadConfig, LogConfig, LogOutput, Rotation};
+use super::{BadConfig, LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
 
 fn log(arguments: &[&str]) -> Result<LogConfig, BadConfig> {
     LogConfig::from_settings(&settings(arguments))
@@ -9,6 +9,43 @@ fn log(arguments: &[&str]) -> Result<LogConfig, BadConfig> {
 
 fn refusal(arguments: &[&str]) -> String {
     log(arguments).expect_err("the settings are invalid").to_string()
+}
+
+#[test]
+fn the_log_is_configured() {
+    assert_eq!(log(&[]), Ok(LogConfig::default()));
+    assert_eq!(
+        log(&["--log-level=warn", "--log-format=console", "--log-outputs=stdout,x.log,stdout"]),
+        Ok(LogConfig {
+            level: LogLevel::Warn,
+            format: LogFormat::Console,
+            outputs: vec![LogOutput::Stdout, LogOutput::File("x.log".into())],
+            rotation: None,
+        })
+    );
+    for (word, level) in [
+        ("", LogLevel::Info),
+        ("INFO", LogLevel::Info),
+        ("Info", LogLevel::Info),
+        ("warning", LogLevel::Warn),
+        ("dpanic", LogLevel::Panic),
+    ] {
+        let log = log(&[&format!("--log-level={word}"), "--log-format="]);
+        assert_eq!(log, Ok(LogConfig { level, ..LogConfig::default() }));
+    }
+    for level in ["loud", " info"] {
+        let error = BadConfig::LogLevel(level.to_owned());
+        assert_eq!(error.to_string(), format!("unrecognized level: {level:?}"));
+        assert_eq!(log(&[&format!("--log-level={level}")]), Err(error));
+    }
+    for (argument, words) in [
+        ("--logger=capnslog", "--logger=capnslog is removed in v3.5"),
+        ("--logger=x", "unknown logger option \"x\""),
+        ("--log-format=x", "unknown log format: x, supported values json, console"),
+        ("--log-outputs=default,stderr", "multi logoutput for \"default\" is not supported yet"),
+    ] {
+        assert_eq!(log(&[argument]), Err(BadConfig::Log(words.to_owned())));
+    }
 }
 
 #[test]

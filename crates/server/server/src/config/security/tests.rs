@@ -2,15 +2,12 @@ use std::path::Path;
 
 use tls::{Allowed, Pair};
 
-use crate::{Config, Error};
-
-fn config(flags: &[&str]) -> Result<Config, Error> {
-    Config::from_flags(flags.iter().copied())
-}
+use super::super::tests::{assert_refused, config};
+use crate::Config;
 
 #[test]
 fn nothing_is_secured_by_default() {
-    let config = config(&[]).expect("the defaults are valid");
+    let config = config(&[]);
     assert_eq!(config.client_tls, tls::Settings::default());
     assert_eq!(config.peer_tls, tls::Settings { checks_addresses: true, ..config.client_tls });
 }
@@ -35,8 +32,7 @@ fn flags_become_settings() {
         "--listen-client-urls=https://127.0.0.1:1",
         "--advertise-client-urls=https://a:1",
         "--listen-peer-urls=https://127.0.0.1:2",
-    ])
-    .expect("the flags are valid");
+    ]);
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
     let path = |name: &str| Some(Path::new(name).to_owned());
     let pair = |certificate, key| Pair::of(certificate, key).expect("both files are given");
@@ -60,17 +56,13 @@ fn a_file_limits_the_common_names_of_clients() {
     let section = "client-transport-security: {cert-file: c, key-file: k, allowed-cn: [a, b]}";
     std::fs::write(&path, section).expect("it can be written");
     let config = config(&["--config-file", path.to_str().expect("it is text")]);
-    let config = config.expect("the file is valid");
     assert_eq!(config.client_tls.allowed, Allowed::CommonNames(vec!["a".into(), "b".into()]));
 }
 
 #[test]
 fn invalid_settings_get_etcds_errors() {
-    for (flags, words) in [
-        (
-            &["--cert-file=a.pem"][..],
-            "KeyFile and CertFile must both be present[key: , cert: a.pem]",
-        ),
+    assert_refused(&[
+        (&["--cert-file=a.pem"], "KeyFile and CertFile must both be present[key: , cert: a.pem]"),
         (
             &["--peer-client-key-file=a.pem"],
             "ClientKeyFile and ClientCertFile must both be present or both absent: key: a.pem, \
@@ -95,19 +87,13 @@ fn invalid_settings_get_etcds_errors() {
             &["--auto-tls", "--self-signed-cert-validity=0"],
             "selfSignedCertValidity is invalid,it should be greater than 0",
         ),
-    ] {
-        assert_eq!(
-            config(flags).expect_err("the configuration is invalid").to_string(),
-            words,
-            "{flags:?}"
-        );
-    }
+    ]);
 }
 
 #[test]
 fn odd_values_are_taken_as_etcd_takes_them() {
     let names = ["--peer-cert-allowed-cn=x", "--peer-cert-allowed-hostname=y"];
-    assert_eq!(config(&names).expect("the names are ignored").peer_tls.allowed, Allowed::All);
+    assert_eq!(config(&names).peer_tls.allowed, Allowed::All);
     let automatic = ["--listen-peer-urls=https://127.0.0.1:2", "--peer-auto-tls"];
-    assert!(config(&automatic).is_ok());
+    assert!(Config::from_flags(automatic).is_ok());
 }
