@@ -10,21 +10,17 @@ use super::{Origin, Refused, origin};
 use crate::ask::Reach;
 use crate::{Config, Parts};
 
+/// The configuration of a member that advertises [`OWN`], unless `more` names other URLs.
 fn config(name: &str, cluster: &str, more: &[&str]) -> Config {
-    let (name, cluster) = (format!("--name={name}"), format!("--initial-cluster={cluster}"));
-    let mut arguments = vec![name.as_str(), cluster.as_str()];
-    arguments.extend(more);
-    Config::from_flags(arguments).expect("the flags are valid")
+    let flags =
+        ["--name", name, "--initial-cluster", cluster, "--initial-advertise-peer-urls", OWN];
+    Config::from_flags(flags.iter().chain(more).copied()).expect("the flags are valid")
 }
 
 fn member(id: u64, url: &str, client_urls: &[&str]) -> Member {
-    Member {
-        id,
-        peer_urls: vec![url.to_owned()],
-        is_learner: false,
-        name: String::new(),
-        client_urls: client_urls.iter().map(|url| (*url).to_owned()).collect(),
-    }
+    let client_urls = client_urls.iter().map(|url| (*url).to_owned()).collect();
+    let peer_urls = vec![url.to_owned()];
+    Member { id, peer_urls, is_learner: false, name: String::new(), client_urls }
 }
 
 /// A member that answers requests for the list of members. `members` makes the list from its URL.
@@ -34,12 +30,9 @@ async fn peer(members: impl FnOnce(&str) -> Vec<Member>) -> (String, watch::Send
         Bound::bind(&urls, Ports::Exclusive).await.and_then(Bound::listen).expect("a port is free");
     let url = format!("http://{}", bound.address().expect("it is bound"));
     let text = serde_json::to_string(&members(&url)).expect("it is plain data");
-    let answer = move || {
-        let text = text.clone();
-        async move { ([("x-etcd-cluster-id", "c1")], text) }
-    };
+    let answer = ([("x-etcd-cluster-id", "c1")], text);
     let (stop, stopped) = watch::channel(false);
-    let router = Router::new().route("/members", get(answer));
+    let router = Router::new().route("/members", get(move || std::future::ready(answer.clone())));
     tokio::spawn(bound.serve(
         for_all_clients(router),
         Workers::threads(),
@@ -65,7 +58,7 @@ async fn founders_agree_on_who_they_are() {
     let cluster = format!("b=http://127.0.0.1:2,a={OWN}");
     // Schemes are equal in upper and lower case.
     let shouted = cluster.replace("http", "HTTP");
-    let one = found(&config("a", &shouted, &["--initial-advertise-peer-urls", OWN])).await;
+    let one = found(&config("a", &shouted, &[])).await;
     let advertised = ["--initial-advertise-peer-urls=http://127.0.0.1:2"];
     let two = found(&config("b", &cluster, &advertised)).await;
     let (Ok(one), Ok(two)) = (one, two) else { panic!("both found the cluster") };
@@ -116,21 +109,19 @@ async fn names_are_looked_up() {
 
 #[tokio::test]
 async fn a_member_is_not_founded_twice() {
-    let advertised = ["--initial-advertise-peer-urls", OWN];
     let (url, _stop) = peer(|url| {
         let urls = [OWN, url].map(|url| urls::Urls::parse(&[url]).expect("the URL is valid"));
         let id = api::ids::founding_member(&urls[0], "etcd-cluster");
         vec![member(id.0, OWN, &["http://127.0.0.1:3"]), member(2, url, &[])]
     })
     .await;
-    let error = found(&config("a", &format!("a={OWN},b={url}"), &advertised)).await;
+    let error = found(&config("a", &format!("a={OWN},b={url}"), &[])).await;
     assert!(matches!(error, Err(Refused::AlreadyBootstrapped(_))), "{error:?}");
 }
 
 #[tokio::test]
 async fn a_member_joins_an_existing_cluster() {
-    let arguments =
-        ["--initial-cluster-state=existing", "--initial-advertise-peer-urls=http://127.0.0.1:1"];
+    let arguments = ["--initial-cluster-state=existing"];
     let (url, stop) =
         peer(|url| vec![member(9, url, &["http://127.0.0.1:3"]), member(7, OWN, &[])]).await;
     let joined = found(&config("a", &format!("a={OWN},b={url}"), &arguments)).await;

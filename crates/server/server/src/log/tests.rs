@@ -3,42 +3,33 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::Value;
+use tracing::subscriber::with_default;
 use tracing::{debug, info, warn};
 
 use super::{CRATES, Log, caller, is_ours, last_word, timestamp};
 use crate::config::{LogConfig, LogFormat, LogLevel, LogOutput};
 
 /// The lines that `what` logs in this format.
-fn written(level: LogLevel, format: LogFormat, what: impl FnOnce(&Log)) -> String {
+fn written(level: LogLevel, format: LogFormat, what: impl FnOnce(Log)) -> String {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("log");
     let outputs = vec![LogOutput::File(path.clone())];
     let config = LogConfig { level, format, outputs, rotation: None };
-    let log = Log::open(&config).expect("the file can be made");
-    what(&log);
+    what(Log::open(&config).expect("the file can be made"));
     fs::read_to_string(path).expect("it is text")
 }
 
 fn talk(log: Log) {
-    tracing::subscriber::with_default(log, || {
+    with_default(log, || {
         debug!("quiet");
         info!("member-id" = %"8e9e", count = 3, ok = true, "urls" = ?["http://a:1"], "said \"it\"");
         warn!("took" = ?Duration::from_millis(12), "slow");
     });
 }
 
-fn spoken(level: LogLevel, format: LogFormat) -> String {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let path = dir.path().join("log");
-    let outputs = vec![LogOutput::File(path.clone())];
-    let config = LogConfig { level, format, outputs, rotation: None };
-    talk(Log::open(&config).expect("the file can be made"));
-    fs::read_to_string(path).expect("it is text")
-}
-
 #[test]
 fn lines_are_json() {
-    let text = spoken(LogLevel::Info, LogFormat::Json);
+    let text = written(LogLevel::Info, LogFormat::Json, talk);
     let lines: Vec<Value> =
         text.lines().map(|line| serde_json::from_str(line).expect("it is JSON")).collect();
     assert_eq!(lines.len(), 2, "{text}");
@@ -56,34 +47,26 @@ fn lines_are_json() {
 
 #[test]
 fn an_object_of_fields_is_part_of_the_line() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let path = dir.path().join("log");
-    let outputs = vec![LogOutput::File(path.clone())];
-    let log = Log::open(&LogConfig { outputs, ..LogConfig::default() }).expect("it can be made");
-    tracing::subscriber::with_default(log, || {
-        info!(one = 1, fields = %r#"{"two":2,"three":["3"]}"#, "counted");
-    });
-    let text = fs::read_to_string(path).expect("it is text");
-    assert!(
-        text.ends_with("\"msg\":\"counted\",\"one\":1,\"two\":2,\"three\":[\"3\"]}\n"),
-        "{text}"
-    );
+    let count = || info!(one = 1, fields = %r#"{"two":2,"three":["3"]}"#, "counted");
+    let text = written(LogLevel::Info, LogFormat::Json, |log| with_default(log, count));
+    let end = "\"msg\":\"counted\",\"one\":1,\"two\":2,\"three\":[\"3\"]}\n";
+    assert!(text.ends_with(end), "{text}");
 }
 
 #[test]
 fn lines_are_text() {
-    let text = spoken(LogLevel::Warn, LogFormat::Console);
+    let text = written(LogLevel::Warn, LogFormat::Console, talk);
     let parts: Vec<&str> = text.trim_end().split('\t').collect();
     assert_eq!(parts[1], "warn");
     assert_eq!(parts[3..], ["slow", "{\"took\":\"12ms\"}"]);
-    assert!(!spoken(LogLevel::Debug, LogFormat::Console).contains("\tsaid it"));
-    assert!(spoken(LogLevel::Debug, LogFormat::Console).contains("\tquiet\n"));
+    assert!(!written(LogLevel::Debug, LogFormat::Console, talk).contains("\tsaid it"));
+    assert!(written(LogLevel::Debug, LogFormat::Console, talk).contains("\tquiet\n"));
 }
 
 #[test]
 fn the_end_is_always_written() {
     let text = written(LogLevel::Fatal, LogFormat::Json, |log| {
-        last_word(log, LogLevel::Warn, "the end", ("why", "a reason"));
+        last_word(&log, LogLevel::Warn, "the end", ("why", "a reason"));
     });
     let line: Value = serde_json::from_str(&text).expect("it is JSON");
     assert_eq!((&line["level"], &line["why"]), (&"warn".into(), &"a reason".into()));
