@@ -21,7 +21,7 @@ async fn status(url: &str, path: &str) -> String {
 async fn health_and_metrics_are_served_at_the_metrics_urls() {
     let (seat, place) = (Seat::new("one"), Seat::new("none"));
     let flag = format!("--listen-metrics-urls={}", place.client_url);
-    let member = start(seat.config(&seat.listing(), &[&flag])).await;
+    let member = start(seat.alone(&[&flag])).await;
     for path in ["/health", "/livez", "/readyz", "/readyz/linearizable_read"] {
         assert_eq!(status(&place.client_url, path).await, "HTTP/1.1 200 OK", "{path}");
     }
@@ -91,21 +91,20 @@ fn spoil(config: &Config, value: &[u8]) {
 async fn a_member_whose_data_differs_fails_the_initial_check() {
     let seats = ["a", "b"].map(Seat::new);
     let cluster = listing(&seats);
-    let [a, b] = seats.each_ref().map(|seat| {
-        let cluster = cluster.clone();
-        move || seat.config(&cluster, &["--feature-gates=InitialCorruptCheck=true"])
-    });
-    let (first, second) = tokio::join!(start(a()), start(b()));
+    let config =
+        |at: usize| seats[at].config(&cluster, &["--feature-gates=InitialCorruptCheck=true"]);
+    let (first, second) = tokio::join!(start(config(0)), start(config(1)));
     put(&seats[1], "a", "a value to be spoilt").await;
     // Both members must have applied the put.
     get(&seats[0], "a").await;
     stop(second).await;
     // Its data equals that of the other member.
-    let second = start(b()).await;
+    let second = start(config(1)).await;
     stop(second).await;
 
-    spoil(&b(), b"a value to be spoilt");
-    let refused = within("the refusal", Member::start(b())).await.err().expect("the data differs");
+    spoil(&config(1), b"a value to be spoilt");
+    let refused =
+        within("the refusal", Member::start(config(1))).await.err().expect("the data differs");
     assert!(refused.to_string().ends_with("found data inconsistency with peers"), "{refused}");
     stop(first).await;
 }
@@ -149,7 +148,7 @@ async fn is_named(flags: &[&str]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_peer_port_answers_with_hashes() {
     let seat = Seat::new("one");
-    let _member = start(seat.config(&seat.listing(), &[])).await;
+    let _member = start(seat.alone(&[])).await;
     let empty =
         r#"{"header":{"revision":1},"hash":1084519789,"compact_revision":-1,"hash_revision":1}"#;
     for (cluster, body, code, text) in [

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Read, Seek, SeekFrom, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind, panic_any};
 use std::path::{Path, PathBuf};
 
@@ -93,20 +92,15 @@ async fn convert_soon(conversion: &Conversion) -> Converted {
 
 /// The content of every file below this directory, by path.
 fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut files = BTreeMap::new();
-    let mut below = vec![root.to_owned()];
-    while let Some(directory) = below.pop() {
-        for name in names(&directory) {
-            let path = directory.join(name);
-            if path.is_dir() {
-                below.push(path);
-            } else {
-                let content = fs::read(&path).expect("it can be read");
-                files.insert(path, content);
-            }
+    let mut found = BTreeMap::new();
+    for path in names(root).iter().map(|name| root.join(name)) {
+        if path.is_dir() {
+            found.extend(files(&path));
+        } else {
+            found.insert(path.clone(), fs::read(path).expect("it can be read"));
         }
     }
-    files
+    found
 }
 
 /// The configuration of the same member with another data directory and other parts.
@@ -226,14 +220,12 @@ async fn no_server_opens_an_unfinished_directory() {
 
 /// Inverts some bytes in the middle of a file's content.
 fn damage(path: &Path) {
-    let content = fs::read(path).expect("it can be read");
+    let mut content = fs::read(path).expect("it can be read");
     let written = content.iter().rposition(|byte| *byte != 0).expect("it is not empty");
-    let mut file = fs::File::options().read(true).write(true).open(path).expect("it opens");
-    let mut bytes = [0; 16];
-    file.seek(SeekFrom::Start(written as u64 / 2)).expect("it is long enough");
-    file.read_exact(&mut bytes).expect("it is long enough");
-    file.seek(SeekFrom::Start(written as u64 / 2)).expect("it is long enough");
-    file.write_all(&bytes.map(|byte| !byte)).expect("it is written");
+    for byte in &mut content[written / 2..][..16] {
+        *byte = !*byte;
+    }
+    fs::write(path, content).expect("it is written");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -315,7 +307,7 @@ async fn a_log_may_lie_elsewhere() {
     let seat = Seat::new("one");
     let wal_dir = seat.folder.path().join("elsewhere");
     let flag = format!("--wal-dir={}", wal_dir.display());
-    let member = start(seat.config(&seat.listing(), &[&flag])).await;
+    let member = start(seat.alone(&[&flag])).await;
     put(&seat, "a", "1").await;
     stop(member).await;
     let output = seat.folder.path().join("output");

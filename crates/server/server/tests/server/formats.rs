@@ -30,7 +30,7 @@ async fn format_1_opens_whole() {
 
     let mut sizes = Vec::new();
     for _ in 0..2 {
-        let member = start(seat.config(&seat.listing(), &[])).await;
+        let member = start(seat.alone(&[])).await;
         let mut maintenance = MaintenanceClient::new(seat.connect().await);
         let hashed = maintenance.hash_kv(HashKvRequest { revision: REVISION }).await;
         let hashed = hashed.expect("it is hashed").into_inner();
@@ -44,7 +44,7 @@ async fn format_1_opens_whole() {
     }
     assert_eq!(sizes[0], sizes[1], "a restart changes no size");
 
-    let member = start(seat.config(&seat.listing(), &[])).await;
+    let member = start(seat.alone(&[])).await;
     put(&seat, "new", "value").await;
     let compaction = CompactionRequest { revision: REVISION + 1, physical: true };
     KvClient::new(seat.connect().await).compact(compaction).await.expect("it is compacted");

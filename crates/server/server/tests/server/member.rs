@@ -11,7 +11,7 @@ use crate::seat::{
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_keeps_its_data_across_a_restart() {
     let seat = Seat::new("one");
-    let config = || seat.config(&seat.listing(), &[]);
+    let config = || seat.alone(&[]);
     let member = start(config()).await;
     put(&seat, "a", "1").await;
     let second = Member::start(config()).await.err().expect("the addresses are in use");
@@ -25,8 +25,8 @@ async fn a_member_keeps_its_data_across_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_has_one_user() {
     let (seat, elsewhere) = (Seat::new("one"), Seat::new("one"));
-    let member = start(seat.config(&seat.listing(), &[])).await;
-    let mut config = elsewhere.config(&elsewhere.listing(), &[]);
+    let member = start(seat.alone(&[])).await;
+    let mut config = elsewhere.alone(&[]);
     config.data_dir = seat.folder.path().join("data");
     let second = Member::start(config).await.err().expect("it is in use");
     assert!(second.to_string().ends_with("is in use by another process"), "{second}");
@@ -37,7 +37,7 @@ async fn a_data_directory_has_one_user() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_incomplete_directory_of_etcd_is_left_alone() {
     let seat = Seat::new("one");
-    let config = seat.config(&seat.listing(), &[]);
+    let config = seat.alone(&[]);
     let snap = config.data_dir.join("member/snap");
     std::fs::create_dir_all(&snap).expect("it can be made");
     std::fs::write(snap.join("db"), "an etcd's").expect("it can be written");
@@ -52,7 +52,7 @@ async fn a_start_that_its_cluster_refuses_leaves_nothing_behind() {
     let unnamed = seat.config(&other.listing(), &[]);
     let both = format!("{},{}", seat.listing(), other.listing());
     let joining = seat.config(&both, &["--initial-cluster-state=existing"]);
-    let member = start(other.config(&other.listing(), &[])).await;
+    let member = start(other.alone(&[])).await;
     for (config, why) in
         [(unnamed, "couldn't find local name"), (joining.clone(), "member count is unequal")]
     {
@@ -73,11 +73,11 @@ async fn an_engine_whose_log_is_gone_is_not_started_with_a_new_one() {
     let seat = Seat::new("one");
     let elsewhere = seat.folder.path().join("elsewhere");
     let flag = format!("--wal-dir={}", elsewhere.display());
-    let member = start(seat.config(&seat.listing(), &[&flag])).await;
+    let member = start(seat.alone(&[&flag])).await;
     put(&seat, "a", "1").await;
     stop(member).await;
 
-    let forgetful = seat.config(&seat.listing(), &[]);
+    let forgetful = seat.alone(&[]);
     let engine = forgetful.data_dir.join("member/lsm");
     let log = forgetful.data_dir.join("member/wal");
     let refused = Member::start(forgetful).await.err().expect("its log is not there");
@@ -90,7 +90,7 @@ async fn an_engine_whose_log_is_gone_is_not_started_with_a_new_one() {
     assert!(!refused.to_string().contains("  "), "{refused}");
     assert!(!log.exists(), "no stray log");
 
-    let member = start(seat.config(&seat.listing(), &[&flag])).await;
+    let member = start(seat.alone(&[&flag])).await;
     assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
     stop(member).await;
 }

@@ -184,7 +184,7 @@ async fn grow(seat: &Seat, learner: &Seat, more: &[&str]) -> (Member, String) {
 async fn all_metrics_of_etcd_are_there() {
     let (seat, learner) = (Seat::new("one"), Seat::new("two"));
     let flags = ["--metrics=extensive", "--snapshot-count=10", "--snapshot-catchup-entries=1"];
-    let member = start(seat.config(&seat.listing(), &flags)).await;
+    let member = start(seat.alone(&flags)).await;
     let channel = seat.connect().await;
     let watching = within("the work", work(channel.clone())).await;
     let (second, page) = within("the learner", grow(&seat, &learner, &flags)).await;

@@ -44,7 +44,7 @@ async fn refused(config: Config) -> String {
 async fn every_durable_part_keeps_its_data_across_a_restart() {
     for choice in choices(|name| name != FORGETS) {
         let seat = Seat::by("one", transport(&choice));
-        let config = || seat.config(&seat.listing(), &[&choice]);
+        let config = || seat.alone(&[&choice]);
         let member = start(config()).await;
         put(&seat, "a", "1").await;
         // A handle to the stopped member must not keep its files open.
@@ -182,7 +182,7 @@ async fn parts_in_memory_lose_their_data_and_refuse_that_of_other_parts() {
     let both = ["--raft-log=memory", "--backend=memory"];
     let seat = Seat::new("one");
     for _ in 0..2 {
-        let member = start(seat.config(&seat.listing(), &both)).await;
+        let member = start(seat.alone(&both)).await;
         assert_eq!(get(&seat, "a").await, None);
         put(&seat, "a", "1").await;
         stop(member).await;
@@ -192,10 +192,10 @@ async fn parts_in_memory_lose_their_data_and_refuse_that_of_other_parts() {
         ("--raft-log=memory", "add it again with an empty data directory"),
     ] {
         let seat = Seat::new("one");
-        let member = start(seat.config(&seat.listing(), &[flag])).await;
+        let member = start(seat.alone(&[flag])).await;
         put(&seat, "a", "1").await;
         stop(member).await;
-        let error = refused(seat.config(&seat.listing(), &[flag])).await;
+        let error = refused(seat.alone(&[flag])).await;
         assert!(error.ends_with(why), "{error}");
     }
 }
@@ -203,14 +203,14 @@ async fn parts_in_memory_lose_their_data_and_refuse_that_of_other_parts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_is_opened_by_what_wrote_it_alone() {
     let seat = Seat::new("one");
-    let member = start(seat.config(&seat.listing(), &[])).await;
+    let member = start(seat.alone(&[])).await;
     put(&seat, "a", "1").await;
     stop(member).await;
     for flag in ["--raft-log=memory", "--backend=memory"] {
-        let error = refused(seat.config(&seat.listing(), &[flag])).await;
+        let error = refused(seat.alone(&[flag])).await;
         assert!(error.contains("was written with --raft-log=wal --backend=lsm"), "{error}");
     }
-    let member = start(seat.config(&seat.listing(), &["--backend=lsm"])).await;
+    let member = start(seat.alone(&["--backend=lsm"])).await;
     assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
     stop(member).await;
 }
@@ -224,7 +224,7 @@ async fn solo_stays_alone() {
         refused(seat.config(&both, &solo)).await,
         "--consensus=solo supports a cluster size of at most 1, but --initial-cluster has 2 members"
     );
-    let member = start(seat.config(&seat.listing(), &solo)).await;
+    let member = start(seat.alone(&solo)).await;
     put(&seat, "a", "1").await;
     let mut client = ClusterClient::new(seat.connect().await);
     for is_learner in [false, true] {
@@ -240,7 +240,7 @@ async fn solo_stays_alone() {
     stop(member).await;
     // All consensus implementations use the same log, so each can continue after another.
     for consensus in ["--consensus=raft", "--consensus=solo"] {
-        let member = start(seat.config(&seat.listing(), &[consensus])).await;
+        let member = start(seat.alone(&[consensus])).await;
         assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
         put(&seat, "b", "2").await;
         stop(member).await;
@@ -255,7 +255,7 @@ async fn a_member_of_several_does_not_go_on_as_solo() {
     put(&seats[0], "a", "1").await;
     stop_all(members).await;
     // The log contains the members, so the flag has no effect.
-    let config = seats[0].config(&seats[0].listing(), &["--consensus=solo"]);
+    let config = seats[0].alone(&["--consensus=solo"]);
     let refused = Member::start(config).await.err().expect("it does not start");
     assert_eq!(
         refused.to_string(),

@@ -4,12 +4,10 @@ use std::io;
 use std::net::UdpSocket;
 use std::sync::Arc;
 
-use proto::etcdserverpb::MemberAddRequest;
-use proto::etcdserverpb::cluster_client::ClusterClient;
 use server::{Assembly, Carrier, Config, Member, Parts, Scheme, TransportPart, TransportSite};
 use transport::Sink;
 
-use crate::seat::{Seat, get, put, start, stop, within};
+use crate::seat::{Seat, add_voter, get, put, start, stop, within};
 
 fn refused(peer_url: &str, more: &[&str]) -> String {
     let listen = format!("--listen-peer-urls={peer_url}");
@@ -27,19 +25,15 @@ fn refused(peer_url: &str, more: &[&str]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_joins_a_cluster_and_comes_back() {
     let (first, second) = (Seat::by("a", "quic"), Seat::by("b", "quic"));
-    let founder = start(first.config(&first.listing(), &[])).await;
+    let founder = start(first.alone(&[])).await;
     put(&first, "a", "1").await;
-    let mut client = ClusterClient::new(first.connect().await);
-    let peer_urls = vec![second.peer_url.clone()];
-    let add = |peer_urls| MemberAddRequest { peer_urls, is_learner: false };
-    let apart = vec!["http://127.0.0.1:1".to_owned()];
-    let refused = within("an answer", client.member_add(add(apart))).await;
+    let refused = add_voter(&first, "http://127.0.0.1:1").await;
     assert_eq!(
         refused.expect_err("the transport does not support the URL").message(),
         "etcdserver: given member URLs are invalid (http://127.0.0.1:1: this cluster needs peer \
          URLs with quic://)"
     );
-    within("an answer", client.member_add(add(peer_urls))).await.expect("it is added");
+    add_voter(&first, &second.peer_url).await.expect("it is added");
     let cluster = format!("{},{}", first.listing(), second.listing());
     let joining = || second.config(&cluster, &["--initial-cluster-state=existing"]);
     let joined = start(joining()).await;
@@ -71,7 +65,7 @@ async fn a_member_that_cannot_listen_for_peers_does_not_start() {
     let seat = Seat::by("a", "quic");
     let address = seat.peer_url.trim_start_matches("quic://");
     let taken = UdpSocket::bind(address).expect("the address is free");
-    let starting = Member::start(seat.config(&seat.listing(), &[]));
+    let starting = Member::start(seat.alone(&[]));
     let refused = within("an end", starting).await.err().expect("it does not start");
     let why = format!("listen udp {address}: bind: address already in use");
     assert_eq!(refused.to_string(), why);
@@ -79,11 +73,11 @@ async fn a_member_that_cannot_listen_for_peers_does_not_start() {
     // A member also does not start if its transport fails for any other reason.
     let mut parts = Parts::compiled_in();
     parts.transports.offer("quic", Arc::new(Deaf));
-    let starting = Assembly::of(parts).start(seat.config(&seat.listing(), &[]));
+    let starting = Assembly::of(parts).start(seat.alone(&[]));
     let refused = within("an end", starting).await.err().expect("it does not start");
     assert_eq!(refused.to_string(), "listen udp somewhere: the address cannot be used");
     // A failed start leaves no address in use.
-    let member = start(seat.config(&seat.listing(), &[])).await;
+    let member = start(seat.alone(&[])).await;
     put(&seat, "a", "1").await;
     stop(member).await;
 }
@@ -102,11 +96,8 @@ async fn a_gate_lets_members_connect_from_the_address_they_advertise() {
     for (gate, told) in [(true, "connects from Some(192.0.2.7)"), (false, "connects from None")] {
         let seat = Seat::new("a");
         let advertised = "http://192.0.2.7:2380";
-        let flags = [
-            format!("--initial-advertise-peer-urls={advertised}"),
-            format!("--feature-gates=SetMemberLocalAddr={gate}"),
-        ];
-        let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+        let gate = format!("--feature-gates=SetMemberLocalAddr={gate}");
+        let flags = ["--initial-advertise-peer-urls", advertised, gate.as_str()];
         let mut parts = Parts::compiled_in();
         parts.transports.offer("grpc", Arc::new(Telling));
         let config = seat.config(&format!("a={advertised}"), &flags);

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use futures_util::future::try_join_all;
 use harness::MemberSetup;
+use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
-use proto::etcdserverpb::{PutRequest, RangeRequest};
+use proto::etcdserverpb::{MemberAddRequest, PutRequest, RangeRequest};
 use server::{Config, Member};
 use tls::Connector;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -66,6 +67,11 @@ impl Seat {
         Config::from_flags(flags).expect("the flags are valid")
     }
 
+    /// The configuration of this member as the only one of its cluster.
+    pub(crate) fn alone(&self, more: &[&str]) -> Config {
+        self.config(&self.listing(), more)
+    }
+
     pub(crate) async fn connect(&self) -> Channel {
         let endpoint = Endpoint::from_shared(self.client_url.clone()).expect("it is a URL");
         let connected = match &self.connector {
@@ -118,6 +124,13 @@ pub(crate) async fn get(seat: &Seat, key: &'static str) -> Option<Vec<u8>> {
     let mut client = KvClient::new(seat.connect().await);
     let found = across_elections(async || client.range(range.clone()).await).await;
     found.into_inner().kvs.first().map(|kv| kv.value.to_vec())
+}
+
+/// Asks a member to add a voter with this URL.
+pub(crate) async fn add_voter(seat: &Seat, peer_url: &str) -> Result<(), Status> {
+    let add = MemberAddRequest { peer_urls: vec![peer_url.to_owned()], is_learner: false };
+    let mut client = ClusterClient::new(seat.connect().await);
+    within("an answer", client.member_add(add)).await.map(drop)
 }
 
 /// Repeats a call while the leader changes, because the former leader loses requests.

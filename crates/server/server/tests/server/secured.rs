@@ -4,14 +4,12 @@ use std::fs;
 use std::path::PathBuf;
 
 use harness::{member_tls_flags, own_host};
-use proto::etcdserverpb::MemberAddRequest;
-use proto::etcdserverpb::cluster_client::ClusterClient;
-use server::{Error, Member};
+use server::{Config, Error, Member};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 use tls::{Connector, Settings};
 
-use crate::seat::{Seat, get, listing, names, put, start, start_all, stop, stop_all, within};
+use crate::seat::{Seat, add_voter, get, listing, names, put, start, start_all, stop, stop_all};
 
 /// The protocol of clients and peers.
 const PROTOCOLS: [&[u8]; 1] = [b"h2"];
@@ -53,18 +51,13 @@ impl World {
         Connector::new(&Settings { own: Some(pair), trusted, ..Settings::default() }, &PROTOCOLS)
     }
 
-    fn flags(&self, seat: &Seat) -> Vec<String> {
-        let mut flags = member_tls_flags(self.files.path(), &seat.name);
+    fn config(&self, seat: &Seat, cluster: &str, more: &[&str]) -> Config {
+        let tls = member_tls_flags(self.files.path(), &seat.name);
+        let mut flags: Vec<&str> = tls.iter().map(String::as_str).collect();
         // With this check, members could only be changed after all had been connected for a while.
-        flags.push("--strict-reconfig-check=false".to_owned());
-        flags
-    }
-
-    async fn start(&self, seat: &Seat, cluster: &str, more: &[&str]) -> Member {
-        let flags = self.flags(seat);
-        let flags: Vec<&str> =
-            flags.iter().map(String::as_str).chain(more.iter().copied()).collect();
-        start(seat.config(cluster, &flags)).await
+        flags.push("--strict-reconfig-check=false");
+        flags.extend(more);
+        seat.config(cluster, &flags)
     }
 }
 
@@ -76,7 +69,7 @@ async fn certificates_and_their_authority_are_replaced_while_members_run() {
     let (former, next) = (Authority::new("the former"), Authority::new("the next"));
     world.trust(&[&former]);
     world.certify(&former, &seats);
-    let starting = seats.iter().map(|seat| world.start(seat, &cluster, &[]));
+    let starting = seats.iter().map(|seat| start(world.config(seat, &cluster, &[])));
     let mut members = futures_util::future::join_all(starting).await;
     put(&seats[0], "k", "1").await;
     for seat in &seats {
@@ -91,7 +84,7 @@ async fn certificates_and_their_authority_are_replaced_while_members_run() {
     let third = members.pop().expect("there are three");
     stop(third).await;
     put(&seats[0], "k", "2").await;
-    members.push(world.start(&seats[2], &cluster, &[]).await);
+    members.push(start(world.config(&seats[2], &cluster, &[])).await);
     for seat in &seats {
         assert_eq!(get(seat, "k").await.as_deref(), Some(&b"2"[..]));
     }
@@ -106,12 +99,10 @@ async fn a_member_joins_over_tls() {
     world.trust(&[&authority]);
     world.certify(&authority, &seats);
     let [first, second] = &seats;
-    let one = world.start(first, &first.listing(), &[]).await;
-    let mut client = ClusterClient::new(first.connect().await);
-    let add = MemberAddRequest { peer_urls: vec![second.peer_url.clone()], is_learner: false };
-    within("the change", client.member_add(add)).await.expect("it is added");
+    let one = start(world.config(first, &first.listing(), &[])).await;
+    add_voter(first, &second.peer_url).await.expect("it is added");
     let both = format!("{},{}", first.listing(), second.listing());
-    let two = world.start(second, &both, &["--initial-cluster-state=existing"]).await;
+    let two = start(world.config(second, &both, &["--initial-cluster-state=existing"])).await;
     put(second, "k", "v").await;
     assert_eq!(get(first, "k").await.as_deref(), Some(&b"v"[..]));
     stop(two).await;
@@ -145,9 +136,7 @@ async fn members_make_certificates_for_themselves() {
 async fn files_that_cannot_be_used_keep_a_member_from_starting() {
     let world = World::new();
     let seat = Seat::secured("a", world.client());
-    let flags = world.flags(&seat);
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let refused = Member::start(seat.config(&seat.listing(), &flags)).await;
+    let refused = Member::start(world.config(&seat, &seat.listing(), &[])).await;
     let refused = refused.err().expect("the files are missing");
     let path = world.path("a.pem").display().to_string();
     assert_eq!(refused.to_string(), format!("open {path}: no such file or directory"));

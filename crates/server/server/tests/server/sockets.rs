@@ -1,9 +1,6 @@
 //! Members whose peers connect over Unix sockets, and members that share their ports.
 
-use proto::etcdserverpb::MemberAddRequest;
-use proto::etcdserverpb::cluster_client::ClusterClient;
-
-use crate::seat::{Seat, get, put, start, stop, within};
+use crate::seat::{Seat, add_voter, get, put, start, stop};
 
 /// A member whose peers connect to a socket in its folder.
 fn behind_a_socket(name: &str) -> Seat {
@@ -15,10 +12,8 @@ fn behind_a_socket(name: &str) -> Seat {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_can_talk_over_unix_sockets() {
     let (first, second) = (behind_a_socket("a"), behind_a_socket("b"));
-    let founder = start(first.config(&first.listing(), &[])).await;
-    let add = MemberAddRequest { peer_urls: vec![second.peer_url.clone()], is_learner: false };
-    let mut client = ClusterClient::new(first.connect().await);
-    within("an answer", client.member_add(add)).await.expect("it is added");
+    let founder = start(first.alone(&[])).await;
+    add_voter(&first, &second.peer_url).await.expect("it is added");
     // The new member asks the first one over its socket for the list of members.
     let cluster = format!("{},{}", first.listing(), second.listing());
     let joined = start(second.config(&cluster, &["--initial-cluster-state=existing"])).await;
@@ -35,8 +30,8 @@ async fn two_members_can_share_a_port() {
     let (first, mut second) = (Seat::new("a"), Seat::new("a"));
     second.client_url.clone_from(&first.client_url);
     second.peer_url.clone_from(&first.peer_url);
-    let member = start(first.config(&first.listing(), SHARED)).await;
-    let successor = start(second.config(&second.listing(), SHARED)).await;
+    let member = start(first.alone(SHARED)).await;
+    let successor = start(second.alone(SHARED)).await;
     stop(member).await;
     put(&second, "a", "1").await;
     assert_eq!(get(&second, "a").await.as_deref(), Some(&b"1"[..]));
