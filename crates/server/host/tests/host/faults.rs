@@ -10,32 +10,28 @@ use node::Intake;
 use prost::Message;
 use state::Published;
 use tokio::sync::mpsc::unbounded_channel;
-use tokio::task::yield_now;
 use transport::{Lane, Peer, Transport};
 use units::{EntryKind, NodeId};
 
 use crate::strangers::Recorder;
-use crate::world::{CLUSTER, World, local, put, read, urls, within, write};
+use crate::world::{CLUSTER, World, local, poll, put, read, urls, within, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_fails_ends_the_member_and_acknowledges_nothing() {
-    let mut world = World::new(1);
-    let one = world.leader().await;
+    let (mut world, one) = World::with_leader(1).await;
     write(world.member(one), "a", "1").await;
     let fault = raftlog::Fault::Io { doing: "syncing".into(), error: "no such luck".into() };
     world.seats[&one].log.fail(fault.clone());
     let member = world.member(one);
     assert_eq!(within("an answer", member.propose(put("a", "2"))).await, Err(Error::Stopped));
     assert_eq!(within("its end", member.ended()).await, Ending::Log(fault));
-    world.kill(one);
-    world.start(one);
+    world.crash_and_restart(one);
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_that_panics_stops_the_member_with_the_reason() {
-    let mut world = World::new(1);
-    let one = world.leader().await;
+    let (mut world, one) = World::with_leader(1).await;
     let member = world.member(one);
     let read = member.read(|_| -> Result<(), Fault> { unreachable!("it was reached") });
     assert_eq!(within("an answer", read).await, Err(Error::Stopped));
@@ -43,15 +39,13 @@ async fn a_read_that_panics_stops_the_member_with_the_reason() {
         Ending::Bug(what) => assert!(what.contains("it was reached"), "{what}"),
         ending => unreachable!("{ending:?}"),
     }
-    world.kill(one);
-    world.start(one);
+    world.crash_and_restart(one);
     write(world.member(one), "a", "1").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_engine_that_fails_ends_the_member_and_the_others_go_on() {
-    let mut world = World::new(3);
-    let former = world.leader().await;
+    let (mut world, former) = World::with_leader(3).await;
     let fault = Fault::Io { doing: "writing".into(), error: "no such luck".into() };
     world.seats[&former].engine.fail(fault.clone());
     let member = world.member(former);
@@ -80,8 +74,7 @@ async fn an_engine_that_lost_more_than_it_may_is_not_started() {
 /// handle of it remains.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_has_stopped_lets_go_of_its_disks() {
-    let mut world = World::new(1);
-    let one = world.leader().await;
+    let (mut world, one) = World::with_leader(1).await;
     let fault = Fault::Io { doing: "writing".into(), error: "no such luck".into() };
     for round in 0..20 {
         let former = world.member(one).clone();
@@ -124,8 +117,7 @@ fn look(published: &Published) -> Result<(), Fault> {
 /// others are accepted in a frame of their own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_malformed_proposal_of_a_peer_stops_no_member() {
-    let mut world = World::new(3);
-    let leader = world.leader().await;
+    let (mut world, leader) = World::with_leader(3).await;
     let broken = world.other_than(leader);
     world.kill(broken);
     let network = world.network.join(CLUSTER, broken, Arc::new(Recorder(unbounded_channel().0)));
@@ -151,12 +143,7 @@ async fn a_malformed_proposal_of_a_peer_stops_no_member() {
     propose(&[&command("a"), &nested(10_000)]);
     propose(&[&command("b"), &nested(128), &command("c")]);
     let member = world.member(leader);
-    within("what can be read", async {
-        while local(member, "c").is_none() {
-            yield_now().await;
-        }
-    })
-    .await;
+    poll("what can be read", || local(member, "c")).await;
     assert_eq!((local(member, "a"), local(member, "b").as_deref()), (None, Some("1")));
     assert_eq!(local(member, "deep").as_deref(), Some("1"));
     assert_eq!(member.status().await.map(|status| status.frames_refused), Ok(2));

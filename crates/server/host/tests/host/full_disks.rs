@@ -5,7 +5,7 @@ use state::{Command, Outcome, Refusal};
 use tokio::task::yield_now;
 use units::NodeId;
 
-use crate::world::{World, local, put, read, until_idle, within, write};
+use crate::world::{World, local, poll, put, read, until_idle, within, write};
 
 const NO_SPACE: Error = Error::Refused(Refusal::NoSpace);
 
@@ -43,8 +43,7 @@ async fn write_with_room(handle: &Handle, key: &str, value: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_disk_fills_up_refuses_what_takes_space() {
-    let mut world = World::new(1);
-    let one = world.leader().await;
+    let (mut world, one) = World::with_leader(1).await;
     write(world.member(one), "a", "1").await;
     assert!(world.seats[&one].disk.has_reserve());
 
@@ -55,8 +54,7 @@ async fn a_member_whose_disk_fills_up_refuses_what_takes_space() {
     assert!(matches!(deleted, Ok(Outcome::DeleteRange(_))), "{deleted:?}");
     assert!(!world.seats[&one].disk.has_reserve(), "it was removed");
 
-    world.kill(one);
-    world.start(one);
+    world.crash_and_restart(one);
     assert_eq!(world.member(one).propose(put("c", "1")).await, Err(NO_SPACE));
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));
 
@@ -67,15 +65,13 @@ async fn a_member_whose_disk_fills_up_refuses_what_takes_space() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_enters_the_log_when_the_reserve_is_used_up() {
-    let mut world = World::new(1);
-    let one = world.leader().await;
+    let (mut world, one) = World::with_leader(1).await;
     write(world.member(one), "a", "1").await;
     world.seats[&one].disk.fill_wholly();
     until_refused(world.member(one), || delete("b")).await;
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));
 
-    world.kill(one);
-    world.start(one);
+    world.crash_and_restart(one);
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));
     until_refused(world.member(one), || delete("b")).await;
     world.seats[&one].disk.make_room();
@@ -85,8 +81,7 @@ async fn nothing_enters_the_log_when_the_reserve_is_used_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_room_makes_way_for_one_that_has_some() {
-    let world = World::new(3);
-    let full = world.leader().await;
+    let (world, full) = World::with_leader(3).await;
     write(world.member(full), "a", "1").await;
     world.seats[&full].disk.fill_wholly();
     let other = world.other_than(full);
@@ -160,24 +155,17 @@ async fn members_without_room_elect_another_leader_and_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_engine_that_finds_no_room_is_not_given_more() {
-    let mut world = World::new(1);
-    let one = world.leader().await;
+    let (mut world, one) = World::with_leader(1).await;
     write(world.member(one), "a", "1").await;
     // With nothing left to sync, the member can notice the full disk only after the next write.
     until_idle(world.member(one)).await;
-    within("a sync", async {
-        while world.seats[&one].engine.unsynced() > 0 {
-            yield_now().await;
-        }
-    })
-    .await;
+    poll("a sync", || (world.seats[&one].engine.unsynced() == 0).then_some(())).await;
     world.seats[&one].engine.fill();
     until_refused(world.member(one), || put("b", "1")).await;
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));
 
     // The log holds what the engine could not sync.
-    world.kill(one);
-    world.start(one);
+    world.crash_and_restart(one);
     assert_eq!(read(world.member(one), "b").await.as_deref(), Some("1"));
     world.seats[&one].engine.make_room();
     write_with_room(world.member(one), "c", "1").await;

@@ -14,12 +14,12 @@ use crate::world::{
     World, in_time, local, put, put_with, until, until_idle, until_status, value_in, within,
 };
 
-const LEASE: LeaseId = LeaseId(77);
+pub(crate) const LEASE: LeaseId = LeaseId(77);
 
 /// A TTL that no test outlasts.
 const TTL_S: i64 = 3600;
 
-fn grant(ttl_s: i64) -> Command {
+pub(crate) fn grant(ttl_s: i64) -> Command {
     let mut command = Command::default();
     let grant = command.lease_grant.get_or_insert_default();
     (grant.id, grant.ttl) = (LEASE.0, ttl_s);
@@ -63,8 +63,7 @@ async fn an_expired_lease_deletes_its_keys_also_under_a_new_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_member_renews_a_lease() {
-    let world = World::new(3);
-    let leader = world.leader().await;
+    let (world, leader) = World::with_leader(3).await;
     grant_with_key(&world, leader, TTL_S).await;
     for (_, member) in world.running() {
         assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
@@ -134,8 +133,7 @@ async fn a_new_leader_goes_on_where_leases_were_checkpointed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_keep_alive_that_comes_too_late_waits_for_the_end() {
-    let world = World::new(1);
-    let one = world.leader().await;
+    let (world, one) = World::with_leader(1).await;
     grant_with_key(&world, one, 1).await;
     let member = world.member(one);
     // A renewal that arrives after the key is gone does not restore the lease.
@@ -173,19 +171,18 @@ async fn revoke_under_load(world: World) -> Result<Outcome, Error> {
     assert_eq!(member.propose(put("a", "2")).await, Err(Error::TooManyRequests));
     let mut revoke = Command::default();
     revoke.lease_revoke.get_or_insert_default().id = LEASE.0;
-    let mut revoked = JoinSet::new();
     let revoking = member.clone();
-    revoked.spawn(async move { revoking.propose(revoke).await });
+    let mut revoked = tokio::spawn(async move { revoking.propose(revoke).await });
     // An accepted revocation waits for the engine. A refused one is answered at once.
     let accepted = until_behind(member, LAG_MAX + 2);
     let early = tokio::select! {
-        refused = revoked.join_next() => refused,
+        refused = &mut revoked => Some(refused),
         () = accepted => None,
     };
     stall.end();
     let revoked = match early {
         Some(refused) => refused,
-        None => revoked.join_next().await.expect("it was accepted"),
+        None => revoked.await,
     };
     within("the puts", puts.join_all()).await;
     revoked.expect("a proposal does not panic")

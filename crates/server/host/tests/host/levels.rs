@@ -48,8 +48,7 @@ async fn new_commands_are_used_once_all_members_know_them() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_downgrade_ends_when_all_members_have_its_version() {
     const TARGET: Version = Version { major: 3, minor: 6, patch: 0 };
-    let mut world = World::new(2);
-    let leader = world.leader().await;
+    let (mut world, leader) = World::with_leader(2).await;
     until(world.member(leader), "a level", |seen| seen.level == Level::NEWEST).await;
     assert_eq!(world.member(leader).propose(downgrade_to(Some(TARGET))).await, Ok(Outcome::Done));
     world.adjust(|config| {

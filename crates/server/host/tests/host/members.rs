@@ -8,7 +8,7 @@ use state::{Member, MemberChange, Refusal, Version};
 use units::NodeId;
 
 use crate::elections::NEVER;
-use crate::world::{World, in_time, member, read, until, value_in, within, write};
+use crate::world::{World, in_time, member, poll, read, until, value_in, within, write};
 
 const NEW: NodeId = NodeId(4);
 
@@ -49,13 +49,8 @@ async fn all_are_known(world: &World) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_start_together_do_not_wait_as_if_they_had_lost_a_leader() {
     let world = World::with(3, |config| config.consensus.election_timeout = NEVER);
-    let follows = |(_, member): (_, &Handle)| member.leading().leadership.role == Role::Follower;
-    within("a campaign", async {
-        while world.running().all(follows) {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
+    let campaigns = |member: &Handle| member.leading().leadership.role != Role::Follower;
+    poll("a campaign", || world.running().find(|(_, member)| campaigns(member))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,8 +71,7 @@ async fn members_make_themselves_known() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_joins_and_is_promoted() {
-    let mut world = World::new(3);
-    let leader = world.leader().await;
+    let (mut world, leader) = World::with_leader(3).await;
     write(world.member(leader), "a", "1").await;
     change(&world, leader, learner(NEW)).await;
     world.join(NEW);
@@ -105,8 +99,7 @@ async fn a_change_can_follow_the_answer_to_the_previous_one_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_member_ends() {
-    let world = World::new(3);
-    let leader = world.leader().await;
+    let (world, leader) = World::with_leader(3).await;
     all_are_known(&world).await;
     let gone = world.other_than(leader);
     change(&world, leader, MemberChange::Remove { id: gone }).await;
@@ -121,8 +114,7 @@ async fn a_removed_member_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_leader_ends_and_another_one_is_elected() {
-    let mut world = World::new(3);
-    let leader = world.leader().await;
+    let (mut world, leader) = World::with_leader(3).await;
     all_are_known(&world).await;
     change(&world, leader, MemberChange::Remove { id: leader }).await;
     assert_eq!(within("its end", world.member(leader).ended()).await, Ending::Removed);
@@ -134,8 +126,7 @@ async fn a_removed_leader_ends_and_another_one_is_elected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_that_could_cost_the_quorum_are_refused() {
-    let mut world = World::new(3);
-    let leader = world.leader().await;
+    let (mut world, leader) = World::with_leader(3).await;
     all_are_known(&world).await;
     let gone = world.other_than(leader);
     world.kill(gone);
@@ -154,8 +145,7 @@ async fn changes_that_could_cost_the_quorum_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_transferred_to_the_named_voter() {
-    let world = World::new(3);
-    let leader = world.leader().await;
+    let (world, leader) = World::with_leader(3).await;
     let next = world.other_than(leader);
     assert_eq!(world.member(next).transfer(next).await, Err(Error::NotLeader));
     assert_eq!(world.member(leader).transfer(NEW).await, Err(Error::BadTransferee));

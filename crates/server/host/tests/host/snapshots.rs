@@ -16,8 +16,7 @@ async fn leave_behind(world: &mut World) -> NodeId {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_was_away_for_too_long_gets_a_snapshot() {
-    let mut world = World::new(3);
-    let leader = world.leader().await;
+    let (mut world, leader) = World::with_leader(3).await;
     write(world.member(leader), "before", "1").await;
     let away = world.other_than(leader);
     world.kill(away);
@@ -64,8 +63,7 @@ async fn a_new_member_begins_with_a_snapshot() {
 /// the log has lost its end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_engine_ahead_of_its_log_needs_a_reason() {
-    let mut world = World::new(3);
-    let leader = world.leader().await;
+    let (mut world, leader) = World::with_leader(3).await;
     let away = world.other_than(leader);
     write(world.member(leader), "a", "1").await;
     world.assert_equal().await;

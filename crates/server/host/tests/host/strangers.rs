@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::encoding::{bytes as field, uint64};
-use state::Command;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use transport::memory::Memory;
 use transport::{
     Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Transport, UnreadableSnapshot,
 };
-use units::{LeaseId, NodeId};
+use units::NodeId;
 
+use crate::leases::{LEASE, grant};
 use crate::world::{CLUSTER, World, put_with, until_idle, urls, within, write};
 
 const SECRET: &str = "top-secret";
@@ -93,8 +93,7 @@ impl Sink for Recorder {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_steps_of_a_repair_return_no_data() {
-    let world = World::new(3);
-    let leader = world.leader().await;
+    let (world, leader) = World::with_leader(3).await;
     write(world.member(leader), "key", SECRET).await;
     let (mut stranger, named) = (Stranger::new(&world, leader), world.other_than(leader).0);
     assert!(stranger.insist(REPAIR, &[PREPARE, 99, 1]).await.contains("no such member"));
@@ -116,17 +115,13 @@ async fn the_steps_of_a_repair_return_no_data() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_does_not_name_the_keys_of_a_lease() {
-    let world = World::new(1);
-    let leader = world.leader().await;
+    let (world, leader) = World::with_leader(1).await;
     let member = world.member(leader);
     until_idle(member).await;
-    let mut command = Command::default();
-    let grant = command.lease_grant.get_or_insert_default();
-    (grant.id, grant.ttl) = (7, 600);
-    member.propose(command).await.expect("the lease is granted");
-    member.propose(put_with(SECRET, "1", LeaseId(7))).await.expect("the lease exists");
+    member.propose(grant(600)).await.expect("the lease is granted");
+    member.propose(put_with(SECRET, "1", LEASE)).await.expect("the lease exists");
     let mut stranger = Stranger::new(&world, leader);
     for with_keys in [0, 1] {
-        stranger.insist(TIME_TO_LIVE, &[7, with_keys]).await;
+        stranger.insist(TIME_TO_LIVE, &[LEASE.0.cast_unsigned(), with_keys]).await;
     }
 }

@@ -49,8 +49,7 @@ async fn revisions(stream: &mut WatchStream, last: i64) -> Vec<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_change_is_delivered_once_and_in_order() {
-    let world = World::new(3);
-    let leader = world.leader().await;
+    let (world, leader) = World::with_leader(3).await;
     let follower = world.other_than(leader);
     write(world.member(leader), "before", "1").await;
     until(world.member(follower), "the write", |seen| value_in(seen, "before").is_some()).await;
@@ -70,8 +69,7 @@ async fn every_change_is_delivered_once_and_in_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_reader_loses_nothing() {
-    let world = World::new(1);
-    let one = world.leader().await;
+    let (world, one) = World::with_leader(1).await;
     let mut stream = watch(world.member(one), 0).await;
     let value = "x".repeat(100_000);
     for _ in 0..100 {
@@ -100,8 +98,7 @@ async fn the_events_of_a_large_revision_are_read_unless_the_caller_is_lazy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_outlive_a_snapshot() {
-    let mut world = World::new(3);
-    let leader = world.leader().await;
+    let (mut world, leader) = World::with_leader(3).await;
     let away = world.other_than(leader);
     write(world.member(leader), "a", "1").await;
     until(world.member(away), "the write", |seen| value_in(seen, "a").is_some()).await;

@@ -53,6 +53,13 @@ impl World {
         Self::with(count, |_| {})
     }
 
+    /// As [`Self::new`], and waits for the first leader.
+    pub(crate) async fn with_leader(count: u64) -> (Self, NodeId) {
+        let world = Self::new(count);
+        let leader = world.leader().await;
+        (world, leader)
+    }
+
     /// A new cluster whose members have a changed configuration.
     pub(crate) fn with(count: u64, adjust: fn(&mut Config)) -> Self {
         let (network, leaders) = Default::default();
@@ -130,6 +137,11 @@ impl World {
         seat.engine.crash(0);
     }
 
+    pub(crate) fn crash_and_restart(&mut self, id: NodeId) {
+        self.kill(id);
+        self.start(id);
+    }
+
     /// Writes the key `many` until these members have trimmed the first hundred entries of their
     /// logs. Restarts them to read their logs. Returns the number of writes.
     pub(crate) async fn write_until_trimmed(&mut self, members: &[NodeId]) -> i64 {
@@ -202,19 +214,11 @@ impl World {
 
     /// Waits until one of these members leads, even if other members know another leader.
     async fn leader_of(&self, members: &[NodeId]) -> NodeId {
-        within("a leader of some", async {
-            loop {
-                let leads = |id: &&NodeId| {
-                    let leading = self.member(**id).leading();
-                    leading.ready && leading.leadership.leader == Some(**id)
-                };
-                if let Some(leader) = members.iter().find(leads) {
-                    return *leader;
-                }
-                tokio::task::yield_now().await;
-            }
-        })
-        .await
+        let leads = |id: &NodeId| {
+            let leading = self.member(*id).leading();
+            leading.ready && leading.leadership.leader == Some(*id)
+        };
+        poll("a leader of some", || members.iter().copied().find(leads)).await
     }
 
     fn all_follow(&self, leader: NodeId) -> bool {
@@ -274,6 +278,19 @@ pub(crate) fn member(id: NodeId) -> Member {
 pub(crate) async fn until(handle: &Handle, what: &str, seen: impl Fn(&Published) -> bool) {
     let mut published = handle.watch_published();
     drop(within(what, published.wait_for(|published| seen(published))).await);
+}
+
+/// Calls `find` until it returns a value. This is for conditions that no event announces.
+pub(crate) async fn poll<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
+    within(what, async {
+        loop {
+            if let Some(found) = find() {
+                return found;
+            }
+            tokio::task::yield_now().await;
+        }
+    })
+    .await
 }
 
 /// Waits until the member has made its own proposals, and consensus knows that all entries are

@@ -22,8 +22,7 @@ async fn one_member_writes_and_reads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_writes_and_reads() {
-    let world = World::new(3);
-    world.leader().await;
+    let (world, _) = World::with_leader(3).await;
     for (id, member) in world.running() {
         write(member, &format!("key-{id}"), "value").await;
         for (_, other) in world.running() {
@@ -35,8 +34,7 @@ async fn every_member_writes_and_reads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_write_at_once() {
-    let world = World::new(3);
-    world.leader().await;
+    let (world, _) = World::with_leader(3).await;
     let mut writers = Vec::new();
     for (id, member) in world.running() {
         for number in 0..100 {
@@ -61,8 +59,7 @@ async fn a_leader_that_stops_hands_over() {
     let mut world = World::with(3, |config| config.consensus.election_timeout = harness::PATIENCE);
     let former = world.leader().await;
     write(world.member(former), "a", "1").await;
-    let mut leading = world.member(world.other_than(former)).watch_leading();
-    let term = leading.borrow().leadership.term;
+    let term = world.member(world.other_than(former)).leading().leadership.term;
     world.stop(former).await;
     let stays = world.other_than(former);
     let leader = world.leader().await;
@@ -72,7 +69,6 @@ async fn a_leader_that_stops_hands_over() {
     world.start(former);
     assert_eq!(read(world.member(former), "a").await.as_deref(), Some("2"));
     world.assert_equal().await;
-    leading.mark_unchanged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,8 +90,7 @@ async fn a_leader_that_is_killed_is_replaced_and_nothing_is_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_may_lose_power_at_once() {
-    let mut world = World::new(3);
-    world.leader().await;
+    let (mut world, _) = World::with_leader(3).await;
     for number in 0..100 {
         write(world.member(ONE), &format!("{number}"), "value").await;
     }
@@ -111,8 +106,7 @@ async fn all_may_lose_power_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minority_writes_nothing_and_reads_only_the_past() {
-    let world = World::new(3);
-    let leader = world.leader().await;
+    let (world, leader) = World::with_leader(3).await;
     write(world.member(leader), "a", "1").await;
     let alone = world.other_than(leader);
     until(world.member(alone), "the write", |seen| value_in(seen, "a").is_some()).await;
@@ -182,8 +176,7 @@ async fn a_stopped_member_refuses_requests() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_proposal_fails_when_the_member_stops() {
-    let mut world = World::new(3);
-    world.leader().await;
+    let (mut world, _) = World::with_leader(3).await;
     world.stop(NodeId(2)).await;
     world.stop(NodeId(3)).await;
     let member = world.member(ONE).clone();

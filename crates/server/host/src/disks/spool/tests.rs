@@ -48,8 +48,11 @@ fn folder() -> TempDir {
     TempDir::new().expect("there is room for a folder")
 }
 
-fn spool(folder: &TempDir) -> Spool {
-    open(folder).0
+/// An empty spool, and the folder that contains it.
+fn spool() -> (TempDir, Spool) {
+    let folder = folder();
+    let (spool, _) = open(&folder);
+    (folder, spool)
 }
 
 fn open(folder: &TempDir) -> (Spool, Option<Index>) {
@@ -62,8 +65,7 @@ fn files(folder: &TempDir) -> usize {
 
 #[test]
 fn a_received_snapshot_can_be_read() {
-    let folder = folder();
-    let spool = spool(&folder);
+    let (folder, spool) = spool();
     let ticket = spool.receive(&mut cut(export(&["a", "b"]), 0), &ample).expect("it is whole");
     let mut records = spool.install(ticket, Index(7), TABLES).expect("the file is there");
     for key in ["a", "b"] {
@@ -78,8 +80,7 @@ fn a_received_snapshot_can_be_read() {
 
 #[test]
 fn only_one_snapshot_is_kept_at_a_time() {
-    let folder = folder();
-    let spool = spool(&folder);
+    let (_folder, spool) = spool();
     let first = spool.receive(&mut export(&["a"]), &ample).expect("it is whole");
     assert!(spool.receive(&mut export(&["b"]), &ample).is_err());
     spool.discard(first);
@@ -92,8 +93,7 @@ fn only_one_snapshot_is_kept_at_a_time() {
 
 #[test]
 fn an_incomplete_snapshot_leaves_no_file() {
-    let folder = folder();
-    let spool = spool(&folder);
+    let (folder, spool) = spool();
     assert!(spool.receive(&mut cut(export(&["a", "b"]), 1), &ample).is_err());
     assert_eq!(files(&folder), 0);
     assert!(spool.receive(&mut export(&["a"]), &ample).is_ok(), "another snapshot is accepted");
@@ -110,9 +110,9 @@ fn a_snapshot_is_read_to_its_end() {
             next
         }
     }
-    let folder = folder();
+    let (_folder, spool) = spool();
     let mut watched = Watched(export(&["a", "b"]), false);
-    spool(&folder).receive(&mut watched, &ample).expect("it is whole");
+    spool.receive(&mut watched, &ample).expect("it is whole");
     assert!(watched.1, "the transport confirms the snapshot only at its end");
 }
 
@@ -127,8 +127,8 @@ fn a_snapshot_above_the_size_limit_is_refused() {
 
 #[test]
 fn leftovers_are_removed_at_a_start() {
-    let folder = folder();
-    spool(&folder).receive(&mut export(&["a"]), &ample).expect("it is whole");
+    let (folder, spool) = spool();
+    spool.receive(&mut export(&["a"]), &ample).expect("it is whole");
     assert_eq!(files(&folder), 1);
     assert_eq!(open(&folder).1, None);
     assert_eq!(files(&folder), 0);
@@ -136,8 +136,7 @@ fn leftovers_are_removed_at_a_start() {
 
 #[test]
 fn an_interrupted_installation_leaves_a_trace() {
-    let folder = folder();
-    let spool = spool(&folder);
+    let (folder, spool) = spool();
     let ticket = spool.receive(&mut export(&["a"]), &ample).expect("it is whole");
     assert!(spool.install(ticket, Index(7), TABLES).is_ok());
     for _ in 0..2 {
@@ -149,8 +148,7 @@ fn an_interrupted_installation_leaves_a_trace() {
 
 #[test]
 fn a_snapshot_that_would_fill_the_disk_is_refused() {
-    let folder = folder();
-    let spool = spool(&folder);
+    let (folder, spool) = spool();
     let bytes = cut(export(&["a", "b"]), 0).0.count() as u64;
     let refused = spool.receive(&mut export(&["a", "b"]), &|| bytes - 1);
     assert!(refused.is_err(), "the engine needs the same room again");

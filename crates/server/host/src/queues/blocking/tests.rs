@@ -131,21 +131,18 @@ fn an_aborted_queue_hands_out_no_more_work() {
 fn work_that_runs_inline_keeps_its_order() {
     let queue = Arc::new(queue());
     let (thread, told) = serve(&queue);
-    let brought = (0..4_u32).map(|who| {
-        let queue = Arc::clone(&queue);
-        thread::spawn(move || {
-            for work in who * 10_000..(who + 1) * 10_000 {
-                match queue.take_idle() {
-                    Some(mut owner) => {
-                        owner.done.push(work);
-                        queue.put_back(owner);
-                    }
-                    None => queue.post(work),
-                }
-            }
-        })
+    let add = |work| match queue.take_idle() {
+        Some(mut owner) => {
+            owner.done.push(work);
+            queue.put_back(owner);
+        }
+        None => queue.post(work),
+    };
+    thread::scope(|scope| {
+        for who in 0..4_u32 {
+            scope.spawn(move || (who * 10_000..(who + 1) * 10_000).for_each(add));
+        }
     });
-    brought.collect::<Vec<_>>().into_iter().for_each(|one| one.join().expect("it ends"));
     let owner = idle(&queue);
     for who in 0..4 {
         let mine: Vec<_> = owner.done.iter().filter(|work| **work / 10_000 == who).collect();
