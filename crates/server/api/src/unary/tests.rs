@@ -1,13 +1,9 @@
-use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
-use axum::body::HttpBody;
+use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, HeaderName};
 use bytes::{Buf, BufMut, Bytes};
-use futures_util::FutureExt;
-use http_body::Frame;
+use futures_util::{FutureExt, stream};
 use http_body_util::BodyExt;
 use prost::encoding::{DecodeContext, WireType};
 use prost::{DecodeError, Message};
@@ -21,18 +17,9 @@ use crate::budget::ConnectionBudget;
 const BYTES_MAX: usize = 100;
 
 /// A request in these frames.
-struct Frames(VecDeque<Bytes>);
-
-impl HttpBody for Frames {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(self.0.pop_front().map(|data| Ok(Frame::data(data))))
-    }
+fn body(frames: &[&[u8]]) -> Body {
+    let frames: Vec<_> = frames.iter().map(|frame| Bytes::copy_from_slice(frame)).collect();
+    Body::from_stream(stream::iter(frames.into_iter().map(Ok::<_, Infallible>)))
 }
 
 fn put() -> PutRequest {
@@ -46,8 +33,7 @@ fn framed(message: &impl Message) -> Vec<u8> {
 }
 
 fn read(frames: &[&[u8]]) -> Result<PutRequest, (Code, String)> {
-    let frames = Frames(frames.iter().map(|frame| Bytes::copy_from_slice(frame)).collect());
-    let read = request(frames, BYTES_MAX, &ConnectionBudget::default())
+    let read = request(body(frames), BYTES_MAX, &ConnectionBudget::default())
         .now_or_never()
         .expect("all frames are there");
     let read = read.map(|(message, _)| message);
@@ -110,7 +96,7 @@ fn a_transaction_that_is_nested_too_deep_is_refused() {
         let length = u32::try_from(txn.len()).expect("it is short");
         let frame = [&[0][..], &length.to_be_bytes(), &txn].concat();
         let budget = ConnectionBudget::default();
-        let read = request::<TxnRequest>(Frames([frame.into()].into()), usize::MAX, &budget);
+        let read = request::<TxnRequest>(body(&[&frame]), usize::MAX, &budget);
         let read = read.now_or_never().expect("all frames are there");
         read.map_err(|status: Status| (status.code(), status.message().to_owned()))
     };

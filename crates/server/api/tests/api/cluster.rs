@@ -5,13 +5,13 @@ use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, DefragmentRequest, HashKvRequest, MemberAddRequest,
     MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
-    MoveLeaderRequest, PutRequest, StatusRequest,
+    MoveLeaderRequest,
 };
 use proto::health::HealthCheckRequest;
 use proto::health::health_client::HealthClient;
-use tonic::Code;
+use tonic::{Code, Status};
 
-use crate::world::{MEMBER, Plain, QUOTA_BYTES, World, assert_refused};
+use crate::world::{MEMBER, Plain, QUOTA_BYTES, World, assert_refused, put, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_come_and_go() {
@@ -52,20 +52,18 @@ async fn members_come_and_go() {
         Code::FailedPrecondition,
         "etcdserver: can only promote a learner member which is in sync with leader",
     );
-    let removed = cluster.member_remove(MemberRemoveRequest { id: learner.id }).await;
+    let remove = MemberRemoveRequest { id: learner.id };
+    let removed = cluster.member_remove(remove).await;
     assert_eq!(removed.expect("it is removed").into_inner().members.len(), 1);
-    assert_refused(
-        cluster.member_remove(MemberRemoveRequest { id: learner.id }).await,
-        Code::NotFound,
-        "etcdserver: member not found",
-    );
+    let words = "etcdserver: member not found";
+    assert_refused(cluster.member_remove(remove).await, Code::NotFound, words);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_reports_its_status() {
     let world = World::new().await;
     let mut maintenance = world.maintenance();
-    let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
+    let status = world.status().await;
     assert_eq!((status.version.as_str(), status.leader), ("3.7.1", MEMBER.0));
     assert!(status.raft_index >= status.raft_applied_index && status.raft_applied_index > 0);
     assert_eq!((status.errors.len(), status.is_learner), (0, false));
@@ -104,24 +102,21 @@ async fn first_alarm(maintenance: &mut MaintenanceClient<Plain>) -> AlarmMember 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_member_raises_an_alarm_and_takes_no_more() {
     let world = World::new().await;
-    let (mut kv, mut refused) = (world.kv(), None);
-    for number in 0..100 {
-        let (key, value) = (format!("k{number}").into(), vec![b'x'; 50_000].into());
-        let put = PutRequest { key, value, ..PutRequest::default() };
-        if let Err(status) = kv.put(put).await {
-            refused = Some(status);
-            break;
+    let fill = async || {
+        for number in 0..100 {
+            world.kv().put(put(&format!("k{number}"), &"x".repeat(50_000))).await?;
         }
-    }
+        Ok::<(), Status>(())
+    };
     let words = "etcdserver: mvcc: database space exceeded";
-    assert_refused(refused.map_or(Ok(()), Err), Code::ResourceExhausted, words);
+    assert_refused(fill().await, Code::ResourceExhausted, words);
     let mut maintenance = world.maintenance();
-    let alarm = crate::world::within("an alarm", first_alarm(&mut maintenance)).await;
+    let alarm = within("an alarm", first_alarm(&mut maintenance)).await;
     assert_eq!((alarm.member_id, alarm.alarm), (MEMBER.0, AlarmType::Nospace.into()));
-    let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
+    let status = world.status().await;
     assert_eq!(status.errors, [format!("memberID:{} alarm:NOSPACE", MEMBER.0)]);
     let unnamed = AlarmRequest { action: AlarmAction::Activate.into(), member_id: 0, alarm: 9 };
     maintenance.alarm(unnamed).await.expect("any kind of alarm is accepted");
-    let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
+    let status = world.status().await;
     assert_eq!(status.errors[0], "alarm:9", "a member of 0 is left out");
 }

@@ -1,6 +1,5 @@
 //! Keys and values.
 
-use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::{
@@ -9,16 +8,10 @@ use proto::etcdserverpb::{
 };
 use tonic::{Code, Request};
 
-use crate::world::{CLUSTER, MEMBER, REQUEST_BYTES_MAX, TXN_OPS_MAX, World, assert_refused};
-
-fn put(key: &str, value: &str) -> PutRequest {
-    let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
-    PutRequest { key, value, ..PutRequest::default() }
-}
-
-fn get(key: &str) -> RangeRequest {
-    RangeRequest { key: Bytes::from(key.to_owned()), ..RangeRequest::default() }
-}
+use crate::world::{
+    CLUSTER, COMPACTED, FUTURE, MEMBER, REQUEST_BYTES_MAX, TXN_OPS_MAX, World, assert_refused, get,
+    put,
+};
 
 fn op(op: Op) -> RequestOp {
     RequestOp { request: Some(op) }
@@ -37,7 +30,7 @@ async fn a_put_key_can_be_read() {
     let former = kv.put(again).await.expect("it is put").into_inner().prev_kv;
     assert_eq!(former.expect("there was one").value, "1");
     for serializable in [false, true] {
-        let range = RangeRequest { serializable, ..get("a") };
+        let range = RangeRequest { serializable, ..get("a", "") };
         let found = kv.range(range).await.expect("it is read").into_inner();
         assert_eq!((found.count, found.kvs[0].version), (1, 2));
         assert_eq!(found.kvs[0].value, "2");
@@ -68,25 +61,19 @@ async fn bad_requests_are_refused_in_etcds_words() {
     }
     let leased = PutRequest { lease: 99, ..put("a", "") };
     assert_refused(kv.put(leased).await, Code::NotFound, "etcdserver: requested lease not found");
-    let sorted = RangeRequest { sort_order: 9, ..get("a") };
+    let sorted = RangeRequest { sort_order: 9, ..get("a", "") };
     assert_refused(kv.range(sorted).await, invalid, "etcdserver: invalid sort option");
-    assert_refused(
-        kv.range(RangeRequest { revision: 9, ..get("a") }).await,
-        Code::OutOfRange,
-        "etcdserver: mvcc: required revision is a future revision",
-    );
-    let many = (0..=TXN_OPS_MAX).map(|_| op(Op::RequestRange(get("a")))).collect();
-    assert_refused(
-        kv.txn(TxnRequest { success: many, ..TxnRequest::default() }).await,
-        invalid,
-        "etcdserver: too many operations in txn request",
-    );
+    let early = RangeRequest { revision: 9, ..get("a", "") };
+    assert_refused(kv.range(early).await, Code::OutOfRange, FUTURE);
+    let many = vec![op(Op::RequestRange(get("a", ""))); TXN_OPS_MAX + 1];
     let twice = vec![op(Op::RequestPut(put("a", "1"))), op(Op::RequestPut(put("a", "2")))];
-    assert_refused(
-        kv.txn(TxnRequest { success: twice, ..TxnRequest::default() }).await,
-        invalid,
-        "etcdserver: duplicate key given in txn request",
-    );
+    for (success, words) in [
+        (many, "etcdserver: too many operations in txn request"),
+        (twice, "etcdserver: duplicate key given in txn request"),
+    ] {
+        let txn = TxnRequest { success, ..TxnRequest::default() };
+        assert_refused(kv.txn(txn).await, invalid, words);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,7 +97,7 @@ async fn a_long_answer_is_as_any_other() {
     for number in 0..KEYS {
         kv.put(put(&format!("k{number:03}"), &value)).await.expect("it is put");
     }
-    let range = RangeRequest { range_end: "l".into(), ..get("k") };
+    let range = get("k", "l");
     let found = kv.range(range.clone()).await.expect("it is read").into_inner();
     assert!(found.encoded_len() > 512 << 10, "{}", found.encoded_len());
     assert!(found.kvs.len() == KEYS && found.kvs.iter().all(|kv| kv.value == value));
@@ -126,7 +113,7 @@ async fn chunks_of_a_range_make_the_range() {
     for number in 0..100 {
         kv.put(put(&format!("k{number:03}"), &"v".repeat(3000))).await.expect("it is put");
     }
-    let range = RangeRequest { range_end: "l".into(), limit: 90, ..get("k") };
+    let range = RangeRequest { limit: 90, ..get("k", "l") };
     let whole = kv.range(range.clone()).await.expect("it is read").into_inner();
     let mut chunks = kv.range_stream(range).await.expect("it is read").into_inner();
     let (mut merged, mut count) = (RangeResponse::default(), 0);
@@ -138,16 +125,13 @@ async fn chunks_of_a_range_make_the_range() {
         count += 1;
     }
     assert!(count > 2 && merged == whole, "{count} chunks with {} keys", merged.kvs.len());
-    assert_refused(
-        kv.range_stream(RangeRequest { sort_order: 2, ..get("k") }).await,
-        Code::Unimplemented,
-        "RangeStream does not support custom sort orders",
-    );
-    assert_refused(
-        kv.range_stream(RangeRequest { min_mod_revision: 2, ..get("k") }).await,
-        Code::Unimplemented,
-        "RangeStream does not support revision filters",
-    );
+    for (range, what) in [
+        (RangeRequest { sort_order: 2, ..get("k", "") }, "custom sort orders"),
+        (RangeRequest { min_mod_revision: 2, ..get("k", "") }, "revision filters"),
+    ] {
+        let words = format!("RangeStream does not support {what}");
+        assert_refused(kv.range_stream(range).await, Code::Unimplemented, &words);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,15 +146,10 @@ async fn a_physical_compaction_has_finished_when_it_is_answered() {
     assert_eq!(header.expect("every answer has one").revision, 4);
     let finished = world.handle.published().snapshot.store().finished;
     assert_eq!(finished.0, 3);
-    let compacted = "etcdserver: mvcc: required revision has been compacted";
-    assert_refused(kv.compact(compact(3)).await, Code::OutOfRange, compacted);
-    let old = RangeRequest { revision: 2, ..get("a") };
-    assert_refused(kv.range(old).await, Code::OutOfRange, compacted);
-    assert_refused(
-        kv.compact(compact(9)).await,
-        Code::OutOfRange,
-        "etcdserver: mvcc: required revision is a future revision",
-    );
+    assert_refused(kv.compact(compact(3)).await, Code::OutOfRange, COMPACTED);
+    let old = RangeRequest { revision: 2, ..get("a", "") };
+    assert_refused(kv.range(old).await, Code::OutOfRange, COMPACTED);
+    assert_refused(kv.compact(compact(9)).await, Code::OutOfRange, FUTURE);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,34 +1,35 @@
 //! The services for locks and elections.
 
-use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
+use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
-use proto::v3lockpb::{LockRequest, UnlockRequest};
-use tonic::Code;
+use proto::v3lockpb::lock_client::LockClient;
+use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use tonic::{Code, Status};
 
-use crate::world::{TTL, World, assert_refused, within};
+use crate::world::{Plain, TTL, World, assert_refused, get, within};
 
 async fn lease(world: &World, id: i64) -> i64 {
     let granted = world.lease().lease_grant(LeaseGrantRequest { ttl: TTL, id }).await;
     granted.expect("the id is free").into_inner().id
 }
 
+async fn lock(mut client: LockClient<Plain>, lease: i64) -> Result<LockResponse, Status> {
+    let request = LockRequest { name: "l".into(), lease };
+    Ok(within("the lock", client.lock(request)).await?.into_inner())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_goes_to_the_next_caller() {
     let world = World::new().await;
-    let request = |lease| LockRequest { name: "l".into(), lease };
     let first = lease(&world, 0x1f).await;
-    let locked = within("the lock", world.lock().lock(request(first))).await;
-    let locked = locked.expect("the lock is free").into_inner();
+    let locked = lock(world.lock(), first).await.expect("the lock is free");
     assert_eq!(
         (&locked.key[..], locked.header.map(|header| header.revision)),
         (&b"l/1f"[..], Some(2))
     );
 
     let second = lease(&world, 0x2f).await;
-    let mut waiting = tokio::spawn({
-        let (mut client, request) = (world.lock(), request(second));
-        async move { client.lock(request).await }
-    });
+    let mut waiting = tokio::spawn(lock(world.lock(), second));
     // The second caller waits as soon as its key exists.
     world.until("the second key", |state| state.snapshot.revision().0 == 3).await;
     tokio::select! {
@@ -37,26 +38,21 @@ async fn a_lock_goes_to_the_next_caller() {
         () = std::future::ready(()) => {}
     }
     world.lock().unlock(UnlockRequest { key: locked.key }).await.expect("each key can be deleted");
-    let locked = within("the lock", waiting).await.expect("it does not panic");
-    assert_eq!(locked.expect("the lock is free").into_inner().key, "l/2f");
+    let locked = waiting.await.expect("it does not panic");
+    assert_eq!(locked.expect("the lock is free").key, "l/2f");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_that_gives_up_leaves_no_key() {
     let world = World::new().await;
-    let request = |lease| LockRequest { name: "l".into(), lease };
     let first = lease(&world, 1).await;
-    world.lock().lock(request(first)).await.expect("the lock is free");
+    lock(world.lock(), first).await.expect("the lock is free");
     let second = lease(&world, 2).await;
-    let waiting = tokio::spawn({
-        let (mut client, request) = (world.lock(), request(second));
-        async move { client.lock(request).await }
-    });
+    let waiting = tokio::spawn(lock(world.lock(), second));
     world.until("the second key", |state| state.snapshot.revision().0 == 3).await;
     waiting.abort();
     world.until("its deletion", |state| state.snapshot.revision().0 == 4).await;
-    let all = RangeRequest { key: "l/".into(), range_end: "l0".into(), ..Default::default() };
-    let kept = world.kv().range(all).await.expect("it is readable").into_inner().kvs;
+    let kept = world.kv().range(get("l/", "l0")).await.expect("it is readable").into_inner().kvs;
     assert_eq!(kept.iter().map(|kv| &kv.key[..]).collect::<Vec<_>>(), [b"l/1"]);
 }
 
@@ -91,13 +87,10 @@ async fn an_election_has_one_leader() {
 async fn a_lock_needs_an_existing_lease() {
     let world = World::new().await;
     let words = "etcdserver: requested lease not found";
-    let request = LockRequest { name: "l".into(), lease: 99 };
-    assert_refused(world.lock().lock(request).await, Code::Unknown, words);
+    assert_refused(lock(world.lock(), 99).await, Code::Unknown, words);
     let id = lease(&world, 5).await;
-    world.lock().lock(LockRequest { name: "l".into(), lease: id }).await.expect("it is free");
+    lock(world.lock(), id).await.expect("it is free");
     // The end of the lease releases the lock.
     world.lease().lease_revoke(LeaseRevokeRequest { id }).await.expect("the lease exists");
-    let mut client = world.lock();
-    let request = LockRequest { name: "l".into(), lease: 0 };
-    within("the lock", client.lock(request)).await.expect("it is free");
+    lock(world.lock(), 0).await.expect("it is free");
 }

@@ -3,15 +3,11 @@
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, HashKvRequest, HashRequest,
-    LeaseGrantRequest, PutRequest, StatusRequest,
+    LeaseGrantRequest,
 };
 use tonic::Code;
 
-use crate::world::{MEMBER, QUOTA_BYTES, TTL, World, assert_refused};
-
-fn put(key: &str, value: Vec<u8>) -> PutRequest {
-    PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() }
-}
+use crate::world::{COMPACTED, FUTURE, MEMBER, QUOTA_BYTES, TTL, World, assert_refused, put};
 
 /// The three steps that etcd's documentation describes.
 #[tokio::test(flavor = "multi_thread")]
@@ -20,13 +16,13 @@ async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
     let (mut kv, mut maintenance) = (world.kv(), world.maintenance());
     let mut revision = 1;
     let refused = loop {
-        match kv.put(put(&format!("k{}", revision % 5), vec![b'x'; 50_000])).await {
+        match kv.put(put(&format!("k{}", revision % 5), &"x".repeat(50_000))).await {
             Ok(answer) => revision = answer.into_inner().header.expect("it has one").revision,
             Err(status) => break status,
         }
     };
     assert_eq!(refused.code(), Code::ResourceExhausted);
-    let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
+    let status = world.status().await;
     assert!(status.db_size_in_use > QUOTA_BYTES.cast_signed() * 9 / 10, "{status:?}");
 
     kv.compact(CompactionRequest { revision, physical: false }).await.expect("it is compacted");
@@ -38,8 +34,8 @@ async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
     };
     // The alarm may have been proposed, and not yet applied, when the put was refused.
     while maintenance.alarm(disarm).await.expect("it is known").into_inner().alarms.is_empty() {}
-    kv.put(put("after", b"ok".to_vec())).await.expect("there is room again");
-    let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
+    kv.put(put("after", "ok")).await.expect("there is room again");
+    let status = world.status().await;
     assert!(status.db_size_in_use < 300_000, "five values are left: {status:?}");
     assert!(status.db_size >= status.db_size_in_use);
 }
@@ -49,23 +45,18 @@ async fn a_compaction_leaves_the_hash_of_its_revision_as_it_was() {
     let world = World::new().await;
     let (mut kv, mut maintenance) = (world.kv(), world.maintenance());
     for number in 0..20 {
-        kv.put(put("k", vec![number])).await.expect("it is put");
+        kv.put(put("k", &format!("{number}"))).await.expect("it is put");
     }
     let mut hash = async |revision| {
-        let hashed = maintenance.hash_kv(HashKvRequest { revision }).await;
-        hashed.map(|hashed| {
-            let hashed = hashed.into_inner();
-            (hashed.hash, hashed.hash_revision, hashed.compact_revision)
-        })
+        let hashed = maintenance.hash_kv(HashKvRequest { revision }).await?.into_inner();
+        Ok::<_, tonic::Status>((hashed.hash, hashed.hash_revision, hashed.compact_revision))
     };
     let before = hash(15).await.expect("it is there");
     kv.compact(CompactionRequest { revision: 15, physical: true }).await.expect("it is compacted");
     assert_eq!(hash(15).await.expect("it is kept"), before);
     assert_ne!(hash(16).await.expect("it is there").2, before.2);
-    let words = "etcdserver: mvcc: required revision has been compacted";
-    assert_refused(hash(14).await, Code::OutOfRange, words);
-    let words = "etcdserver: mvcc: required revision is a future revision";
-    assert_refused(hash(99).await, Code::OutOfRange, words);
+    assert_refused(hash(14).await, Code::OutOfRange, COMPACTED);
+    assert_refused(hash(99).await, Code::OutOfRange, FUTURE);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,21 +68,12 @@ async fn the_hash_of_a_member_covers_more_than_keys() {
         hashed.into_inner().hash
     };
     // The member sets the cluster's version soon after its start.
-    let mut status = world.maintenance();
-    while status
-        .status(StatusRequest {})
-        .await
-        .expect("it is known")
-        .into_inner()
-        .storage_version
-        .is_empty()
-    {}
+    while world.status().await.storage_version.is_empty() {}
     let before = hash().await;
     assert_eq!(hash().await, before);
     lease.lease_grant(LeaseGrantRequest { ttl: TTL, id: 7 }).await.expect("it is granted");
     assert_ne!(hash().await, before);
-    let put = PutRequest { key: "a".into(), ..PutRequest::default() };
-    let put = world.kv().put(put).await.expect("it is put").into_inner();
+    let put = world.kv().put(put("a", "")).await.expect("it is put").into_inner();
     let before = hash().await;
     let revision = put.header.expect("there is one").revision;
     let compaction = CompactionRequest { revision, physical: true };

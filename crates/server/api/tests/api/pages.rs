@@ -48,10 +48,8 @@ async fn pages_are_etcds() {
     for path in ["/version", "/health", "/readyz", "/livez"] {
         let (head, body) = world.page(request(Method::POST, path)).await;
         assert_eq!(head.status(), StatusCode::METHOD_NOT_ALLOWED);
-        assert_eq!(
-            (&head.headers()["allow"], body.as_str()),
-            (&"GET".parse().expect("it is one"), "Method Not Allowed\n")
-        );
+        assert_eq!(head.headers()["allow"], "GET", "{path}");
+        assert_eq!(body, "Method Not Allowed\n", "{path}");
     }
     let (head, body) = world.page(request(Method::OPTIONS, "/anything")).await;
     assert_eq!((head.status(), body.as_str()), (StatusCode::OK, ""));

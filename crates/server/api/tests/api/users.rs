@@ -10,14 +10,14 @@ use proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGetRequest,
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthenticateRequest, CompactionRequest,
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest,
-    WatchCreateRequest, WatchRequest, request_op,
+    LeaseTimeToLiveRequest, PutRequest, RequestOp, StatusRequest, TxnRequest, WatchCreateRequest,
+    WatchRequest, request_op,
 };
 use state::Level;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 
-use crate::world::{TTL, World, assert_refused, in_time, within};
+use crate::world::{TTL, World, assert_refused, get, in_time, put, within};
 
 const DENIED: &str = "etcdserver: permission denied";
 const UNKNOWN: &str = "etcdserver: user name is empty";
@@ -31,12 +31,24 @@ fn with<M>(token: &str, message: M) -> Request<M> {
     request
 }
 
-fn put(key: &'static str) -> PutRequest {
-    PutRequest { key: key.into(), value: "v".into(), ..PutRequest::default() }
+#[track_caller]
+fn assert_denied<T: std::fmt::Debug>(answer: Result<T, tonic::Status>) {
+    assert_refused(answer, Code::PermissionDenied, DENIED);
 }
 
-fn get(key: &'static str, range_end: &'static str) -> RangeRequest {
-    RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() }
+/// Sends one keep-alive, and returns the lease's TTL.
+async fn renew(world: &World, token: &str, id: i64) -> Result<i64, Code> {
+    let requests = futures_util::stream::iter([LeaseKeepAliveRequest { id }]);
+    let answers = world.lease().lease_keep_alive(with(token, requests)).await;
+    let answer = within("an answer", answers.expect("it is opened").into_inner().message()).await;
+    answer.map(|answer| answer.expect("there is one").ttl).map_err(|status| status.code())
+}
+
+/// Revokes the permission of `ann` for the keys from `a` to `b`.
+async fn revoke_writing(world: &World, root: &str) {
+    let (role, key, range_end) = ("some".into(), "a".into(), "b".into());
+    let revoke = AuthRoleRevokePermissionRequest { role, key, range_end };
+    world.auth().role_revoke_permission(with(root, revoke)).await.expect("the role has it");
 }
 
 async fn log_in(world: &World, name: &str, password: &str) -> Result<String, tonic::Status> {
@@ -77,16 +89,16 @@ async fn secured() -> (World, String, String) {
 async fn keys_are_read_and_written_with_permission() {
     let (world, root, ann) = secured().await;
     let mut kv = world.kv();
-    assert_refused(kv.put(put("a")).await, Code::InvalidArgument, UNKNOWN);
-    assert_refused(kv.put(with("wrong.1", put("a"))).await, Code::Unauthenticated, INVALID);
-    assert_refused(kv.put(with("wrong", put("a"))).await, Code::Unauthenticated, INVALID);
-    kv.put(with(&ann, put("a"))).await.expect("it is permitted");
-    assert_refused(kv.put(with(&ann, put("b"))).await, Code::PermissionDenied, DENIED);
-    kv.put(with(&root, put("z"))).await.expect("the administrator can write all keys");
+    assert_refused(kv.put(put("a", "v")).await, Code::InvalidArgument, UNKNOWN);
+    assert_refused(kv.put(with("wrong.1", put("a", "v"))).await, Code::Unauthenticated, INVALID);
+    assert_refused(kv.put(with("wrong", put("a", "v"))).await, Code::Unauthenticated, INVALID);
+    kv.put(with(&ann, put("a", "v"))).await.expect("it is permitted");
+    assert_denied(kv.put(with(&ann, put("b", "v"))).await);
+    kv.put(with(&root, put("z", "v"))).await.expect("the administrator can write all keys");
 
     let found = kv.range(with(&ann, get("a", "c"))).await.expect("adjacent ranges are joined");
     assert_eq!(found.into_inner().count, 1);
-    assert_refused(kv.range(with(&ann, get("a", "d"))).await, Code::PermissionDenied, DENIED);
+    assert_denied(kv.range(with(&ann, get("a", "d"))).await);
     assert_refused(kv.range(get("a", "")).await, Code::InvalidArgument, UNKNOWN);
     // The shape of a request is checked first.
     let words = "etcdserver: key is not provided";
@@ -99,14 +111,14 @@ async fn keys_are_read_and_written_with_permission() {
         ..TxnRequest::default()
     };
     let reads = txn(request_op::Request::RequestRange(get("c", "")));
-    assert_refused(kv.txn(with(&ann, reads)).await, Code::PermissionDenied, DENIED);
-    let writes = txn(request_op::Request::RequestPut(put("b")));
-    assert_refused(kv.txn(with(&ann, writes)).await, Code::PermissionDenied, DENIED);
-    let fine = txn(request_op::Request::RequestPut(put("ab")));
+    assert_denied(kv.txn(with(&ann, reads)).await);
+    let writes = txn(request_op::Request::RequestPut(put("b", "v")));
+    assert_denied(kv.txn(with(&ann, writes)).await);
+    let fine = txn(request_op::Request::RequestPut(put("ab", "v")));
     kv.txn(with(&ann, fine)).await.expect("it is permitted");
     kv.txn(TxnRequest::default()).await.expect("an empty transaction needs no user");
     let compaction = CompactionRequest { revision: 1, physical: false };
-    assert_refused(kv.compact(with(&ann, compaction)).await, Code::PermissionDenied, DENIED);
+    assert_denied(kv.compact(with(&ann, compaction)).await);
     kv.compact(with(&root, compaction)).await.expect("the administrator can compact");
 }
 
@@ -117,31 +129,22 @@ async fn leases_belong_to_those_who_can_write_their_keys() {
     let grant = LeaseGrantRequest { ttl: TTL, id: 7 };
     assert_refused(lease.lease_grant(grant).await, Code::InvalidArgument, UNKNOWN);
     lease.lease_grant(with(&ann, grant)).await.expect("each user can have leases");
-    let attached = PutRequest { lease: 7, ..put("z") };
+    let attached = PutRequest { lease: 7, ..put("z", "v") };
     world.kv().put(with(&root, attached)).await.expect("the administrator can write it");
 
-    let attached = PutRequest { lease: 7, ..put("a") };
-    let refused = world.kv().put(with(&ann, attached)).await;
-    assert_refused(refused, Code::PermissionDenied, DENIED);
+    let attached = PutRequest { lease: 7, ..put("a", "v") };
+    assert_denied(world.kv().put(with(&ann, attached)).await);
     let revoke = LeaseRevokeRequest { id: 7 };
-    let refused = lease.lease_revoke(with(&ann, revoke)).await;
-    assert_refused(refused, Code::PermissionDenied, DENIED);
+    assert_denied(lease.lease_revoke(with(&ann, revoke)).await);
     assert_refused(lease.lease_revoke(revoke).await, Code::InvalidArgument, UNKNOWN);
     let asked = LeaseTimeToLiveRequest { id: 7, keys: true };
-    let refused = in_time(async || lease.lease_time_to_live(with(&ann, asked)).await).await;
-    assert_refused(refused, Code::PermissionDenied, DENIED);
+    assert_denied(in_time(async || lease.lease_time_to_live(with(&ann, asked)).await).await);
     let asked = LeaseTimeToLiveRequest { id: 7, keys: false };
     let left = in_time(async || lease.lease_time_to_live(with(&ann, asked)).await).await;
     left.expect("the keys are not shown");
-    let refused = lease.lease_leases(with(&ann, LeaseLeasesRequest {})).await;
-    assert_refused(refused, Code::PermissionDenied, DENIED);
-    for (token, expected) in [(&ann, Err(Code::PermissionDenied)), (&root, Ok(TTL))] {
-        let requests = tokio_stream(LeaseKeepAliveRequest { id: 7 });
-        let answers = lease.lease_keep_alive(with(token, requests)).await.expect("it is opened");
-        let answer = within("an answer", answers.into_inner().message()).await;
-        let ttl = answer.map(|answer| answer.expect("there is one").ttl);
-        assert_eq!(ttl.map_err(|status| status.code()), expected);
-    }
+    assert_denied(lease.lease_leases(with(&ann, LeaseLeasesRequest {})).await);
+    assert_eq!(renew(&world, &ann, 7).await, Err(Code::PermissionDenied));
+    assert_eq!(renew(&world, &root, 7).await, Ok(TTL));
     lease.lease_revoke(with(&root, revoke)).await.expect("the administrator can revoke it");
 }
 
@@ -149,36 +152,21 @@ async fn leases_belong_to_those_who_can_write_their_keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_are_renewed_as_long_as_their_keys_can_be_written() {
     let (world, root, ann) = secured().await;
-    let renewed = async || {
-        let requests = tokio_stream(LeaseKeepAliveRequest { id: 8 });
-        let answers = world.lease().lease_keep_alive(with(&ann, requests)).await;
-        let mut answers = answers.expect("it is opened").into_inner();
-        let answer = within("an answer", answers.message()).await;
-        answer.map(|answer| answer.expect("there is one").ttl).map_err(|status| status.code())
-    };
+    let renewed = || renew(&world, &ann, 8);
     let denied = Err(Code::PermissionDenied);
     let grant = LeaseGrantRequest { ttl: TTL, id: 8 };
     world.lease().lease_grant(with(&ann, grant)).await.expect("each user can have leases");
-    let attached = |key| PutRequest { lease: 8, ..put(key) };
+    let attached = |key| PutRequest { lease: 8, ..put(key, "v") };
     world.kv().put(with(&ann, attached("a"))).await.expect("it is permitted");
     assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
     world.kv().put(with(&root, attached("z"))).await.expect("the administrator can write it");
     assert_eq!([renewed().await, renewed().await], [denied, denied]);
-    world.kv().put(with(&root, put("z"))).await.expect("the administrator can write it");
+    world.kv().put(with(&root, put("z", "v"))).await.expect("the administrator can write it");
     assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
-    let role = "some".to_owned();
-    let (key, range_end) = ("a".into(), "b".into());
-    let revoke = AuthRoleRevokePermissionRequest { role, key, range_end };
-    let revoked = world.auth().role_revoke_permission(with(&root, revoke)).await;
-    revoked.expect("the role has the permission");
+    revoke_writing(&world, &root).await;
     assert_eq!(renewed().await, denied);
-}
-
-/// A stream of one request.
-fn tokio_stream<M>(message: M) -> futures_util::stream::Iter<std::array::IntoIter<M, 1>> {
-    futures_util::stream::iter([message])
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -210,12 +198,7 @@ async fn watchers_are_refused_in_their_stream() {
 async fn a_delayed_call_needs_the_permission_when_it_runs() {
     let (world, root, ann) = secured().await;
     let chunks = world.kv().range_stream(with(&ann, get("a", "b"))).await.expect("it is permitted");
-    let revoke = AuthRoleRevokePermissionRequest {
-        role: "some".into(),
-        key: "a".into(),
-        range_end: "b".into(),
-    };
-    world.auth().role_revoke_permission(with(&root, revoke)).await.expect("the role has it");
+    revoke_writing(&world, &root).await;
     chunks.into_inner().message().await.expect_err("the first chunk is read after the revocation");
 
     for method in ["Snapshot", "Hash"] {
@@ -246,11 +229,7 @@ async fn users_log_in_with_their_password() {
         options: Some(UserAddOptions { no_password: true }),
         ..AuthUserAddRequest::default()
     };
-    assert_refused(
-        auth.user_add(with(&ann, certified.clone())).await,
-        Code::PermissionDenied,
-        DENIED,
-    );
+    assert_denied(auth.user_add(with(&ann, certified.clone())).await);
     auth.user_add(with(&root, certified)).await.expect("the name is free");
     let words = "auth: authentication failed, password was given for no password user";
     assert_refused(log_in(&world, "certified", "").await, Code::Unknown, words);
@@ -259,7 +238,7 @@ async fn users_log_in_with_their_password() {
     let roles = auth.user_get(with(&ann, itself.clone())).await.expect("users know their roles");
     assert_eq!(roles.into_inner().roles, ["some"]);
     itself.name = "root".into();
-    assert_refused(auth.user_get(with(&ann, itself)).await, Code::PermissionDenied, DENIED);
+    assert_denied(auth.user_get(with(&ann, itself)).await);
     let users = auth.user_list(with(&root, AuthUserListRequest {})).await.expect("it is permitted");
     assert_eq!(users.into_inner().users, ["ann", "certified", "root"]);
 
@@ -293,8 +272,7 @@ async fn upkeep_is_for_administrators() {
     let alarm =
         |action: AlarmAction| AlarmRequest { action: action.into(), ..AlarmRequest::default() };
     maintenance.alarm(with(&ann, alarm(AlarmAction::Get))).await.expect("each user can ask");
-    let refused = maintenance.alarm(with(&ann, alarm(AlarmAction::Deactivate))).await;
-    assert_refused(refused, Code::PermissionDenied, DENIED);
+    assert_denied(maintenance.alarm(with(&ann, alarm(AlarmAction::Deactivate))).await);
     let disarmed = maintenance.alarm(with(&root, alarm(AlarmAction::Deactivate))).await;
     disarmed.expect("the administrator can disarm");
 }

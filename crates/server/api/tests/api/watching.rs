@@ -4,13 +4,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    PutRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
-    WatchResponse,
+    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
 use tonic::{Code, Streaming};
 
-use crate::world::{World, assert_refused, within};
+use crate::world::{COMPACTED, World, assert_refused, put, within};
 
 /// A client's stream.
 struct Stream {
@@ -44,9 +43,7 @@ impl Stream {
 }
 
 async fn write(world: &World, key: &str, value: &str) {
-    let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
-    let put = PutRequest { key, value, ..PutRequest::default() };
-    world.kv().put(put).await.expect("it is put");
+    world.kv().put(put(key, value)).await.expect("it is put");
 }
 
 fn key(key: &str) -> WatchCreateRequest {
@@ -88,10 +85,7 @@ async fn an_invalid_watcher_is_refused_on_its_stream() {
     let mut stream = Stream::open(&world).await;
     let range_end = Bytes::from_static(b"a");
     for (create, words) in [
-        (
-            WatchCreateRequest { start_revision: -1, ..key("b") },
-            "etcdserver: mvcc: required revision has been compacted",
-        ),
+        (WatchCreateRequest { start_revision: -1, ..key("b") }, COMPACTED),
         (WatchCreateRequest { range_end, ..key("b") }, "mvcc: watcher range is empty"),
     ] {
         stream.create(create);

@@ -23,6 +23,7 @@ use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::watch_client::WatchClient;
+use proto::etcdserverpb::{PutRequest, RangeRequest, StatusRequest, StatusResponse};
 use proto::v3electionpb::election_client::ElectionClient;
 use proto::v3lockpb::lock_client::LockClient;
 use raft::Raft;
@@ -51,6 +52,8 @@ pub(crate) const QUOTA_BYTES: u64 = 1 << 20;
 pub(crate) const TTL: i64 = 3600;
 /// A part of the error of a question that has waited too long for the state machine.
 pub(crate) const APPLYING: &str = "waiting for the applied index";
+pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+pub(crate) const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 /// The lowest cost, so that tests are fast.
 const BCRYPT_COST: u64 = 4;
 
@@ -162,6 +165,10 @@ impl World {
         );
     }
 
+    pub(crate) async fn status(&self) -> StatusResponse {
+        self.maintenance().status(StatusRequest {}).await.expect("it is known").into_inner()
+    }
+
     /// Requests a page.
     pub(crate) async fn page(&self, request: Request<Body>) -> (Response<()>, String) {
         let mut router = self.clients.clone();
@@ -211,6 +218,15 @@ fn config(spool: PathBuf) -> Config {
     config
 }
 
+pub(crate) fn put(key: &str, value: &str) -> PutRequest {
+    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    PutRequest { key, value, ..PutRequest::default() }
+}
+
+pub(crate) fn get(key: &'static str, range_end: &'static str) -> RangeRequest {
+    RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() }
+}
+
 /// Repeats a question about a lease while it times out. The member waits only a second for its
 /// state machine.
 pub(crate) async fn in_time<T>(
@@ -228,6 +244,7 @@ pub(crate) async fn in_time<T>(
 }
 
 /// Checks that a request was refused with this code and text.
+#[track_caller]
 pub(crate) fn assert_refused<T: std::fmt::Debug>(
     answer: Result<T, Status>,
     code: Code,
