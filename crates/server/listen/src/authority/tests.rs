@@ -249,14 +249,8 @@ async fn serve_authorities(stop: watch::Receiver<bool>) -> SocketAddr {
     let address = bound.address().expect("it is bound");
     let answer =
         |uri: Uri| async move { uri.authority().map(ToString::to_string).unwrap_or_default() };
-    let router = Router::new().fallback(answer);
-    tokio::spawn(bound.serve(
-        for_all_clients(router),
-        Workers::here(),
-        Options::PEERS,
-        stop,
-        Duration::ZERO,
-    ));
+    let service = for_all_clients(Router::new().fallback(answer));
+    tokio::spawn(bound.serve(service, Workers::here(), Options::PEERS, stop, Duration::ZERO));
     address
 }
 
@@ -279,21 +273,20 @@ async fn a_server_answers_requests_with_invalid_authorities() {
     let (_stop, stopped) = watch::channel(false);
     let address = serve_authorities(stopped).await;
     let endpoint = format!("http://{address}");
-    let names = [endpoint.as_str(), "some/service", "some%2Fservice", "127.0.0.1:2379"];
-    for name in names {
+    for (name, as_fine) in [
+        (endpoint.as_str(), endpoint.replace([':', '/'], "-").as_str()),
+        ("some/service", "some-service"),
+        ("some%2Fservice", "some-2Fservice"),
+        ("127.0.0.1:2379", "127.0.0.1:2379"),
+    ] {
         let mut stream = TcpStream::connect(address).await.expect("it listens");
         stream.write_all(&begun()).await.expect("written");
         let full = headers(1, &[REQUEST, AUTHORITY, &text(name)]);
         let by_index = headers(3, &[REQUEST, NEWEST]);
-        let as_fine = if name.contains('/') || name.contains('%') {
-            name.replace(|of: char| !of.is_ascii_alphanumeric() && of != '.', "-")
-        } else {
-            name.to_owned()
-        };
         for request in [full, by_index] {
             stream.write_all(&request).await.expect("written");
             let (kind, payload) = next_of([DATA, RST_STREAM], &mut stream).await;
-            assert_eq!((kind, String::from_utf8_lossy(&payload)), (DATA, as_fine.as_str().into()));
+            assert_eq!((kind, String::from_utf8_lossy(&payload)), (DATA, as_fine.into()));
         }
     }
 }

@@ -73,35 +73,31 @@ fn small_pieces_are_sent_in_one_write() {
     assert_eq!(socket.writes(), [b"one two three"]);
 }
 
-#[test]
-fn large_pieces_are_written_directly_and_in_order() {
+/// The writes that a socket receives if a task writes these pieces in one turn.
+fn writes_of(pieces: &[&[u8]]) -> Vec<Vec<u8>> {
     let socket = Socket::default();
     let mut gathering = Gathering::new(socket.clone());
     let outside = gathering.clone();
-    let large = vec![b'x'; PIECE_BYTES_MAX + 1];
-    let pieces = large.clone();
     let work = async move {
-        for piece in [b"head".as_slice(), &pieces, b"tail"] {
+        for piece in pieces {
             gathering.write_all(piece).await.expect("it takes everything");
         }
     };
     outside.during(work).now_or_never().expect("nothing is waited for");
-    assert_eq!(socket.writes(), [b"head".to_vec(), large, b"tail".to_vec()]);
+    socket.writes()
+}
+
+#[test]
+fn large_pieces_are_written_directly_and_in_order() {
+    let large = vec![b'x'; PIECE_BYTES_MAX + 1];
+    let pieces = [b"head".as_slice(), &large, b"tail"];
+    assert_eq!(writes_of(&pieces), pieces);
 }
 
 #[test]
 fn the_collected_bytes_are_limited() {
-    let socket = Socket::default();
-    let mut gathering = Gathering::new(socket.clone());
-    let outside = gathering.clone();
     let piece = vec![b'x'; PIECE_BYTES_MAX];
-    let work = async move {
-        for _ in 0..2 * GATHERED_BYTES_MAX / PIECE_BYTES_MAX {
-            gathering.write_all(&piece).await.expect("it takes everything");
-        }
-    };
-    outside.during(work).now_or_never().expect("nothing is waited for");
-    let writes = socket.writes();
+    let writes = writes_of(&[piece.as_slice(); 2 * GATHERED_BYTES_MAX / PIECE_BYTES_MAX]);
     assert!(writes.iter().all(|write| write.len() <= GATHERED_BYTES_MAX));
     assert_eq!(writes.iter().map(Vec::len).sum::<usize>(), 2 * GATHERED_BYTES_MAX);
 }
@@ -148,17 +144,12 @@ async fn a_turn_reads_a_limited_number_of_bytes_and_the_next_one_continues() {
         loop {
             let mut bytes = vec![0; 64 << 10];
             let mut buffer = ReadBuf::new(&mut bytes);
-            let ended = match Pin::new(&mut gathering).poll_read(context, &mut buffer) {
-                Poll::Ready(done) => {
-                    done.expect("it is open");
-                    buffer.filled().is_empty()
-                }
-                Poll::Pending => {
-                    turns.push(read);
-                    return Poll::Pending;
-                }
+            let Poll::Ready(done) = Pin::new(&mut gathering).poll_read(context, &mut buffer) else {
+                turns.push(read);
+                return Poll::Pending;
             };
-            if ended {
+            done.expect("it is open");
+            if buffer.filled().is_empty() {
                 return Poll::Ready(());
             }
             read += buffer.filled().len();

@@ -31,6 +31,16 @@ fn serve(bound: Listening, router: Router, options: Options) -> (Sender<bool>, J
     (stop, tokio::spawn(bound.serve(service, Workers::threads(), options, stopped, PATIENCE)))
 }
 
+/// Requests a page over HTTP/1.1, and returns the whole answer.
+async fn asked(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin, path: &str) -> String {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("written");
+    stream.flush().await.expect("written");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await.expect("it ends");
+    text
+}
+
 #[tokio::test]
 async fn requests_under_way_are_answered_before_the_end() {
     // No other test uses this host, so the port stays closed after the end.
@@ -88,8 +98,7 @@ async fn a_taken_address_is_refused() {
     let first = listening().await;
     let url = format!("http://{}", first.address().expect("it is bound"));
     let urls = Urls::parse(&[url]).expect("it is a URL");
-    let bound = Bound::bind(&urls, Ports::Exclusive).await;
-    let error = bound.expect_err("it is taken").to_string();
+    let error = Bound::bind(&urls, Ports::Exclusive).await.expect_err("it is taken").to_string();
     assert!(error.starts_with("listen tcp 127.0.0.1:"), "{error}");
     assert!(error.ends_with("bind: address already in use"), "{error}");
 }
@@ -107,11 +116,7 @@ async fn the_file_of_a_unix_socket_exists_as_long_as_the_server_listens() {
     assert_eq!(error, format!("listen unix {}: bind: address already in use", path.display()));
     let router = Router::new().route("/", get(async || "done"));
     let (stop, serving) = serve(bound, router, Options::PEERS);
-    let mut client = UnixStream::connect(&path).await.expect("it listens");
-    let request = b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    client.write_all(request).await.expect("written");
-    let mut text = String::new();
-    client.read_to_string(&mut text).await.expect("it ends");
+    let text = asked(UnixStream::connect(&path).await.expect("it listens"), "/").await;
     assert!(text.starts_with("HTTP/1.1 200") && text.ends_with("done"), "{text}");
     stop.send_replace(true);
     serving.await.expect("it ends");

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, Request};
 use axum::routing::{get, post};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time;
 use tonic::transport::Endpoint;
 use tower_service::Service;
@@ -203,25 +203,14 @@ async fn a_client_may_close_its_sending_half_after_its_request() {
     assert!(answer(&mut client).await.starts_with("HTTP/1.1 200"));
 }
 
-/// Notifies its receiver when it is dropped.
-struct Endless(watch::Sender<bool>);
-
-impl Drop for Endless {
-    fn drop(&mut self) {
-        self.0.send_replace(true);
-    }
-}
-
 /// Such a request may be a watch, or wait for a lock.
 #[tokio::test(start_paused = true)]
 async fn a_request_that_never_ends_is_dropped_when_its_client_has_gone() {
-    let begun = watch::Sender::new(false);
-    let (begin, mut begins) = (begun.clone(), begun.subscribe());
-    let ended = watch::Sender::new(false);
-    let mut end = ended.subscribe();
+    let (begun, mut requests) = mpsc::unbounded_channel();
     let endless = move || {
-        let request = Endless(ended.clone());
-        begin.send_replace(true);
+        // The request holds the sender of this channel, which therefore closes when it is dropped.
+        let (request, dropped) = oneshot::channel::<()>();
+        begun.send(dropped).expect("the test goes on");
         async move {
             std::future::pending::<()>().await;
             drop(request);
@@ -230,9 +219,9 @@ async fn a_request_that_never_ends_is_dropped_when_its_client_has_gone() {
     let address = serve(Router::new().route("/", get(endless))).await;
     let mut client = TcpStream::connect(address).await.expect("it listens");
     ask(&mut client).await;
-    begins.wait_for(|begun| *begun).await.expect("the request arrives");
+    let dropped = requests.recv().await.expect("the request arrives");
     drop(client);
-    end.wait_for(|ended| *ended).await.expect("the request is dropped");
+    dropped.await.expect_err("the request is dropped");
 }
 
 /// The test controls the clock, which also advances to the next timer if there is nothing to do.

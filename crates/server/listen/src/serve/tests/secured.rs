@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time;
 
 use super::super::Client;
-use super::{Options, PATIENCE, Workers, listening_at};
+use super::{Options, PATIENCE, Workers, asked, listening_at};
 
 /// More than the buffers of sockets hold, so that the server has to wait for the reader.
 const LARGE_BYTES: usize = 16 << 20;
@@ -69,15 +69,6 @@ impl World {
         self.stop.send_replace(true);
         self.serving.await.expect("it ends");
     }
-}
-
-async fn asked(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin, path: &str) -> String {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("written");
-    stream.flush().await.expect("written");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.expect("it ends");
-    text
 }
 
 #[tokio::test]
