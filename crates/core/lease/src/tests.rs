@@ -14,13 +14,19 @@ const CONFIG: Config = Config {
     checkpoint_every: None,
 };
 
+const CHECKPOINTING: Config = Config { checkpoint_every: Some(Duration::from_secs(300)), ..CONFIG };
+
 fn at(millis: u64) -> Time {
     Time(Duration::from_millis(millis))
 }
 
-fn leader() -> Lessor {
-    let mut lessor = Lessor::new(CONFIG);
+/// A leader that has granted leases with these TTLs at time 0. Their ids count from 1.
+fn leader(config: Config, ttls_s: &[i64]) -> Lessor {
+    let mut lessor = Lessor::new(config);
     lessor.promote(at(0));
+    for (id, ttl_s) in (1..).zip(ttls_s) {
+        lessor.grant(at(0), LeaseId(id), *ttl_s).unwrap();
+    }
     lessor
 }
 
@@ -39,7 +45,7 @@ fn run(lessor: &mut Lessor, until: Time) -> Vec<(Time, Effect)> {
 
 #[test]
 fn a_small_ttl_is_raised_and_a_large_one_refused() {
-    let mut lessor = leader();
+    let mut lessor = leader(CONFIG, &[]);
     for ttl_s in [-5, 0, 1] {
         let record = lessor.grant(at(0), LeaseId(ttl_s), ttl_s).unwrap();
         assert_eq!(record, Record { id: LeaseId(ttl_s), ttl_s: 2, remaining_s: 0 });
@@ -50,7 +56,7 @@ fn a_small_ttl_is_raised_and_a_large_one_refused() {
 
 #[test]
 fn an_id_is_granted_once_and_again_after_its_revoke() {
-    let mut lessor = leader();
+    let mut lessor = leader(CONFIG, &[]);
     lessor.grant(at(0), LeaseId(-3), 10).unwrap();
     assert_eq!(lessor.grant(at(0), LeaseId(-3), 10), Err(Refusal::Exists));
     lessor.revoke(LeaseId(-3)).unwrap();
@@ -60,7 +66,7 @@ fn an_id_is_granted_once_and_again_after_its_revoke() {
 
 #[test]
 fn a_lease_expires_at_its_ttl_and_is_asked_for_again_until_it_is_revoked() {
-    let mut lessor = leader();
+    let mut lessor = leader(CONFIG, &[]);
     lessor.grant(at(100), LeaseId(1), 5).unwrap();
     let expire = |millis| (at(millis), Effect::Expire([LeaseId(1)].to_vec()));
     assert_eq!(run(&mut lessor, at(13_000)), [expire(5_100), expire(12_100)]);
@@ -70,8 +76,7 @@ fn a_lease_expires_at_its_ttl_and_is_asked_for_again_until_it_is_revoked() {
 
 #[test]
 fn a_renewal_gives_the_whole_ttl_again() {
-    let mut lessor = leader();
-    lessor.grant(at(0), LeaseId(1), 5).unwrap();
+    let mut lessor = leader(CONFIG, &[5]);
     assert_eq!(lessor.renew(at(4_999), LeaseId(1)), Renewal::Renewed { ttl_s: 5 });
     assert_eq!(run(&mut lessor, at(9_998)), []);
     assert_eq!(run(&mut lessor, at(9_999)).len(), 1);
@@ -79,8 +84,7 @@ fn a_renewal_gives_the_whole_ttl_again() {
 
 #[test]
 fn an_expired_lease_is_never_revived_by_the_same_leader() {
-    let mut lessor = leader();
-    lessor.grant(at(0), LeaseId(1), 5).unwrap();
+    let mut lessor = leader(CONFIG, &[5]);
     assert_eq!(lessor.renew(at(5_000), LeaseId(1)), Renewal::Expired);
     assert_eq!(lessor.renew(at(6_000), LeaseId(1)), Renewal::Expired);
     lessor.revoke(LeaseId(1)).unwrap();
@@ -89,11 +93,7 @@ fn an_expired_lease_is_never_revived_by_the_same_leader() {
 
 #[test]
 fn a_lease_that_ended_while_nothing_could_be_renewed_can_be_renewed_afterwards() {
-    let mut lessor = leader();
-    for id in [1, 2] {
-        lessor.grant(at(0), LeaseId(id), 10).expect("the id is free");
-    }
-    lessor.grant(at(0), LeaseId(3), 5).expect("the id is free");
+    let mut lessor = leader(CONFIG, &[10, 10, 5]);
     assert_eq!(run(&mut lessor, at(6_000)).len(), 1, "the third lease expires before the pause");
     lessor.paused(at(6_000), at(15_000));
     assert_eq!(lessor.renew(at(15_100), LeaseId(1)), Renewal::Renewed { ttl_s: 10 });
@@ -151,10 +151,7 @@ fn a_promotion_lets_no_second_hold_more_than_can_expire_in_it() {
 
 #[test]
 fn a_mass_expiry_comes_in_rounds() {
-    let mut lessor = leader();
-    for id in 1..=1_200 {
-        lessor.grant(at(0), LeaseId(id), 5).unwrap();
-    }
+    let mut lessor = leader(CONFIG, &[5; 1_200]);
     let rounds: Vec<(Time, usize)> = run(&mut lessor, at(7_000))
         .into_iter()
         .map(|(time, effect)| match effect {
@@ -163,13 +160,6 @@ fn a_mass_expiry_comes_in_rounds() {
         })
         .collect();
     assert_eq!(rounds, [(at(5_000), 500), (at(5_500), 500), (at(6_000), 200)]);
-}
-
-fn checkpointing() -> Lessor {
-    let every = Some(Duration::from_secs(300));
-    let mut lessor = Lessor::new(Config { checkpoint_every: every, ..CONFIG });
-    lessor.promote(at(0));
-    lessor
 }
 
 /// Lets time pass as [`run`] does, on a leader whose checkpoints are applied at once. Returns the
@@ -191,9 +181,7 @@ fn checkpoints(lessor: &mut Lessor, until: Time) -> Vec<(Time, i64, i64)> {
 
 #[test]
 fn a_lease_is_checkpointed_as_long_as_more_than_the_interval_is_left() {
-    let mut lessor = checkpointing();
-    lessor.grant(at(0), LeaseId(1), 1_000).unwrap();
-    lessor.grant(at(0), LeaseId(2), 301).unwrap();
+    let mut lessor = leader(CHECKPOINTING, &[1_000, 301]);
     lessor.grant(at(500), LeaseId(3), 650).unwrap();
     let found = checkpoints(&mut lessor, at(300_999));
     assert_eq!(found, [(at(300_000), 1, 700), (at(300_000), 2, 1), (at(300_500), 3, 350)]);
@@ -206,8 +194,7 @@ fn a_lease_is_checkpointed_as_long_as_more_than_the_interval_is_left() {
 
 #[test]
 fn short_leases_are_never_checkpointed() {
-    let mut lessor = checkpointing();
-    lessor.grant(at(0), LeaseId(1), 300).unwrap();
+    let mut lessor = leader(CHECKPOINTING, &[300]);
     for second in 0..1_000 {
         let now = at(second * 1_000);
         assert_eq!(lessor.renew(now, LeaseId(1)), Renewal::Renewed { ttl_s: 300 });
@@ -217,8 +204,7 @@ fn short_leases_are_never_checkpointed() {
 
 #[test]
 fn a_renewed_lease_is_checkpointed_in_its_turn() {
-    let mut lessor = checkpointing();
-    lessor.grant(at(0), LeaseId(1), 1_000).unwrap();
+    let mut lessor = leader(CHECKPOINTING, &[1_000]);
     // At 300 s the whole TTL is left, so there is no checkpoint.
     assert_eq!(lessor.renew(at(300_000), LeaseId(1)), Renewal::Renewed { ttl_s: 1_000 });
     assert_eq!(checkpoints(&mut lessor, at(600_000)), [(at(600_000), 1, 700)]);
@@ -230,18 +216,14 @@ fn a_renewed_lease_is_checkpointed_in_its_turn() {
 
 #[test]
 fn a_lost_checkpoint_is_made_again() {
-    let mut lessor = checkpointing();
-    lessor.grant(at(0), LeaseId(1), 1_000).unwrap();
+    let mut lessor = leader(CHECKPOINTING, &[1_000]);
     let made = |millis, left| (at(millis), Effect::Checkpoint([(LeaseId(1), left)].to_vec()));
     assert_eq!(run(&mut lessor, at(600_000)), [made(300_000, 700), made(600_000, 400)]);
 }
 
 #[test]
 fn checkpoints_come_in_bounded_commands() {
-    let mut lessor = checkpointing();
-    for id in 1..=2_500 {
-        lessor.grant(at(0), LeaseId(id), 1_000).unwrap();
-    }
+    let mut lessor = leader(CHECKPOINTING, &[1_000; 2_500]);
     let counts: Vec<usize> = run(&mut lessor, at(300_000))
         .into_iter()
         .map(|(_, effect)| match effect {
@@ -254,8 +236,7 @@ fn checkpoints_come_in_bounded_commands() {
 
 #[test]
 fn a_new_leader_continues_the_checkpoints_of_the_last_one() {
-    let mut lessor = checkpointing();
-    lessor.grant(at(0), LeaseId(1), 1_000).unwrap();
+    let mut lessor = leader(CHECKPOINTING, &[1_000]);
     lessor.demote();
     assert_eq!(checkpoints(&mut lessor, at(300_000)), []);
     lessor.checkpoint(at(300_000), LeaseId(1), 700).unwrap();
@@ -269,8 +250,7 @@ fn a_new_leader_continues_the_checkpoints_of_the_last_one() {
 
 #[test]
 fn time_left_is_rounded_down_and_goes_below_zero() {
-    let mut lessor = leader();
-    lessor.grant(at(0), LeaseId(1), 5).unwrap();
+    let mut lessor = leader(CONFIG, &[5]);
     let left = |millis| lessor.remaining(at(millis), LeaseId(1)).unwrap().remaining_s;
     assert_eq!([left(0), left(1), left(4_999), left(5_000), left(5_001)], [5, 4, 0, 0, -1]);
     assert_eq!(lessor.remaining(at(0), LeaseId(2)), None);
@@ -278,9 +258,6 @@ fn time_left_is_rounded_down_and_goes_below_zero() {
 
 #[test]
 fn leases_are_listed_by_what_is_left_of_them() {
-    let mut lessor = leader();
-    for (id, ttl_s) in [(1, 30), (2, 10), (3, 20)] {
-        lessor.grant(at(0), LeaseId(id), ttl_s).unwrap();
-    }
+    let mut lessor = leader(CONFIG, &[30, 10, 20]);
     assert_eq!(lessor.ids(), [LeaseId(2), LeaseId(3), LeaseId(1)]);
 }
