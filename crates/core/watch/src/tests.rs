@@ -4,12 +4,14 @@ use alloc::string::String;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::iter::repeat_n;
 use core::time::Duration;
 
 use backend::{Backend, MemBackend, MemDisk};
 use bytes::Bytes;
 use fastrand::Rng;
-use mvcc::{Changes, EventKind, Interval, LargeRevision, Previous, Snapshot};
+use mvcc::EventKind::{self, Delete, Put};
+use mvcc::{Changes, Interval, LargeRevision, Previous, Snapshot};
 use units::{Revision, Time};
 
 use crate::{
@@ -62,8 +64,8 @@ fn words(response: &Response) -> String {
             let mut parts = Vec::new();
             for picked in &delivery.picked {
                 for event in picked.events() {
-                    let kind = if event.kind == EventKind::Put { "put" } else { "delete" };
-                    let key = core::str::from_utf8(&event.key).unwrap();
+                    let kind = if event.kind == Put { "put" } else { "delete" };
+                    let key = event.key.escape_ascii();
                     parts.push(format!("{kind} {key}@{}", picked.changes.revision));
                 }
             }
@@ -125,7 +127,7 @@ impl World {
     /// the hub's snapshot.
     fn delete_unlisted(&mut self) -> Weak<mvcc::Store> {
         let (revision, lowest, highest) = (Revision(2), "b".into(), "d".into());
-        let events = ["b", "c", "d"].map(|key| event(key, EventKind::Delete)).into();
+        let events = ["b", "c", "d"].map(|key| event(key, Delete)).into();
         self.history.push(Arc::new(Changes { revision, events }));
         let view = MemBackend::open(&MemDisk::new()).unwrap().view();
         let mut store = mvcc::Store::open(&*view).unwrap();
@@ -140,7 +142,12 @@ impl World {
     }
 
     fn put(&mut self, key: &str) {
-        self.write(&[(key, EventKind::Put)]);
+        self.write(&[(key, Put)]);
+    }
+
+    /// Puts each key in a revision of its own.
+    fn put_each(&mut self, keys: impl IntoIterator<Item = &'static str>) {
+        keys.into_iter().for_each(|key| self.put(key));
     }
 
     fn create(&mut self, create: Create) {
@@ -209,17 +216,14 @@ fn a_watcher_without_a_start_revision_receives_later_changes() {
     let mut world = World::new();
     world.put("a");
     world.create(create("a", "", 0));
-    world.put("b");
-    world.put("a");
+    world.put_each(["b", "a"]);
     assert_eq!(world.said(), ["0 created (2)", "0 put a@4 (4)"]);
 }
 
 #[test]
 fn a_watcher_from_the_past_receives_the_history_and_then_live_changes() {
     let mut world = World::new();
-    world.put("a");
-    world.put("b");
-    world.put("a");
+    world.put_each(["a", "b", "a"]);
     world.create(create("a", "", 2));
     assert_eq!(world.said(), ["0 created (4)"]);
     world.catch_up();
@@ -231,9 +235,7 @@ fn a_watcher_from_the_past_receives_the_history_and_then_live_changes() {
 fn a_watcher_from_the_future_receives_no_earlier_changes() {
     let mut world = World::new();
     world.create(create("a", "", 4));
-    world.put("a");
-    world.put("a");
-    world.put("a");
+    world.put_each(["a", "a", "a"]);
     assert_eq!(world.said(), ["0 created (1)", "0 put a@4 (4)"]);
 }
 
@@ -241,12 +243,7 @@ fn a_watcher_from_the_future_receives_no_earlier_changes() {
 fn a_revisions_events_come_together_in_the_order_of_their_making() {
     let mut world = World::new();
     world.create(create("w", "x", 0));
-    world.write(&[
-        ("wb", EventKind::Put),
-        ("v", EventKind::Put),
-        ("wa", EventKind::Put),
-        ("w", EventKind::Delete),
-    ]);
+    world.write(&[("wb", Put), ("v", Put), ("wa", Put), ("w", Delete)]);
     assert_eq!(world.said(), ["0 created (1)", "0 put wb@2 put wa@2 delete w@2 (2)"]);
 }
 
@@ -258,9 +255,7 @@ fn ranges_end_where_they_say() {
     world.create(create("", "\0", 0));
     world.create(create("c", "", 0));
     world.said();
-    for key in ["a", "b", "c", "d"] {
-        world.put(key);
-    }
+    world.put_each(["a", "b", "c", "d"]);
     assert_eq!(
         world.said(),
         [
@@ -332,7 +327,7 @@ fn filters_drop_kinds_and_a_response_that_is_left_empty() {
     world.create(Create { filters: Filters { puts: true, deletes: true }, ..create("a", "z", 0) });
     world.said();
     world.put("a");
-    world.write(&[("b", EventKind::Put), ("a", EventKind::Delete)]);
+    world.write(&[("b", Put), ("a", Delete)]);
     assert_eq!(world.said(), ["1 put a@2 (2)", "0 delete a@3 (3)", "1 put b@3 (3)"]);
 }
 
@@ -341,7 +336,7 @@ fn catching_up_comes_in_batches_that_split_no_revision() {
     for ring in [1 << 30, 0] {
         let mut world = World::with_ring(ring);
         for _ in 0..1_204 {
-            world.write(&[("a", EventKind::Put), ("b", EventKind::Put)]);
+            world.write(&[("a", Put), ("b", Put)]);
         }
         world.create(create("a", "c", 2));
         world.said();
@@ -355,9 +350,7 @@ fn catching_up_comes_in_batches_that_split_no_revision() {
 #[test]
 fn a_start_below_the_compaction_is_created_and_then_ended() {
     let mut world = World::with_ring(0);
-    for _ in 0..5 {
-        world.put("a");
-    }
+    world.put_each(repeat_n("a", 5));
     world.compact(4);
     world.create(create("a", "", 3));
     world.create(create("a", "", 4));
@@ -377,9 +370,7 @@ fn a_start_below_the_compaction_is_created_and_then_ended() {
 fn a_stuck_stream_has_a_bounded_queue_and_misses_no_event() {
     let mut world = World::with_ring(0);
     world.create(create("a", "", 0));
-    for _ in 0..5_000 {
-        world.put("a");
-    }
+    world.put_each(repeat_n("a", 5_000));
     world.catch_up();
     assert_eq!(world.said.len(), 128, "the creation and the events that fit into the queue");
     let mut heard = 0;
@@ -395,9 +386,7 @@ fn a_stuck_stream_has_a_bounded_queue_and_misses_no_event() {
 fn a_stuck_stream_that_is_overtaken_by_a_compaction_is_ended() {
     let mut world = World::with_ring(0);
     world.create(create("a", "", 0));
-    for _ in 0..500 {
-        world.put("a");
-    }
+    world.put_each(repeat_n("a", 500));
     world.compact(400);
     world.said();
     world.take();
@@ -444,8 +433,7 @@ fn progress_on_demand_is_for_the_whole_stream_and_after_its_events() {
     world.create(create("a", "", 4));
     world.handle(Event::Progress { stream: STREAM });
     assert_eq!(world.said(), ["2 created (2)"], "one waits for the future");
-    world.put("x");
-    world.put("x");
+    world.put_each(["x", "x"]);
     world.handle(Event::Progress { stream: STREAM });
     assert_eq!(world.said(), ["-1 progress (4)"]);
 }
@@ -482,7 +470,7 @@ fn after_a_snapshot_watchers_read_missed_changes_from_the_engine() {
     world.said();
     // Revisions 3 to 6 arrive in a snapshot.
     for revision in 3..=6 {
-        let events = vec![event("a", EventKind::Put)];
+        let events = vec![event("a", Put)];
         world.history.push(Arc::new(Changes { revision: Revision(revision), events }));
     }
     world.handle(Event::Restored { revision: Revision(6), compacted: Revision(-1) });
@@ -558,10 +546,7 @@ fn random_watchers_receive_exactly_their_history() {
                 .history
                 .iter()
                 .filter(|one| one.revision.0 >= from && interval.contains(&one.events[0].key))
-                .map(|one| {
-                    let key = core::str::from_utf8(&one.events[0].key).unwrap();
-                    format!("{key}@{}", one.revision)
-                })
+                .map(|one| format!("{}@{}", one.events[0].key.escape_ascii(), one.revision))
                 .collect();
             let prefix = format!("{} put ", id.0);
             let heard: Vec<String> = world
@@ -582,9 +567,7 @@ fn watchers_that_are_behind_share_their_reads() {
     const WATCHERS: i64 = 100;
     const REVISIONS: i64 = 3 * READ_MAX;
     let mut world = World::with_ring(0);
-    for _ in 0..REVISIONS {
-        world.put("other");
-    }
+    world.put_each((0..REVISIONS).map(|_| "other"));
     world.put("a");
     // The first read has begun before the other watchers are created.
     for number in 0..WATCHERS {
@@ -623,7 +606,7 @@ fn a_revision_that_is_not_in_memory_is_read_for_the_watchers_of_its_keys() {
 fn a_response_with_few_events_of_a_revision_does_not_keep_the_others() {
     let mut world = World::with_ring(0);
     world.create(create("a", "", 0));
-    let events = ["a", "b", "c"].map(|key| event(key, EventKind::Put)).into();
+    let events = ["a", "b", "c"].map(|key| event(key, Put)).into();
     let changes = Arc::new(Changes { revision: Revision(2), events });
     world.hub.handle(Time::ZERO, Event::Changed { changes: vec![Arc::clone(&changes)] });
     assert_eq!(Arc::strong_count(&changes), 1);
@@ -641,8 +624,7 @@ fn a_compaction_right_after_an_unlisted_revision_ends_no_watcher_that_was_live()
     world.create(create("bb", "", 0));
     let kept = world.delete_unlisted();
     world.hub.catch_up();
-    world.put("a");
-    world.put("a");
+    world.put_each(["a", "a"]);
     world.compact(4);
     world.said();
     world.catch_up();
@@ -669,7 +651,7 @@ fn the_snapshot_of_an_unlisted_revision_is_kept_for_a_limited_time() {
 #[test]
 fn a_read_from_before_a_reset_does_not_compact_the_new_history() {
     let mut world = World::with_ring(0);
-    (0..5).for_each(|_| world.put("a"));
+    world.put_each(repeat_n("a", 5));
     world.create(create("a", "", 2));
     world.hub.catch_up();
     world.compact(6);

@@ -102,15 +102,12 @@ fn a_key_can_be_put_and_deleted_in_one_revision() {
     assert_eq!(world.get("k", 2).map(|kv| kv.value), Some("before".into()));
     assert_eq!(world.get("k", 3), None);
     assert_eq!(world.count(&interval("k", "l"), 3), 0);
-    // Both events have the value before the whole revision.
-    for event in &changes[0].as_ref().expect("it changed").events {
-        let previous = world.snapshot.previous(Revision(3), event).expect("no faults");
-        assert_eq!(previous.map(|kv| decode(&kv).value), Some("before".into()));
-    }
+    let seen = changes[0].as_ref().expect("it changed");
     let read = world.snapshot.changes(Revision(3), Revision(3), usize::MAX).expect("no faults");
-    for event in &read[0].events {
+    // Both events have the value before the whole revision.
+    for event in seen.events.iter().chain(&read[0].events) {
         let previous = world.snapshot.previous(Revision(3), event).expect("no faults");
-        assert_eq!(previous.map(|kv| decode(&kv).value), Some("before".into()));
+        assert_eq!(previous.map(|kv| decode(&kv).value), Some("before".into()), "{event:?}");
     }
 }
 
@@ -129,9 +126,7 @@ fn a_key_exists_only_at_the_revisions_of_its_generations() {
 #[test]
 fn a_read_at_an_old_revision_returns_the_version_of_that_revision() {
     let mut world = World::new();
-    for value in ["1", "2", "3", "4"] {
-        world.run(&[put("k", value)]);
-    }
+    world.put_each("k", &["1", "2", "3", "4"]);
     world.compact(4);
     let versions: Vec<_> = (4..=5).map(|at| world.get("k", at).map(|kv| kv.version)).collect();
     assert_eq!(versions, [Some(3), Some(4)]);
@@ -141,8 +136,7 @@ fn a_read_at_an_old_revision_returns_the_version_of_that_revision() {
 fn a_read_at_the_compacted_revision_is_complete() {
     let mut world = World::new();
     world.run(&[put("a", "1"), put("b", "1")]);
-    world.run(&[put("a", "2")]);
-    world.run(&[put("a", "3")]);
+    world.put_each("a", &["2", "3"]);
     world.compact(3);
     let reader = world.snapshot.reader();
     assert_eq!(reader.resolve(Revision(2)), Err(Refused::Compacted));
@@ -158,8 +152,7 @@ fn a_read_at_the_compacted_revision_is_complete() {
 #[test]
 fn reads_below_a_compaction_are_refused_once_it_is_scheduled() {
     let mut world = World::new();
-    world.run(&[put("a", "1")]);
-    world.run(&[put("a", "2")]);
+    world.put_each("a", &["1", "2"]);
     world.schedule(3).expect("it can be compacted");
     assert_eq!(world.snapshot.reader().resolve(Revision(2)), Err(Refused::Compacted));
     assert_eq!(world.schedule(3), Err(Refused::Compacted));
@@ -169,9 +162,7 @@ fn reads_below_a_compaction_are_refused_once_it_is_scheduled() {
 #[test]
 fn a_watch_from_the_compacted_revision_receives_the_delete() {
     let mut world = World::new();
-    for value in ["1", "2", "3"] {
-        world.run(&[put("k", value)]);
-    }
+    world.put_each("k", &["1", "2", "3"]);
     let gone = world.apply(&[vec![delete("k")]]);
     world.run(&[put("k", "4")]);
     let gone = &gone[0].as_ref().expect("it changed").events[0];
@@ -344,27 +335,21 @@ fn a_command_reads_its_own_writes_and_older_revisions() {
 }
 
 #[test]
-fn an_empty_store_has_the_hash_of_etcd() {
-    let world = World::new();
-    let hash = world.snapshot.reader().hash(HashScope::Revision(Revision(0)));
-    let expected = Hash { hash: 1_084_519_789, compacted: Revision(-1), revision: Revision(1) };
-    assert_eq!(hash, Ok(Ok(expected)));
-}
-
-#[test]
-fn a_revision_before_the_first_has_the_hash_of_etcd() {
-    let mut world = World::new();
-    world.run(&[put("a", "1")]);
-    let hash = world.snapshot.reader().hash(HashScope::Revision(Revision(-5)));
-    let expected = Hash { hash: 1_084_519_789, compacted: Revision(-1), revision: Revision(-5) };
-    assert_eq!(hash, Ok(Ok(expected)));
+fn an_empty_store_and_a_revision_before_the_first_have_the_hash_of_etcd() {
+    for (ops, asked, hashed) in [(vec![], 0, Revision(1)), (vec![put("a", "1")], -5, Revision(-5))]
+    {
+        let mut world = World::new();
+        world.run(&ops);
+        let hash = world.snapshot.reader().hash(HashScope::Revision(Revision(asked)));
+        let expected = Hash { hash: 1_084_519_789, compacted: Revision(-1), revision: hashed };
+        assert_eq!(hash, Ok(Ok(expected)), "revision {asked}");
+    }
 }
 
 #[test]
 fn a_hash_of_an_unavailable_revision_is_refused() {
     let mut world = World::new();
-    world.run(&[put("a", "1")]);
-    world.run(&[put("a", "2")]);
+    world.put_each("a", &["1", "2"]);
     world.compact(3);
     let hash = |at| world.snapshot.reader().hash(HashScope::Revision(Revision(at)));
     assert_eq!(hash(2), Ok(Err(Refused::Compacted)));
@@ -418,9 +403,7 @@ fn no_key_is_too_long_to_be_asked_for() {
 fn the_size_falls_as_soon_as_history_is_compacted() {
     let mut world = World::new();
     let value = "v".repeat(10_000);
-    for _ in 0..50 {
-        world.run(&[put("k", &value)]);
-    }
+    world.put_each("k", &[value.as_str(); 50]);
     assert!(world.snapshot.size() > 500_000);
     world.compact(51);
     assert!((10_000..11_000).contains(&world.snapshot.size()), "{}", world.snapshot.size());

@@ -89,6 +89,13 @@ impl World {
         self.snapshot.revision().0
     }
 
+    /// Puts each value in a revision of its own.
+    pub(super) fn put_each(&mut self, key: &str, values: &[&str]) {
+        for value in values {
+            self.run(&[put(key, value)]);
+        }
+    }
+
     pub(super) fn schedule(&mut self, to: i64) -> Result<(), crate::Refused> {
         let mut group = self.group();
         group.compact(Revision(to))?;
