@@ -429,6 +429,7 @@ fn forged(args: &mut ArgumentConsumer<'_>) -> Result<Message, Box<dyn Error>> {
     let term = Some(Term(key("term")?.parse()?));
     let kind = args.next_pos().ok_or("the kind of the message is missing")?;
     let mut key = |name: &str| args.take_key(name).ok_or(format!("{name}=… is missing"));
+    let committed = Position::default();
     let body = match kind {
         "append" => Body::Append {
             previous: position(key("previous")?)?,
@@ -450,18 +451,10 @@ fn forged(args: &mut ArgumentConsumer<'_>) -> Result<Message, Box<dyn Error>> {
         "heartbeat" => {
             Body::Heartbeat { commit: Index(key("commit")?.parse()?), context: Bytes::new() }
         }
-        "vote" => Body::Vote {
-            last: position(key("last")?)?,
-            transfer: false,
-            committed: Position::default(),
-        },
-        "pre-vote" => Body::PreVote {
-            last: position(key("last")?)?,
-            transfer: false,
-            committed: Position::default(),
-        },
-        "granted" => Body::VoteAnswer { granted: true, committed: Position::default() },
-        "pre-granted" => Body::PreVoteAnswer { granted: true, committed: Position::default() },
+        "vote" => Body::Vote { last: position(key("last")?)?, transfer: false, committed },
+        "pre-vote" => Body::PreVote { last: position(key("last")?)?, transfer: false, committed },
+        "granted" => Body::VoteAnswer { granted: true, committed },
+        "pre-granted" => Body::PreVoteAnswer { granted: true, committed },
         "timeout-now" => Body::TimeoutNow,
         "echo" => {
             let round: u64 = key("round")?.parse()?;

@@ -75,11 +75,6 @@ fn messages() -> Vec<Message> {
     bodies().into_iter().map(message).collect()
 }
 
-/// The intake that decoding this message returns, if its sender has this intake.
-fn told(message: &Message, intake: Intake) -> Option<Intake> {
-    matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. }).then_some(intake)
-}
-
 /// A frame of version 1 with this message.
 fn framed(wire: &raftpb::Message) -> Bytes {
     let mut frame = vec![VERSION];
@@ -87,44 +82,28 @@ fn framed(wire: &raftpb::Message) -> Bytes {
     frame.into()
 }
 
+/// A leader that accepts no commands says so in each of its messages. Other messages do not change.
 #[test]
-fn every_message_comes_back_as_it_was() {
+fn every_message_comes_back_as_it_was_with_the_intake_of_a_leader() {
     for message in messages() {
-        assert_eq!(
-            decode(FROM, TO, &encode(&message, Intake::Open)),
-            Ok((message.clone(), told(&message, Intake::Open)))
-        );
+        let of_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
+        for intake in [Intake::Open, Intake::Closed] {
+            let decoded = decode(FROM, TO, &encode(&message, intake));
+            assert_eq!(decoded, Ok((message.clone(), of_leader.then_some(intake))), "{intake:?}");
+        }
     }
 }
 
 #[test]
 fn a_frame_is_a_version_and_what_etcd_would_send() {
-    let heartbeat = Message {
-        from: NodeId(1),
-        to: NodeId(2),
-        term: Some(Term(3)),
-        body: Body::Heartbeat { commit: Index(5), context: Bytes::new() },
-    };
-    assert_eq!(*encode(&heartbeat, Intake::Open), *b"\x01\x08\x08\x10\x02\x18\x01\x20\x03\x40\x05");
+    let frame =
+        |term, body| encode(&Message { from: NodeId(1), to: NodeId(2), term, body }, Intake::Open);
+    let heartbeat = Body::Heartbeat { commit: Index(5), context: Bytes::new() };
+    assert_eq!(*frame(Some(Term(3)), heartbeat), *b"\x01\x08\x08\x10\x02\x18\x01\x20\x03\x40\x05");
     // Recorded between two members of etcd: a forwarded proposal has no term, and its entry has
     // only data.
-    let proposal = Message {
-        from: NodeId(1),
-        to: NodeId(2),
-        term: None,
-        body: Body::Propose { entries: vec![(EntryKind::Normal, Bytes::from_static(b"x"))] },
-    };
-    assert_eq!(*encode(&proposal, Intake::Open), *b"\x01\x08\x02\x10\x02\x18\x01\x3a\x03\x22\x01x");
-}
-
-/// A leader that accepts no commands says so in each of its messages. Other messages do not change.
-#[test]
-fn a_frame_carries_whether_the_leader_accepts_proposals() {
-    for message in messages() {
-        let frame = encode(&message, Intake::Closed);
-        let told = told(&message, Intake::Closed);
-        assert_eq!(decode(FROM, TO, &frame), Ok((message, told)));
-    }
+    let proposal = Body::Propose { entries: vec![(EntryKind::Normal, Bytes::from_static(b"x"))] };
+    assert_eq!(*frame(None, proposal), *b"\x01\x08\x02\x10\x02\x18\x01\x3a\x03\x22\x01x");
 }
 
 #[test]
@@ -166,6 +145,7 @@ fn another_version_is_refused() {
 
 #[test]
 fn frames_that_no_member_sends_are_refused() {
+    use MessageType::{MsgApp, MsgHeartbeat, MsgHup, MsgProp, MsgReadIndex, MsgSnap};
     let kind = |kind: MessageType| raftpb::Message {
         r#type: Some(kind as i32),
         to: Some(TO.0),
@@ -182,8 +162,9 @@ fn frames_that_no_member_sends_are_refused() {
         index: Some(8),
         log_term: Some(3),
         entries: entries.iter().map(|(term, index)| wire_entry(*term, *index)).collect(),
-        ..kind(MessageType::MsgApp)
+        ..kind(MsgApp)
     };
+    let (transfer, bare) = (kind(MessageType::MsgTransferLeader), raftpb::Entry::default());
     let refused = [
         ("a gap", append(&[(3, 10)])),
         ("a repeat", append(&[(3, 9), (3, 9)])),
@@ -193,28 +174,16 @@ fn frames_that_no_member_sends_are_refused() {
         ("a huge index", raftpb::Message { index: Some(u64::MAX), ..append(&[]) }),
         ("a huge commit", raftpb::Message { commit: Some(u64::MAX), ..append(&[]) }),
         ("a huge term", raftpb::Message { term: Some(u64::MAX), ..append(&[]) }),
-        ("a local message", kind(MessageType::MsgHup)),
+        ("a local message", kind(MsgHup)),
         ("another local message", kind(MessageType::MsgStorageApply)),
         ("no type", raftpb::Message { r#type: None, ..append(&[]) }),
         ("an unknown type", raftpb::Message { r#type: Some(77), ..append(&[]) }),
-        ("no proposals", kind(MessageType::MsgProp)),
-        ("no question", kind(MessageType::MsgReadIndex)),
-        ("a snapshot of nothing", kind(MessageType::MsgSnap)),
-        (
-            "a transfer to member 0",
-            raftpb::Message { from: None, ..kind(MessageType::MsgTransferLeader) },
-        ),
-        (
-            "answers",
-            raftpb::Message { responses: vec![append(&[])], ..kind(MessageType::MsgHeartbeat) },
-        ),
-        (
-            "a bare entry",
-            raftpb::Message {
-                entries: vec![raftpb::Entry::default()],
-                ..kind(MessageType::MsgProp)
-            },
-        ),
+        ("no proposals", kind(MsgProp)),
+        ("no question", kind(MsgReadIndex)),
+        ("a snapshot of nothing", kind(MsgSnap)),
+        ("a transfer to member 0", raftpb::Message { from: None, ..transfer }),
+        ("answers", raftpb::Message { responses: vec![append(&[])], ..kind(MsgHeartbeat) }),
+        ("a bare entry", raftpb::Message { entries: vec![bare], ..kind(MsgProp) }),
     ];
     for (name, wire) in refused {
         let answer = decode(FROM, TO, &framed(&wire));

@@ -116,12 +116,6 @@ impl Driver {
     fn run_event(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Answer<bool> {
         match name {
             "propose" => self.propose(args)?,
-            "change" => {
-                let ticket = Ticket(position(args)?);
-                let (kind, node) = args.next_key().ok_or("the kind of the change is missing")?;
-                let change = change(kind, node.parse()?)?;
-                self.handle(Event::ProposeChange { ticket, change });
-            }
             "read" => {
                 for ticket in tickets(args)? {
                     self.handle(Event::Read { ticket });
@@ -132,109 +126,86 @@ impl Driver {
                     self.handle(Event::Withdraw { ticket });
                 }
             }
-            "transfer" => {
+            "time" => {
+                self.now = self.now + Duration::from_millis(position(args)?);
+                self.node.handle_timeout(self.now);
+            }
+            _ => {
+                let Some(event) = self.event(name, args)? else { return Ok(false) };
+                self.handle(event);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The event of a command that stands for exactly one event.
+    fn event(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Answer<Option<Event>> {
+        Ok(Some(match name {
+            "change" => {
                 let ticket = Ticket(position(args)?);
-                self.handle(Event::Transfer { ticket, to: NodeId(key(args, "to")?) });
+                let (kind, node) = args.next_key().ok_or("the kind of the change is missing")?;
+                Event::ProposeChange { ticket, change: change(kind, node.parse()?)? }
+            }
+            "transfer" => {
+                Event::Transfer { ticket: Ticket(position(args)?), to: NodeId(key(args, "to")?) }
             }
             "receive" => {
                 let from = NodeId(key(args, "from")?);
                 let term = Some(Term(optional_key(args, "term")?.unwrap_or(9)));
                 let message = Message { from, to: SELF, term, body: body(args)? };
                 let intake = intake(args.next_pos().unwrap_or("open"))?;
-                self.handle(Event::Receive { from, frame: frame::encode(&message, intake) });
+                Event::Receive { from, frame: frame::encode(&message, intake) }
             }
             "receive-raw" => {
                 let from = NodeId(key(args, "from")?);
-                let frame = Bytes::copy_from_slice(
-                    args.next_pos().ok_or("the frame is missing")?.as_bytes(),
-                );
-                self.handle(Event::Receive { from, frame });
+                let text = args.next_pos().ok_or("the frame is missing")?;
+                Event::Receive { from, frame: Bytes::copy_from_slice(text.as_bytes()) }
             }
-            "persisted" => {
-                self.handle(Event::Persisted { ticket: WriteTicket(position(args)?) });
-            }
-            "intake" => {
-                self.handle(Event::Intake(intake(
-                    args.next_pos().ok_or("`open` or `closed` is missing")?,
-                )?));
-            }
-            "hasten" => {
-                let by = Duration::from_millis(position(args)?);
-                self.handle(Event::HastenElection { by });
-            }
-            "unreachable" => self.handle(Event::Unreachable { peer: NodeId(position(args)?) }),
+            "persisted" => Event::Persisted { ticket: WriteTicket(position(args)?) },
+            "intake" => Event::Intake(intake(args.next_pos().ok_or("the intake is missing")?)?),
+            "hasten" => Event::HastenElection { by: Duration::from_millis(position(args)?) },
+            "unreachable" => Event::Unreachable { peer: NodeId(position(args)?) },
             "entries" => {
                 let first = Index(position(args)?);
-                let entries = vec![entry(first.0, 1, 0)];
-                self.handle(Event::EntriesRead { first, entries });
+                Event::EntriesRead { first, entries: vec![entry(first.0, 1, 0)] }
             }
-            "applied" => self.applied(args)?,
-            "durable" => self.handle(Event::Durable { index: Index(position(args)?) }),
+            "applied" => applied(args)?,
+            "durable" => Event::Durable { index: Index(position(args)?) },
             "trimmed" => {
                 let marker = self.trims.pop().ok_or("the node has requested no trim")?;
-                self.handle(Event::Trimmed { marker });
+                Event::Trimmed { marker }
             }
-            "time" => {
-                self.now = self.now + Duration::from_millis(position(args)?);
-                self.node.handle_timeout(self.now);
-            }
-            _ => return self.run_snapshot_event(name, args),
-        }
-        Ok(true)
-    }
-
-    fn run_snapshot_event(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Answer<bool> {
-        match name {
-            "snapshot" => {
-                let from = NodeId(key(args, "from")?);
-                let marker = marker(key(args, "at")?);
-                let body = Body::Snapshot { marker };
-                let message = Message { from, to: SELF, term: Some(Term(9)), body };
-                let spool = SpoolTicket(key(args, "spool")?);
-                let wanted = args.next_pos() == Some("wanted");
-                if wanted && let Body::Snapshot { marker } = message.body.clone() {
-                    self.script
-                        .lock()
-                        .effects
-                        .push_back(consensus::Effect::InstallSnapshot { marker });
-                }
-                let header = match args.take_key("header") {
-                    Some(other) => Bytes::copy_from_slice(other.as_bytes()),
-                    None => frame::encode(&message, Intake::Open),
-                };
-                self.handle(Event::SnapshotReceived { from, header, spool });
-            }
+            "snapshot" => self.snapshot(args)?,
             "taken" => {
                 let to = NodeId(key(args, "to")?);
-                self.handle(Event::SnapshotTaken { to, marker: marker(key(args, "at")?) });
+                Event::SnapshotTaken { to, marker: marker(key(args, "at")?) }
             }
             "sent" => {
                 let to = NodeId(key(args, "to")?);
-                let arrived = args.next_pos() == Some("arrived");
-                self.handle(Event::SnapshotSent { to, arrived });
+                Event::SnapshotSent { to, arrived: args.next_pos() == Some("arrived") }
             }
             "installed" => {
                 let marker = self.installs.pop().ok_or("the node has requested no installation")?;
-                self.handle(Event::SnapshotInstalled { marker });
+                Event::SnapshotInstalled { marker }
             }
-            _ => return Ok(false),
-        }
-        Ok(true)
+            _ => return Ok(None),
+        }))
     }
 
-    fn applied(&mut self, args: &mut ArgumentConsumer<'_>) -> Answer<()> {
-        let index = Index(position(args)?);
-        let mut changes = Vec::new();
-        while let Some((at, verdict)) = args.next_key() {
-            let verdict = match verdict {
-                "accepted" => Verdict::Accepted,
-                "rejected" => Verdict::Rejected,
-                other => return Err(format!("unknown verdict {other}").into()),
-            };
-            changes.push((Index(at.parse()?), verdict));
+    fn snapshot(&self, args: &mut ArgumentConsumer<'_>) -> Answer<Event> {
+        let from = NodeId(key(args, "from")?);
+        let marker = marker(key(args, "at")?);
+        let body = Body::Snapshot { marker: marker.clone() };
+        let message = Message { from, to: SELF, term: Some(Term(9)), body };
+        let spool = SpoolTicket(key(args, "spool")?);
+        if args.next_pos() == Some("wanted") {
+            self.script.lock().effects.push_back(consensus::Effect::InstallSnapshot { marker });
         }
-        self.handle(Event::Applied { index, changes });
-        Ok(())
+        let header = match args.take_key("header") {
+            Some(other) => Bytes::copy_from_slice(other.as_bytes()),
+            None => frame::encode(&message, Intake::Open),
+        };
+        Ok(Event::SnapshotReceived { from, header, spool })
     }
 
     fn propose(&mut self, args: &mut ArgumentConsumer<'_>) -> Answer<()> {
@@ -319,12 +290,8 @@ impl Driver {
                 let count: u64 = optional_key(args, "entries")?.unwrap_or(0);
                 let entries = (1..=count).map(|index| entry(index, 1, 0)).collect();
                 let hard_state = Some(HardState::default());
-                self.consensus_wants(consensus::Effect::Append {
-                    ticket,
-                    entries,
-                    hard_state,
-                    sync: true,
-                });
+                let effect = consensus::Effect::Append { ticket, entries, hard_state, sync: true };
+                self.consensus_wants(effect);
             }
             "sends" => {
                 let to = NodeId(key(args, "to")?);
@@ -476,6 +443,20 @@ fn show(effect: &Effect) -> String {
     }
 }
 
+fn applied(args: &mut ArgumentConsumer<'_>) -> Answer<Event> {
+    let index = Index(position(args)?);
+    let mut changes = Vec::new();
+    while let Some((at, verdict)) = args.next_key() {
+        let verdict = match verdict {
+            "accepted" => Verdict::Accepted,
+            "rejected" => Verdict::Rejected,
+            other => return Err(format!("unknown verdict {other}").into()),
+        };
+        changes.push((Index(at.parse()?), verdict));
+    }
+    Ok(Event::Applied { index, changes })
+}
+
 fn answer(name: &str) -> Answer<Result<(), Refused>> {
     Ok(match name {
         "Ok" => Ok(()),
@@ -527,20 +508,14 @@ fn change(kind: &str, node: u64) -> Answer<ConfChange> {
 
 fn body(args: &mut ArgumentConsumer<'_>) -> Answer<Body> {
     let last = Position { term: Term(1), index: Index(1) };
+    let append = |entries| Body::Append { previous: last, entries, commit: Index(1) };
     Ok(match args.next_pos().ok_or("the message is missing")? {
-        "append" => {
-            Body::Append { previous: last, entries: vec![entry(2, 2, 3)], commit: Index(1) }
-        }
+        "append" => append(vec![entry(2, 2, 3)]),
         // An entry of the sender's own term.
-        "append-new" => {
-            Body::Append { previous: last, entries: vec![entry(2, 9, 3)], commit: Index(1) }
-        }
-        "append-nothing" => Body::Append { previous: last, entries: vec![], commit: Index(1) },
+        "append-new" => append(vec![entry(2, 9, 3)]),
+        "append-nothing" => append(vec![]),
         // An entry of an earlier term, and then an empty and a full one of the sender's own term.
-        "append-opening" => {
-            let entries = vec![entry(2, 2, 3), entry(3, 9, 0), entry(4, 9, 3)];
-            Body::Append { previous: last, entries, commit: Index(1) }
-        }
+        "append-opening" => append(vec![entry(2, 2, 3), entry(3, 9, 0), entry(4, 9, 3)]),
         "accepted" => Body::AppendAccepted { matched: Index(2) },
         "rejected" => Body::AppendRejected { refused: Index(2), hint: last },
         "heartbeat" => Body::Heartbeat { commit: Index(0), context: Bytes::new() },
