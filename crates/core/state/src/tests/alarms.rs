@@ -9,9 +9,18 @@ use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, LeaseGrantReques
 use super::world::{CONFIG, World, all, delete, op, put, range};
 use crate::{Command, Config, Outcome, Refusal, read};
 
-fn alarm(world: &mut World, action: AlarmAction, id: u64, kind: AlarmType) -> Vec<AlarmMember> {
-    let request = AlarmRequest { action: action.into(), member_id: id, alarm: kind.into() };
-    match world.run(Command { alarm: Some(request), ..Command::default() }) {
+fn alarm_command(action: impl Into<i32>, member_id: u64, kind: impl Into<i32>) -> Command {
+    let request = AlarmRequest { action: action.into(), member_id, alarm: kind.into() };
+    Command { alarm: Some(request), ..Command::default() }
+}
+
+fn alarm(
+    world: &mut World,
+    action: AlarmAction,
+    id: u64,
+    kind: impl Into<i32>,
+) -> Vec<AlarmMember> {
+    match world.run(alarm_command(action, id, kind)) {
         Ok(Outcome::Alarm(response)) => response.alarms,
         other => unreachable!("{other:?}"),
     }
@@ -46,21 +55,13 @@ fn alarms_are_a_set() {
 
 #[test]
 fn an_unknown_action_is_refused() {
-    let request = AlarmRequest { action: 7, ..AlarmRequest::default() };
-    let command = Command { alarm: Some(request), ..Command::default() };
-    assert_eq!(World::new().run(command), Err(Refusal::AlarmAction));
+    assert_eq!(World::new().run(alarm_command(7, 0, 0)), Err(Refusal::AlarmAction));
 }
 
 #[test]
 fn an_alarm_of_an_unknown_type_is_stored_like_any_other() {
     let mut world = World::new();
-    let mut ask = |action: AlarmAction| {
-        let request = AlarmRequest { action: action.into(), member_id: 1, alarm: 9 };
-        match world.run(Command { alarm: Some(request), ..Command::default() }) {
-            Ok(Outcome::Alarm(response)) => response.alarms,
-            other => unreachable!("{other:?}"),
-        }
-    };
+    let mut ask = |action| alarm(&mut world, action, 1, 9);
     let nameless = AlarmMember { member_id: 1, alarm: 9 };
     assert_eq!(ask(AlarmAction::Get), []);
     assert_eq!(ask(AlarmAction::Activate), [nameless]);
@@ -125,12 +126,7 @@ fn a_command_over_the_quota_is_applied_and_raises_the_alarm() {
     let applied = world.apply(put("b"));
     assert_eq!(applied.completions[0].result, Err(Refusal::NoSpace));
     assert_eq!(world.keys(), ["a", "b"], "the write stands");
-    let request = AlarmRequest {
-        action: AlarmAction::Activate.into(),
-        member_id: 1,
-        alarm: AlarmType::Nospace.into(),
-    };
-    let expected = Command { alarm: Some(request), ..Command::default() };
+    let expected = alarm_command(AlarmAction::Activate, 1, AlarmType::Nospace);
     assert_eq!(applied.proposals, core::slice::from_ref(&expected));
     world.run(expected).expect("it is an alarm");
     let applied = world.apply(put("c"));

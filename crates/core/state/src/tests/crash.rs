@@ -32,24 +32,18 @@ fn contents(view: &dyn View) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
 /// A log with most kinds of commands, including refused ones.
 fn log(world: &mut World) -> Vec<Entry> {
     let leased = |key: &str| PutRequest { lease: 4, ..put(key, &"v".repeat(key.len() * 400)) };
+    let txn = all([op(put("a", "2")), op(delete("x", "z")), op(range("a", "z"))]);
+    let version = ClusterVersionSetRequest { ver: "3.7.0".into() };
+    let compaction = CompactionRequest { revision: 5, physical: false };
     let commands = [
         Command { put: Some(put("a", "1")), ..Command::default() },
         Command { lease_grant: Some(LeaseGrantRequest { id: 4, ttl: 30 }), ..Command::default() },
         Command { put: Some(leased("leased")), ..Command::default() },
         Command { put: Some(PutRequest { lease: 99, ..put("b", "1") }), ..Command::default() },
-        Command {
-            txn: Some(all([op(put("a", "2")), op(delete("x", "z")), op(range("a", "z"))])),
-            ..Command::default()
-        },
+        Command { txn: Some(txn), ..Command::default() },
         Command { delete_range: Some(delete("a", "")), ..Command::default() },
-        Command {
-            cluster_version_set: Some(ClusterVersionSetRequest { ver: "3.7.0".into() }),
-            ..Command::default()
-        },
-        Command {
-            compaction: Some(CompactionRequest { revision: 5, physical: false }),
-            ..Command::default()
-        },
+        Command { cluster_version_set: Some(version), ..Command::default() },
+        Command { compaction: Some(compaction), ..Command::default() },
         Command { put: Some(leased("le")), ..Command::default() },
         Command { lease_revoke: Some(LeaseRevokeRequest { id: 4 }), ..Command::default() },
         Command::default(),
@@ -63,39 +57,29 @@ fn log(world: &mut World) -> Vec<Entry> {
     entries
 }
 
-/// Applies the log in groups of `group` entries, with compaction steps in between.
-fn apply(world: &mut World, entries: &[Entry], group: usize) {
-    for entries in entries.chunks(group) {
+/// A world that has applied the log in groups of `group` entries, with compaction steps in between.
+fn applied_in_groups(group: usize) -> World {
+    let mut world = World::new();
+    for entries in log(&mut world).chunks(group) {
         world.machine.apply(world.now, entries).expect("no faults");
         let budget = mvcc::Budget { versions_max: 1, bytes_max: 1 << 20 };
         world.machine.compaction_step(budget).expect("no faults");
     }
+    world
 }
 
 #[test]
 fn a_crash_at_every_batch_boundary_neither_skips_nor_repeats() {
-    let expected = {
-        let mut world = World::new();
-        let entries = log(&mut world);
-        apply(&mut world, &entries, entries.len());
-        world.finish_compaction();
-        contents(world.published().snapshot.view().as_ref())
-    };
+    let mut whole = applied_in_groups(usize::MAX);
+    whole.finish_compaction();
+    let expected = contents(whole.published().snapshot.view().as_ref());
     for group in [1, 2, 3, 5] {
-        let batches = {
-            let mut world = World::new();
-            let entries = log(&mut world);
-            apply(&mut world, &entries, group);
-            world.disk.unsynced()
-        };
+        let batches = applied_in_groups(group).disk.unsynced();
         for survivors in 0..=batches {
-            let mut world = World::new();
-            let entries = log(&mut world);
-            apply(&mut world, &entries, group);
             // The restart applies the whole log again and skips the entries that the engine
             // contains.
-            let mut world = world.restart(survivors);
-            assert_eq!(world.published().applied.index.0, entries.len() as u64);
+            let mut world = applied_in_groups(group).restart(survivors);
+            assert_eq!(world.published().applied.index.0, world.log.len() as u64);
             world.finish_compaction();
             let found = contents(world.published().snapshot.view().as_ref());
             assert_eq!(found, expected, "groups of {group}, {survivors} batches left");
@@ -119,9 +103,7 @@ fn every_group_of_entries_is_one_batch() {
 #[test]
 fn an_export_makes_an_equal_machine() {
     assert!(TABLES.is_sorted_by_key(|table| table.id), "engines may rely on this order");
-    let mut world = World::new();
-    let entries = log(&mut world);
-    apply(&mut world, &entries, 4);
+    let mut world = applied_in_groups(4);
     world.grant(11, 60).expect("it is new");
     for number in 0..3000 {
         world

@@ -10,14 +10,7 @@ use proto::etcdserverpb::LeaseGrantRequest;
 use super::database::{Buckets, dumped, loaded};
 use super::users::{of, secured, written};
 use super::world::{World, put};
-use crate::{Command, CommonVersion, Level, Refusal, Version};
-
-fn raise(world: &mut World) {
-    let version = Version { major: 3, minor: 7, patch: 0 };
-    world
-        .run(CommonVersion { version, level: Level::IMPORTED }.command())
-        .expect("the level is known");
-}
+use crate::{Command, Level, Refusal};
 
 /// A database in which `a`, `b` and `c` name the missing lease 5, and `d` has the lease 6.
 fn with_a_missing_lease() -> Buckets {
@@ -36,7 +29,7 @@ fn a_key_that_names_a_missing_lease_outlives_a_later_lease_with_that_id() {
     for batch_bytes_max in [NonZeroUsize::MIN, NonZeroUsize::MAX] {
         let mut world = loaded(&with_a_missing_lease()).expect("it is valid");
         world.machine = world.machine.with_batch_bytes_max(batch_bytes_max);
-        raise(&mut world);
+        world.raise(Level::IMPORTED);
         assert_eq!(world.grant(5, 60), Ok(60));
         assert!(world.lease_keys(5).is_empty());
         // A put attaches the key, although the key names the lease already.
@@ -78,7 +71,7 @@ fn a_permission_with_an_empty_key_permits_no_command() {
     assert_eq!(world.published().level_for(&put_of_ann("z")), Ok(Err(denied)));
     // If an older member proposes it, all members do the same.
     assert!(world.run(put_of_ann("z")).is_ok());
-    raise(&mut world);
+    world.raise(Level::IMPORTED);
     assert_eq!(world.run(put_of_ann("z")), Err(denied));
     assert!(world.run(put_of_ann("a")).is_ok());
 }

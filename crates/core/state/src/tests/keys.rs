@@ -98,8 +98,7 @@ fn compactions_are_refused_or_scheduled_and_finish_in_the_background() {
     assert_eq!(response.header.map(|header| header.revision), Some(4));
     assert_eq!(world.compact(4), Err(Refusal::Compacted));
     assert_eq!(world.compact(-1), Err(Refusal::Compacted));
-    let mut old = range("k", "");
-    old.revision = 3;
+    let old = RangeRequest { revision: 3, ..range("k", "") };
     assert_eq!(world.range(&old), Err(Refusal::Compacted));
     assert!(world.machine.has_compaction());
     assert_eq!(world.finish_compaction(), Some(Revision(4)));
@@ -114,10 +113,8 @@ fn a_transaction_that_reads_what_is_compacted_writes_nothing() {
         world.put("k", value);
     }
     world.compact(4).expect("it can be");
-    let mut old = range("k", "");
-    old.revision = 2;
-    let mut future = range("k", "");
-    future.revision = 9;
+    let old = RangeRequest { revision: 2, ..range("k", "") };
+    let future = RangeRequest { revision: 9, ..range("k", "") };
     let nested = |read| op(all([op(put("n", "1")), op(read)]));
     for (txn, refusal) in [
         (all([op(put("k2", "1")), op(old.clone())]), Refusal::Compacted),
@@ -161,10 +158,7 @@ fn unsupported_commands_are_refused() {
     assert_eq!(world.run(downgrade), Err(Refusal::Unsupported));
     // An empty key is refused when it is applied, too.
     assert_eq!(world.put_request(put("", "v")), Err(Refusal::KeyLength));
-    assert_eq!(
-        world.txn(TxnRequest { success: vec![op(put("", ""))], ..Default::default() }),
-        Err(Refusal::KeyLength)
-    );
+    assert_eq!(world.txn(all([op(put("", ""))])), Err(Refusal::KeyLength));
 }
 
 /// Requests other than puts may contain keys that are longer than any stored key. They are compared
@@ -220,7 +214,7 @@ fn long_keys_need_their_level_wherever_they_are_put() {
     let long = "k".repeat(mvcc::PLAIN_KEY_BYTES_MAX + 1);
     for (key, level) in [(&long[1..], Level::FIRST), (&long, Level(4))] {
         let inner = TxnRequest { failure: vec![op(put(key, ""))], ..TxnRequest::default() };
-        let txn = TxnRequest { success: vec![op(inner)], ..TxnRequest::default() };
+        let txn = all([op(inner)]);
         assert_eq!(needed_by(&Command { txn: Some(txn), ..Command::default() }), level);
         assert_eq!(needed_by(&Command { put: Some(put(key, "")), ..Command::default() }), level);
     }

@@ -8,12 +8,10 @@ use prost::Message;
 use proto::etcdserverpb::DowngradeVersionTestRequest;
 use units::EntryKind;
 
-use super::world::{CONFIG, World};
+use super::world::{CONFIG, VERSION, World};
 use crate::{
     Command, CommonVersion, Config, Halt, Level, Machine, Outcome, Refusal, Version, decode, encode,
 };
-
-const VERSION: Version = Version { major: 3, minor: 7, patch: 0 };
 
 fn common(level: u16) -> Command {
     CommonVersion { version: VERSION, level: Level(level) }.command()
@@ -77,7 +75,7 @@ fn programs_without_levels_cannot_read_what_needs_one() {
 
 #[test]
 fn the_level_is_raised_once_all_members_know_it() {
-    let world = World::new();
+    let mut world = World::new();
     let known = |level| Some(CommonVersion { version: VERSION, level: Level(level) });
     let agreed = |world: &World, known: &[_]| world.published().agreed(known);
     let unknown = Version { major: 3, minor: 0, patch: 0 };
@@ -85,7 +83,6 @@ fn the_level_is_raised_once_all_members_know_it() {
     assert_eq!(agreed(&world, &[known(1), None, known(1)]), Some(oldest));
     assert_eq!(agreed(&world, &[known(1), known(0), known(2)]), known(0));
     assert_eq!(agreed(&world, &[known(3), known(1), known(2)]), known(1));
-    let mut world = world;
     world.run(common(1)).expect("it is known");
     for silent_or_older in [None, known(0), known(1)] {
         assert_eq!(agreed(&world, &[known(1), silent_or_older]), None);

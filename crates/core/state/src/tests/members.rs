@@ -9,8 +9,8 @@ use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersio
 use proto::raftpb;
 use units::{ConfChangeKind, EntryKind, Index, NodeId, Term};
 
-use super::world::{World, member};
-use crate::{Command, Member, MemberChange, Refusal, Version, bootstrap};
+use super::world::{VERSION, World, bytes, member};
+use crate::{Command, Member, MemberChange, Refusal, bootstrap};
 
 fn add(id: u64, url: &str) -> MemberChange {
     MemberChange::Add(member(id, url))
@@ -124,8 +124,7 @@ fn members_and_their_attributes_survive_a_restart() {
     let after = world.published();
     assert_eq!(after.members, before.members);
     assert_eq!(after.conf_state, before.conf_state);
-    let version = Version { major: 3, minor: 7, patch: 0 };
-    assert_eq!((before.cluster_version, after.cluster_version), (Some(version), Some(version)));
+    assert_eq!((before.cluster_version, after.cluster_version), (Some(VERSION), Some(VERSION)));
     let first = &after.members.current[&NodeId(u64::MAX)];
     assert_eq!((&first.name[..], first.client_urls.len()), ("first \"one\"", 1));
     assert_eq!(after.members.current.len(), 2);
@@ -134,25 +133,18 @@ fn members_and_their_attributes_survive_a_restart() {
 
 #[test]
 fn contexts_are_etcds() {
-    let context = |change: &MemberChange| {
-        let change = change.to_conf_change(1);
-        let text = String::from_utf8(change.context.to_vec()).expect("JSON is text");
-        (change.kind, text)
-    };
-    let (kind, text) = context(&add(3, "http://a"));
-    assert_eq!(kind, ConfChangeKind::AddNode);
-    assert_eq!(text, r#"{"id":3,"peerURLs":["http://a"],"isPromote":false}"#);
-    let (kind, text) = context(&learner(3, "http://a"));
-    assert_eq!(kind, ConfChangeKind::AddLearnerNode);
-    let expected = r#"{"id":3,"peerURLs":["http://a"],"isLearner":true,"isPromote":false}"#;
-    assert_eq!(text, expected);
-    let (kind, text) = context(&promote(3));
-    assert_eq!(kind, ConfChangeKind::AddNode);
-    assert_eq!(text, r#"{"id":3,"peerURLs":[],"isPromote":true}"#);
-    let (kind, text) = context(&update(3, "http://b"));
-    assert_eq!(kind, ConfChangeKind::UpdateNode);
-    assert_eq!(text, r#"{"id":3,"peerURLs":["http://b"]}"#);
-    assert_eq!(context(&remove(3)).0, ConfChangeKind::RemoveNode);
+    use ConfChangeKind::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
+    let of_learner = r#"{"id":3,"peerURLs":["http://a"],"isLearner":true,"isPromote":false}"#;
+    for (change, kind, json) in [
+        (add(3, "http://a"), AddNode, r#"{"id":3,"peerURLs":["http://a"],"isPromote":false}"#),
+        (learner(3, "http://a"), AddLearnerNode, of_learner),
+        (promote(3), AddNode, r#"{"id":3,"peerURLs":[],"isPromote":true}"#),
+        (update(3, "http://b"), UpdateNode, r#"{"id":3,"peerURLs":["http://b"]}"#),
+    ] {
+        let written = change.to_conf_change(1);
+        assert_eq!((written.kind, written.context), (kind, bytes(json)), "{change:?}");
+    }
+    assert_eq!(remove(3).to_conf_change(1).kind, RemoveNode);
 }
 
 #[test]

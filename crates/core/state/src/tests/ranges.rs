@@ -24,7 +24,7 @@ fn keys(response: &RangeResponse) -> Vec<String> {
     response.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
 }
 
-fn sorted(target: SortTarget, order: SortOrder, limit: i64) -> RangeRequest {
+pub(super) fn sorted(target: SortTarget, order: SortOrder, limit: i64) -> RangeRequest {
     RangeRequest { sort_target: target.into(), sort_order: order.into(), limit, ..range("a", "z") }
 }
 

@@ -7,6 +7,7 @@ use prost::Message;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
+use super::ranges::sorted;
 use super::world::{World, delete, range, unspliced};
 use crate::{RangeRest, RangeStream, Refusal, StreamRefusal};
 
@@ -91,15 +92,10 @@ fn a_count_is_one_message() {
 #[test]
 fn ranges_that_cannot_be_streamed_are_refused() {
     let new = |request| RangeStream::new(request, 1).map(|_| ());
-    let sorted = |target: SortTarget, order: SortOrder| RangeRequest {
-        sort_target: target.into(),
-        sort_order: order.into(),
-        ..range("a", "z")
-    };
-    assert_eq!(new(sorted(SortTarget::Key, SortOrder::Ascend)), Ok(()));
-    assert_eq!(new(sorted(SortTarget::Mod, SortOrder::None)), Ok(()));
-    assert_eq!(new(sorted(SortTarget::Key, SortOrder::Descend)), Err(StreamRefusal::Order));
-    assert_eq!(new(sorted(SortTarget::Mod, SortOrder::Ascend)), Err(StreamRefusal::Order));
+    assert_eq!(new(sorted(SortTarget::Key, SortOrder::Ascend, 0)), Ok(()));
+    assert_eq!(new(sorted(SortTarget::Mod, SortOrder::None, 0)), Ok(()));
+    assert_eq!(new(sorted(SortTarget::Key, SortOrder::Descend, 0)), Err(StreamRefusal::Order));
+    assert_eq!(new(sorted(SortTarget::Mod, SortOrder::Ascend, 0)), Err(StreamRefusal::Order));
     let filtered = RangeRequest { min_mod_revision: 1, ..range("a", "z") };
     assert_eq!(new(filtered), Err(StreamRefusal::Filters));
 }

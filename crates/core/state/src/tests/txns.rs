@@ -344,11 +344,7 @@ fn transactions_may_lie_in_each_other() {
     let small = std::thread::Builder::new().stack_size(1 << 19);
     let test = small.spawn(|| {
         for levels in [49, 50, 100, 127, proto::NESTING_MAX] {
-            let innermost = TxnRequest { success: vec![op(put("k", "v"))], ..Default::default() };
-            let txn = (0..levels).fold(innermost, |txn, _| TxnRequest {
-                success: vec![op(txn)],
-                ..TxnRequest::default()
-            });
+            let txn = (0..levels).fold(all([op(put("k", "v"))]), |txn, _| all([op(txn)]));
             assert_eq!(check::txn(&txn, levels + 1), Ok(()));
             assert_eq!(check::txn(&txn, levels), Err(InvalidRequest::TooManyOperations));
             assert!(!is_read_only(&txn));

@@ -17,9 +17,7 @@ use proto::etcdserverpb::{
 use units::LeaseId;
 
 use super::world::{World, all, delete, op, put, range};
-use crate::{Command, CommonVersion, Level, Outcome, Refusal, TokenChange, Version, permit};
-
-const VERSION: Version = Version { major: 3, minor: 7, patch: 0 };
+use crate::{Command, Level, Outcome, Refusal, TokenChange, permit};
 
 /// A command of a user.
 pub(super) fn of(user: &str, revision: u64, command: Command) -> Command {
@@ -51,8 +49,7 @@ fn grant(key: &'static str, range_end: &'static str) -> Command {
 pub(super) fn secured() -> World {
     let mut world = World::new();
     assert_eq!(world.run(user_add("root")), Err(Refusal::Unsupported), "the level is too low");
-    let common = CommonVersion { version: VERSION, level: Level::NEWEST };
-    world.run(common.command()).expect("it is known");
+    world.raise(Level::NEWEST);
     let role = Some(AuthRoleAddRequest { name: "writer".into() });
     let enable = Some(AuthEnableRequest {});
     let commands = [

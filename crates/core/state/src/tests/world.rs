@@ -19,9 +19,11 @@ use proto::spliced;
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 
 use crate::{
-    Applied, Command, Config, Level, Machine, Member, MemberChange, Outcome, Published, Refusal,
-    read,
+    Applied, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Outcome,
+    Published, Refusal, Version, read,
 };
+
+pub(super) const VERSION: Version = Version { major: 3, minor: 7, patch: 0 };
 
 pub(super) const CONFIG: Config = Config {
     node: NodeId(1),
@@ -102,6 +104,11 @@ impl World {
         let mut applied = self.apply(command);
         assert_eq!(applied.completions.len(), 1, "a command has one completion");
         applied.completions.remove(0).result
+    }
+
+    /// Raises the level of the cluster, at version 3.7.0.
+    pub(super) fn raise(&mut self, level: Level) {
+        self.run(CommonVersion { version: VERSION, level }.command()).expect("the level is known");
     }
 
     pub(super) fn put_request(
