@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{LeaseKeepAliveResponse, WatchResponse};
 use tonic::Status;
 
-use crate::member::{Answer, Member, RENEWAL, TTL, client_of, options, response, skip, soon};
+use crate::member::{Answer, Member, RENEWAL, TTL, cluster, options, response, skip, soon};
 
 const INVALID: &str = "etcdserver: invalid auth token";
 const OLD: &str = "etcdserver: revision of auth store is old";
@@ -118,8 +118,7 @@ async fn a_wrong_password_is_reported() {
 /// The member recognizes the user of this client by a certificate.
 #[tokio::test]
 async fn a_client_without_credentials_tries_again_if_users_have_changed() {
-    let member = Member::start();
-    let client = client_of(&[&member]);
+    let ([member], client) = cluster();
     member.will(Answer::Refuse(Status::invalid_argument(OLD)));
     client.put(Put::new("a", "1")).await.unwrap();
     assert_eq!(calls(&member), [("put", None), ("put", None)]);
@@ -141,9 +140,7 @@ async fn streams_that_are_opened_again_have_a_new_token() {
     drop(watcher.unwrap());
 
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        let mut peer = member.keep_alive_stream().await;
-        peer.request().await;
-        peer.answer(LeaseKeepAliveResponse { header: None, id: 7, ttl: 2 * TTL });
+        member.keep_alive_stream().await.renew(2 * TTL).await;
     });
     let mut keeper = keeper.unwrap();
     skip(2 * RENEWAL).await;
@@ -187,8 +184,7 @@ async fn a_watch_whose_token_is_rejected_moves_to_a_new_stream() {
 
 #[tokio::test]
 async fn every_call_of_the_service_reaches_its_method() {
-    let member = Member::start();
-    let client = client_of(&[&member]);
+    let ([member], client) = cluster();
     client.auth_enable().await.unwrap();
     client.auth_disable().await.unwrap();
     client.auth_status().await.unwrap();

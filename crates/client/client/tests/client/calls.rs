@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{Code, Error, Get, Put, Reason};
 use tonic::Status;
 
-use crate::member::{Answer, Member, client_of, skip, soon};
+use crate::member::{Answer, Member, cluster, skip, soon};
 
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
@@ -15,8 +15,7 @@ fn no_leader() -> Answer {
 
 #[tokio::test]
 async fn members_are_asked_in_turn() {
-    let members = [Member::start(), Member::start(), Member::start()];
-    let client = client_of(&[&members[0], &members[1], &members[2]]);
+    let (members, client) = cluster::<3>();
     for _ in 0..6 {
         client.put(Put::new("a", "1")).await.unwrap();
     }
@@ -27,10 +26,8 @@ async fn members_are_asked_in_turn() {
 
 #[tokio::test]
 async fn a_member_that_is_away_is_passed_over() {
-    let mut away = Member::start();
-    let other = Member::start();
+    let ([mut away, other], client) = cluster();
     away.vanish();
-    let client = client_of(&[&away, &other]);
     for _ in 0..4 {
         client.put(Put::new("a", "1")).await.unwrap();
         client.get(Get::new("a")).await.unwrap();
@@ -40,8 +37,7 @@ async fn a_member_that_is_away_is_passed_over() {
 
 #[tokio::test]
 async fn a_member_that_comes_back_is_connected_to_again() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     client.put(Put::new("a", "1")).await.unwrap();
     member.vanish();
     let address = member.address;
@@ -64,9 +60,8 @@ async fn a_write_that_may_have_been_done_is_not_repeated() {
         Answer::Refuse(Status::unknown("etcdserver: too many requests")),
     ];
     for answer in answers {
-        let members = [Member::start(), Member::start()];
+        let (members, client) = cluster::<2>();
         members[0].will(answer);
-        let client = client_of(&[&members[0], &members[1]]);
         let error = client.put(Put::new("a", "1")).await.unwrap_err();
         let said = matches!(error, Error::Refused { .. } | Error::Transport { .. });
         assert!(said, "{error:?}");
@@ -76,9 +71,8 @@ async fn a_write_that_may_have_been_done_is_not_repeated() {
 
 #[tokio::test]
 async fn a_write_that_was_not_looked_at_goes_to_another_member() {
-    let members = [Member::start(), Member::start()];
+    let (members, client) = cluster::<2>();
     members[0].will(no_leader());
-    let client = client_of(&[&members[0], &members[1]]);
     client.put(Put::new("a", "1")).await.unwrap();
     assert_eq!((members[0].methods().len(), members[1].methods().len()), (1, 1));
 }
@@ -86,9 +80,8 @@ async fn a_write_that_was_not_looked_at_goes_to_another_member() {
 #[tokio::test]
 async fn learners_are_used_only_without_voters() {
     let learner = || Answer::Refuse(Status::failed_precondition(LEARNER));
-    let members = [Member::start(), Member::start()];
+    let (members, client) = cluster::<2>();
     members[0].will(learner());
-    let client = client_of(&[&members[0], &members[1]]);
     client.put(Put::new("a", "1")).await.unwrap();
     members[0].will(learner());
     members[1].will(learner());
@@ -104,12 +97,11 @@ async fn a_read_is_repeated_after_any_failure() {
         Answer::Refuse(Status::unavailable("etcdserver: request timed out")),
         no_leader(),
     ];
-    let members = [Member::start(), Member::start()];
+    let (members, client) = cluster::<2>();
     for answer in answers {
         members[0].will(answer);
     }
     members[1].will(no_leader());
-    let client = client_of(&[&members[0], &members[1]]);
     for _ in 0..4 {
         client.get(Get::new("a")).await.unwrap();
     }
@@ -117,11 +109,10 @@ async fn a_read_is_repeated_after_any_failure() {
 
 #[tokio::test]
 async fn a_refusal_is_final() {
-    let members = [Member::start(), Member::start()];
+    let (members, client) = cluster::<2>();
     members[0].will(Answer::Refuse(Status::out_of_range(
         "etcdserver: mvcc: required revision has been compacted",
     )));
-    let client = client_of(&[&members[0], &members[1]]);
     let error = client.get(Get::new("a").revision(1)).await.unwrap_err();
     assert_eq!(error.reason(), Reason::Compacted);
     assert!(matches!(error, Error::Refused { code: Code::OutOfRange, .. }), "{error:?}");
@@ -140,9 +131,8 @@ async fn after_a_timeout_the_next_call_goes_to_another_member() {
 
 /// The number of calls that two members receive, if the first of three calls times out.
 async fn calls_after_a_timeout() -> [usize; 2] {
-    let members = [Member::start(), Member::start()];
+    let (members, client) = cluster::<2>();
     members[0].will(Answer::Silence);
-    let client = client_of(&[&members[0], &members[1]]);
     let limit = Duration::from_secs(3600);
     let limited = client.with_timeout(Some(limit));
     let calling = tokio::spawn(async move { limited.get(Get::new("a")).await });
@@ -164,9 +154,9 @@ async fn calls_after_a_timeout() -> [usize; 2] {
 
 #[tokio::test]
 async fn a_timeout_without_members_names_the_reason() {
-    let mut member = Member::start();
+    let ([mut member], client) = cluster();
     member.vanish();
-    let client = client_of(&[&member]).with_timeout(Some(Duration::from_millis(200)));
+    let client = client.with_timeout(Some(Duration::from_millis(200)));
     let mut error = Error::Deadline { last: None };
     soon(async {
         // On a slow machine, the call can time out before its first attempt has failed.
@@ -182,8 +172,7 @@ async fn a_timeout_without_members_names_the_reason() {
 
 #[tokio::test]
 async fn a_leader_is_required_if_it_is_asked_for() {
-    let member = Member::start();
-    let client = client_of(&[&member]);
+    let ([member], client) = cluster();
     client.get(Get::new("a")).await.unwrap();
     client.requiring_leader().get(Get::new("a")).await.unwrap();
     let required: Vec<bool> = member.calls().iter().map(|call| call.leader_required).collect();
@@ -192,9 +181,8 @@ async fn a_leader_is_required_if_it_is_asked_for() {
 
 #[tokio::test]
 async fn the_chunks_of_a_stream_are_one_answer() {
-    let member = Member::start();
+    let ([member], client) = cluster();
     member.will(no_leader());
-    let client = client_of(&[&member]);
     let stream = client.get_stream(Get::new("a")).await.unwrap();
     let answer = stream.collect().await.unwrap();
     let keys: Vec<&[u8]> = answer.kvs.iter().map(|kv| &kv.key[..]).collect();

@@ -1,32 +1,23 @@
 //! Leases: single renewals, keepers, and reports of lost leases.
 
 use client::{Client, Code, Error, Keeper, Lost, Reason};
-use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tonic::Status;
 
-use crate::member::{Member, Peer, RENEWAL, TTL, client_of, skip, soon};
-
-type KeepAlives = Peer<LeaseKeepAliveRequest, LeaseKeepAliveResponse>;
-
-async fn renew(peer: &mut KeepAlives, ttl: i64) {
-    let LeaseKeepAliveRequest { id } = peer.request().await;
-    peer.answer(LeaseKeepAliveResponse { header: None, id, ttl });
-}
+use crate::member::{Member, RENEWAL, TTL, cluster, skip, soon};
 
 /// Starts a keeper, whose first renewal this member answers.
-async fn keep(client: &Client, member: &mut Member) -> Keeper {
+async fn keep(client: Client, member: &mut Member) -> Keeper {
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
-        renew(&mut member.keep_alive_stream().await, TTL).await;
+        member.keep_alive_stream().await.renew(TTL).await;
     });
     keeper.expect("the lease is renewed")
 }
 
 #[tokio::test]
 async fn a_lease_that_has_ended_is_not_found() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (renewal, ()) = tokio::join!(client.keep_alive_once(7), async {
-        renew(&mut member.keep_alive_stream().await, 0).await;
+        member.keep_alive_stream().await.renew(0).await;
     });
     let error = renewal.unwrap_err();
     assert_eq!(error.reason(), Reason::LeaseNotFound);
@@ -35,13 +26,12 @@ async fn a_lease_that_has_ended_is_not_found() {
 
 #[tokio::test]
 async fn a_renewal_goes_to_another_member_when_the_first_fails() {
-    let mut members = [Member::start(), Member::start()];
-    let client = client_of(&[&members[0], &members[1]]);
+    let (mut members, client) = cluster::<2>();
     let (renewal, ()) = tokio::join!(client.keep_alive_once(7), async {
         let mut peer = members[0].keep_alive_stream().await;
         peer.request().await;
         peer.fail(Status::unavailable("etcdserver: no leader"));
-        renew(&mut members[1].keep_alive_stream().await, 30).await;
+        members[1].keep_alive_stream().await.renew(30).await;
     });
     assert_eq!(renewal.unwrap().ttl, 30);
 }
@@ -49,24 +39,23 @@ async fn a_renewal_goes_to_another_member_when_the_first_fails() {
 /// The keeper continues at another member when one shuts down, and reports the lease's end.
 #[tokio::test]
 async fn a_keeper_renews_over_members_until_the_lease_ends() {
-    let mut members = [Member::start(), Member::start()];
-    let client = client_of(&[&members[0], &members[1]]);
-    let mut keeper = keep(&client, &mut members[0]).await;
+    let (mut members, client) = cluster::<2>();
+    let mut keeper = keep(client, &mut members[0]).await;
     assert_eq!(keeper.last().unwrap().ttl, TTL);
 
     skip(RENEWAL).await;
     let mut peer = members[1].keep_alive_stream().await;
-    renew(&mut peer, 2 * TTL).await;
+    peer.renew(2 * TTL).await;
     assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, 2 * TTL);
     members[1].vanish();
     skip(2 * RENEWAL).await;
     let mut peer = members[0].keep_alive_stream().await;
     for _ in 0..2 {
-        renew(&mut peer, TTL).await;
+        peer.renew(TTL).await;
         assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, TTL);
         skip(RENEWAL).await;
     }
-    renew(&mut peer, 0).await;
+    peer.renew(0).await;
     assert_eq!(soon(keeper.lost()).await, Lost::Ended);
     assert_eq!(keeper.last(), Err(Lost::Ended));
     assert_eq!(soon(keeper.renewed()).await, Err(Lost::Ended));
@@ -74,8 +63,8 @@ async fn a_keeper_renews_over_members_until_the_lease_ends() {
 
 #[tokio::test]
 async fn a_keeper_without_answers_reports_a_possible_expiry() {
-    let mut member = Member::start();
-    let keeper = keep(&client_of(&[&member]), &mut member).await;
+    let ([mut member], client) = cluster();
+    let keeper = keep(client, &mut member).await;
     skip(RENEWAL).await;
     let _silent = member.keep_alive_stream().await;
     skip(2 * RENEWAL).await;
@@ -84,8 +73,8 @@ async fn a_keeper_without_answers_reports_a_possible_expiry() {
 
 #[tokio::test]
 async fn a_keeper_stops_at_a_refusal() {
-    let mut member = Member::start();
-    let keeper = keep(&client_of(&[&member]), &mut member).await;
+    let ([mut member], client) = cluster();
+    let keeper = keep(client, &mut member).await;
     skip(RENEWAL).await;
     member
         .keep_alive_stream()
@@ -98,11 +87,11 @@ async fn a_keeper_stops_at_a_refusal() {
 
 #[tokio::test]
 async fn a_dropped_keeper_renews_no_more() {
-    let mut member = Member::start();
-    let mut keeper = keep(&client_of(&[&member]), &mut member).await;
+    let ([mut member], client) = cluster();
+    let mut keeper = keep(client, &mut member).await;
     skip(RENEWAL).await;
     let mut peer = member.keep_alive_stream().await;
-    renew(&mut peer, TTL).await;
+    peer.renew(TTL).await;
     soon(keeper.renewed()).await.unwrap();
     drop(keeper);
     skip(RENEWAL).await;

@@ -4,23 +4,22 @@ use client::{Client, Error, Lost, Session};
 use prost::Message;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
-    LeaseGrantResponse, LeaseKeepAliveResponse, RangeResponse, ResponseHeader, ResponseOp,
-    TxnResponse,
+    LeaseGrantResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
 };
 use proto::mvccpb::KeyValue;
 
-use crate::member::{Answer, Member, RENEWAL, TTL, client_of, skip, soon};
+use crate::member::{Answer, Member, RENEWAL, TTL, cluster, skip, soon};
 
-/// Starts a session with the lease 7.
-async fn session(client: &Client, member: &mut Member) -> Session {
+/// Starts a member, a client, and a session with the lease 7.
+async fn start() -> (Member, Client, Session) {
+    let ([mut member], client) = cluster();
     let grant = LeaseGrantResponse { id: 7, ttl: TTL, ..LeaseGrantResponse::default() };
     member.will(Answer::Message(grant.encode_to_vec()));
     let (session, ()) = tokio::join!(client.session(TTL), async {
-        let mut peer = member.keep_alive_stream().await;
-        let id = peer.request().await.id;
-        peer.answer(LeaseKeepAliveResponse { header: None, id, ttl: TTL });
+        member.keep_alive_stream().await.renew(TTL).await;
     });
-    session.expect("the member grants the lease")
+    let session = session.expect("the member grants the lease");
+    (member, client, session)
 }
 
 fn key(name: &'static str, create_revision: i64) -> KeyValue {
@@ -53,8 +52,7 @@ fn deleted() -> Answer {
 
 #[tokio::test]
 async fn a_dropped_lock_is_released_before_the_session_takes_it_again() {
-    let mut member = Member::start();
-    let session = session(&client_of(&[&member]), &mut member).await;
+    let (member, _, session) = start().await;
     member.will(created(5, key("a/7", 5)));
     let lock = session.lock("a").await.unwrap();
     assert_eq!((&lock.key()[..], lock.revision()), (&b"a/7"[..], 5));
@@ -72,8 +70,7 @@ async fn a_dropped_lock_is_released_before_the_session_takes_it_again() {
 
 #[tokio::test]
 async fn a_call_that_stops_waiting_leaves_the_queue() {
-    let mut member = Member::start();
-    let session = session(&client_of(&[&member]), &mut member).await;
+    let (mut member, _, session) = start().await;
     member.will(created(5, key("a/3", 4)));
     let keys = range(vec![key("a/7", 5), key("a/3", 4)]);
     member.will(Answer::Message(keys.encode_to_vec()));
@@ -89,8 +86,7 @@ async fn a_call_that_stops_waiting_leaves_the_queue() {
 
 #[tokio::test]
 async fn a_lock_that_another_session_holds_is_not_taken() {
-    let mut member = Member::start();
-    let session = session(&client_of(&[&member]), &mut member).await;
+    let (member, _, session) = start().await;
     member.will(created(5, key("a/3", 4)));
     member.will(deleted());
     assert!(session.try_lock("a").await.unwrap().is_none());
@@ -99,8 +95,7 @@ async fn a_lock_that_another_session_holds_is_not_taken() {
 
 #[tokio::test]
 async fn a_lost_lock_is_reported() {
-    let mut member = Member::start();
-    let session = session(&client_of(&[&member]), &mut member).await;
+    let (member, _, session) = start().await;
     member.will(created(5, key("a/7", 5)));
     let lock = session.lock("a").await.unwrap();
     // The comparison of the transaction does not hold.
@@ -111,9 +106,7 @@ async fn a_lost_lock_is_reported() {
 
 #[tokio::test]
 async fn a_leader_proclaims_and_resigns() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
-    let session = session(&client, &mut member).await;
+    let (member, client, session) = start().await;
     assert_eq!(client.leader("e").await.unwrap(), None);
     member.will(created(5, key("e/7", 5)));
     let leadership = session.campaign("e", "here").await.unwrap();
@@ -131,15 +124,13 @@ async fn a_leader_proclaims_and_resigns() {
 
 #[tokio::test]
 async fn a_session_ends_when_it_is_closed() {
-    let mut member = Member::start();
-    let session = session(&client_of(&[&member]), &mut member).await;
+    let (mut member, _, session) = start().await;
     assert_eq!(session.lease(), 7);
     let other = session.clone();
     session.close().await.unwrap();
     assert_eq!(member.methods(), ["lease_grant", "lease_revoke"]);
     skip(RENEWAL).await;
     let mut peer = member.keep_alive_stream().await;
-    peer.request().await;
-    peer.answer(LeaseKeepAliveResponse { header: None, id: 7, ttl: 0 });
+    peer.renew(0).await;
     assert_eq!(soon(other.lost()).await, Lost::Ended);
 }

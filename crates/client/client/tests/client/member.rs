@@ -28,7 +28,6 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::KeyValue;
 use proto::spliced;
-use tokio::net::TcpListener;
 use tokio::runtime::{self, Runtime};
 use tokio::sync::mpsc;
 use tonic::transport::Server;
@@ -43,10 +42,9 @@ pub(crate) struct Member {
     script: Arc<Script>,
     runtime: Option<Runtime>,
     /// The watch streams that clients open.
-    pub(crate) watches: mpsc::UnboundedReceiver<Peer<WatchRequest, WatchResponse>>,
+    pub(crate) watches: mpsc::UnboundedReceiver<Watches>,
     /// The keep-alive streams that clients open.
-    pub(crate) keep_alives:
-        mpsc::UnboundedReceiver<Peer<LeaseKeepAliveRequest, LeaseKeepAliveResponse>>,
+    pub(crate) keep_alives: mpsc::UnboundedReceiver<KeepAlives>,
 }
 
 /// The answers to the next calls, and the calls so far.
@@ -87,6 +85,9 @@ pub(crate) struct Peer<Q, A> {
     pub(crate) token: Option<String>,
 }
 
+pub(crate) type Watches = Peer<WatchRequest, WatchResponse>;
+pub(crate) type KeepAlives = Peer<LeaseKeepAliveRequest, LeaseKeepAliveResponse>;
+
 impl Member {
     pub(crate) fn start() -> Self {
         Self::start_at(harness::free_address().parse().expect("it is an address"))
@@ -102,27 +103,25 @@ impl Member {
         let script = Arc::new(Script::default());
         let (watch_sender, watches) = mpsc::unbounded_channel();
         let (keep_alive_sender, keep_alives) = mpsc::unbounded_channel();
-        let service = Service {
+        let service = Arc::new(Service {
             script: Arc::clone(&script),
             watches: watch_sender,
             keep_alives: keep_alive_sender,
+        });
+        let incoming = {
+            let _entered = runtime.enter();
+            TcpIncoming::bind(address).expect("the address is free")
         };
-        // `block_on` panics on the test's own runtime, so the address arrives through a channel.
-        let (sender, receiver) = std::sync::mpsc::channel();
         runtime.spawn(async move {
-            let listener = TcpListener::bind(address).await.expect("the address is free");
-            sender.send(listener.local_addr().expect("it is bound")).expect("the test receives it");
-            let service = Arc::new(service);
             Server::builder()
                 .add_service(AuthServer::from_arc(Arc::clone(&service)))
                 .add_service(KvServer::from_arc(Arc::clone(&service)))
                 .add_service(WatchServer::from_arc(Arc::clone(&service)))
                 .add_service(LeaseServer::from_arc(service))
-                .serve_with_incoming(TcpIncoming::from(listener))
+                .serve_with_incoming(incoming)
                 .await
                 .expect("the server serves");
         });
-        let address = receiver.recv_timeout(PATIENCE).expect("the server starts");
         Self { address, script, runtime: Some(runtime), watches, keep_alives }
     }
 
@@ -148,14 +147,12 @@ impl Member {
     }
 
     /// The next watch stream that a client opens here.
-    pub(crate) async fn watch_stream(&mut self) -> Peer<WatchRequest, WatchResponse> {
+    pub(crate) async fn watch_stream(&mut self) -> Watches {
         soon(self.watches.recv()).await.expect("the member serves")
     }
 
     /// The next keep-alive stream that a client opens here.
-    pub(crate) async fn keep_alive_stream(
-        &mut self,
-    ) -> Peer<LeaseKeepAliveRequest, LeaseKeepAliveResponse> {
+    pub(crate) async fn keep_alive_stream(&mut self) -> KeepAlives {
         soon(self.keep_alives.recv()).await.expect("the member serves")
     }
 }
@@ -168,10 +165,12 @@ impl Drop for Member {
     }
 }
 
-/// A client of these members.
-pub(crate) fn client_of(members: &[&Member]) -> Client {
+/// Starts `N` members and a client of them.
+pub(crate) fn cluster<const N: usize>() -> ([Member; N], Client) {
+    let members: [Member; N] = std::array::from_fn(|_| Member::start());
     let endpoints = members.iter().map(|member| member.address.to_string());
-    Client::new(options(endpoints)).expect("these are endpoints")
+    let client = Client::new(options(endpoints)).expect("these are endpoints");
+    (members, client)
 }
 
 /// Options whose timeouts only end a test that hangs. The client sends no pings.
@@ -217,7 +216,7 @@ impl<Q, A> Peer<Q, A> {
     }
 }
 
-impl Peer<WatchRequest, WatchResponse> {
+impl Watches {
     pub(crate) async fn union(&mut self) -> RequestUnion {
         self.request().await.request_union.expect("the request is not empty")
     }
@@ -232,6 +231,14 @@ impl Peer<WatchRequest, WatchResponse> {
     }
 }
 
+impl KeepAlives {
+    /// Waits for the request for a renewal, and answers it with this TTL.
+    pub(crate) async fn renew(&mut self, ttl: i64) {
+        let LeaseKeepAliveRequest { id } = self.request().await;
+        self.answer(LeaseKeepAliveResponse { header: None, id, ttl });
+    }
+}
+
 /// A response for this watch at this revision, without events.
 pub(crate) fn response(name: i64, revision: i64) -> WatchResponse {
     let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
@@ -240,8 +247,8 @@ pub(crate) fn response(name: i64, revision: i64) -> WatchResponse {
 
 struct Service {
     script: Arc<Script>,
-    watches: mpsc::UnboundedSender<Peer<WatchRequest, WatchResponse>>,
-    keep_alives: mpsc::UnboundedSender<Peer<LeaseKeepAliveRequest, LeaseKeepAliveResponse>>,
+    watches: mpsc::UnboundedSender<Watches>,
+    keep_alives: mpsc::UnboundedSender<KeepAlives>,
 }
 
 impl Service {

@@ -2,13 +2,11 @@
 
 use client::{Client, Error, Keys, Reason, Watch, Watcher};
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCancelRequest, WatchRequest, WatchResponse};
+use proto::etcdserverpb::{WatchCancelRequest, WatchResponse};
 use proto::mvccpb::{Event, KeyValue};
 use tonic::Status;
 
-use crate::member::{Member, Peer, client_of, response, soon};
-
-type Watches = Peer<WatchRequest, WatchResponse>;
+use crate::member::{Member, Watches, cluster, response, soon};
 
 /// A response with one event at each of these revisions.
 fn events(name: i64, revisions: impl IntoIterator<Item = i64>) -> WatchResponse {
@@ -45,8 +43,7 @@ async fn begin(client: &Client, member: &mut Member, watch: Watch) -> (Watcher, 
 
 #[tokio::test]
 async fn events_and_progress_arrive() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (mut watcher, mut peer) = begin(&client, &mut member, Watch::new("a")).await;
     assert_eq!(watcher.created_revision(), 10);
     assert!(!peer.leader_required);
@@ -61,8 +58,7 @@ async fn events_and_progress_arrive() {
 
 #[tokio::test]
 async fn progress_can_be_asked_for_before_the_stream_is_there() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (watcher, request) = tokio::join!(client.watch(Watch::new("a")), async {
         client.request_progress();
         let mut peer = member.watch_stream().await;
@@ -77,8 +73,7 @@ async fn progress_can_be_asked_for_before_the_stream_is_there() {
 /// waits for the answers to all requested watches, also if one is rejected.
 #[tokio::test]
 async fn progress_is_asked_for_when_all_watches_have_begun() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (mut a, mut peer) = begin(&client, &mut member, Watch::new("a")).await;
     let (b, c, ()) = tokio::join!(client.watch(Watch::new("b")), client.watch(Watch::new("c")), {
         let (client, peer) = (&client, &mut peer);
@@ -107,8 +102,8 @@ async fn progress_is_asked_for_when_all_watches_have_begun() {
 
 #[tokio::test]
 async fn the_options_of_a_watch_are_sent() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]).requiring_leader();
+    let ([mut member], client) = cluster();
+    let client = client.requiring_leader();
     let watch = Watch::new(Keys::prefix("a"))
         .start_revision(5)
         .with_previous()
@@ -130,8 +125,7 @@ async fn the_options_of_a_watch_are_sent() {
 /// with its creation, with events or with progress.
 #[tokio::test]
 async fn a_watch_goes_on_where_the_stream_broke() {
-    let mut members = [Member::start(), Member::start()];
-    let client = client_of(&[&members[0], &members[1]]);
+    let (mut members, client) = cluster::<2>();
     let (mut watcher, peer) = begin(&client, &mut members[0], Watch::new("a")).await;
     peer.fail(Status::unavailable("etcdserver: server stopped"));
 
@@ -153,8 +147,7 @@ async fn a_watch_goes_on_where_the_stream_broke() {
 
 #[tokio::test]
 async fn a_watch_that_had_not_begun_begins_at_the_present() {
-    let mut members = [Member::start(), Member::start()];
-    let client = client_of(&[&members[0], &members[1]]);
+    let (mut members, client) = cluster::<2>();
     let (watcher, starts) = tokio::join!(client.watch(Watch::new("a")), async {
         let mut peer = members[0].watch_stream().await;
         let RequestUnion::CreateRequest(first) = peer.union().await else { panic!("no beginning") };
@@ -167,8 +160,7 @@ async fn a_watch_that_had_not_begun_begins_at_the_present() {
 
 #[tokio::test]
 async fn watches_share_a_stream_and_a_refused_one_leaves_the_others_alone() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (a, b, c, mut peer) = tokio::join!(
         client.watch(Watch::new("a")),
         client.watch(Watch::new(Keys::range("b", "a"))),
@@ -209,8 +201,7 @@ async fn watches_share_a_stream_and_a_refused_one_leaves_the_others_alone() {
 
 #[tokio::test]
 async fn a_compacted_watch_ends_with_where_it_could_begin() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let watch = Watch::new("a").start_revision(3);
     let (mut watcher, mut peer) = begin(&client, &mut member, watch).await;
     let (other, _) = tokio::join!(client.watch(Watch::new("b")), peer.begin(1, 10));
@@ -227,8 +218,7 @@ async fn a_compacted_watch_ends_with_where_it_could_begin() {
 
 #[tokio::test]
 async fn a_watch_that_requires_a_leader_ends_without_one() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (mut patient, other) = begin(&client, &mut member, Watch::new("a")).await;
     let (mut watcher, peer) = begin(&client.requiring_leader(), &mut member, Watch::new("a")).await;
     peer.fail(Status::unavailable("etcdserver: no leader"));
@@ -240,8 +230,7 @@ async fn a_watch_that_requires_a_leader_ends_without_one() {
 
 #[tokio::test]
 async fn a_watch_ends_when_no_member_would_have_it() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (watcher, ()) = tokio::join!(client.watch(Watch::new("a")), async {
         let peer = member.watch_stream().await;
         peer.fail(Status::unimplemented("no watches here"));
@@ -254,12 +243,9 @@ async fn a_watch_ends_when_no_member_would_have_it() {
 /// delayed.
 #[tokio::test]
 async fn a_slow_watcher_is_parked_and_misses_nothing() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (mut slow, mut peer) = begin(&client, &mut member, Watch::new("a")).await;
-    let (quick, ()) = tokio::join!(client.watch(Watch::new("b")), async {
-        peer.begin(1, 10).await;
-    });
+    let (quick, _) = tokio::join!(client.watch(Watch::new("b")), peer.begin(1, 10));
     let mut quick = quick.unwrap();
     // One more than the watcher's queue holds.
     for revision in 11..=139 {
@@ -283,8 +269,7 @@ async fn a_slow_watcher_is_parked_and_misses_nothing() {
 
 #[tokio::test]
 async fn the_stream_ends_with_its_last_watch() {
-    let mut member = Member::start();
-    let client = client_of(&[&member]);
+    let ([mut member], client) = cluster();
     let (watcher, mut peer) = begin(&client, &mut member, Watch::new("a")).await;
     drop(watcher);
     // The cancellation may arrive before the end of the stream.
