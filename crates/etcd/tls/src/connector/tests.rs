@@ -84,24 +84,31 @@ async fn greet(mut stream: impl super::Stream) {
     stream.shutdown().await.expect("the client reads");
 }
 
+/// Checks that the connector reaches the member at `host`, without and with TLS.
+async fn assert_greeted<S: super::Stream>(
+    security: &Security,
+    connector: Connector,
+    host: &str,
+    accept: impl AsyncFn() -> S,
+) {
+    let (plain, secured) = (format!("http://{host}"), format!("https://{host}"));
+    let serving = async { greet(accept().await).await };
+    assert_eq!(tokio::join!(greeted(connector.clone(), &plain), serving).0, "hello", "{plain}");
+    let acceptor = Acceptor::new(&security.settings, &[b"h2"]);
+    let serving = async {
+        greet(acceptor.accept(accept().await, None).await.expect("the client is trusted")).await;
+    };
+    assert_eq!(tokio::join!(greeted(connector, &secured), serving).0, "hello", "{secured}");
+}
+
 #[tokio::test]
 async fn an_address_that_does_not_answer_does_not_hold_up_the_others() {
     let security = Security::new();
     let (member, _silent, addresses) = half_silent().await;
     let port = addresses[1].port();
-    let (plain, secured) =
-        (format!("http://localhost:{port}"), format!("https://localhost:{port}"));
     let connector = Connector { route: Route::Addresses(addresses), ..security.connector() };
-    let serving = async { greet(member.accept().await.expect("it is reached").0).await };
-    let greeting = greeted(connector.clone(), &plain);
-    assert_eq!(tokio::join!(greeting, serving).0, "hello");
-    let acceptor = Acceptor::new(&security.settings, &[b"h2"]);
-    let serving = async {
-        let (stream, _) = member.accept().await.expect("it is reached");
-        greet(acceptor.accept(stream, None).await.expect("the client is trusted")).await;
-    };
-    let greeting = greeted(connector, &secured);
-    assert_eq!(tokio::join!(greeting, serving).0, "hello");
+    let accept = async || member.accept().await.expect("it is reached").0;
+    assert_greeted(&security, connector, &format!("localhost:{port}"), accept).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,16 +157,8 @@ async fn unix_sockets_are_connected_to_with_and_without_tls() {
     let path = directory.path().join("localhost:2379");
     let member = UnixListener::bind(&path).expect("the path is free");
     let connector = security.connector().with_unix_socket(&path);
-    let serving = async { greet(member.accept().await.expect("it is reached").0).await };
-    let greeting = greeted(connector.clone(), "http://localhost");
-    assert_eq!(tokio::join!(greeting, serving).0, "hello");
-    let acceptor = Acceptor::new(&security.settings, &[b"h2"]);
-    let serving = async {
-        let (stream, _) = member.accept().await.expect("it is reached");
-        greet(acceptor.accept(stream, None).await.expect("the client is trusted")).await;
-    };
-    let greeting = greeted(connector, "https://localhost");
-    assert_eq!(tokio::join!(greeting, serving).0, "hello");
+    let accept = async || member.accept().await.expect("it is reached").0;
+    assert_greeted(&security, connector, "localhost", accept).await;
 }
 
 #[tokio::test]

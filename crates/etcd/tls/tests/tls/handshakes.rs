@@ -9,7 +9,9 @@ use tls::rustls::pki_types::ServerName;
 use tls::{Acceptor, Allowed, Connector, Error, Pair, Protocol, Settings};
 use tokio::io::{AsyncWriteExt, duplex};
 
-use crate::pair::{World, shake, shake_from};
+use crate::pair::{Outcomes, World, shake, shake_from};
+
+const ACCEPTED: Outcomes = (Ok(()), Ok(()));
 
 fn acceptor(settings: &Settings) -> Acceptor {
     Acceptor::new(settings, &[b"h2", b"http/1.1"])
@@ -19,9 +21,13 @@ fn connector(settings: &Settings) -> Connector {
     Connector::new(settings, &[b"h2"])
 }
 
+async fn handshake(server: &Settings, client: &Settings) -> Outcomes {
+    shake(&acceptor(server), &connector(client)).await
+}
+
 /// Why the server rejects a client with these settings.
 async fn refusal(server: &Settings, client: &Settings) -> String {
-    let (served, asked) = shake(&acceptor(server), &connector(client)).await;
+    let (served, asked) = handshake(server, client).await;
     asked.expect_err("the handshake fails");
     served.expect_err("the handshake fails").why
 }
@@ -30,16 +36,14 @@ async fn refusal(server: &Settings, client: &Settings) -> String {
 async fn valid_certificates_are_accepted() {
     let world = World::new();
     let (server, client) = (world.ordinary("server"), world.ordinary("client"));
-    let (served, asked) = shake(&acceptor(&server), &connector(&client)).await;
-    assert_eq!((served, asked), (Ok(()), Ok(())));
+    assert_eq!(handshake(&server, &client).await, ACCEPTED);
 }
 
 #[tokio::test]
 async fn clients_need_no_certificate_if_no_authority_is_set() {
     let world = World::new();
     let server = Settings { trusted: None, ..world.ordinary("server") };
-    let (served, asked) = shake(&acceptor(&server), &connector(&world.settings(None))).await;
-    assert_eq!((served, asked), (Ok(()), Ok(())));
+    assert_eq!(handshake(&server, &world.settings(None)).await, ACCEPTED);
 }
 
 #[tokio::test]
@@ -74,17 +78,14 @@ async fn unusual_certificates_of_clients_are_accepted_as_by_etcd() {
         // A file with authorities must not contain the key.
         let text = fs::read_to_string(&file).expect("the file exists");
         let (certificate, _) = text.split_once("-----BEGIN PRIVATE KEY").expect("both are in it");
-        let trusted = world.directory().join(name);
-        fs::write(&trusted, certificate).expect("the file is writable");
+        let trusted = world.write(name, certificate);
         let server = Settings { trusted: Some(trusted), ..world.ordinary("server") };
         for version in ["TLS1.2", "TLS1.3"] {
             let protocol = Protocol::of(version, version, &[]).expect("the version exists");
             let client = Settings { protocol, ..world.settings(Some(own.clone())) };
-            let (served, asked) = shake(&acceptor(&server), &connector(&client)).await;
-            assert_eq!((served, asked), (Ok(()), Ok(())), "{name} {version}");
+            assert_eq!(handshake(&server, &client).await, ACCEPTED, "{name} {version}");
             // A server that trusts another authority refuses the same certificate.
-            let (served, _) =
-                shake(&acceptor(&world.ordinary("server")), &connector(&client)).await;
+            let (served, _) = handshake(&world.ordinary("server"), &client).await;
             let why = served.expect_err("its authority is unknown").why;
             assert!(why.contains("unknown authority"), "{name} {version}: {why}");
         }
@@ -97,7 +98,7 @@ async fn the_other_side_gets_the_alert_that_etcd_sends() {
     let server = world.ordinary("server");
     let told = async |server: &Settings, subject| {
         let client = world.settings(Some(world.certify("client", subject)));
-        let (_, asked) = shake(&acceptor(server), &connector(&client)).await;
+        let (_, asked) = handshake(server, &client).await;
         asked.expect_err("the handshake fails")
     };
     let old = told(&server, Subject { is_expired: true, ..Subject::here("client") }).await;
@@ -116,21 +117,18 @@ async fn servers_with_the_wrong_host_are_refused() {
     let words = refusal(&server, &client).await;
     assert_eq!(words, "remote error: tls: bad certificate");
     let trusting = Settings { trusts_any_server: true, ..client };
-    let (served, asked) = shake(&acceptor(&server), &connector(&trusting)).await;
-    assert_eq!((served, asked), (Ok(()), Ok(())));
+    assert_eq!(handshake(&server, &trusting).await, ACCEPTED);
 }
 
 #[tokio::test]
 async fn revoked_certificates_are_refused_on_both_sides() {
     let world = World::new();
     let certified = world.authority.certify(Subject::here("lost"));
-    let list = world.path("revoked.crl");
-    fs::write(&list, world.authority.revoke(&[])).expect("the file is writable");
+    let list = world.write("revoked.crl", world.authority.revoke(&[]));
     let server = Settings { revoked: Some(list.clone()), ..world.ordinary("server") };
     let lost = world.settings(Some(certified.write(world.directory(), "lost")));
     let (keeps, asks) = (acceptor(&server), connector(&lost));
-    let (served, asked) = shake(&keeps, &asks).await;
-    assert_eq!((served, asked), (Ok(()), Ok(())));
+    assert_eq!(shake(&keeps, &asks).await, ACCEPTED);
 
     fs::write(&list, world.authority.revoke(&[certified.serial])).expect("the file is writable");
     let (served, asked) = shake(&keeps, &asks).await;
@@ -145,7 +143,7 @@ async fn revoked_certificates_are_refused_on_both_sides() {
     assert_eq!(names.hosts, ["localhost"]);
     asked.expect_err("the handshake fails");
 
-    let (served, asked) = shake(&acceptor(&lost), &connector(&server)).await;
+    let (served, asked) = handshake(&lost, &server).await;
     served.expect_err("the handshake fails");
     asked.expect_err("the server is revoked");
 }
@@ -161,7 +159,7 @@ async fn only_allowed_names_are_accepted() {
         Allowed::HostNames(names(&["elsewhere.example", "localhost"])),
         Allowed::HostNames(names(&["127.0.0.1"])),
     ] {
-        let (served, _) = shake(&acceptor(&with(allowed.clone())), &connector(&client)).await;
+        let (served, _) = handshake(&with(allowed.clone()), &client).await;
         assert_eq!(served, Ok(()), "{allowed:?}");
     }
     for allowed in [
@@ -208,10 +206,7 @@ async fn certificates_can_be_replaced_and_unusable_ones_are_ignored() {
     let world = World::new();
     let (server, client) = (world.ordinary("server"), world.ordinary("client"));
     let (keeps, asks) = (acceptor(&server), connector(&client));
-    let both = async || {
-        let (served, asked) = shake(&keeps, &asks).await;
-        served.is_ok() && asked.is_ok()
-    };
+    let both = async || shake(&keeps, &asks).await == ACCEPTED;
     assert!(both().await, "all certificates are valid");
 
     let Settings { own: Some(Pair { key, .. }), .. } = &server else { panic!("it has one") };
@@ -221,7 +216,7 @@ async fn certificates_can_be_replaced_and_unusable_ones_are_ignored() {
     // Replaces the authority. Both sides trust only the next one from here on.
     let next = Authority::new("the next authority");
     next.certify(Subject::here("server")).write(world.directory(), "server");
-    fs::write(world.path("ca.pem"), next.certificate()).expect("the file is writable");
+    world.write("ca.pem", next.certificate());
     assert!(!both().await, "the former authority has signed the client's certificate");
     next.certify(Subject::here("client")).write(world.directory(), "client");
     assert!(both().await, "the next authority has signed all certificates");
@@ -300,9 +295,7 @@ fn unusable_files_are_explained() {
     let own = world.certify("server", Subject::here("server"));
     let why = |settings: Settings| acceptor(&settings).config().expect_err("it is not usable");
     let key = |text: &str| {
-        let file = world.directory().join("key");
-        fs::write(&file, text).expect("the file is writable");
-        let own = Pair { key: file, ..own.clone() };
+        let own = Pair { key: world.write("key", text), ..own.clone() };
         why(Settings { own: Some(own), ..world.ordinary("server") }).to_string()
     };
     let encrypted = [
@@ -314,14 +307,12 @@ fn unusable_files_are_explained() {
         let words = key(text);
         assert!(words.contains("it is encrypted; remove its passphrase"), "{words}");
     }
-    let both = world.directory().join("both");
     let text = [&own.certificate, &own.key].map(|file| fs::read_to_string(file).expect("it is"));
-    fs::write(&both, text.concat()).expect("the file is writable");
+    let both = world.write("both", text.concat());
     let words = why(Settings { trusted: Some(both), ..world.ordinary("server") }).to_string();
     assert!(words.contains("it is a PRIVATE KEY"), "{words}");
     // `openssl ca -gencrl` writes such a list with its default configuration.
-    let list = world.directory().join("list");
-    fs::write(&list, [0x30, 4, 0x30, 2, 0x30, 0]).expect("the file is writable");
+    let list = world.write("list", [0x30, 4, 0x30, 2, 0x30, 0]);
     let words = why(Settings { revoked: Some(list), ..world.ordinary("server") }).to_string();
     assert!(words.contains("unsupported crl version"), "{words}");
 }
@@ -333,13 +324,10 @@ async fn keys_are_read_regardless_of_their_label() {
     let server = world.ordinary("server");
     let own = server.own.clone().expect("the server has a certificate");
     let text = fs::read_to_string(&own.key).expect("the file exists");
-    let file = world.directory().join("relabelled");
     for label in ["RSA PRIVATE KEY", "EC PRIVATE KEY", "PRIVATE KEY"] {
-        fs::write(&file, text.replace(" PRIVATE KEY", &format!(" {label}")))
-            .expect("there is room");
-        let own = Pair { key: file.clone(), ..own.clone() };
+        let key = world.write("relabelled", text.replace(" PRIVATE KEY", &format!(" {label}")));
+        let own = Pair { key, ..own.clone() };
         let server = Settings { own: Some(own), ..server.clone() };
-        let shaken = shake(&acceptor(&server), &connector(&world.ordinary("client"))).await;
-        assert_eq!(shaken, (Ok(()), Ok(())), "{label}");
+        assert_eq!(handshake(&server, &world.ordinary("client")).await, ACCEPTED, "{label}");
     }
 }

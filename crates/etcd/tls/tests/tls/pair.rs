@@ -24,13 +24,18 @@ impl World {
             authority: Authority::new("an authority"),
             directory: TempDir::new().expect("a folder can be created"),
         };
-        fs::write(world.path("ca.pem"), world.authority.certificate())
-            .expect("the file is writable");
+        world.write("ca.pem", world.authority.certificate());
         world
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory().join(name)
+    }
+
+    /// Creates or replaces a file in the directory, and returns its path.
+    pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
+        fs::write(self.path(name), content).expect("the file is writable");
+        self.path(name)
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -52,21 +57,16 @@ impl World {
     }
 }
 
-/// Performs a handshake, then sends a byte to the server and back. Returns the results of the
-/// server and of the client.
-pub(crate) async fn shake(
-    server: &Acceptor,
-    client: &Connector,
-) -> (Result<(), Rejected>, Result<(), String>) {
+/// The results of the server and of the client.
+pub(crate) type Outcomes = (Result<(), Rejected>, Result<(), String>);
+
+/// Performs a handshake, then sends a byte to the server and back.
+pub(crate) async fn shake(server: &Acceptor, client: &Connector) -> Outcomes {
     shake_from(server, client, Ipv4Addr::LOCALHOST.into()).await
 }
 
 /// Does the same as [`shake`], for a client with this address.
-pub(crate) async fn shake_from(
-    server: &Acceptor,
-    client: &Connector,
-    from: IpAddr,
-) -> (Result<(), Rejected>, Result<(), String>) {
+pub(crate) async fn shake_from(server: &Acceptor, client: &Connector, from: IpAddr) -> Outcomes {
     let (near, far) = duplex(PIPE_BYTES);
     let serving = async {
         let mut stream = server.accept(far, Some(from)).await?;
