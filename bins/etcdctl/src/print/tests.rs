@@ -59,6 +59,14 @@ fn fields(answer: Answer<'_>) -> String {
     text(Format::Fields, answer)
 }
 
+/// Checks that the format does not support the answer. Returns the message.
+#[track_caller]
+fn refused(format: Format, answer: Answer<'_>) -> String {
+    let failure = Printer { format, hex: false }.page(answer).unwrap_err();
+    assert_eq!(failure.exit, Exit::BadFeature);
+    failure.message.expect("the failure has a message")
+}
+
 /// The header's lines in format fields.
 const FIELDS: &str =
     "\"ClusterID\" : 1111\n\"MemberID\" : 2222\n\"Revision\" : 7\n\"RaftTerm\" : 2\n";
@@ -383,14 +391,9 @@ fn changes_of_membership() {
     assert_eq!(simple(Answer::MemberUpdate(&response, id)), line.replace("WHAT", "updated in"));
     let response = MemberPromoteResponse { header: MEMBERSHIP, members };
     assert_eq!(simple(Answer::MemberPromote(&response, id)), line.replace("WHAT", "promoted in"));
-    assert_eq!(
-        json(Answer::MoveLeader(&MoveLeaderResponse { header: None }, 0x8ae, 0x8af)),
-        "{}\n"
-    );
-    assert_eq!(
-        simple(Answer::MoveLeader(&MoveLeaderResponse { header: None }, 0x8ae, 0x8af)),
-        "Leadership transferred from 8ae to 8af\n"
-    );
+    let moved = Answer::MoveLeader(&MoveLeaderResponse { header: None }, 0x8ae, 0x8af);
+    assert_eq!(json(moved), "{}\n");
+    assert_eq!(simple(moved), "Leadership transferred from 8ae to 8af\n");
 }
 
 #[test]
@@ -564,11 +567,6 @@ fn protobuf_is_the_message() {
 
 #[test]
 fn an_output_format_that_a_command_does_not_support_is_refused() {
-    let refused = |format, answer| {
-        let failure = Printer { format, hex: false }.page(answer).unwrap_err();
-        assert_eq!(failure.exit, Exit::BadFeature);
-        failure.message.expect("the failure has a message")
-    };
     let put = PutResponse::default();
     assert_eq!(refused(Format::Table, Answer::Put(&put)), "table not supported as output format");
     assert_eq!(

@@ -1,7 +1,5 @@
 //! Tests of `check perf` and `check datascale`.
 
-use harness::Process;
-
 use crate::pair::Pair;
 
 #[test]
@@ -38,10 +36,8 @@ fn datascale_writes_all_keys_and_cleans_up() {
 fn an_interrupted_check_deletes_its_keys() {
     let side = Pair::start().ours;
     let interrupt = |name, load| {
-        let watch =
-            Process::spawn_without_stderr(side.command(&["watch", "--prefix", name, "--rev=1"]));
-        let check =
-            Process::spawn_without_stderr(side.command(&["check", name, "--prefix", name, load]));
+        let watch = side.spawn(&["watch", "--prefix", name, "--rev=1"]);
+        let check = side.spawn(&["check", name, "--prefix", name, load]);
         assert_eq!(watch.next_lines(1), ["PUT"]);
         check.terminate();
         check

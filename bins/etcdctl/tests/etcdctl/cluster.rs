@@ -56,8 +56,8 @@ fn learner_comes_and_goes(side: &Side) {
 #[test]
 fn invalid_arguments_about_members_fail_as_in_etcd() {
     let pair = Pair::start();
-    for arguments in [
-        &["member", "add"][..],
+    pair.same_for_each(&[
+        &["member", "add"],
         &["member", "add", "b1"],
         &["member", "add", "b1", "http://127.0.0.1:1"],
         &["member", "add", "b1", "b2"],
@@ -73,9 +73,7 @@ fn invalid_arguments_about_members_fail_as_in_etcd() {
         &["member", "update", "1234", "--peer-urls=http://a:1/x"],
         &["member", "promote", "1234"],
         &["member", "promote", "-w", "table", "zz"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
 }
 
 #[test]
@@ -121,8 +119,8 @@ fn endpoints() {
 #[test]
 fn maintenance() {
     let pair = Pair::start();
-    for arguments in [
-        &["alarm", "list"][..],
+    pair.same_for_each(&[
+        &["alarm", "list"],
         &["alarm", "list", "-w", "json"],
         &["alarm", "list", "-w", "fields"],
         &["alarm", "list", "-w", "table"],
@@ -135,9 +133,7 @@ fn maintenance() {
         &["move-leader", "1234"],
         &["move-leader", "MEMBER"],
         &["move-leader", "MEMBER", "-w", "json"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
     for side in [&pair.ours, &pair.genuine] {
         let outcome = side.run(&["defrag"], "");
         let text = side.normal(&String::from_utf8_lossy(&outcome.out));

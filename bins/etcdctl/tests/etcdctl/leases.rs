@@ -46,8 +46,8 @@ fn leases() {
 #[test]
 fn invalid_arguments_fail_as_in_etcd() {
     let pair = Pair::start();
-    for arguments in [
-        &["lease", "grant"][..],
+    pair.same_for_each(&[
+        &["lease", "grant"],
         &["lease", "grant", "x"],
         &["lease", "grant", "1", "2"],
         &["lease", "grant", "99999999999"],
@@ -64,9 +64,7 @@ fn invalid_arguments_fail_as_in_etcd() {
         &["lease", "keep-alive", "1234"],
         &["lease", "keep-alive", "1234", "-w", "json"],
         &["lease", "list", "-w", "table"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
 }
 
 #[test]

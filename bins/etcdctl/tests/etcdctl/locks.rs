@@ -74,8 +74,8 @@ fn a_leader_is_observed_until_it_resigns() {
 #[test]
 fn invalid_arguments_fail_as_in_etcd() {
     let pair = Pair::start();
-    for arguments in [
-        &["lock"][..],
+    pair.same_for_each(&[
+        &["lock"],
         &["lock", "l", "-w", "table"],
         &["lock", "l", "--ttl=x"],
         &["lock", "l", "--ttl=99999999999", "true"],
@@ -84,7 +84,5 @@ fn invalid_arguments_fail_as_in_etcd() {
         &["elect", "e", "v", "-l"],
         &["elect", "e", "v", "w"],
         &["elect", "e", "v", "-w", "table"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
 }

@@ -1,7 +1,5 @@
 //! Tests of `make-mirror`.
 
-use harness::Process;
-
 use crate::pair::{Pair, Side};
 
 #[test]
@@ -42,14 +40,13 @@ fn a_mirror_starts_at_a_revision_and_logs_in_at_its_destination() {
     }
 
     let watch = ["watch", "--prefix", "", "--rev=1", "--user=root:secret"];
-    let watch = Process::spawn_without_stderr(destination.command(&watch));
+    let watch = destination.spawn(&watch);
     for (flags, events) in [
         (["--max-txn-ops=2", "--dest-prefix="], "PUT a/x 1 PUT a/y 2 PUT a/z 3"),
         (["--max-txn-ops=0", "--no-dest-prefix"], "PUT x 1 PUT y 2 PUT z 3"),
     ] {
         let shared = ["--rev=3", "--dest-user=root", "--dest-password=secret"];
-        let _mirror =
-            Process::spawn_without_stderr(source.command(&[&mirror[..], &shared, &flags].concat()));
+        let _mirror = source.spawn(&[&mirror[..], &shared, &flags].concat());
         assert_eq!(watch.next_lines(9).join(" "), events);
     }
     let last = run(&destination, "get z -wfields --user=root:secret", "");

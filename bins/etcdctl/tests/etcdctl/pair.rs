@@ -81,6 +81,11 @@ impl Side {
         run(self.command(arguments), input)
     }
 
+    /// Starts a command that does not exit by itself.
+    pub(crate) fn spawn(&self, arguments: &[&str]) -> Process {
+        Process::spawn_without_stderr(self.command(arguments))
+    }
+
     /// Replaces everything that differs between the sides in a printed text by names.
     pub(crate) fn normal(&self, text: &str) -> String {
         let mut text = text.to_owned();
@@ -140,6 +145,14 @@ impl Pair {
         self.same_with_input(arguments, "")
     }
 
+    /// As [`Self::same`], for several commands in their order.
+    #[track_caller]
+    pub(crate) fn same_for_each(&self, commands: &[&[&str]]) {
+        for arguments in commands {
+            self.same(arguments);
+        }
+    }
+
     /// As [`Self::same`], in all formats that are the same in both releases.
     #[track_caller]
     pub(crate) fn same_in_all_formats(&self, arguments: &[&str]) {
@@ -185,8 +198,7 @@ impl Pair {
 
     /// Starts a command that does not exit by itself, such as a watch, on both sides.
     pub(crate) fn start_both(&self, arguments: &[&str]) -> [Process; 2] {
-        [&self.ours, &self.genuine]
-            .map(|side| Process::spawn_without_stderr(side.command(arguments)))
+        [&self.ours, &self.genuine].map(|side| side.spawn(arguments))
     }
 
     /// Checks that the next lines of two running commands are the same, and returns them.

@@ -23,8 +23,8 @@ fn out(arguments: &[&str]) -> String {
 fn flags_are_read_as_by_etcd() {
     let pair = Pair::start();
     pair.same(&["put", "k1", "v1"]);
-    for arguments in [
-        &["get", "k1", "-wjson"][..],
+    pair.same_for_each(&[
+        &["get", "k1", "-wjson"],
         &["get", "k1", "-w=json"],
         &["-w", "json", "get", "k1"],
         &["--hex", "get", "k1"],
@@ -48,9 +48,7 @@ fn flags_are_read_as_by_etcd() {
         &["--bogus", "get", "k1"],
         &["bogus"],
         &["lease", "--bogus"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
 }
 
 /// The log lines about variables: the level, the message and the variable of each.

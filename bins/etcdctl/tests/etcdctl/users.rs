@@ -9,8 +9,8 @@ fn users_and_roles() {
     let pair = Pair::start();
     pair.same_in_all_formats(&["user", "list"]);
     pair.same_in_all_formats(&["role", "list"]);
-    for arguments in [
-        &["user", "add", "u1:secret"][..],
+    pair.same_for_each(&[
+        &["user", "add", "u1:secret"],
         &["user", "add", "u2", "--new-user-password=a:b", "-w", "json"],
         &["user", "add", "u3", "--no-password", "-w", "fields"],
         &["role", "add", "r1"],
@@ -22,9 +22,7 @@ fn users_and_roles() {
         &["role", "grant-permission", "r2", "read", "", "--prefix"],
         &["user", "grant-role", "u1", "r1"],
         &["user", "grant-role", "u1", "r2", "-w", "json"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
     for arguments in [
         &["user", "get", "u1"][..],
         &["user", "get", "u1", "--detail"],
@@ -37,8 +35,8 @@ fn users_and_roles() {
         pair.same_in_all_formats(arguments);
         pair.same(&[arguments, &["-w", "table"]].concat());
     }
-    for arguments in [
-        &["role", "revoke-permission", "r1", "k"][..],
+    pair.same_for_each(&[
+        &["role", "revoke-permission", "r1", "k"],
         &["role", "revoke-permission", "r1", "a", "c"],
         &["role", "revoke-permission", "r1", "m", "--prefix", "-w", "json"],
         &["role", "revoke-permission", "r1", "x", "--from-key"],
@@ -47,9 +45,7 @@ fn users_and_roles() {
         &["user", "revoke-role", "u1", "r2", "-w", "fields"],
         &["user", "delete", "u1"],
         &["role", "delete", "r1"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
 }
 
 #[test]
@@ -83,8 +79,8 @@ fn authentication() {
     pair.same(&["user", "add", "root:secret"]);
     pair.same(&["user", "add", "u:secret"]);
     pair.same(&["auth", "enable", "-w", "json"]);
-    for arguments in [
-        &["auth", "status"][..],
+    pair.same_for_each(&[
+        &["auth", "status"],
         &["get", "k"],
         &["get", "k", "--user=root:wrong"],
         &["get", "k", "--user=none:secret"],
@@ -105,16 +101,14 @@ fn authentication() {
         &["auth", "disable", "--user=u:secret"],
         &["auth", "disable", ROOT],
         &["get", "k"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
 }
 
 #[test]
 fn invalid_arguments_fail_as_in_etcd() {
     let pair = Pair::start();
-    for arguments in [
-        &["auth", "enable", "x"][..],
+    pair.same_for_each(&[
+        &["auth", "enable", "x"],
         &["auth", "disable", "x"],
         &["auth", "status", "x"],
         &["auth", "status", "-w", "fields"],
@@ -145,7 +139,5 @@ fn invalid_arguments_fail_as_in_etcd() {
         &["role", "grant-permission", "none", "read", "k"],
         &["role", "revoke-permission", "r"],
         &["role", "revoke-permission", "none", "k"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
 }

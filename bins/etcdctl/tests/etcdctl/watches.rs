@@ -110,8 +110,8 @@ fn lines() {
 fn invalid_arguments_fail_as_in_etcd() {
     let pair = filled();
     pair.same(&["compaction", "4"]);
-    for arguments in [
-        &["watch"][..],
+    pair.same_for_each(&[
+        &["watch"],
         &["watch", "--", "echo"],
         &["watch", "k1", "--"],
         &["watch", "k1", "k2", "--prefix"],
@@ -119,7 +119,5 @@ fn invalid_arguments_fail_as_in_etcd() {
         &["watch", "k1", "--rev=2"],
         &["watch", "k2", "k1"],
         &["watch", "k2", "--rev=5", "-w", "table"],
-    ] {
-        pair.same(arguments);
-    }
+    ]);
 }

@@ -17,6 +17,12 @@ fn line(line: &str) -> Result<Line, Failure> {
     Line::read(line.as_bytes(), &Variables::default())
 }
 
+fn complaint<T: std::fmt::Debug>(outcome: Result<T, Failure>) -> String {
+    let failure = outcome.unwrap_err();
+    assert_eq!(failure.exit, Exit::BadArguments);
+    failure.message.expect("the failure has a message")
+}
+
 fn watch(watch: Watch, command: &[&str]) -> Wanted {
     let command = command.iter().map(|word| word.as_bytes().to_vec()).collect();
     Wanted { watch, command }
@@ -57,11 +63,7 @@ fn a_variable_stands_for_an_argument() {
 
 #[test]
 fn wrong_arguments_are_refused_as_by_etcd() {
-    let refused = |words: &[&str], variables: &Variables| {
-        let failure = wanted(words, variables).unwrap_err();
-        assert_eq!(failure.exit, Exit::BadArguments);
-        failure.message.expect("the failure has a message")
-    };
+    let refused = |words: &[&str], variables: &Variables| complaint(wanted(words, variables));
     let none = Variables::default();
     assert_eq!(refused(&[], &none), "bad number of arguments");
     assert_eq!(refused(&["--", "echo"], &none), "bad number of arguments");
@@ -115,11 +117,7 @@ fn invalid_lines_are_reported_with_a_reason() {
 
 #[test]
 fn some_lines_end_the_program() {
-    let fatal = |text: &str| {
-        let failure = line(text).unwrap_err();
-        assert_eq!(failure.exit, Exit::BadArguments);
-        failure.message.expect("the failure has a message")
-    };
+    let fatal = |text: &str| complaint(line(text));
     assert_eq!(fatal("watch a --bogus"), "unknown flag: --bogus");
     assert_eq!(fatal("watch a -w json"), "unknown shorthand flag: 'w' in -w");
     assert_eq!(fatal("watch a -h"), "pflag: help requested");

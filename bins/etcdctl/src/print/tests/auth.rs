@@ -7,18 +7,11 @@ use proto::etcdserverpb::{
     AuthUserListResponse,
 };
 
-use super::{FIELDS, HEADER, fields, json, page, simple};
-use crate::failure::Exit;
-use crate::print::{Answer, Format, Printer};
+use super::{FIELDS, HEADER, fields, json, page, refused, simple};
+use crate::print::{Answer, Format};
 
 /// The start of a message in JSON.
 const JSON: &str = r#"{"header":{"cluster_id":1111,"member_id":2222,"revision":7,"raft_term":2}"#;
-
-#[track_caller]
-fn refused(format: Format, answer: Answer<'_>) {
-    let failure = Printer { format, hex: false }.page(answer).unwrap_err();
-    assert_eq!(failure.exit, Exit::BadFeature);
-}
 
 #[test]
 fn status() {
