@@ -102,15 +102,20 @@ const EVERYTHING: usize = usize::MAX;
 fn created(subject: &impl Subject) -> Box<dyn RaftLog> {
     let opened = subject.create(IDENTITY).expect("a log can be created in an empty place");
     assert_eq!(opened.identity, IDENTITY, "a new log has the identity that it was created with");
-    assert_eq!(opened.identity, IDENTITY, "a new log belongs to whom it was made for");
     opened.log
 }
 
 fn opened(subject: &impl Subject) -> Opened {
     let opened = subject.open().expect("an existing log can be opened");
     assert_eq!(opened.identity, IDENTITY, "a log keeps its identity");
-    assert_eq!(opened.identity, IDENTITY, "a log belongs to whom it was made for");
     opened
+}
+
+/// Appends and syncs.
+#[track_caller]
+fn store(log: &mut dyn RaftLog, entries: &[Entry], hard_state: Option<HardState>) {
+    log.append(entries, hard_state).expect("appends");
+    log.sync().expect("syncs");
 }
 
 /// Entries of one term with some bytes of data each. Their content depends on index and term alone.

@@ -2,7 +2,7 @@
 
 use units::HardState;
 
-use super::{Subject, contents, created, entries, hard_state, marker, opened};
+use super::{Subject, contents, created, entries, hard_state, marker, opened, store};
 use crate::Fault;
 
 /// Synced entries survive a crash. Of the unsynced entries, only a prefix survives.
@@ -12,8 +12,7 @@ pub fn a_crash_leaves_a_prefix<S: Subject>(subject: impl Fn() -> S) {
     let mut end = 0;
     for round in 0..12 {
         let synced = entries(round + 1, end + 1, end + 5);
-        log.append(&synced, Some(hard_state(round + 1, end))).expect("appends");
-        log.sync().expect("syncs");
+        store(&mut *log, &synced, Some(hard_state(round + 1, end)));
         let written = contents(&*log.reader());
         let lost = entries(round + 1, end + 6, end + 25);
         log.append(&lost, Some(hard_state(round + 1, end + 20))).expect("appends");
@@ -37,15 +36,13 @@ pub fn a_crash_leaves_a_prefix<S: Subject>(subject: impl Fn() -> S) {
 pub fn hard_states_survive<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = created(&subject);
-    log.append(&[], Some(HardState { vote: None, ..hard_state(3, 0) })).expect("appends");
-    log.sync().expect("syncs");
+    store(&mut *log, &[], Some(HardState { vote: None, ..hard_state(3, 0) }));
     subject.crash(log);
     let mut found = opened(&subject);
     assert_eq!(found.hard_state, HardState { vote: None, ..hard_state(3, 0) });
     found.log.append(&entries(3, 1, 9), Some(hard_state(3, 4))).expect("appends");
     found.log.append(&[], Some(hard_state(3, 9))).expect("appends");
-    found.log.append(&[], Some(hard_state(4, 9))).expect("appends");
-    found.log.sync().expect("syncs");
+    store(&mut *found.log, &[], Some(hard_state(4, 9)));
     subject.crash(found.log);
     let mut found = opened(&subject);
     assert_eq!(found.hard_state, hard_state(4, 9));

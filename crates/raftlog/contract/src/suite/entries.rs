@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use units::{Entry, EntryKind, HardState, Index, Position, Term};
 
-use super::{Subject, contents, created, entries, hard_state, marker, opened, position};
+use super::{Subject, contents, created, entries, hard_state, marker, opened, position, store};
 use crate::{Marker, TermRun};
 
 /// A new log is empty, also after a restart.
@@ -53,8 +53,7 @@ pub fn entries_are_found_again<S: Subject>(subject: impl Fn() -> S) {
 pub fn an_append_truncates<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = created(&subject);
-    log.append(&entries(1, 1, 20), None).expect("appends");
-    log.sync().expect("syncs");
+    store(&mut *log, &entries(1, 1, 20), None);
     log.append(&entries(2, 11, 30), None).expect("appends over synced entries");
     log.append(&entries(3, 25, 26), None).expect("appends over entries that are not synced");
     let expected = [entries(1, 1, 10), entries(2, 11, 24), entries(3, 25, 26)].concat();
@@ -106,8 +105,7 @@ pub fn terms_are_known_after_a_start<S: Subject>(subject: impl Fn() -> S) {
     let mut log = created(&subject);
     log.append(&entries(1, 1, 40), None).expect("appends");
     log.append(&entries(2, 41, 80), None).expect("appends");
-    log.append(&entries(5, 61, 120), Some(hard_state(5, 60))).expect("appends");
-    log.sync().expect("syncs");
+    store(&mut *log, &entries(5, 61, 120), Some(hard_state(5, 60)));
     drop(log);
     let runs = [(1, 1), (41, 2), (61, 5)]
         .map(|(first, term)| TermRun { first: Index(first), term: Term(term) });

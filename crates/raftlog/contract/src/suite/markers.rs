@@ -3,7 +3,7 @@
 use units::{HardState, Index};
 
 use super::{
-    EVERYTHING, Subject, contents, created, entries, hard_state, marker, opened, position,
+    EVERYTHING, Subject, contents, created, entries, hard_state, marker, opened, position, store,
 };
 use crate::ReadError;
 
@@ -13,8 +13,7 @@ pub fn a_trim_keeps_what_follows<S: Subject>(subject: impl Fn() -> S) {
     let mut log = created(&subject);
     let reader = log.reader();
     for end in (50..=1000).step_by(50) {
-        log.append(&entries(1, end - 49, end), Some(hard_state(1, end - 49))).expect("appends");
-        log.sync().expect("syncs");
+        store(&mut *log, &entries(1, end - 49, end), Some(hard_state(1, end - 49)));
         let (before, _) = reader.bounds();
         log.trim(&marker(1, end - 30)).expect("trims");
         let (first, last) = reader.bounds();
@@ -75,8 +74,7 @@ pub fn an_install_forgets_everything<S: Subject>(subject: impl Fn() -> S) {
         let subject = subject();
         let mut log = created(&subject);
         let reader = log.reader();
-        log.append(&entries(1, 1, last), Some(hard_state(1, last.min(8)))).expect("appends");
-        log.sync().expect("syncs");
+        store(&mut *log, &entries(1, 1, last), Some(hard_state(1, last.min(8))));
         let unsynced = entries(1, last + 1, last + 3);
         log.append(&unsynced, Some(hard_state(4, last.min(8)))).expect("appends");
         log.install(&marker(term, snapshot)).expect("installs");

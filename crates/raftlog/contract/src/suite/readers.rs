@@ -6,15 +6,14 @@ use std::vec::Vec;
 
 use units::{Index, Position};
 
-use super::{EVERYTHING, Subject, created, entries, entry, hard_state, marker};
+use super::{EVERYTHING, Subject, created, entries, entry, hard_state, marker, store};
 use crate::{LogReader, ReadError};
 
 /// A read respects its limits on bytes and indexes, and returns at least one entry.
 pub fn reads_stay_within_their_bounds<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = created(&subject);
-    log.append(&entries(1, 1, 100), None).expect("appends");
-    log.sync().expect("syncs");
+    store(&mut *log, &entries(1, 1, 100), None);
     log.append(&entries(1, 101, 200), None).expect("appends");
     let reader = log.reader();
     assert_eq!(reader.bounds(), (Index(1), Index(200)));

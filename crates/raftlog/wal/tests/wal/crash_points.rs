@@ -6,7 +6,7 @@ use std::path::Path;
 use raftlog::{Opened, RaftLog};
 use units::{HardState, Index};
 
-use super::world::{World, contents, entry, hard_state, marker};
+use super::world::{World, contents, entry, fill, hard_state, marker, store};
 
 const SEEDS: u64 = 12;
 
@@ -43,10 +43,7 @@ fn at_each_call(
 
 /// Enough entries for two segments and the beginning of a third.
 fn some_entries(log: &mut dyn RaftLog) {
-    for index in 1..=9 {
-        log.append(&[entry(1, index, 100)], Some(hard_state(1, index - 1))).expect("appends");
-        log.sync().expect("syncs");
-    }
+    fill(log, 9, 100);
 }
 
 #[test]
@@ -155,10 +152,8 @@ fn repairing_can_be_interrupted() {
     for seed in 0..SEEDS {
         for calls in 0.. {
             let world = World::new(seed, 4096);
-            let mut log = world.create().expect("creates").log;
-            log.append(&[entry(1, 1, 100), entry(1, 2, 900)], None).expect("appends");
-            log.sync().expect("syncs");
-            drop(log);
+            let entries = [entry(1, 1, 100), entry(1, 2, 900)];
+            store(&mut *world.create().expect("creates").log, &entries, None);
             let path = world.segments().pop().expect("there is a segment");
             let mut image = world.bytes(&path);
             image[512..1024].fill(0);

@@ -4,7 +4,7 @@ use raftlog::{Fault, ReadError};
 use raftlog_wal::files::Call;
 use units::Index;
 
-use super::world::{World, contents, entry, frames, hard_state};
+use super::world::{World, contents, entry, fill, frames, hard_state, marker, store};
 
 #[test]
 fn a_group_is_one_write_and_one_sync() {
@@ -31,15 +31,14 @@ fn after_a_failure_nothing_works_any_more() {
         for seed in 0..20 {
             let world = World::new(seed, 4096);
             let mut log = world.create().expect("creates").log;
-            log.append(&[entry(1, 1, 600)], Some(hard_state(1, 0))).expect("appends");
-            log.sync().expect("syncs");
+            store(&mut *log, &[entry(1, 1, 600)], Some(hard_state(1, 0)));
             log.append(&[entry(1, 2, 1200)], None).expect("appends");
             world.disk.fail_next(call);
             let fault = log.sync().expect_err("the disk failed");
             assert!(matches!(fault, Fault::Io { .. }));
             assert_eq!(log.sync(), Err(fault.clone()), "a sync is never tried again");
             assert_eq!(log.append(&[entry(1, 3, 1)], None), Err(fault.clone()));
-            assert_eq!(log.install(&super::world::marker(2, 50)), Err(fault));
+            assert_eq!(log.install(&marker(2, 50)), Err(fault));
             world.disk.crash();
             drop(log);
             let opened = world.open().expect("opens after a crash");
@@ -58,8 +57,7 @@ fn entries_that_are_read_after_a_failed_sync_are_durable() {
     for seed in 0..100 {
         let world = World::new(seed, 4096);
         let mut log = world.create().expect("creates").log;
-        log.append(&[entry(1, 1, 600)], Some(hard_state(1, 0))).expect("appends");
-        log.sync().expect("syncs");
+        store(&mut *log, &[entry(1, 1, 600)], Some(hard_state(1, 0)));
         log.append(&[entry(2, 2, 1200)], Some(hard_state(2, 0))).expect("appends");
         world.disk.fail_next(Call::Sync);
         log.sync().expect_err("the disk failed");
@@ -141,10 +139,7 @@ fn a_log_grows_where_there_is_no_room_for_a_whole_segment() {
 #[test]
 fn a_torn_end_is_cut_off_also_where_there_is_no_room_for_a_copy() {
     let world = World::new(1, 4096);
-    let mut log = world.create().expect("creates").log;
-    log.append(&[entry(1, 1, 100)], Some(hard_state(1, 0))).expect("appends");
-    log.sync().expect("syncs");
-    drop(log);
+    store(&mut *world.create().expect("creates").log, &[entry(1, 1, 100)], Some(hard_state(1, 0)));
     let path = world.segments().pop().expect("there is a segment");
     let mut image = world.bytes(&path);
     let end = *frames(&image).last().expect("there are records");
@@ -165,8 +160,7 @@ fn rot_is_never_read() {
     let world = World::new(1, 4096);
     let mut log = world.create().expect("creates").log;
     let entries = [entry(1, 1, 40), entry(1, 2, 40), entry(2, 3, 40)];
-    log.append(&entries, Some(hard_state(2, 1))).expect("appends");
-    log.sync().expect("syncs");
+    store(&mut *log, &entries, Some(hard_state(2, 1)));
     let reader = log.reader();
     let path = world.segments().pop().expect("there is a segment");
     let frames = frames(&world.bytes(&path));
@@ -191,12 +185,7 @@ fn rot_is_never_read() {
 #[test]
 fn a_missing_segment_is_a_fault() {
     let world = World::new(1, 512);
-    let mut log = world.create().expect("creates").log;
-    for index in 1..=9 {
-        log.append(&[entry(1, index, 200)], Some(hard_state(1, index - 1))).expect("appends");
-        log.sync().expect("syncs");
-    }
-    drop(log);
+    fill(&mut *world.create().expect("creates").log, 9, 200);
     let segments = world.segments();
     assert!(segments.len() > 3);
     for path in &segments {

@@ -14,7 +14,7 @@ use raftlog_wal::{SEGMENT_BYTES, Wal};
 use tempfile::TempDir;
 use units::{Entry, EntryKind, Index, NodeId, Term};
 
-use super::world::{contents, hard_state};
+use super::world::{contents, entry, hard_state, store};
 
 /// A log of genuine etcd, and the answers that etcd gave when it was recorded.
 struct Fixture {
@@ -73,17 +73,13 @@ impl Fixture {
         let (first, last) = opened.log.reader().bounds();
         let before = contents(&*opened.log.reader());
         let term = opened.hard_state.term.0 + 1;
-        let new = super::world::entry(term, last.0 + 1, 700);
-        opened
-            .log
-            .append(std::slice::from_ref(&new), Some(hard_state(term, last.0)))
-            .expect("appends");
-        opened.log.sync().expect("syncs");
+        let new = vec![entry(term, last.0 + 1, 700)];
+        store(&mut *opened.log, &new, Some(hard_state(term, last.0)));
         drop(opened);
         let opened = self.open();
         assert_eq!(opened.hard_state, hard_state(term, last.0));
         assert_eq!(opened.log.reader().bounds(), (first, last.next()));
-        assert_eq!(contents(&*opened.log.reader()), [before, vec![new]].concat());
+        assert_eq!(contents(&*opened.log.reader()), [before, new].concat());
     }
 }
 

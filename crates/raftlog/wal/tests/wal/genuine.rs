@@ -24,6 +24,8 @@ use raftlog_wal::files::{Files, Syncs, System};
 use raftlog_wal::{SEGMENT_BYTES, Wal};
 use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
+use super::world::store;
+
 const ETCD: &str = "etcd-3.5.1/bin/etcd";
 
 const IDENTITY: Identity =
@@ -120,9 +122,13 @@ fn write(log: &mut dyn RaftLog, entries: &[Entry]) {
     for entry in entries {
         let hard_state =
             HardState { term: entry.term, vote: Some(IDENTITY.node), commit: entry.index };
-        log.append(std::slice::from_ref(entry), Some(hard_state)).expect("appends");
-        log.sync().expect("syncs");
+        store(log, std::slice::from_ref(entry), Some(hard_state));
     }
+}
+
+fn append_and_close(mut opened: Opened, data: Bytes) {
+    let (term, index) = (opened.hard_state.term, opened.last.index.next());
+    write(&mut *opened.log, &[Entry { kind: EntryKind::Normal, term, index, data }]);
 }
 
 /// All keys and values that etcd returns.
@@ -161,19 +167,11 @@ fn etcd_starts_on_our_log_and_we_on_etcd_s() {
     drop(etcd);
 
     // This crate opens the log again, finds etcd's entry and appends another one.
-    let mut opened = member.open();
+    let opened = member.open();
     assert_eq!(opened.identity, IDENTITY);
     assert!(opened.last.index > Index(24), "{:?}", opened.last);
     assert!(opened.hard_state.term > Term(2), "etcd had an election");
-    let term = opened.hard_state.term;
-    let entry = Entry {
-        kind: EntryKind::Normal,
-        term,
-        index: opened.last.index.next(),
-        data: put(999, "key-21", "by us"),
-    };
-    write(&mut *opened.log, &[entry]);
-    drop(opened);
+    append_and_close(opened, put(999, "key-21", "by us"));
 
     let _etcd = member.start();
     expected.push(("key-20".to_owned(), "by etcd".to_owned()));
@@ -209,18 +207,11 @@ fn etcd_starts_on_our_log_of_several_segments_and_after_we_trimmed_it() {
         let opened = member.open();
         (opened.marker.position.index > Index(150)).then_some(opened)
     });
-    let mut opened = opened.expect("etcd takes a snapshot");
+    let opened = opened.expect("etcd takes a snapshot");
     assert_eq!(opened.marker.conf_state.voters, [IDENTITY.node]);
     assert!(segments(&member.wal()) < 5, "a start removes the segments before the marker");
     assert!(opened.log.reader().bounds().0 > Index(150));
-    let entry = Entry {
-        kind: EntryKind::Normal,
-        term: opened.hard_state.term,
-        index: opened.last.index.next(),
-        data: put(9999, "key-01", "by us"),
-    };
-    write(&mut *opened.log, &[entry]);
-    drop(opened);
+    append_and_close(opened, put(9999, "key-01", "by us"));
 
     let _etcd = member.start();
     let found = everything(&member);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use raftlog::Fault;
 use units::Entry;
 
-use super::world::{World, contents, entry, frames, hard_state};
+use super::world::{World, contents, entry, fill, frames, hard_state, store};
 
 const SEGMENT_BYTES: u64 = 16_384;
 
@@ -37,12 +37,9 @@ fn written(groups: &[&[usize]], with_hard_states: HardStates) -> Written {
         for length in *group {
             entries.push(entry(1, entries.len() as u64 + 1, *length));
         }
-        let hard_state = match with_hard_states {
-            HardStates::Some => Some(hard_state(1, begin as u64)),
-            HardStates::None => None,
-        };
-        log.append(&entries[begin..], hard_state).expect("appends");
-        log.sync().expect("syncs");
+        let hard_state =
+            (with_hard_states == HardStates::Some).then(|| hard_state(1, begin as u64));
+        store(&mut *log, &entries[begin..], hard_state);
     }
     drop(log);
     let path = world.segments().pop().expect("there is a segment");
@@ -51,7 +48,7 @@ fn written(groups: &[&[usize]], with_hard_states: HardStates) -> Written {
     Written { world, path, image, entries, frames }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum HardStates {
     Some,
     None,
@@ -144,8 +141,7 @@ fn a_group_with_any_sector_missing_is_cut_off_from_there() {
         let mut log_again = log.world.open().expect("opens again");
         assert_eq!(log_again.repaired, None, "the log is repaired only once");
         let last = log_again.last.index.0;
-        log_again.log.append(&[entry(2, last + 1, 50)], None).expect("appends");
-        log_again.log.sync().expect("syncs");
+        store(&mut *log_again.log, &[entry(2, last + 1, 50)], None);
         drop(log_again);
         assert_eq!(log.world.open().expect("opens").last.index.0, last + 1);
     }
@@ -207,12 +203,7 @@ fn a_torn_end_is_kept_in_a_separate_file() {
 #[test]
 fn a_torn_end_before_the_last_segment_is_refused() {
     let world = World::new(1, 512);
-    let mut log = world.create().expect("creates").log;
-    for index in 1..=3 {
-        log.append(&[entry(1, index, 600)], Some(hard_state(1, index - 1))).expect("appends");
-        log.sync().expect("syncs");
-    }
-    drop(log);
+    fill(&mut *world.create().expect("creates").log, 3, 600);
     let segments = world.segments();
     assert_eq!(segments.len(), 3);
     for path in &segments[..2] {

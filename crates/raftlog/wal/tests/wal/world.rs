@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog::{Fault, Identity, LogReader, Marker, Opened};
+use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog};
 use raftlog_wal::Wal;
 use raftlog_wal::files::{Files, SimulatedDisk};
 use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
@@ -63,6 +63,20 @@ impl World {
         let file = self.disk.create(path).expect("a file can be made");
         file.write_at(bytes, 0).expect("it can be written");
         file.sync().expect("it can be synced");
+    }
+}
+
+/// Appends and syncs.
+#[track_caller]
+pub(crate) fn store(log: &mut dyn RaftLog, entries: &[Entry], hard_state: Option<HardState>) {
+    log.append(entries, hard_state).expect("appends");
+    log.sync().expect("syncs");
+}
+
+/// Stores `count` entries with `length` bytes each, one at a time and with a hard state.
+pub(crate) fn fill(log: &mut dyn RaftLog, count: u64, length: usize) {
+    for index in 1..=count {
+        store(log, &[entry(1, index, length)], Some(hard_state(1, index - 1)));
     }
 }
 
