@@ -18,7 +18,6 @@ mod space;
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
 use std::path::Path;
@@ -119,6 +118,7 @@ macro_rules! returns_space {
 
 const LEFT: Table = Table { id: 201, name: "left" };
 const RIGHT: Table = Table { id: 202, name: "right" };
+const ALL: Bounds<'static> = (Bound::Unbounded, Bound::Unbounded);
 
 type Record = (Vec<u8>, Vec<u8>);
 
@@ -141,9 +141,13 @@ fn records(view: &dyn View, table: Table, bounds: Bounds<'_>, direction: Directi
 }
 
 fn all(engine: &dyn Backend, table: Table) -> Vec<Record> {
-    let view: Arc<dyn View> = engine.view();
-    let bounds = (Bound::Unbounded, Bound::Unbounded);
-    records(&*view, table, bounds, Direction::Ascending)
+    records(&*engine.view(), table, ALL, Direction::Ascending)
+}
+
+/// Reads a number in big-endian order. A missing record counts as zero.
+fn number_at(view: &dyn View, table: Table, key: &[u8]) -> u32 {
+    let decode = |bytes: Bytes| u32::from_be_bytes((*bytes).try_into().expect("it has four bytes"));
+    get(view, table, key).map_or(0, decode)
 }
 
 /// About 100 bytes that depend on the seed. They make an engine with small limits write files.

@@ -4,12 +4,11 @@ use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::ops::Bound;
 use core::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 
-use super::{LEFT, RIGHT, Subject, all, filler, get, open, records};
+use super::{ALL, LEFT, RIGHT, Subject, all, filler, get, number_at, open, records};
 use crate::{Backend, Batch, Direction};
 
 /// The number of batches written while views are held. With [`filler`], they have some hundred
@@ -81,8 +80,7 @@ pub fn a_range_delete_deletes_its_range(subject: &dyn Subject) {
     assert_eq!(keys(), (0..40).collect::<Vec<_>>());
     delete("", None);
     assert_eq!(keys(), Vec::<u32>::new());
-    let bounds = (Bound::Unbounded, Bound::Unbounded);
-    assert_eq!(records(&*before, LEFT, bounds, Direction::Ascending).len(), 40);
+    assert_eq!(records(&*before, LEFT, ALL, Direction::Ascending).len(), 40);
     assert_eq!(all(&*engine, RIGHT).len(), 50);
 }
 
@@ -106,7 +104,6 @@ pub fn views_do_not_change(subject: &dyn Subject) {
     }
     let mut model = alloc::collections::BTreeMap::new();
     let mut at = 0;
-    let bounds = (Bound::Unbounded, Bound::Unbounded);
     for (taken, view) in views {
         while at < taken {
             model.insert((at % 150).to_be_bytes().to_vec(), filler(at));
@@ -115,9 +112,8 @@ pub fn views_do_not_change(subject: &dyn Subject) {
             }
             at += 1;
         }
-        let expected: Vec<_> =
-            model.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-        assert_eq!(records(&*view, LEFT, bounds, Direction::Ascending), expected, "as of {taken}");
+        let expected: Vec<_> = model.clone().into_iter().collect();
+        assert_eq!(records(&*view, LEFT, ALL, Direction::Ascending), expected, "as of {taken}");
         for key in 0..150_u32 {
             let key = key.to_be_bytes();
             assert_eq!(get(&*view, LEFT, &key).as_deref(), model.get(&key[..]).map(Vec::as_slice));
@@ -167,12 +163,9 @@ fn view_batches(engine: &dyn Backend, latest: u32, written: &AtomicU32) -> u32 {
     let view = engine.view();
     let first = get(&*view, LEFT, b"first");
     assert_eq!(first, get(&*view, RIGHT, b"last"), "a batch is atomic over all tables");
-    let found = first.as_ref().map_or(0, |bytes| {
-        u32::from_be_bytes((**bytes).try_into().expect("four bytes were written"))
-    });
+    let found = number_at(&*view, LEFT, b"first");
     assert!(found >= at_least.max(latest), "{found} is older than {at_least} or {latest}");
-    let bounds = (Bound::Unbounded, Bound::Unbounded);
-    let scanned = records(&*view, RIGHT, bounds, Direction::Descending);
+    let scanned = records(&*view, RIGHT, ALL, Direction::Descending);
     let scanned = scanned.into_iter().next().map(|(_, value)| Bytes::from(value));
     assert_eq!(scanned, first, "a scan and a get return the same record");
     found

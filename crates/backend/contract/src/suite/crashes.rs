@@ -5,10 +5,11 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use super::{LEFT, RIGHT, Random, Record, Subject, all, filler, get, open};
+use super::{LEFT, RIGHT, Random, Record, Subject, all, filler, get, number_at, open};
 use crate::{Backend, Batch, Fault, Records, Table};
 
 const BATCHES: u32 = 1500;
@@ -21,12 +22,16 @@ fn numbered(number: u32) -> Batch {
     batch
 }
 
+fn write_numbered(engine: &dyn Backend, numbers: RangeInclusive<u32>) {
+    for number in numbers {
+        engine.write(numbered(number)).expect("it is written");
+    }
+}
+
 /// Returns the number of numbered batches in the engine. Panics unless they are complete and form a
 /// prefix.
 fn count(engine: &dyn Backend) -> u32 {
-    let count = get(&*engine.view(), LEFT, b"count").map_or(0, |bytes| {
-        u32::from_be_bytes((*bytes).try_into().expect("four bytes were written"))
-    });
+    let count = number_at(&*engine.view(), LEFT, b"count");
     let traces = all(engine, RIGHT);
     let expected: Vec<Record> =
         (1..=count).map(|number| (number.to_be_bytes().to_vec(), filler(number))).collect();
@@ -39,9 +44,7 @@ pub fn a_clean_stop_loses_nothing(subject: &dyn Subject) {
     for round in 0..3 {
         let engine = open(subject);
         assert_eq!(count(&*engine), round * 200);
-        for number in round * 200 + 1..=(round + 1) * 200 {
-            engine.write(numbered(number)).expect("it is written");
-        }
+        write_numbered(&*engine, round * 200 + 1..=(round + 1) * 200);
         engine.sync().expect("it is synced");
     }
     let engine = open(subject);
@@ -105,30 +108,19 @@ struct Source(vec::IntoIter<(Table, Bytes, Bytes)>, Option<Fault>);
 
 impl Source {
     fn numbered(count: u32, fault: Option<Fault>) -> Self {
-        let mut records = vec![];
-        if count > 0 {
-            records.push((
-                LEFT,
-                Bytes::from("count"),
-                Bytes::copy_from_slice(&count.to_be_bytes()),
-            ));
-        }
-        records.extend((1..=count).map(|number| {
-            (RIGHT, Bytes::copy_from_slice(&number.to_be_bytes()), Bytes::from(filler(number)))
-        }));
+        let encode = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
+        let counter = (count > 0).then(|| (LEFT, Bytes::from("count"), encode(count)));
+        let traces = (1..=count).map(|number| (RIGHT, encode(number), Bytes::from(filler(number))));
+        let records: Vec<_> = counter.into_iter().chain(traces).collect();
         Self(records.into_iter(), fault)
     }
 }
 
 impl Records for Source {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
-        match (self.0.next(), self.1.take()) {
-            (Some(record), fault) => {
-                self.1 = fault;
-                Ok(Some(record))
-            }
-            (None, Some(fault)) => Err(fault),
-            (None, None) => Ok(None),
+        match self.0.next() {
+            Some(record) => Ok(Some(record)),
+            None => self.1.take().map_or(Ok(None), Err),
         }
     }
 }
@@ -137,9 +129,7 @@ impl Records for Source {
 /// and later writes extend the new ones.
 pub fn a_replacement_is_durable(subject: &dyn Subject) {
     let engine = open(subject);
-    for number in 1..=BATCHES {
-        engine.write(numbered(number)).expect("it is written");
-    }
+    write_numbered(&*engine, 1..=BATCHES);
     let before = engine.view();
     engine.replace(&mut Source::numbered(900, None)).expect("it is replaced");
     assert_eq!(count(&*engine), 900);
@@ -148,9 +138,7 @@ pub fn a_replacement_is_durable(subject: &dyn Subject) {
     subject.crash(engine);
     let engine = open(subject);
     assert_eq!(count(&*engine), 900);
-    for number in 901..=1000 {
-        engine.write(numbered(number)).expect("it is written");
-    }
+    write_numbered(&*engine, 901..=1000);
     engine.sync().expect("it is synced");
     drop(engine);
     let engine = open(subject);
@@ -165,9 +153,7 @@ pub fn a_replacement_is_durable(subject: &dyn Subject) {
 pub fn a_failed_replacement_changes_nothing(subject: &dyn Subject) {
     let fault = Fault::Io { doing: "receiving".to_string(), error: "the peer is gone".to_string() };
     let engine = open(subject);
-    for number in 1..=600 {
-        engine.write(numbered(number)).expect("it is written");
-    }
+    write_numbered(&*engine, 1..=600);
     for given in [0, 1, 900] {
         let mut source = Source::numbered(given, Some(fault.clone()));
         assert_eq!(engine.replace(&mut source), Err(fault.clone()));

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{LEFT, RIGHT, Subject, filler, open};
+use super::{ALL, LEFT, RIGHT, Subject, filler, open};
 use crate::{Batch, Direction, Fault, Projection, Step};
 
 /// The number of damaged bytes in each file, spread evenly over it.
@@ -70,8 +70,7 @@ pub fn damage_is_never_served(subject: &dyn Subject) {
             let mut damaged = content.clone();
             damaged[at] ^= 1 << (flip % 8);
             fs::write(path, damaged).expect("the directory is the test's");
-            let result = read_all(subject);
-            if let Err(fault) = result {
+            if let Err(fault) = read_all(subject) {
                 assert!(
                     matches!(fault, Fault::Corrupt { .. } | Fault::Foreign { .. }),
                     "byte {at} of {}: {fault}",
@@ -117,8 +116,6 @@ fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
     }
     Ok(())
 }
-
-const ALL: crate::Bounds<'static> = (core::ops::Bound::Unbounded, core::ops::Bound::Unbounded);
 
 /// All files below a directory with their content, sorted by path.
 fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {

@@ -2,12 +2,13 @@
 
 use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::ops::Bound;
+use core::ops::{Bound, RangeBounds};
 
-use super::{LEFT, RIGHT, Random, Record, Subject, all, get, open, records};
-use crate::{Batch, Bounds, Direction, Projection, Step};
+use super::{ALL, LEFT, RIGHT, Random, Record, Subject, all, get, open, records};
+use crate::{Batch, Direction, Projection, Step};
 
 /// A value larger than any page, block or buffer. etcd allows such values with
 /// `--max-request-bytes`.
@@ -51,8 +52,7 @@ pub fn tables_are_apart(subject: &dyn Subject) {
         let found = all(&*engine, table);
         assert_eq!(found.len(), count);
         assert!(found.iter().all(|(_, found)| *found == value));
-        let down = (Bound::Unbounded, Bound::Unbounded);
-        let back = records(&*engine.view(), table, down, Direction::Descending);
+        let back = records(&*engine.view(), table, ALL, Direction::Descending);
         assert_eq!(back.len(), count);
     }
 }
@@ -109,7 +109,7 @@ pub fn ranges_match_a_model(subject: &dyn Subject) {
             let within = (as_slice(low), as_slice(high));
             let mut expected: Vec<Record> = model
                 .iter()
-                .filter(|(key, _)| holds(within, key))
+                .filter(|(key, _)| RangeBounds::<[u8]>::contains(&within, key.as_slice()))
                 .map(|(key, value)| (key.clone(), value.clone()))
                 .collect();
             let up = records(&*view, LEFT, within, Direction::Ascending);
@@ -129,17 +129,11 @@ pub fn keys_come_without_values(subject: &dyn Subject) {
     batch.put(LEFT, "b", "value");
     engine.write(batch).expect("it is written");
     let mut found = Vec::new();
-    let bounds = (Bound::Unbounded, Bound::Unbounded);
-    let scan = engine.view().scan(
-        LEFT,
-        bounds,
-        Direction::Ascending,
-        Projection::Keys,
-        &mut |key, value| {
-            found.push((key.to_vec(), value.to_vec()));
-            Step::Next
-        },
-    );
+    let view = engine.view();
+    let scan = view.scan(LEFT, ALL, Direction::Ascending, Projection::Keys, &mut |key, value| {
+        found.push((key.to_vec(), value.to_vec()));
+        Step::Next
+    });
     scan.expect("written records are readable");
     assert_eq!(found, vec![(b"a".to_vec(), vec![]), (b"b".to_vec(), vec![])]);
 }
@@ -155,7 +149,7 @@ pub fn seeks_skip(subject: &dyn Subject) {
     batch.put(RIGHT, "99", "");
     engine.write(batch).expect("it is written");
     let walk = |direction, seeks: &[(&str, &str)]| {
-        let mut found = Vec::new();
+        let mut found = Vec::<String>::new();
         let bounds = (Bound::Included(&b"10"[..]), Bound::Excluded(&b"90"[..]));
         let scan = engine.view().scan(LEFT, bounds, direction, Projection::Keys, &mut |key, _| {
             found.push(core::str::from_utf8(key).expect("it is a number").into());
@@ -165,16 +159,13 @@ pub fn seeks_skip(subject: &dyn Subject) {
         scan.expect("written records are readable");
         found
     };
-    let expect = |found: Vec<alloc::string::String>, expected: &[&str]| assert_eq!(found, expected);
     let up = [("10", "455"), ("46", "46"), ("47", "05"), ("48", "88"), ("88", "88\0")];
-    let found = walk(Direction::Ascending, &up);
-    expect(found, &["10", "46", "47", "48", "88", "89"]);
+    assert_eq!(walk(Direction::Ascending, &up), ["10", "46", "47", "48", "88", "89"]);
     let down = [("89", "455"), ("45", "45"), ("44", "99"), ("43", "11"), ("11", "10")];
-    let found = walk(Direction::Descending, &down);
-    expect(found, &["89", "45", "44", "43", "11", "10"]);
-    expect(walk(Direction::Ascending, &[("11", "90")]), &["10", "11"]);
-    expect(walk(Direction::Ascending, &[("10", "\u{7f}")]), &["10"]);
-    expect(walk(Direction::Descending, &[("88", "")]), &["89", "88"]);
+    assert_eq!(walk(Direction::Descending, &down), ["89", "45", "44", "43", "11", "10"]);
+    assert_eq!(walk(Direction::Ascending, &[("11", "90")]), ["10", "11"]);
+    assert_eq!(walk(Direction::Ascending, &[("10", "\u{7f}")]), ["10"]);
+    assert_eq!(walk(Direction::Descending, &[("88", "")]), ["89", "88"]);
 }
 
 /// No record follows after a stop, and a second scan of the same view starts from the beginning.
@@ -188,11 +179,10 @@ pub fn stops_stop(subject: &dyn Subject) {
     let view = engine.view();
     for direction in [Direction::Ascending, Direction::Descending] {
         let mut seen = 0;
-        let bounds = (Bound::Unbounded, Bound::Unbounded);
-        let scan = view.scan(LEFT, bounds, direction, Projection::Keys, &mut |_, _| {
+        let scan = view.scan(LEFT, ALL, direction, Projection::Keys, &mut |_, _| {
             seen += 1;
             // Nested scans do not affect each other.
-            assert_eq!(records(&*view, LEFT, bounds, direction).len(), 10);
+            assert_eq!(records(&*view, LEFT, ALL, direction).len(), 10);
             if seen == 3 { Step::Stop } else { Step::Next }
         });
         scan.expect("written records are readable");
@@ -255,8 +245,7 @@ pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
                 assert!(found((bound, bound)).is_empty());
             }
             let mut seen = Vec::new();
-            let every = (Bound::Unbounded, Bound::Unbounded);
-            let scan = view.scan(LEFT, every, direction, Projection::Keys, &mut |key, _| {
+            let scan = view.scan(LEFT, ALL, direction, Projection::Keys, &mut |key, _| {
                 seen.push(key.first().copied());
                 Step::Seek(endless.clone())
             });
@@ -276,18 +265,4 @@ pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
 
 fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
     bound.as_ref().map(Vec::as_slice)
-}
-
-fn holds((low, high): Bounds<'_>, key: &[u8]) -> bool {
-    let above = match low {
-        Bound::Included(low) => key >= low,
-        Bound::Excluded(low) => key > low,
-        Bound::Unbounded => true,
-    };
-    let below = match high {
-        Bound::Included(high) => key <= high,
-        Bound::Excluded(high) => key < high,
-        Bound::Unbounded => true,
-    };
-    above && below
 }

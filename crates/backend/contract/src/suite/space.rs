@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use super::{LEFT, RIGHT, Record, Subject, all, filler, get, open};
+use super::{LEFT, RIGHT, Record, Subject, all, filler, get, number_at, open};
 use crate::{Backend, Batch};
 
 /// The number of records. With [`value`], they have some three megabytes.
@@ -72,9 +72,7 @@ fn hot(number: u32) -> Batch {
 /// Returns the number of the newest [`hot`] batch, and checks that the batch is complete.
 fn newest(engine: &dyn Backend) -> u32 {
     let view = engine.view();
-    let newest = get(&*view, RIGHT, b"newest").map_or(0, |bytes| {
-        u32::from_be_bytes((*bytes).try_into().expect("four bytes were written"))
-    });
+    let newest = number_at(&*view, RIGHT, b"newest");
     let key = format!("hot {}", newest % HOT);
     let found = get(&*view, RIGHT, key.as_bytes());
     assert!(newest == 0 || found.as_deref() == Some(&*filler(newest)), "batch {newest} is whole");

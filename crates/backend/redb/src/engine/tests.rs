@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use backend::{Projection, Step, Table};
+use backend::{Direction, Projection, Step, Table};
 use fastrand::Rng;
 use parking_lot::{Mutex, MutexGuard};
 use std::ops::Bound;
@@ -54,12 +54,6 @@ struct Handle {
 }
 
 impl PowerDisk {
-    fn of_seed(seed: u64) -> Self {
-        let this = Self::default();
-        this.power().random.seed(seed);
-        this
-    }
-
     fn power(&self) -> MutexGuard<'_, Power> {
         self.0.lock()
     }
@@ -125,14 +119,10 @@ impl Disk for PowerDisk {
     fn open(&self, path: &Path, how: How) -> io::Result<Box<dyn Medium>> {
         let mut power = self.power();
         let failures = power.failures;
-        let image = match how {
-            How::Create => {
-                power.files.insert(path.into(), Image::default());
-                power.files.get_mut(path)
-            }
-            How::Existing => power.files.get_mut(path),
-        };
-        let image = image.ok_or(ErrorKind::NotFound)?;
+        if matches!(how, How::Create) {
+            power.files.insert(path.into(), Image::default());
+        }
+        let image = power.files.get_mut(path).ok_or(ErrorKind::NotFound)?;
         if std::mem::replace(&mut image.in_use, true) {
             return Err(ErrorKind::WouldBlock.into());
         }
@@ -209,7 +199,9 @@ impl Subject {
 
     fn of_seed(seed: u64) -> Self {
         let holder = tempfile::tempdir().expect("there is room for a directory");
-        Self { disk: PowerDisk::of_seed(seed), holder }
+        let disk = PowerDisk::default();
+        disk.power().random.seed(seed);
+        Self { disk, holder }
     }
 
     fn open(&self) -> Result<RedbBackend, Fault> {
@@ -252,8 +244,8 @@ fn numbered(number: u32) -> Batch {
 
 /// Writes until the power fails. Returns the numbers of the last synced batch and of the last
 /// batch.
-fn write_until_it_fails(engine: &RedbBackend, mut number: u32) -> (u32, u32) {
-    let mut synced = number;
+fn write_until_it_fails(engine: &RedbBackend) -> (u32, u32) {
+    let (mut synced, mut number) = (0, 0_u32);
     loop {
         number += 1;
         if engine.write(numbered(number)).is_err() {
@@ -274,18 +266,12 @@ fn count(engine: &RedbBackend) -> u32 {
     let found = view.get(COUNT, b"count").expect("it is readable");
     let count = found.map_or(0, |bytes| u32::from_be_bytes((*bytes).try_into().expect("four")));
     let (mut seen, all) = (0_u32, (Bound::Unbounded, Bound::Unbounded));
-    view.scan(
-        TRACES,
-        all,
-        backend::Direction::Ascending,
-        Projection::Records,
-        &mut |key, value| {
-            seen += 1;
-            assert_eq!(key, seen.to_be_bytes());
-            assert!(value == [seen.to_be_bytes()[3]; 700]);
-            Step::Next
-        },
-    )
+    view.scan(TRACES, all, Direction::Ascending, Projection::Records, &mut |key, value| {
+        seen += 1;
+        assert_eq!(key, seen.to_be_bytes());
+        assert!(value == [seen.to_be_bytes()[3]; 700]);
+        Step::Next
+    })
     .expect("it is readable");
     assert_eq!(seen, count, "batches are complete");
     count
@@ -296,13 +282,10 @@ fn power_may_fail_at_any_call() {
     for calls in 0..400 {
         let subject = Subject::of_seed(calls);
         subject.disk.fail_after(calls);
-        let (mut synced, mut written) = (0, 0);
-        if let Ok(engine) = subject.open() {
-            (synced, written) = write_until_it_fails(&engine, 0);
-            subject.disk.crash();
-        } else {
-            subject.disk.crash();
-        }
+        let opened = subject.open();
+        let (synced, written) = opened.as_ref().map_or((0, 0), write_until_it_fails);
+        subject.disk.crash();
+        drop(opened);
         // The power fails once more, because the repair after the first failure may be interrupted,
         // too.
         subject.disk.fail_after(calls % 23);
