@@ -135,10 +135,27 @@ impl Member {
 
     /// Waits until the member serves clients.
     pub fn wait_until_ready(&mut self) {
-        let process = self.process.as_mut().expect("the member was started");
-        if let Err(reason) = process.wait_for_line(self.server.ready_line(), PATIENCE) {
-            panic!("{}: {reason}", self.name);
+        let ready = self.server.ready_line();
+        self.wait_for_log(&[ready]);
+    }
+
+    /// Waits until the current process has logged a line with all these texts. Returns the line.
+    #[track_caller]
+    pub fn wait_for_log(&mut self, texts: &[&str]) -> String {
+        match self.process().wait_for_line_with(texts, PATIENCE) {
+            Ok(line) => line,
+            Err(reason) => panic!("{}: {reason}", self.name),
         }
+    }
+
+    /// Starts a member that must log a line with all these texts, and exit with a failure.
+    #[track_caller]
+    pub fn fail_to_start(&mut self, texts: &[&str]) -> ExitStatus {
+        self.spawn();
+        self.wait_for_log(texts);
+        let status = self.wait_for_end();
+        assert!(!status.success(), "{} has exited without a failure", self.name);
+        status
     }
 
     /// Starts the member and waits until it serves clients.

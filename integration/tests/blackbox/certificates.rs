@@ -311,9 +311,7 @@ fn cipher_suites_that_only_etcd_has_are_left_out() {
             served.expect("both servers support the GCM suite");
         }
         if server.is_etcdd() {
-            let told = ["ignoring TLS cipher suites", cbc];
-            let line = cluster.members[0].process().wait_for_line_with(&told, PATIENCE);
-            line.expect("the member logs the suite that it ignores");
+            cluster.members[0].wait_for_log(&["ignoring TLS cipher suites", cbc]);
         }
     }
     println!("--cipher-suites with CBC and GCM");

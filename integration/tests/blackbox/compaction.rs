@@ -12,9 +12,8 @@ fn compact(server: &Server) -> Vec<String> {
     for value in ["1", "2", "3"] {
         etcdctl.run(&["put", "key", value]);
     }
-    let process = cluster.members[0].process();
     let completed = ["completed auto periodic compaction", "\"revision\":4,"];
-    process.wait_for_line_with(&completed, PATIENCE).expect("the member compacts");
+    cluster.members[0].wait_for_log(&completed);
     let error = etcdctl.attempt(&["get", "key", "--rev=3"]).expect_err("the revision is compacted");
     assert!(error.contains("required revision has been compacted"), "{error}");
     assert_eq!(etcdctl.run(&["get", "key", "--rev=4"]), "key\n3\n");

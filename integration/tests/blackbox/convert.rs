@@ -56,10 +56,7 @@ fn members_are_converted_one_by_one_under_load() {
         fs::rename(&source, source.with_extension("former")).expect("renamed");
         fs::rename(&output, &source).expect("renamed");
         let member = &mut cluster.members[position];
-        member.spawn();
-        let refused = member.process().wait_for_line("is not finished: remove it", PATIENCE);
-        refused.expect("the member rejects an incomplete directory");
-        assert!(!member.wait_for_end().success());
+        member.fail_to_start(&["is not finished: remove it"]);
         member.wipe();
         fs::rename(source.with_extension("former"), &source).expect("renamed");
 

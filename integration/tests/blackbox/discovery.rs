@@ -112,7 +112,7 @@ fn the_first_members_that_register_found_the_cluster() {
         let first = &mut cluster.members[0];
         first.kill();
         first.spawn();
-        first.process().wait_for_line("waiting for peers", PATIENCE).expect("it registers");
+        first.wait_for_log(&["waiting for peers"]);
     }
     cluster.members[1].start();
     cluster.members[0].wait_until_ready();

@@ -21,8 +21,7 @@ fn a_downgrade_is_enabled_survives_a_restart_and_is_cancelled() {
     succeeds("validate", "3.7");
     wait_for("downgrade/enabled", "false");
     succeeds("enable", "3.7");
-    let ready = cluster.members[0].process().wait_for_line("ready to downgrade", PATIENCE);
-    ready.expect("the leader lowers the version");
+    cluster.members[0].wait_for_log(&["ready to downgrade"]);
     cluster.terminate(0);
     cluster.start_all();
     wait_for("downgrade/enabled", "true");

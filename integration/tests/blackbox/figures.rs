@@ -1,7 +1,7 @@
 //! The figures that etcd's clients and their users know: limits, defaults, and the first numbers of
 //! a new cluster.
 
-use integration::{Cluster, PATIENCE, free_address};
+use integration::Cluster;
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -57,9 +57,8 @@ fn limits_and_first_numbers_are_etcds() {
 
 /// The defaults of flags, from the log.
 fn settings(cluster: &mut Cluster) -> Vec<Row> {
-    let process = cluster.members[0].process();
-    let line = |text: &str| -> Value {
-        let line = process.wait_for_line(text, PATIENCE).expect("the line is logged");
+    let mut line = |text: &str| -> Value {
+        let line = cluster.members[0].wait_for_log(&[text]);
         serde_json::from_str(&line).expect("a line of the log is JSON")
     };
     let settings = line("starting an etcd server");

@@ -184,9 +184,8 @@ fn long_ranges_are_read_while_they_are_sent() {
     let limited = flooded.cluster.etcdctl("3.5.1").run(&[&get[..], &["--limit=40"]].concat());
     assert!(limited.lines().eq((0..40).map(value)));
     drop(unread);
-    let ended =
-        flooded.cluster.members[0].process().wait_for_line("failed to send range", PATIENCE);
-    assert!(ended.expect("the read ends with its client").contains("context canceled"));
+    let ended = flooded.cluster.members[0].wait_for_log(&["failed to send range"]);
+    assert!(ended.contains("context canceled"), "{ended}");
     let canceled = "grpc_server_handled_total{grpc_code=\"Canceled\",grpc_method=\"Range\",\
                     grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"}";
     integration::eventually(PATIENCE, "the count of the canceled range", || {

@@ -1,9 +1,7 @@
 //! Members that were down, paused or are new catch up: from the leader's log if it still has the
 //! entries, and else by a snapshot.
 
-use integration::{
-    Cluster, Consistency, Joining, Load, Member, PATIENCE, Server, eventually, repeat_if_spoiled,
-};
+use integration::{Cluster, Consistency, Joining, Load, Member, Server, repeat_if_spoiled};
 
 /// The log message of a member that has applied a snapshot from the leader.
 const RECEIVED: &str = "\"applied snapshot\"";
@@ -64,7 +62,7 @@ fn catch_up_by_snapshot() {
     etcdctl.run(&["compaction", &revision]);
     load.wait_for_more(100);
     cluster.members[away].start();
-    caught_up_by_snapshot(&mut cluster, away);
+    cluster.members[away].wait_for_log(&[RECEIVED]);
     load.wait_for_more(50);
 
     // A paused member may need no snapshot, because many of the messages that it missed are still
@@ -76,7 +74,7 @@ fn catch_up_by_snapshot() {
 
     // A new member always needs a snapshot here, because the log has been trimmed.
     let learner = cluster.grow(Joining::AsLearner);
-    caught_up_by_snapshot(&mut cluster, learner);
+    cluster.members[learner].wait_for_log(&[RECEIVED]);
     cluster.promote(learner);
     load.wait_for_more(50);
 
@@ -95,13 +93,6 @@ fn catch_up_by_snapshot() {
     cluster.members[away].restart();
     cluster.check_same_data();
     println!("by snapshot: killed and started, paused and resumed, new; {} writes", ledger.len());
-}
-
-fn caught_up_by_snapshot(cluster: &mut Cluster, position: usize) {
-    let member = &mut cluster.members[position];
-    eventually(PATIENCE, "a snapshot", || {
-        if received(member) > 0 { Ok(()) } else { Err(member.name.clone()) }
-    });
 }
 
 /// How many snapshots a member has applied since its last start.

@@ -144,7 +144,7 @@ fn the_same_flags_give_the_same_ids_as_in_etcd() {
             let header = call(&member.client_url, "maintenance/status", "{}")["header"].take();
             let ids = [number(&header["member_id"]), number(&header["cluster_id"])];
             let logged = format!("\"local-member-id\":\"{:x}\"", ids[0]);
-            member.process().wait_for_line(&logged, PATIENCE).expect("the id is logged in hex");
+            member.wait_for_log(&[&logged]);
             member.kill();
             member.wipe();
             ids

@@ -1,6 +1,6 @@
 //! `--force-new-cluster` after all members were killed.
 
-use integration::{Cluster, Consistency, Joining, Load, PATIENCE};
+use integration::{Cluster, Consistency, Joining, Load};
 
 #[test]
 fn the_last_member_forces_a_new_cluster_that_can_grow() {
@@ -16,7 +16,7 @@ fn the_last_member_forces_a_new_cluster_that_can_grow() {
     member.add_flag("--force-new-cluster".to_owned());
     for line in ["restarting local member", "forcing restart member"] {
         member.spawn();
-        member.process().wait_for_line(line, PATIENCE).expect("the recovery proceeds");
+        member.wait_for_log(&[line]);
         member.kill();
     }
     // After the second line, the recovery is durable.

@@ -58,10 +58,6 @@ fn value(member: &Member) -> String {
     found.expect("the key exists").value
 }
 
-fn wait_for(member: &mut Member, text: &str) {
-    member.process().wait_for_line(text, PATIENCE).unwrap_or_else(|why| panic!("{why}"));
-}
-
 fn wait_for_alarms(cluster: &Cluster, expected: &str) {
     eventually(PATIENCE, "the alarms", || {
         let listed = etcdctl(cluster, 1).attempt(&["alarm", "list"])?;
@@ -160,9 +156,8 @@ fn a_history_of_a_lower_term_is_refused_for_good() {
     load.finish();
     // The second start has no majority to ask.
     for other in [1, 2] {
-        cluster.members[0].spawn();
-        wait_for(&mut cluster.members[0], "another history");
-        assert!(!cluster.members[0].wait_for_end().success() && !engine.exists());
+        cluster.members[0].fail_to_start(&["another history"]);
+        assert!(!engine.exists());
         cluster.members[other].kill();
     }
 }
@@ -271,12 +266,12 @@ fn damaged_files_are_replaced_while_running_and_at_a_start() {
     member.start();
     // This read meets the damage. It fails, unless the repair is faster than its timeout.
     drop(reader.spawn(&["endpoint", "hashkv", "--command-timeout=1s"]).wait(PATIENCE));
-    wait_for(member, REPAIRED);
+    member.wait_for_log(&[REPAIRED]);
     eventually(PATIENCE, "a hash", || reader.attempt(&["endpoint", "hashkv"]));
 
     damage(member, |bytes| bytes.truncate(100));
     member.start();
-    wait_for(member, REPAIRED);
+    member.wait_for_log(&[REPAIRED]);
     assert!(!member.data_dir.join("member/repair/damaged").exists());
     assert!(member.data_dir.join("member/repair/former").exists());
     assert_eq!(cluster.member_id(0), id);
@@ -297,11 +292,11 @@ fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
         cluster.terminate(2);
         fs::remove_dir_all(&engine).expect("it exists");
         cluster.members[0].spawn();
-        wait_for(&mut cluster.members[0], "no majority");
+        cluster.members[0].wait_for_log(&["no majority"]);
         assert!(!engine.exists());
         cluster.members[2].spawn();
         for step in kills {
-            wait_for(&mut cluster.members[0], step);
+            cluster.members[0].wait_for_log(&[step]);
             cluster.members[0].kill();
             let is_replaced = engine.exists();
             cluster.members[0].spawn();
@@ -355,9 +350,7 @@ fn only_root_repairs() {
 
         cluster.members[0].terminate();
         cluster.members[0].start();
-        wait_for(
-            &mut cluster.members[0],
-            "authentication is enabled, but peers are not authenticated",
-        );
+        cluster.members[0]
+            .wait_for_log(&["authentication is enabled, but peers are not authenticated"]);
     });
 }

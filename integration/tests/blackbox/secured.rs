@@ -213,8 +213,7 @@ fn connections_with_other_protocols_delay_no_client() {
     drop(plain.read_to_end(&mut answer));
     assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
     let why = "tls: first record does not look like a TLS handshake";
-    let line = cluster.members[0].process().wait_for_line(why, PATIENCE);
-    assert!(line.expect("the reason is logged").contains(CLIENT_REJECTED));
+    cluster.members[0].wait_for_log(&[CLIENT_REJECTED, why]);
 
     let elsewhere = Subject { hosts: &["elsewhere.example"], ..Subject::here("m0") };
     certificates.certify(&certificates.authority, "m0", elsewhere);
@@ -261,13 +260,11 @@ fn keep_outside(certificates: &Certificates, mut cluster: Cluster) -> String {
     cluster.members[2].spawn();
     cluster.start_these(&[0, 1]);
     let told = [PEER_REJECTED, "client certificate authentication failed"];
-    let line = cluster.members[0].process().wait_for_line_with(&told, PATIENCE);
-    let line = line.expect("the rejected certificate is logged");
+    let line = cluster.members[0].wait_for_log(&told);
     assert!(line.contains("CN=intruder"), "the name of the certificate is not logged: {line}");
     // The rejected member logs the reason too, also for connections that it has opened.
     let told = ["connection with remote peer", "remote error: tls: bad certificate"];
-    let told = cluster.members[2].process().wait_for_line_with(&told, PATIENCE);
-    told.unwrap_or_else(|reason| panic!("m2: {reason}"));
+    cluster.members[2].wait_for_log(&told);
 
     // With a valid certificate, the member joins without a restart of any member.
     certificates.certify_member(&certificates.authority, "m2", "m2");

@@ -1,6 +1,7 @@
 //! Flags, variables and data directories with which a server starts, and those that it rejects.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use integration::{Cluster, Consistency, PATIENCE, Process, Server, eventually};
@@ -178,24 +179,18 @@ fn a_data_dir_has_one_server() {
 
 #[test]
 fn foreign_data_dirs_are_refused() {
-    let refuses = |what: &str, prepare: &dyn Fn(&Cluster)| {
+    let refuses = |texts: &[&str], prepare: &dyn Fn(&Path)| {
         let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
-        prepare(&cluster);
-        cluster.members[0].spawn();
-        let status = cluster.members[0].wait_for_end();
-        assert!(!status.success(), "{what}: {status}");
-        cluster.members[0].log_tail(40)
+        prepare(&cluster.members[0].data_dir);
+        cluster.members[0].fail_to_start(texts);
     };
-    let dir = |cluster: &Cluster| cluster.members[0].data_dir.clone();
-
-    refuses("a file", &|cluster| fs::write(dir(cluster), "not a folder").expect("a file"));
-    let told = refuses("both kinds of v2", &|cluster| {
-        fs::create_dir_all(dir(cluster).join("member")).expect("a folder");
-        fs::create_dir_all(dir(cluster).join("proxy")).expect("a folder");
+    refuses(&[], &|dir| fs::write(dir, "not a folder").expect("a file"));
+    refuses(&["invalid datadir"], &|dir| {
+        fs::create_dir_all(dir.join("member")).expect("a folder");
+        fs::create_dir_all(dir.join("proxy")).expect("a folder");
     });
-    assert!(told.contains("invalid datadir"), "{told}");
-    refuses("a log of something else", &|cluster| {
-        let wal = dir(cluster).join("member/wal");
+    refuses(&[], &|dir| {
+        let wal = dir.join("member/wal");
         fs::create_dir_all(&wal).expect("a folder");
         let name = wal.join("0000000000000000-0000000000000000.wal");
         fs::write(name, "certainly not a write-ahead log, but long enough to look at")
@@ -222,11 +217,8 @@ fn the_initial_flags_apply_only_to_the_first_start() {
     // Without its data, the member has a new id, which the existing cluster does not know.
     cluster.members[0].kill();
     cluster.members[0].wipe();
-    cluster.members[0].spawn();
-    let status = cluster.members[0].wait_for_end();
+    let status = cluster.members[0].fail_to_start(&["cannot fetch cluster info from peer urls"]);
     assert_eq!(status.code(), Some(1), "{status}");
-    let told = cluster.members[0].log_tail(20);
-    assert!(told.contains("cannot fetch cluster info from peer urls"), "{told}");
     println!("the flags --initial-* only apply to the first start");
 }
 
@@ -235,10 +227,7 @@ fn addresses_in_use_are_refused() {
     let first = Cluster::start(1);
     let mut second = Cluster::prepare(Server::under_test(), 1, &[]);
     second.members[0].add_flag(format!("--listen-client-urls={}", first.members[0].client_url));
-    second.members[0].spawn();
-    let status = second.members[0].wait_for_end();
+    let status = second.members[0].fail_to_start(&["address already in use"]);
     assert_eq!(status.code(), Some(1), "{status}");
-    let told = second.members[0].log_tail(20);
-    assert!(told.contains("address already in use"), "{told}");
     println!("rejected: an address in use");
 }

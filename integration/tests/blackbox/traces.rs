@@ -146,8 +146,7 @@ fn a_member_works_and_stops_without_its_collector() {
         client.put("key", "value").expect("it is written");
     }
     if Server::under_test().is_etcdd() {
-        let process = cluster.members[0].process();
-        process.wait_for_line("failed to export traces", PATIENCE).expect("the loss is logged");
+        cluster.members[0].wait_for_log(&["failed to export traces"]);
         assert!(cluster.terminate(0).success());
     }
 }

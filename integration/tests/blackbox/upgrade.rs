@@ -52,8 +52,7 @@ fn upgrade(release: Release) {
     for member in &mut cluster.members {
         let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
         eventually(PATIENCE, "the placeholder", is_protected);
-        let raised = member.process().wait_for_line("updated command level", PATIENCE);
-        raised.unwrap_or_else(|reason| panic!("{}: {reason}", member.name));
+        member.wait_for_log(&["updated command level"]);
     }
     load.wait_for_more(WRITES);
     let ledger = load.finish();
@@ -64,8 +63,7 @@ fn upgrade(release: Release) {
     // The old program would skip commands that it does not know, so it must not start any more.
     cluster.terminate(0);
     cluster.members[0].replace_program(&former);
-    cluster.members[0].spawn();
-    assert!(!cluster.members[0].wait_for_end().success());
+    cluster.members[0].fail_to_start(&[]);
     cluster.members[0].replace_program(present);
     cluster.members[0].start();
     cluster.check_same_data();

@@ -134,8 +134,7 @@ fn the_former_files_are_named_and_one_command_removes_them() {
     let (cleanup, former) = (flag("data-dir", &host.root), host.root.join("member/etcd-former"));
     ours.attempt(&["cleanup", &cleanup]).expect_err("etcd's files are the only data");
     host.serve(&ours, &keys);
-    let texts = [former.to_str().unwrap(), "etcdutl cleanup --data-dir"];
-    host.member().process().wait_for_line_with(&texts, PATIENCE).expect("the log names both");
+    host.member().wait_for_log(&[former.to_str().unwrap(), "etcdutl cleanup --data-dir"]);
     assert!(former.join("snap/db").exists());
     ours.run(&["cleanup", &cleanup]);
     assert!(!former.exists());

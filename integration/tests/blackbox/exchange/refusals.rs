@@ -5,21 +5,13 @@ use std::path::Path;
 use std::process::Command;
 
 use fastrand::Rng;
-use integration::{Cluster, Member, Missing, PATIENCE, Process, skip};
+use integration::{Cluster, Missing, PATIENCE, Process, skip};
 use rustix::process::geteuid;
 
 use super::host::copy;
 use super::{Programs, check, digests, flag, write};
 use crate::disk_full::Disk;
 use crate::gateway;
-
-/// Starts a member that must end with this text in its log.
-#[track_caller]
-fn refused(member: &mut Member, text: &str) {
-    member.spawn();
-    member.process().wait_for_line(text, PATIENCE).expect("the start is refused");
-    assert!(!member.wait_for_end().success());
-}
 
 #[test]
 fn bad_files_are_named_and_leave_nothing() {
@@ -64,7 +56,7 @@ fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
     let new = old.join("member/converting");
     let mut second = Cluster::prepare(&ours.server, 1, &[]);
     second.members[0].data_dir.clone_from(&old);
-    refused(&mut second.members[0], "is in use by another process");
+    second.members[0].fail_to_start(&["is in use by another process"]);
     cluster.terminate(0);
 
     cluster.members[0].replace_program(&ours.server);
@@ -74,7 +66,7 @@ fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
         let mut damaged = sound.clone();
         damaged[8192..200_000].fill(0x55);
         fs::write(&path, damaged).expect("there is room");
-        refused(&mut cluster.members[0], path.to_str().unwrap());
+        cluster.members[0].fail_to_start(&[path.to_str().unwrap()]);
         assert!(!new.exists());
         fs::write(&path, sound).expect("there is room");
     }
@@ -83,7 +75,7 @@ fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
     for step in ["copying the source", "writing the new database", "verifying"] {
         let member = &mut cluster.members[0];
         member.spawn();
-        member.process().wait_for_line(step, PATIENCE).expect("progress is logged");
+        member.wait_for_log(&[step]);
         member.kill();
         check(&mut cluster, &content);
         cluster.members[0].kill();
@@ -120,7 +112,7 @@ fn an_interrupted_command_is_refused_by_both_servers_and_can_be_repeated() {
         });
         for (programs, text) in [(&ours, "is not finished"), (&theirs, "invalid datadir")] {
             cluster.members[0].replace_program(&programs.server);
-            refused(&mut cluster.members[0], text);
+            cluster.members[0].fail_to_start(&[text]);
         }
         ours.run(&arguments);
         assert!(ours.attempt(&arguments).expect_err("it exists").1.contains("not empty"));
@@ -152,7 +144,7 @@ fn a_disk_that_fills_keeps_nothing_half_made() {
     volume.fill();
     assert!(ours.attempt(&["defrag", &from]).expect_err("it is full").1.contains("no space left"));
     cluster.members[0].replace_program(&ours.server);
-    refused(&mut cluster.members[0], "no space left");
+    cluster.members[0].fail_to_start(&["no space left"]);
     assert!(!new.exists() && digests(&old) == before);
     volume.make_room();
     check(&mut cluster, &content);

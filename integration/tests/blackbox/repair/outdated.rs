@@ -7,7 +7,7 @@ use integration::{
     Cluster, Consistency, Member, PATIENCE, Server, eventually, repeat_if_spoiled, succeed,
 };
 
-use super::{REPAIRED, value, wait_for};
+use super::{REPAIRED, value};
 
 /// Only the leader that has received an acknowledgement can show that it was forgotten, so a busy
 /// machine must not cause an election.
@@ -20,15 +20,12 @@ fn write(member: &Member, value: &str) {
 }
 
 fn check_refused(member: &mut Member, reason: &str) {
-    member.spawn();
-    assert!(!member.wait_for_end().success());
-    let line = member.process().wait_for_line_with(&["fatal", reason, "--auto-repair"], PATIENCE);
-    line.unwrap_or_else(|why| panic!("{why}"));
+    member.fail_to_start(&["fatal", reason, "--auto-repair"]);
 }
 
 fn check_repaired(member: &mut Member, expected: &str) {
     member.start();
-    wait_for(member, REPAIRED);
+    member.wait_for_log(&[REPAIRED]);
     assert_eq!(value(member), expected);
 }
 
@@ -48,7 +45,7 @@ fn an_emptied_member_ends_or_is_repaired() {
     cluster.members[2].terminate();
     cluster.members[0].add_flag("--auto-repair".to_owned());
     cluster.members[0].spawn();
-    wait_for(&mut cluster.members[0], "no majority");
+    cluster.members[0].wait_for_log(&["no majority"]);
     cluster.members[0].kill();
     cluster.members[2].start();
     check_repaired(&mut cluster.members[0], "1");
