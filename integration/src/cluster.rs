@@ -8,8 +8,9 @@ use std::thread;
 use harness::{PATIENCE, eventually};
 use tempfile::TempDir;
 
-use crate::client::{Client, Status, User};
+use crate::client::{Client, Consistency, Status, User};
 use crate::etcdctl::Etcdctl;
+use crate::load::Ledger;
 use crate::member::{Member, MemberNetwork};
 use crate::spoiled::HAD_ELECTION;
 use crate::tools::{Server, Tools};
@@ -171,12 +172,9 @@ impl Cluster {
     pub fn statuses(&mut self) -> Result<Vec<(usize, Status)>, String> {
         let mut statuses = Vec::new();
         for position in self.running() {
-            match self.members[position].client().with_user(self.user).status() {
-                Ok(status) => statuses.push((position, status)),
-                Err(failure) => {
-                    return Err(format!("{}: {failure}", self.members[position].name));
-                }
-            }
+            let member = &self.members[position];
+            let status = member.client().with_user(self.user).status();
+            statuses.push((position, status.map_err(|why| format!("{}: {why}", member.name))?));
         }
         Ok(statuses)
     }
@@ -302,12 +300,8 @@ impl Cluster {
     /// Removes a running member from the cluster, and waits until its process exits by itself.
     pub fn remove(&mut self, position: usize) -> ExitStatus {
         let id = format!("{:x}", self.member_id(position));
-        let others: Vec<String> = self
-            .running()
-            .into_iter()
-            .filter(|&running| running != position)
-            .map(|running| self.members[running].client_url.clone())
-            .collect();
+        let mut others = self.running_endpoints();
+        others.retain(|url| *url != self.members[position].client_url);
         self.etcdctl("3.5.1").to(&others).remove_member(&id);
         self.members[position].wait_for_end()
     }
@@ -330,6 +324,15 @@ impl Cluster {
     /// If their hashes differ.
     pub fn check_same_data_so_far(&mut self) {
         self.etcdctl("3.5.1").to(&self.running_endpoints()).check_same_data_so_far();
+    }
+
+    /// Checks that the data of all members is equal, and that each of them has the writes of the
+    /// load with the prefix `load` and no others.
+    pub fn check_only_writes(&mut self, ledger: &Ledger) {
+        self.check_same_data();
+        for member in &self.members {
+            ledger.check_alone("load/", &mut member.client(), Consistency::Serializable);
+        }
     }
 
     /// The folder with the data and the logs of all members.

@@ -7,7 +7,7 @@
 use std::env;
 
 use fastrand::Rng;
-use integration::{Cluster, Consistency, Load, Missing, Server, skip};
+use integration::{Cluster, Load, Missing, Server, skip};
 
 /// The number of rounds if `ETCDD_ROUNDS` is not set. It is small enough for every CI run.
 const ROUNDS: usize = 10;
@@ -105,10 +105,7 @@ fn try_rounds(members: usize, flags: &[&str], rounds: usize) {
     }
     load.wait_for_more(100);
     let ledger = load.finish();
-    cluster.check_same_data();
-    for member in &cluster.members {
-        ledger.check_alone("load/", &mut member.client(), Consistency::Serializable);
-    }
+    cluster.check_only_writes(&ledger);
     println!(
         "members: {members} {flags:?}, rounds: {rounds}, kills: {kills}: {} acknowledged writes \
          are there on each, revisions are continuous, hashes are equal",

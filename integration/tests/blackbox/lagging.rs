@@ -1,7 +1,7 @@
 //! Members that were down, paused or are new catch up: from the leader's log if it still has the
 //! entries, and else by a snapshot.
 
-use integration::{Cluster, Consistency, Joining, Load, Member, Server, repeat_if_spoiled};
+use integration::{Cluster, Consistency, Joining, Load, Server, repeat_if_spoiled};
 
 /// The log message of a member that has applied a snapshot from the leader.
 const RECEIVED: &str = "\"applied snapshot\"";
@@ -23,10 +23,10 @@ fn members_catch_up_by_log() {
     load.wait_for_more(50);
 
     let ledger = load.finish();
-    cluster.check_same_data();
+    cluster.check_only_writes(&ledger);
     for member in &mut cluster.members {
-        ledger.check_alone("load/", &mut member.client(), Consistency::Serializable);
-        assert_eq!(received(member), 0, "{} needed a snapshot", member.name);
+        let has_received = member.process().lines().iter().any(|line| line.contains(RECEIVED));
+        assert!(!has_received, "{} needed a snapshot", member.name);
     }
     println!("by log: killed and started, paused and resumed; {} writes", ledger.len());
 }
@@ -93,9 +93,4 @@ fn catch_up_by_snapshot() {
     cluster.members[away].restart();
     cluster.check_same_data();
     println!("by snapshot: killed and started, paused and resumed, new; {} writes", ledger.len());
-}
-
-/// How many snapshots a member has applied since its last start.
-fn received(member: &mut Member) -> usize {
-    member.process().lines().iter().filter(|line| line.contains(RECEIVED)).count()
 }

@@ -76,10 +76,7 @@ fn a_whole_cluster_ends_and_comes_back() {
     cluster.start_all();
     load.wait_for_more(50);
     let ledger = load.finish();
-    cluster.check_same_data();
-    for member in &cluster.members {
-        ledger.check_alone("load/", &mut member.client(), Consistency::Serializable);
-    }
+    cluster.check_only_writes(&ledger);
     println!("three members are stopped together and restarted; {} writes", ledger.len());
 }
 
@@ -100,10 +97,7 @@ fn members_are_restarted_one_by_one_under_load() {
         });
     }
     let ledger = load.finish();
-    cluster.check_same_data();
-    for member in &cluster.members {
-        ledger.check_alone("load/", &mut member.client(), Consistency::Serializable);
-    }
+    cluster.check_only_writes(&ledger);
     println!("each member in turn is stopped and restarted; {} writes", ledger.len());
 }
 

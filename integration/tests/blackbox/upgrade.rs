@@ -1,8 +1,6 @@
 //! Upgrades the members of a cluster one after the other, while clients write.
 
-use integration::{
-    Cluster, Consistency, Load, Missing, PATIENCE, Release, Server, eventually, skip,
-};
+use integration::{Cluster, Load, Missing, PATIENCE, Release, Server, eventually, skip};
 
 use crate::exchange::has_placeholder;
 
@@ -56,10 +54,7 @@ fn upgrade(release: Release) {
     }
     load.wait_for_more(WRITES);
     let ledger = load.finish();
-    cluster.check_same_data();
-    for member in &cluster.members {
-        ledger.check_alone("load/", &mut member.client(), Consistency::Serializable);
-    }
+    cluster.check_only_writes(&ledger);
     // The old program would skip commands that it does not know, so it must not start any more.
     cluster.terminate(0);
     cluster.members[0].replace_program(&former);
