@@ -5,6 +5,7 @@
 //! different revisions.
 
 use std::env;
+use std::str::FromStr;
 
 use fastrand::Rng;
 use integration::{Cluster, Load, Missing, Server, skip};
@@ -66,16 +67,17 @@ fn try_part(flags: &[&str]) {
     try_rounds(3, &flags, ROUNDS_OF_PARTS);
 }
 
-fn number(variable: &str) -> Option<u64> {
-    let text = env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}, which is not a number")))
+/// The number in an environment variable, if it is set.
+pub(crate) fn variable<T: FromStr>(name: &str) -> Option<T> {
+    let text = env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, which is not a number")))
 }
 
 /// In each round, between one and all members are killed while clients write. One of the others may
 /// be paused at the same time.
 fn try_rounds(members: usize, flags: &[&str], rounds: usize) {
-    let rounds = number("ETCDD_ROUNDS").map_or(rounds, |rounds| rounds as usize);
-    let seed = number("ETCDD_SEED").unwrap_or_else(|| fastrand::u64(..));
+    let rounds = variable("ETCDD_ROUNDS").unwrap_or(rounds);
+    let seed = variable("ETCDD_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("members: {members} {flags:?}, rounds: {rounds}, ETCDD_SEED={seed}");
     let mut rng = Rng::with_seed(seed);
     let mut cluster = Cluster::start_with(members, flags);

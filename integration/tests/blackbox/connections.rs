@@ -1,11 +1,11 @@
 //! One connection with as many leases, watchers and cancelled requests as thousands of clients
 //! would have. Its member is paused for a while.
 
-use std::env;
 use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt};
-use integration::{Cluster, PATIENCE, repeat_if_spoiled};
+use harness::within;
+use integration::{Cluster, repeat_if_spoiled};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::request_op::Request as Operation;
@@ -21,6 +21,8 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
+
+use crate::chaos::variable;
 
 /// The number of leases if `ETCDD_LEASES` is not set. The connection has one watcher for every five
 /// leases.
@@ -53,10 +55,7 @@ const WINDOW_BYTES: u32 = 1 << 30;
 #[test]
 fn a_busy_connection_outlives_a_pause_of_its_member() {
     repeat_if_spoiled(|| {
-        let leases = env::var("ETCDD_LEASES").map_or(LEASES, |text| {
-            text.parse()
-                .unwrap_or_else(|_| panic!("ETCDD_LEASES is {text:?}, which is not a number"))
-        });
+        let leases = variable("ETCDD_LEASES").unwrap_or(LEASES);
         let watchers = leases / 5;
         let mut cluster = Cluster::start(3);
         let follower = (cluster.leader() + 1) % 3;
@@ -70,10 +69,7 @@ fn a_busy_connection_outlives_a_pause_of_its_member() {
             member.pause();
             let (sent, sending) = oneshot::channel();
             let renewed = tokio::spawn(renew(channel.clone(), leases, sent));
-            timeout(PATIENCE, sending)
-                .await
-                .expect("the renewals fit the window")
-                .expect("the task runs");
+            within("the renewals fit the window", sending).await.expect("the task runs");
             let (created, creating) = oneshot::channel();
             let watched = tokio::spawn(watch(channel.clone(), watchers, created));
             let put = PutRequest { key: "patient".into(), ..PutRequest::default() };
@@ -82,15 +78,12 @@ fn a_busy_connection_outlives_a_pause_of_its_member() {
             cancel_reads(&channel).await;
             member.resume();
 
-            let written = timeout(PATIENCE, patient).await.expect("a put is answered");
-            written
-                .expect("the task does not panic")
-                .expect("a put on the same connection succeeds");
+            let written = within("a put is answered", patient).await.expect("the task runs");
+            written.expect("a put on the same connection succeeds");
             renewed.await.expect("all renewals are answered");
             creating.await.expect("all watchers are created");
             write(&channel, watchers).await;
-            let watched = timeout(PATIENCE, watched).await.expect("all watchers get an event");
-            watched.expect("the task does not panic");
+            within("all watchers get an event", watched).await.expect("the task runs");
             check(&channel, leases).await;
         });
         println!(
@@ -146,8 +139,7 @@ fn one_by_one<T: Send + 'static>(
 
 /// Waits for the next answer of a stream. No single answer takes long, even if there are many.
 async fn next<T>(answers: &mut Streaming<T>) -> T {
-    let answer =
-        timeout(PATIENCE, answers.message()).await.expect("the next answer does not time out");
+    let answer = within("the next answer", answers.message()).await;
     answer.expect("the stream does not fail").expect("each request has an answer")
 }
 

@@ -51,7 +51,7 @@ impl Flooded {
         for number in 0..100 {
             client.put(&format!("key-{number}"), "value").expect("the member serves");
         }
-        let before = memory(&mut cluster, "VmRSS:");
+        let before = memory(&mut cluster.members[0], "VmRSS:");
         Self { cluster, before }
     }
 
@@ -63,19 +63,26 @@ impl Flooded {
     /// [`SLACK`], and that it answers another client.
     fn check(&mut self, what: &str, bytes_max: usize) {
         self.cluster.client().put("after", what).expect("the member serves others");
-        let peak = memory(&mut self.cluster, "VmHWM:");
-        let grown = peak.saturating_sub(self.before);
-        println!("{what}: {} MiB more, at most {} MiB", grown / MIB, (bytes_max + SLACK) / MIB);
-        assert!(grown <= bytes_max + SLACK, "{what}: the memory has grown by {} MiB", grown / MIB);
+        check_peak(&mut self.cluster.members[0], what, self.before, bytes_max);
     }
 }
 
-/// A row of the process's status: its memory now (`VmRSS`) or its largest so far (`VmHWM`).
-fn memory(cluster: &mut Cluster, row: &str) -> usize {
-    memory_of(&mut cluster.members[0], row)
+/// Checks that a member's memory has not exceeded `before` by more than `bytes_max` and [`SLACK`].
+fn check_peak(member: &mut Member, what: &str, before: usize, bytes_max: usize) {
+    let (grown, cap) = (memory(member, "VmHWM:").saturating_sub(before), bytes_max + SLACK);
+    println!("{what}: {} + {} MiB, at most + {} MiB", before / MIB, grown / MIB, cap / MIB);
+    assert!(grown <= cap, "{what}: the memory has grown by {} MiB", grown / MIB);
 }
 
-fn memory_of(member: &mut Member, row: &str) -> usize {
+/// Forgets the largest memory of a member so far. Returns its current memory.
+fn reset_peak(member: &mut Member) -> usize {
+    let path = format!("/proc/{}/clear_refs", member.process().pid());
+    fs::write(path, "5").expect("the member is a child");
+    memory(member, "VmRSS:")
+}
+
+/// A row of the process's status: its memory now (`VmRSS`) or its largest so far (`VmHWM`).
+fn memory(member: &mut Member, row: &str) -> usize {
     let status = format!("/proc/{}/status", member.process().pid());
     let status = fs::read_to_string(status).expect("the member runs");
     let kib = status.lines().find_map(|line| line.strip_prefix(row)?.split_whitespace().next());
@@ -167,8 +174,7 @@ fn long_ranges_are_read_while_they_are_sent() {
     cluster.start_all();
     let mut flooded = Flooded::of(cluster);
     // The start has read the log, so the peak of the memory is reset.
-    let pid = flooded.cluster.members[0].process().pid();
-    fs::write(format!("/proc/{pid}/clear_refs"), "5").expect("the member is a child");
+    reset_peak(&mut flooded.cluster.members[0]);
 
     let get = ["get", "--prefix", "long/", "--print-value-only", "--command-timeout=5m"];
     let answer = flooded.cluster.etcdctl("3.5.1").run(&get);
@@ -244,7 +250,7 @@ fn changes_that_are_never_read() {
     // The writes alone also need memory, up to a limit that they have reached after some hundred.
     write();
     write();
-    flooded.before = memory(&mut flooded.cluster, "VmHWM:");
+    flooded.before = memory(&mut flooded.cluster.members[0], "VmHWM:");
     let create = WatchCreateRequest { key: "watched".into(), ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let create = prefixed(&create.encode_to_vec());
@@ -271,7 +277,7 @@ fn snapshots_that_are_never_read() {
     for _ in 0..8 {
         writer.put("large", &"x".repeat(MIB)).expect("the member serves");
     }
-    flooded.before = memory(&mut flooded.cluster, "VmHWM:");
+    flooded.before = memory(&mut flooded.cluster.members[0], "VmHWM:");
     let stall = |flooded: &mut Flooded, downloads: usize| {
         let mut client = Frames::connect(flooded.url());
         client.call("/etcdserverpb.Maintenance/Snapshot", &prefixed(&[]), 100);

@@ -1,8 +1,6 @@
 //! Short requests that make a member read or change much. The memory of the members stays below a
 //! cap that does not depend on how much that is.
 
-use std::{env, fs};
-
 use futures_util::{StreamExt, stream};
 use integration::{Cluster, Member, PATIENCE, eventually};
 use prost::Message;
@@ -19,7 +17,8 @@ use tokio::runtime::Runtime;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
-use super::{MIB, SLACK, memory_of};
+use super::{MIB, check_peak, reset_peak};
+use crate::chaos::variable;
 use crate::frames::{Frames, prefixed};
 
 /// The number of keys if `ETCDD_KEYS` is not set. Their deletion takes two batches.
@@ -94,20 +93,6 @@ fn deletion() -> Request {
     Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false })
 }
 
-/// Forgets the largest memory of a member so far. Returns its memory now.
-fn reset_peak(member: &mut Member) -> usize {
-    let path = format!("/proc/{}/clear_refs", member.process().pid());
-    fs::write(path, "5").expect("the member is a child");
-    memory_of(member, "VmRSS:")
-}
-
-/// Checks that a member's memory has not exceeded `before` by more than `bytes_max` and [`SLACK`].
-fn check_peak(member: &mut Member, what: &str, before: usize, bytes_max: usize) {
-    let (grown, cap) = (memory_of(member, "VmHWM:").saturating_sub(before), bytes_max + SLACK);
-    println!("{what}: {} + {} MiB, at most + {} MiB", before / MIB, grown / MIB, cap / MIB);
-    assert!(grown <= cap, "{what}: the memory has grown by {} MiB", grown / MIB);
-}
-
 #[test]
 fn ranges_in_a_transaction_are_read_only_by_the_member_that_answers() {
     const VALUES: usize = 8;
@@ -135,9 +120,7 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
     /// The changes of a piece with their batch, eight memtables, and the cached heads.
     const DELETION_BYTES_MAX: usize = CACHE_BYTES + (32 + 8 * 16 + 32) * MIB;
     const TXN_KEYS: usize = 1_000;
-    let keys = env::var("ETCDD_KEYS").map_or(KEYS, |text| {
-        text.parse().unwrap_or_else(|_| panic!("ETCDD_KEYS is {text:?}, which is not a number"))
-    });
+    let keys = variable("ETCDD_KEYS").unwrap_or(KEYS);
     let mut cluster = Cluster::start_with(2, &FLAGS);
     let etcdctl = cluster.etcdctl("3.5.1").patient();
     let leader = cluster.leader();
