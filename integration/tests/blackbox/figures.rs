@@ -1,7 +1,7 @@
 //! The figures that etcd's clients and their users know: limits, defaults, and the first numbers of
 //! a new cluster.
 
-use integration::Cluster;
+use integration::{Cluster, free_address};
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
