@@ -69,28 +69,23 @@ impl WatchStream {
     ) -> Self {
         let (requests, mut outgoing) = unbounded_channel();
         let (incoming, responses) = unbounded_channel();
+        let end = incoming.clone();
+        let forward = async move {
+            grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+            let outgoing = identity.sign(poll_fn(move |context| outgoing.poll_recv(context)));
+            let opened = grpc.streaming(outgoing, path(&watch_method()), Plain).await?;
+            let mut stream = opened.into_inner();
+            while let Some(body) = stream.message().await? {
+                if incoming.send(Ok(body)).is_err() {
+                    break;
+                }
+            }
+            Ok::<(), Status>(())
+        };
         runtime.spawn(async move {
-            let ready = grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()));
-            let outgoing = poll_fn(move |context| outgoing.poll_recv(context));
-            let opened = match ready {
-                Ok(()) => {
-                    grpc.streaming(identity.sign(outgoing), path(&watch_method()), Plain).await
-                }
-                Err(error) => Err(error),
-            };
-            let mut stream = match opened {
-                Ok(response) => response.into_inner(),
-                Err(error) => {
-                    // This fails if the stream has been dropped.
-                    drop(incoming.send(Err(error)));
-                    return;
-                }
-            };
-            while let Some(response) = stream.message().await.transpose() {
-                let ended = response.is_err();
-                if incoming.send(response).is_err() || ended {
-                    return;
-                }
+            if let Err(error) = forward.await {
+                // This fails if the stream has been dropped.
+                drop(end.send(Err(error)));
             }
         });
         Self {
@@ -109,7 +104,7 @@ impl WatchStream {
 
     /// Sends a request. Waits for the response if a server at this revision must send one.
     pub(crate) async fn ask(&mut self, request: WatchRequest, revision: i64) -> Answer {
-        self.send(&request);
+        self.send(request.request_union.clone());
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
                 let answer = self.take(|response| response.created, PATIENCE).await;
@@ -172,9 +167,7 @@ impl WatchStream {
                 break;
             }
             if other.is_none() && asked.is_none_or(|asked| now >= asked + RETRY_INTERVAL) {
-                let request_union =
-                    Some(RequestUnion::ProgressRequest(WatchProgressRequest::default()));
-                self.send(&WatchRequest { request_union });
+                self.send(Some(RequestUnion::ProgressRequest(WatchProgressRequest::default())));
                 asked = Some(now);
             }
             if let Some((response, body)) = self.next(now + RETRY_INTERVAL).await {
@@ -207,15 +200,13 @@ impl WatchStream {
                 watch_id,
                 ..WatchCreateRequest::default()
             };
-            let request_union = Some(RequestUnion::CreateRequest(create));
-            self.send(&WatchRequest { request_union });
+            self.send(Some(RequestUnion::CreateRequest(create)));
             let caught_up = |response: &WatchResponse| {
                 response.watch_id == watch_id && !response.events.is_empty()
             };
             // The revision may contain no events any more. Then this waits until the timeout.
             self.take(caught_up, SILENCE).await;
-            let cancel = WatchCancelRequest { watch_id };
-            self.send(&WatchRequest { request_union: Some(RequestUnion::CancelRequest(cancel)) });
+            self.send(Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })));
             self.take(|response| is_end_of(response, watch_id), PATIENCE).await;
         }
         // Removes the responses to the additional watchers.
@@ -235,7 +226,8 @@ impl WatchStream {
         self.watchers.values().max().is_some_and(|&start| start <= revision)
     }
 
-    fn send(&self, request: &WatchRequest) {
+    fn send(&self, request_union: Option<RequestUnion>) {
+        let request = WatchRequest { request_union };
         // This fails if the stream has ended. The next answer contains the reason.
         drop(self.requests.send(request.encode_to_vec().into()));
     }
@@ -286,8 +278,7 @@ impl WatchStream {
         if response.canceled && self.leaving.remove(&id) {
             self.watchers.remove(&id);
         } else if response.canceled && self.watchers.contains_key(&id) {
-            let cancel = WatchCancelRequest { watch_id: id };
-            self.send(&WatchRequest { request_union: Some(RequestUnion::CancelRequest(cancel)) });
+            self.send(Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id })));
             self.leaving.insert(id);
         }
         self.received_len += count_events(response);
