@@ -49,12 +49,13 @@ impl Etcdctl {
     ///
     /// # Panics
     ///
-    /// If the change succeeds.
+    /// If the change succeeds, or is refused for another reason.
     #[track_caller]
     pub fn wait_for_refusal(&self, arguments: &[&str], reason: &str) {
-        let arguments = [arguments, &["--command-timeout=2s"]].concat();
         eventually(PATIENCE, reason, || {
-            let error = self.attempt(&arguments).expect_err(reason);
+            let error = self.attempt(arguments).expect_err(reason);
+            let expected = [reason, "unhealthy cluster", "deadline exceeded", "request timed out"];
+            assert!(expected.iter().any(|text| error.contains(text)), "{arguments:?}: {error}");
             if error.contains(reason) { Ok(()) } else { Err(error) }
         });
     }

@@ -45,5 +45,5 @@ pub use harness::{Missing, PATIENCE, Process, eventually, free_address, skip, su
 pub use load::{Ledger, Load};
 pub use member::{Member, MemberNetwork};
 pub use script::run_script;
-pub use spoiled::{LEASE_EXPIRED, repeat_if_spoiled};
+pub use spoiled::{LEASE_EXPIRED, OTHER_LEADER, repeat_if_spoiled};
 pub use tools::{Release, Server, Tools};

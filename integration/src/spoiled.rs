@@ -3,12 +3,20 @@
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 
-/// A test fails with this text if a short lease has expired although its client renews it. The
-/// programs in `clients` print the same text.
+/// A test fails with this text if a short lease has ended although its client renews it. The
+/// programs in `clients` print the same text. The simulator, which controls its clock, checks that
+/// no lease expires too early.
 pub const LEASE_EXPIRED: &str = "the renewed lease has expired";
 
-/// A fault of the server can also cause elections and expiries. It spoils all these attempts.
-const ATTEMPTS_MAX: usize = 8;
+/// A test fails with this text if its expectation holds only for the leader that it has chosen.
+pub const OTHER_LEADER: &str = "another member may lead";
+
+/// The errors of a request that an election has interrupted.
+const INTERRUPTED: [&str; 4] =
+    ["deadline exceeded", "request timed out", "leader changed", "etcdserver: no leader"];
+
+/// A fault of the server can also cause elections and expiries, so there are few attempts.
+const ATTEMPTS_MAX: usize = 3;
 
 thread_local! {
     /// Whether the panic of this thread has dropped a cluster that had an unplanned election.
@@ -16,7 +24,8 @@ thread_local! {
 }
 
 /// Runs a test that starts its own cluster on this thread. The test is repeated if it fails with
-/// [`LEASE_EXPIRED`], or after an [unplanned election](crate::Cluster::had_unplanned_election).
+/// [`LEASE_EXPIRED`], or if an [unplanned election](crate::Cluster::had_unplanned_election)
+/// explains its failure.
 ///
 /// # Panics
 ///
@@ -28,11 +37,43 @@ pub fn repeat_if_spoiled<T>(test: impl Fn() -> T) -> T {
             Ok(result) => return result,
             Err(failure) => failure,
         };
-        let message = failure.downcast_ref::<String>();
-        if !HAD_ELECTION.get() && !message.is_some_and(|text| text.contains(LEASE_EXPIRED)) {
+        let text = failure.downcast_ref::<String>().map_or("", String::as_str);
+        if !(text.contains(LEASE_EXPIRED) || HAD_ELECTION.get() && follows_election(text)) {
             panic::resume_unwind(failure);
         }
         eprintln!("an election or an expiry has spoiled attempt {attempt}");
     }
     test()
+}
+
+/// Whether an election explains this failure. It explains neither wrong data, nor requests that
+/// fail until a wait has timed out.
+fn follows_election(failure: &str) -> bool {
+    let is_interrupted = INTERRUPTED.iter().any(|error| failure.contains(error));
+    failure.contains(OTHER_LEADER) || is_interrupted && !failure.contains("timed out after")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How often a test runs that always fails with this text after an election.
+    fn attempts(failure: &str) -> usize {
+        let count = Cell::new(0);
+        let test = || {
+            count.set(count.get() + 1);
+            HAD_ELECTION.set(true);
+            panic!("{failure}")
+        };
+        let result = panic::catch_unwind(AssertUnwindSafe(|| repeat_if_spoiled::<()>(test)));
+        assert!(result.is_err(), "the last failure is passed on");
+        count.get()
+    }
+
+    #[test]
+    fn an_election_excuses_an_interrupted_request_but_no_lost_write() {
+        assert_eq!(attempts("etcdserver: leader changed"), ATTEMPTS_MAX);
+        assert_eq!(attempts("3 acknowledged writes are lost"), 1);
+        assert_eq!(attempts("a put: timed out after 60s: etcdserver: no leader"), 1);
+    }
 }

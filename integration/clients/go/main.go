@@ -9,6 +9,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -18,6 +19,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -201,8 +203,13 @@ func startLong(client *clientv3.Client) *long {
 	alive := make(chan *clientv3.LeaseKeepAliveResponse, 1)
 	go keepAlive(client, grant.ID, alive)
 	_, err = client.Put(ctx, "leased for long", "here", clientv3.WithLease(grant.ID))
-	check(err == nil, "%s: %v", leaseExpired, err)
+	mustHaveLease(err)
 	return &long{client, watch, grant.ID, alive, put.Header.Revision}
+}
+
+func mustHaveLease(err error) {
+	check(!errors.Is(err, rpctypes.ErrLeaseNotFound), leaseExpired)
+	must(err)
 }
 
 // keepAlive renews a lease until it has ended. The client gives up if an election takes longer than
@@ -271,15 +278,19 @@ func (l *long) goOn(when string) {
 	for len(l.alive) > 0 {
 		<-l.alive
 	}
-	equal(receive("a keep-alive, unless "+leaseExpired, l.alive).TTL, 5)
+	renewal, open := <-l.alive
+	check(open, leaseExpired)
+	equal(renewal.TTL, 5)
 	get, err := l.client.Get(context.Background(), "leased for long")
 	must(err)
-	check(len(get.Kvs) == 1, leaseExpired)
+	_, err = l.client.KeepAliveOnce(context.Background(), l.lease)
+	mustHaveLease(err)
+	equal(len(get.Kvs), 1)
 }
 
 func (l *long) end() {
 	_, err := l.client.Revoke(context.Background(), l.lease)
-	check(err == nil, "%s: %v", leaseExpired, err)
+	mustHaveLease(err)
 	get, err := l.client.Get(context.Background(), "leased for long")
 	must(err)
 	equal(len(get.Kvs), 0)

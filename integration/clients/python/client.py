@@ -392,7 +392,8 @@ def main():
     stop.set()
     keeper.join()
     # The test repeats a run that fails with this text, because a stalled machine can be the reason.
-    assert set(kept.queue) == {5}, f"the renewed lease has expired: {list(kept.queue)}"
+    assert 0 not in kept.queue, "the renewed lease has expired"
+    equal(set(kept.queue), {5})
     equal(connect().get("long/leased")[0], b"here")
     connect().revoke_lease(lease.id)
     equal(connect().get("long/leased"), (None, None))

@@ -186,20 +186,17 @@ fn compare(name: &str, ask: impl Fn(&mut Cluster) -> Vec<String> + Sync) {
         let mut cluster = start(server);
         let answers = ask(&mut cluster);
         cluster.check_same_data();
-        (cluster, answers)
+        answers
     };
-    let ours = repeat_if_spoiled(|| {
-        // The clusters outlive the comparison, because an election in them can cause a difference.
-        let ((_our_cluster, ours), (_their_cluster, theirs)) = thread::scope(|scope| {
-            let theirs = scope.spawn(|| repeat_if_spoiled(|| ask_all(&etcd)));
-            (ask_all(Server::under_test()), theirs.join().expect("etcd answers the program"))
-        });
-        for (ours, theirs) in ours.iter().zip(&theirs) {
-            assert_eq!(ours, theirs, "{name}: the server under test answers the first line");
-        }
-        assert_eq!(ours.len(), theirs.len(), "{name}");
-        ours
+    let (ours, theirs) = thread::scope(|scope| {
+        let theirs = scope.spawn(|| repeat_if_spoiled(|| ask_all(&etcd)));
+        let ours = repeat_if_spoiled(|| ask_all(Server::under_test()));
+        (ours, theirs.join().expect("etcd answers the program"))
     });
+    for (ours, theirs) in ours.iter().zip(&theirs) {
+        assert_eq!(ours, theirs, "{name}: the server under test answers the first line");
+    }
+    assert_eq!(ours.len(), theirs.len(), "{name}");
     println!("{name}, three members, leader killed and restarted: {} equal answers", ours.len());
     for answer in ours {
         println!("  {answer}");

@@ -93,7 +93,7 @@ impl LongRunning {
         eventually(PATIENCE, "a renewal", || {
             let lines = self.keeper.lines_from(self.keeper.lines().len(), PATIENCE);
             if lines.is_empty() {
-                Self::check_key(ctl);
+                self.check_key(ctl);
                 self.keeper = ctl.spawn(&["lease", "keep-alive", &self.lease]);
             }
             let is_renewed = lines.iter().any(|line| line.contains("keepalived with TTL(5)"));
@@ -105,17 +105,20 @@ impl LongRunning {
         ctl.run(&["put", "long/go-on", when]);
         self.watch.wait_for_line(when, PATIENCE).expect("the watch goes on");
         self.wait_for_renewal(ctl);
-        Self::check_key(ctl);
+        self.check_key(ctl);
     }
 
-    fn check_key(ctl: &Etcdctl) {
+    fn check_key(&self, ctl: &Etcdctl) {
         let found = ctl.run(&["get", "leased-for-long"]);
-        assert_eq!(found, "leased-for-long\nhere\n", "{LEASE_EXPIRED}");
+        assert!(!has_expired(ctl, &self.lease), "{LEASE_EXPIRED}");
+        assert_eq!(found, "leased-for-long\nhere\n");
     }
 
     fn end(mut self, ctl: &Etcdctl) {
         self.watch.kill();
-        ctl.attempt(&["lease", "revoke", &self.lease]).expect(LEASE_EXPIRED);
+        if let Err(error) = ctl.attempt(&["lease", "revoke", &self.lease]) {
+            panic!("{}", if error.contains("lease not found") { LEASE_EXPIRED } else { &error });
+        }
         assert_eq!(ctl.run(&["get", "leased-for-long"]), "");
         // The server reports that the lease has ended, so the command exits.
         self.keeper.wait(PATIENCE).expect("the keep-alive ends with its lease");
@@ -620,8 +623,14 @@ fn put_with_short_lease(ctl: &Etcdctl, key: &str, ttl: u32) -> String {
         let lease = format!("{:x}", id.expect("a lease has an id"));
         ctl.attempt(&["put", key, "here", &format!("--lease={lease}")])?;
         let value = ctl.run(&["get", key, "--print-value-only"]);
+        assert!(value == "here\n" || has_expired(ctl, &lease), "{key} is {value:?}");
         if value == "here\n" { Ok(lease) } else { Err(value) }
     })
+}
+
+fn has_expired(ctl: &Etcdctl, lease: &str) -> bool {
+    let answer = eventually(PATIENCE, "a TTL", || ctl.attempt(&["lease", "timetolive", lease]));
+    answer.contains("already expired")
 }
 
 fn base64(text: &str) -> String {

@@ -130,6 +130,8 @@ fn try_harmful_changes() {
         "etcdserver: too many learner members in cluster",
     );
     etcdctl.remove_member(id);
+    // No attempt that has timed out was executed.
+    assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 3);
 
     // One of three members is down. Without one of the other two, the cluster would lose its
     // majority.

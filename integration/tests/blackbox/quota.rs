@@ -1,7 +1,7 @@
 //! A member whose database has reached its quota accepts writes again after a compaction, a
 //! defragmentation and `alarm disarm`, as etcd's documentation describes.
 
-use integration::{Cluster, PATIENCE, eventually};
+use integration::{Cluster, Failure, PATIENCE, eventually};
 
 const QUOTA: &str = "--quota-backend-bytes=16000000";
 /// The number of keys. They are overwritten in turn, so nearly all stored data is history.
@@ -17,12 +17,14 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
     let value = "x".repeat(130_000);
     for round in 0..4 {
         let mut client = cluster.client();
+        let written =
+            (0..WRITES_MAX).map(|write| client.put(&format!("key-{}", write % KEYS), &value));
         // A write that times out proves nothing, so the next one follows.
-        let is_full = (0..KEYS).cycle().take(WRITES_MAX).any(|key| {
-            let written = client.put(&format!("key-{key}"), &value);
-            written.is_err_and(|failure| failure.says("etcdserver: mvcc: database space exceeded"))
-        });
-        assert!(is_full, "round {round}: no write above the quota was rejected");
+        let full = written.filter_map(Result::err).find(|failure| !has_timed_out(failure));
+        let Some(Failure::Refused { message, .. }) = full else {
+            panic!("round {round}: no write above the quota was rejected: {full:?}");
+        };
+        assert_eq!(message, "etcdserver: mvcc: database space exceeded", "round {round}");
         let status = client.status().expect("a full member answers");
         etcdctl.run(&["compact", &status.revision.to_string()]);
         etcdctl.run(&["defrag"]);
@@ -39,7 +41,12 @@ fn the_size_of_the_database_has_fallen_when_defrag_answers() {
     let (etcdctl, mut client) = (cluster.etcdctl("3.5.1").patient(), cluster.client());
     let value: String = (0..500_000).map(|_| fastrand::alphanumeric()).collect();
     for number in 0..100 {
-        eventually(PATIENCE, "a put", || client.put(&format!("key-{number}"), &value));
+        let written =
+            eventually(PATIENCE, "a put", || match client.put(&format!("key-{number}"), &value) {
+                Err(failure) if has_timed_out(&failure) => Err(failure),
+                written => Ok(written),
+            });
+        written.expect("there is room");
     }
     // This moves the values from memory to files.
     etcdctl.run(&["defrag"]);
@@ -50,4 +57,8 @@ fn the_size_of_the_database_has_fallen_when_defrag_answers() {
     etcdctl.run(&["defrag"]);
     let status = etcdctl.json(&["endpoint", "status"]);
     assert!(status[0]["Status"]["dbSize"].as_u64().is_some_and(|size| size < 500_000), "{status}");
+}
+
+fn has_timed_out(failure: &Failure) -> bool {
+    matches!(failure, Failure::Lost(_)) || failure.says("request timed out")
 }

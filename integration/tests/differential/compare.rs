@@ -11,8 +11,8 @@ use crate::known::{self, Known};
 use crate::script::{Script, Step};
 use crate::session::Session;
 
-/// The id of a lease with the shortest TTL. It can expire before it is revoked, so the answer to
-/// its revocation is not compared.
+/// The id of a lease with the shortest TTL. It can expire before it is revoked, so that
+/// refusal is not compared.
 pub(crate) const SHORT_LEASE: i64 = 7_000_000;
 
 /// The server with which etcdd is compared.
@@ -102,7 +102,8 @@ impl Reference {
             let step = script.steps.get(at);
             let revocation = step.filter(|step| step.calls("Lease.LeaseRevoke"));
             let revoked = revocation.map(|step| step.request::<LeaseRevokeRequest>().id);
-            if ours == theirs || revoked == Some(SHORT_LEASE) {
+            let is_gone = |answer: &Answer| answer.to_string().contains("lease not found");
+            if ours == theirs || revoked == Some(SHORT_LEASE) && is_gone(ours) != is_gone(theirs) {
                 continue;
             }
             let (mut left, mut right) = (ours.clone(), theirs.clone());

@@ -65,7 +65,8 @@ const STEPS_WITH_ACCOUNTS: usize = 600;
 const NEWEST_ONLY: &str = "# 3.7 only";
 
 /// A script with this line needs some steps to happen before a token or a lease expires. A stalled
-/// server spoils it, so it is repeated until etcd 3.7 gives the same answers.
+/// server spoils it, so it is repeated after a difference. But the steps between its `next` and its
+/// last step must see the expiry, which no stall can prevent.
 const EXPIRING: &str = "# depends on expiry";
 
 /// The number of scripts that run at the same time. A server gets one request at a time, and mostly
@@ -211,8 +212,12 @@ fn try_script(path: &Path) -> Result<(), String> {
     let text = fs::read_to_string(path).expect("scripts are text");
     let script = Script::parse(&text).unwrap_or_else(|why| panic!("{}: {why}", path.display()));
     if text.lines().any(|line| line == EXPIRING) {
-        eventually(PATIENCE, &path.to_string_lossy(), || Reference::Etcd37.compare(&script));
-        return Ok(());
+        let waited = script.steps.iter().position(|step| step.to_string().starts_with("next"));
+        let expired = waited.expect("the script waits for the expiry") + 1..script.steps.len() - 1;
+        return eventually(PATIENCE, EXPIRING, || match Reference::Etcd37.compare(&script) {
+            Err(difference) if !expired.contains(&difference.at) => Err(difference),
+            result => Ok(result.map_err(|difference| format!("{}: {difference}", path.display()))),
+        });
     }
     let newest_only = text.lines().any(|line| line == NEWEST_ONLY);
     let older = (!newest_only).then_some(Reference::Etcd35);

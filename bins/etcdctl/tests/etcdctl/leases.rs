@@ -71,8 +71,8 @@ fn invalid_arguments_fail_as_in_etcd() {
 fn keep_alive_renews_a_lease_until_it_is_revoked() {
     let mut pair = Pair::start();
     let renewed = "lease LEASE keepalived with TTL(3)";
-    // On a slow machine, the leases can expire before the commands have started.
-    let running = eventually(PATIENCE, "two renewals", || {
+    // On a slow machine, the leases can expire before they are renewed or revoked.
+    let running = eventually(PATIENCE, "two renewals and a revocation", || {
         pair.grant("3");
         let running = pair.start_both(&["lease", "keep-alive", "LEASE"]);
         for (running, side) in running.iter().zip([&pair.ours, &pair.genuine]) {
@@ -82,13 +82,14 @@ fn keep_alive_renews_a_lease_until_it_is_revoked() {
                     return Err(line);
                 }
             }
+            let revoked = side.run(&["lease", "revoke", "LEASE"], "");
+            if revoked.code != Some(0) {
+                return Err(revoked.err);
+            }
         }
         Ok(running)
     });
     for (running, side) in running.into_iter().zip([&pair.ours, &pair.genuine]) {
-        // The lease can also have expired by this time.
-        let revoked = side.run(&["lease", "revoke", "LEASE"], "");
-        assert!(revoked.code == Some(0) || revoked.err.contains("lease not found"), "{revoked:?}");
         let mut last = String::new();
         while !last.contains("expired") {
             last = side.normal(&running.next_lines(1)[0]);

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use integration::{Cluster, Etcdctl, Joining, PATIENCE, Server, eventually, free_address};
+use integration::{
+    Cluster, Etcdctl, Joining, OTHER_LEADER, PATIENCE, Server, eventually, free_address,
+};
 use serde_json::Value;
 
 use super::Line;
@@ -38,7 +40,7 @@ impl Life {
         life.change_members();
         life.raise_alarm();
         life.manage_users();
-        assert!(!life.cluster.had_unplanned_election(), "the lines depend on which member leads");
+        assert!(!life.cluster.had_unplanned_election(), "{OTHER_LEADER}");
         life.restart_leader();
         life.shrink();
         life
@@ -288,7 +290,8 @@ impl Life {
         };
         let program = if self.is_etcdd { "etcdd" } else { "etcd" };
         eventually(PATIENCE, &format!("{message:?} of {program} m{member}"), || {
-            self.lines(member).into_iter().skip(self.seen[member]).find(fits).ok_or("not logged")
+            let mut lines = self.lines(member).into_iter().skip(self.seen[member]);
+            lines.find(fits).ok_or_else(|| format!("not logged; {OTHER_LEADER}"))
         })
     }
 

@@ -3,9 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use integration::{
-    Cluster, Consistency, Member, PATIENCE, Server, eventually, repeat_if_spoiled, succeed,
-};
+use integration::{Cluster, Consistency, Member, PATIENCE, Server, eventually, succeed};
 
 use super::{REPAIRED, value};
 
@@ -58,60 +56,54 @@ fn an_emptied_member_ends_or_is_repaired() {
 
 #[test]
 fn a_member_with_an_old_copy_ends_or_is_repaired() {
-    repeat_if_spoiled(|| {
-        for consensus in ["--consensus=raft", "--consensus=raftrs"] {
-            let mut cluster = Cluster::start_with(3, &[consensus, STEADY]);
-            let (copy, leader) = (cluster.path().join("copy"), cluster.leader());
-            let member = &mut cluster.members[(leader + 1) % 3];
-            let go_back = |member: &mut Member, value| {
-                member.terminate();
-                succeed(Command::new("cp").arg("-r").args([&member.data_dir, &copy]));
-                member.start();
-                write(member, value);
-                member.terminate();
-                member.wipe();
-                fs::rename(&copy, &member.data_dir).expect("the copy exists");
-            };
-            go_back(member, "1");
-            check_refused(member, "the member failed");
-            // The second start has the note of the first, and needs no leader.
-            check_refused(member, "discovery failed");
-            member.add_flag("--auto-repair".to_owned());
-            check_repaired(member, "1");
+    for consensus in ["--consensus=raft", "--consensus=raftrs"] {
+        let mut cluster = Cluster::start_with(3, &[consensus, STEADY]);
+        let (copy, leader) = (cluster.path().join("copy"), cluster.leader());
+        let member = &mut cluster.members[(leader + 1) % 3];
+        let go_back = |member: &mut Member, value| {
+            member.terminate();
+            succeed(Command::new("cp").arg("-r").args([&member.data_dir, &copy]));
+            member.start();
+            write(member, value);
+            member.terminate();
+            member.wipe();
+            fs::rename(&copy, &member.data_dir).expect("the copy exists");
+        };
+        go_back(member, "1");
+        check_refused(member, "the member failed");
+        // The second start has the note of the first, and needs no leader.
+        check_refused(member, "discovery failed");
+        member.add_flag("--auto-repair".to_owned());
+        check_repaired(member, "1");
 
-            go_back(member, "2");
-            check_repaired(member, "2");
-            cluster.check_same_data();
-        }
-    });
+        go_back(member, "2");
+        check_repaired(member, "2");
+        cluster.check_same_data();
+    }
 }
 
 #[test]
 fn a_restored_member_is_not_repaired_from_the_old_cluster() {
-    repeat_if_spoiled(|| {
-        let mut cluster = Cluster::start_with(3, &[STEADY, "--auto-repair"]);
-        let (file, leader) = (cluster.path().join("saved.db"), cluster.leader());
-        write(&cluster.members[leader], "saved");
-        let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[leader..=leader]);
-        etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]);
-        let (etcdutl, listing) = (Server::under_test().beside("etcdutl"), cluster.listing());
-        let restore = |member: &mut Member| {
-            member.kill();
-            member.wipe();
-            let mut restore = member.restore_command(&etcdutl, &file, &listing);
-            succeed(restore.arg("--initial-cluster-token=integration"));
-        };
-        let first = &mut cluster.members[(leader + 1) % 3];
-        write(first, "unwanted");
-        restore(first);
-        check_refused(first, "stop all members of the old cluster");
-        [leader, (leader + 2) % 3].into_iter().for_each(|nth| restore(&mut cluster.members[nth]));
-        cluster.start_all();
-        for member in &cluster.members {
-            eventually(PATIENCE, "a read", || {
-                member.client().get("key", Consistency::Linearizable)
-            });
-            assert_eq!(value(member), "saved");
-        }
-    });
+    let mut cluster = Cluster::start_with(3, &[STEADY, "--auto-repair"]);
+    let (file, leader) = (cluster.path().join("saved.db"), cluster.leader());
+    write(&cluster.members[leader], "saved");
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[leader..=leader]);
+    etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]);
+    let (etcdutl, listing) = (Server::under_test().beside("etcdutl"), cluster.listing());
+    let restore = |member: &mut Member| {
+        member.kill();
+        member.wipe();
+        let mut restore = member.restore_command(&etcdutl, &file, &listing);
+        succeed(restore.arg("--initial-cluster-token=integration"));
+    };
+    let first = &mut cluster.members[(leader + 1) % 3];
+    write(first, "unwanted");
+    restore(first);
+    check_refused(first, "stop all members of the old cluster");
+    [leader, (leader + 2) % 3].into_iter().for_each(|nth| restore(&mut cluster.members[nth]));
+    cluster.start_all();
+    for member in &cluster.members {
+        eventually(PATIENCE, "a read", || member.client().get("key", Consistency::Linearizable));
+        assert_eq!(value(member), "saved");
+    }
 }

@@ -140,15 +140,22 @@ async fn errors_have_codes_of_http() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_has_a_line_for_each_message() {
     let world = World::new().await;
-    send(&world, "/v3/lease/grant", r#"{"ID":7,"TTL":100}"#).await;
-    send(&world, "/v3/lease/grant", r#"{"ID":8,"TTL":200}"#).await;
+    send(&world, "/v3/lease/grant", r#"{"ID":7,"TTL":3600}"#).await;
     let twice = r#"{"ID":7}{"ID":"8"} nonsense"#;
-    let mut renewed = Answer::to(&world.clients, post("/v3/lease/keepalive", twice)).await;
+    let (mut renewed, lines) = within("two renewals", async {
+        loop {
+            let mut renewed = Answer::to(&world.clients, post("/v3/lease/keepalive", twice)).await;
+            let lines = [renewed.part().await, renewed.part().await];
+            if !lines.concat().contains(APPLYING) {
+                return (renewed, lines);
+            }
+        }
+    })
+    .await;
     assert_eq!(renewed.code, 200);
     assert_eq!(renewed.headers["content-type"], "application/json");
     assert_eq!(renewed.headers["grpc-metadata-content-type"], "application/grpc");
-    for part in [r#""ID":"7","TTL":"100"}}"#, r#""ID":"8","TTL":"200"}}"#] {
-        let line = renewed.part().await;
+    for (line, part) in lines.iter().zip([r#""ID":"7","TTL":"3600"}}"#, r#""ID":"8"}}"#]) {
         assert!(line.starts_with(r#"{"result":{"header":{"#), "{line}");
         assert!(line.ends_with(&format!("{part}\n")), "{line}");
     }
