@@ -1,13 +1,12 @@
 //! `cargo xtask test`: runs all tests. First installs etcd's own programs and the client programs
 //! that the black-box tests need, and builds the servers that they start.
 
-use std::fs::File;
-use std::io::{self, Seek};
-use std::path::PathBuf;
-use std::process::{Child, Command};
-use std::{env, thread};
+use std::io::{self, Seek, Write};
+use std::process::Command;
+use std::{env, iter, thread};
 
 use cargo_metadata::Message;
+use parking_lot::Mutex;
 
 use crate::build::{finish, output, target, top};
 use crate::scratch::Scratch;
@@ -65,58 +64,76 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
     // Installing often waits for downloads, so the build runs at the same time.
     let (installed, black_box) = thread::scope(|scope| {
         let installing = scope.spawn(|| finish(&mut Command::new("integration/setup")));
-        let built = build(parts);
+        let built = build_tests(parts.cargo("build").args(["--bins", "--test", BLACK_BOX]));
         (installing.join().expect("installing does not panic"), built)
     });
     installed?;
-    let black_box = black_box?;
+    let black_box = black_box?.pop().ok_or(format!("cargo has not built the tests {BLACK_BOX}"))?;
 
-    let skips = Skips::new()?;
-    let scratch = Scratch::new();
-    let prepared = |mut command: Command| {
+    let (skips, scratch) = (Skips::new()?, Scratch::new());
+    let processors = thread::available_parallelism().map_or(1, usize::from);
+    let run = |mut command: Command| {
         skips.collect_from(&mut command);
-        if let Some(scratch) = &scratch {
-            command.env("TMPDIR", scratch.path());
-        }
-        // Tests often wait, so one more than there are processors runs at a time.
-        let processors = thread::available_parallelism().map_or(1, usize::from);
+        command.envs(scratch.iter().map(|scratch| ("TMPDIR", scratch.path())));
+        // Tests often wait, so a program runs one more at a time than there are processors.
         set_default(&mut command, "RUST_TEST_THREADS", &(processors + 1).to_string());
         if parts == Parts::InRust {
             OF_RELEASES.iter().for_each(|variable| set_default(&mut command, variable, ""));
         }
-        command
+        run_and_show(command.args(for_programs(arguments))).err()
     };
-    let mut others = prepared(parts.cargo("test"));
-    others.args(arguments);
-    // This example is outside the workspace, so `cargo test --workspace` does not include it.
-    let mut example = prepared(cargo());
-    example.args(["test", "--locked", "--manifest-path", "integration/custom/Cargo.toml"]);
-    example.args(arguments).env("CARGO_TARGET_DIR", target()?).current_dir(top());
-    let mut black_box = prepared(Command::new(black_box));
-    // Cargo also starts tests in the folder of their package.
-    black_box.args(for_programs(arguments)).current_dir(top().join("integration"));
-    let black_box = Beside::start(BLACK_BOX, black_box)?;
-    // The example waits until the other tests are compiled, because Cargo compiles one at a time.
-    let others = finish(parts.cargo("test").arg("--no-run")).and_then(|()| {
-        let example = (parts == Parts::All).then(|| Beside::start("integration/custom", example));
-        let example = example.transpose()?;
-        finish(&mut others).and(example.map_or(Ok(()), Beside::finish))
-    });
-    black_box.finish().and(others)
+    let failures = thread::scope(|scope| -> Result<Vec<String>, String> {
+        let black_box = scope.spawn(|| run(black_box));
+        let programs = Mutex::new(other_tests(parts)?.into_iter());
+        let next = || programs.lock().next();
+        let failures = thread::scope(|scope| {
+            let lane = || iter::from_fn(next).filter_map(run).collect::<Vec<_>>();
+            let lanes = [(); PROGRAMS_AT_ONCE].map(|()| scope.spawn(lane));
+            lanes.map(|lane| lane.join().expect("running tests does not panic")).concat()
+        });
+        let black_box = black_box.join().expect("running tests does not panic");
+        Ok(failures.into_iter().chain(black_box).collect())
+    })?;
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
 }
 
-/// Builds all programs, and the tests that start them. `cargo test` then uses the same libraries.
-/// Returns the path of the black-box tests.
-fn build(parts: Parts) -> Result<PathBuf, String> {
-    let mut cargo = parts.cargo("build");
-    cargo.args(["--bins", "--test", BLACK_BOX]);
+/// Builds all tests but the black-box tests. Returns their commands, which take the arguments of a
+/// test program.
+fn other_tests(parts: Parts) -> Result<Vec<Command>, String> {
+    let mut commands = Vec::new();
+    if parts == Parts::All {
+        // This example is outside the workspace, so `cargo test --workspace` does not include it.
+        let mut example = cargo();
+        example.args([
+            "test",
+            "--locked",
+            "--manifest-path",
+            "integration/custom/Cargo.toml",
+            "--",
+        ]);
+        example.env("CARGO_TARGET_DIR", target()?).current_dir(top());
+        commands.push(example);
+    }
+    commands.extend(build_tests(parts.cargo("test").arg("--no-run"))?);
+    let mut documentation = parts.cargo("test");
+    documentation.args(["--doc", "--no-fail-fast", "--"]).current_dir(top());
+    commands.push(documentation);
+    Ok(commands)
+}
+
+/// Runs a build. Returns a command for each test program that it has built.
+fn build_tests(cargo: &mut Command) -> Result<Vec<Command>, String> {
     let messages = output(cargo.arg("--message-format=json-render-diagnostics"))?;
-    let programs = Message::parse_stream(messages.as_bytes()).filter_map(|message| match message {
-        Ok(Message::CompilerArtifact(built)) if built.target.name == BLACK_BOX => built.executable,
-        _ => None,
+    let programs = Message::parse_stream(messages.as_bytes()).filter_map(|message| {
+        let Ok(Message::CompilerArtifact(built)) = message else { return None };
+        let mut program = Command::new(built.executable.filter(|_| built.profile.test)?);
+        // Cargo also starts tests in the folder of their package.
+        program.current_dir(built.manifest_path.parent()?);
+        Some(program)
     });
-    let program = programs.last().ok_or(format!("cargo has not built the tests {BLACK_BOX}"))?;
-    Ok(program.into())
+    let mut programs: Vec<Command> = programs.collect();
+    programs.sort_by(|one, other| one.get_current_dir().cmp(&other.get_current_dir()));
+    Ok(programs)
 }
 
 /// The arguments of `cargo test` that it passes on to test programs: the part of a name that
@@ -131,32 +148,26 @@ fn for_programs<'a>(arguments: &[&'a String]) -> Vec<&'a String> {
 /// The tests that run beside all others, because they mostly wait for the servers that they start.
 const BLACK_BOX: &str = "blackbox";
 
-/// A program that runs in the background. Its output is shown when it has ended.
-struct Beside {
-    name: &'static str,
-    program: Child,
-    printed: File,
-}
+/// How many other test programs run at a time. With one, a processor is often idle, because the
+/// last tests of a program wait or use a single thread.
+const PROGRAMS_AT_ONCE: usize = 2;
 
-impl Beside {
-    fn start(name: &'static str, mut command: Command) -> Result<Self, String> {
-        let explained = |error| format!("{name} cannot be run: {error}");
-        let printed = tempfile::tempfile().map_err(explained)?;
-        let copy = || printed.try_clone().map_err(explained);
-        command.stdout(copy()?).stderr(copy()?);
-        Ok(Self { name, program: command.spawn().map_err(explained)?, printed })
-    }
-
-    fn finish(mut self) -> Result<(), String> {
-        let name = self.name;
-        let status = self.program.wait().map_err(|error| format!("{name}: {error}"))?;
-        let shown = self.printed.rewind().and_then(|()| {
-            println!("\n{name}, which ran beside the other tests:");
-            io::copy(&mut self.printed, &mut io::stdout())
-        });
-        shown.map_err(|error| format!("the output of {name} cannot be shown: {error}"))?;
-        if status.success() { Ok(()) } else { Err(format!("{name}: {status}")) }
-    }
+/// Runs a command, and shows its output in one piece when it has ended.
+fn run_and_show(command: &mut Command) -> Result<(), String> {
+    let folder = command.get_current_dir().and_then(|folder| folder.strip_prefix(top()).ok());
+    let name =
+        format!("{} in {}", command.get_program().display(), folder.unwrap_or(top()).display());
+    let mut run = || -> io::Result<_> {
+        let mut printed = tempfile::tempfile()?;
+        let status = command.stdout(printed.try_clone()?).stderr(printed.try_clone()?).status()?;
+        printed.rewind()?;
+        let mut stdout = io::stdout().lock();
+        writeln!(stdout, "Tests of {name}")?;
+        io::copy(&mut printed, &mut stdout)?;
+        Ok(status)
+    };
+    let status = run().map_err(|error| format!("{name} cannot be run: {error}"))?;
+    if status.success() { Ok(()) } else { Err(format!("{name}: {status}")) }
 }
 
 fn cargo() -> Command {
