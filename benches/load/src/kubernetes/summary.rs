@@ -36,8 +36,8 @@ impl Summary {
     ) -> Self {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let conditions = format!(
-            "{} minutes, {} updates a second, {MEMBERS} members each; {cores} cores, shared by all \
-             systems, which have the same load at the same time, and by its generator.",
+            "{} minutes, {} updates a second, {MEMBERS} members; all members and the generator \
+             share {cores} cores.",
             scenario.duration.as_secs_f64() / 60.0,
             scenario.updates_per_second,
         );
