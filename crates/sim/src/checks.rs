@@ -18,7 +18,6 @@ pub(crate) mod upkeep;
 pub(crate) mod watching;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use bytes::Bytes;
 use units::{EntryKind, Index, NodeId, Revision, Term};
@@ -28,7 +27,8 @@ use crate::tally::Tally;
 use crate::world::Oracles;
 
 /// A violated invariant.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Violation(pub(crate) String);
 
 /// The beginning of all violations that the search for an order finds.
@@ -52,14 +52,6 @@ impl Violation {
         Self(words.into())
     }
 }
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Violation {}
 
 /// Everything that the checks know about a run.
 #[derive(Debug, Default)]

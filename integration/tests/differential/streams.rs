@@ -177,7 +177,7 @@ impl WatchStream {
         self.drain()
     }
 
-    /// Receives all further responses until there are none for the time of [`SILENCE`].
+    /// Receives all further responses that arrive within [`SILENCE`].
     pub(crate) async fn rest(&mut self) -> Answer {
         let silent = Instant::now() + SILENCE;
         while let Some((response, body)) = self.next(silent).await {

@@ -64,6 +64,7 @@ pub trait Subject {
 
 /// Runs every test of the suite. The expression creates a new, empty [`Subject`] for each test.
 /// `suite!(without_directory: …)` leaves out the tests that need [`Subject::directory`].
+/// In the other form, those tests check nothing if the subject has no directory.
 #[macro_export]
 macro_rules! suite {
     (without_directory: $subject:expr) => {

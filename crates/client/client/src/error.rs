@@ -132,6 +132,7 @@ fn is_typed(reason: Reason) -> bool {
     )
 }
 
+// Not derived, because a text depends on its reason, and the source is optional.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let as_grpc = |f: &mut fmt::Formatter<'_>, code: Code, message: &str| {

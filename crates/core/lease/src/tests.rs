@@ -250,7 +250,7 @@ fn a_new_leader_continues_the_checkpoints_of_the_last_one() {
 
 #[test]
 fn time_left_is_rounded_down_and_goes_below_zero() {
-    let mut lessor = leader(CONFIG, &[5]);
+    let lessor = leader(CONFIG, &[5]);
     let left = |millis| lessor.remaining(at(millis), LeaseId(1)).unwrap().remaining_s;
     assert_eq!([left(0), left(1), left(4_999), left(5_000), left(5_001)], [5, 4, 0, 0, -1]);
     assert_eq!(lessor.remaining(at(0), LeaseId(2)), None);
@@ -258,6 +258,6 @@ fn time_left_is_rounded_down_and_goes_below_zero() {
 
 #[test]
 fn leases_are_listed_by_what_is_left_of_them() {
-    let mut lessor = leader(CONFIG, &[30, 10, 20]);
+    let lessor = leader(CONFIG, &[30, 10, 20]);
     assert_eq!(lessor.ids(), [LeaseId(2), LeaseId(3), LeaseId(1)]);
 }

@@ -165,7 +165,7 @@ impl Applier {
         &mut self,
         environment: &E,
         work: impl IntoIterator<Item = Work>,
-    ) -> Result<Vec<order::Work>, E::Ending> {
+    ) -> Result<Vec<order::Work>, E::StopReason> {
         let mut reports = Vec::new();
         let mut group = Vec::new();
         for one in work {
@@ -182,7 +182,7 @@ impl Applier {
     }
 
     /// Handles timers and does one step of a compaction.
-    pub(crate) fn rest<E: Environment>(&mut self, environment: &E) -> Result<(), E::Ending> {
+    pub(crate) fn rest<E: Environment>(&mut self, environment: &E) -> Result<(), E::StopReason> {
         let now = environment.now();
         if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
             let by_leader_of = Some(self.term);
@@ -221,7 +221,7 @@ impl Applier {
     }
 
     /// Advances one watcher that is behind by one step.
-    fn catch_up<E: Environment>(&mut self, environment: &E) -> Result<(), E::Ending> {
+    fn catch_up<E: Environment>(&mut self, environment: &E) -> Result<(), E::StopReason> {
         self.is_behind = self.hub.catch_up();
         self.tell_watchers(environment)
     }
@@ -230,7 +230,7 @@ impl Applier {
         &mut self,
         environment: &E,
         work: Work,
-    ) -> Result<Option<order::Work>, E::Ending> {
+    ) -> Result<Option<order::Work>, E::StopReason> {
         let now = environment.now();
         let answer = |ticket, answer| environment.perform(Effect::Answer { ticket, answer });
         match work {
@@ -295,7 +295,7 @@ impl Applier {
         &mut self,
         environment: &E,
         entries: &[Entry],
-    ) -> Result<Option<order::Work>, E::Ending> {
+    ) -> Result<Option<order::Work>, E::StopReason> {
         let Some(last) = entries.last() else { return Ok(None) };
         let mut changes = Vec::new();
         for mut rest in entries.split_inclusive(|entry| Mark::of(entry).is_some()) {
@@ -314,7 +314,7 @@ impl Applier {
         &mut self,
         environment: &E,
         rest: &mut &[Entry],
-    ) -> Result<Vec<(Index, Verdict)>, E::Ending> {
+    ) -> Result<Vec<(Index, Verdict)>, E::StopReason> {
         let (began, former) = (environment.now(), ClusterFacts::of(self.machine.published()));
         let applied = self.machine.apply_group(began, rest, &|id| environment.awaits_answer(id))?;
         let last = applied.published.applied.index;
@@ -382,7 +382,7 @@ impl Applier {
         environment: &E,
         spool: SpoolTicket,
         wanted: Marker,
-    ) -> Result<order::Work, E::Ending> {
+    ) -> Result<order::Work, E::StopReason> {
         self.machine = environment.install(spool, &wanted)?;
         let published = Arc::clone(self.machine.published());
         if marker(&published) != wanted {
@@ -405,7 +405,7 @@ impl Applier {
     fn replace<E: Environment>(
         &mut self,
         environment: &E,
-    ) -> Result<Result<(), TaskError>, E::Ending> {
+    ) -> Result<Result<(), TaskError>, E::StopReason> {
         let mut machine = match environment.replace_with_copy(&marker(self.machine.published()))? {
             Ok(machine) => machine,
             Err(error) => return Ok(Err(error)),
@@ -452,7 +452,7 @@ impl Applier {
         &mut self,
         environment: &E,
         published: &Arc<Published>,
-    ) -> Result<(), E::Ending> {
+    ) -> Result<(), E::StopReason> {
         let reads = self.deliver(environment)?;
         environment.perform(Effect::Publish(published))?;
         reads.into_iter().try_for_each(|read| environment.perform(Effect::ReadChanges(read)))
@@ -460,7 +460,7 @@ impl Applier {
 
     /// Tries late keep-alives again, because the lease may be revoked by now or this member may not
     /// be the leader any more.
-    fn renew_again<E: Environment>(&mut self, environment: &E) -> Result<(), E::Ending> {
+    fn renew_again<E: Environment>(&mut self, environment: &E) -> Result<(), E::StopReason> {
         let now = environment.now();
         for (ticket, id) in mem::take(&mut self.too_late) {
             match self.machine.keep_alive(now, id) {
@@ -474,7 +474,7 @@ impl Applier {
         Ok(())
     }
 
-    fn tell_watchers<E: Environment>(&mut self, environment: &E) -> Result<(), E::Ending> {
+    fn tell_watchers<E: Environment>(&mut self, environment: &E) -> Result<(), E::StopReason> {
         let reads = self.deliver(environment)?;
         reads.into_iter().try_for_each(|read| environment.perform(Effect::ReadChanges(read)))
     }
@@ -483,7 +483,7 @@ impl Applier {
     fn deliver<E: Environment>(
         &mut self,
         environment: &E,
-    ) -> Result<Vec<watch::ReadRequest>, E::Ending> {
+    ) -> Result<Vec<watch::ReadRequest>, E::StopReason> {
         let mut reads = Vec::new();
         while let Some(effect) = self.hub.poll() {
             match effect {

@@ -14,7 +14,7 @@ use crate::queue::{Owner, Queue};
 /// The environment of one member: its queues, its clock, and the implementation of each [`Effect`].
 pub trait Environment {
     /// The reason why a member must stop.
-    type Ending: From<backend::Fault> + From<raftlog::Fault> + From<state::Halt>;
+    type StopReason: From<backend::Fault> + From<raftlog::Fault> + From<state::Halt>;
     /// The queue through which an owner receives work.
     type Queue<O: Owner>: Queue<O>;
 
@@ -54,7 +54,7 @@ pub trait Environment {
     /// # Errors
     ///
     /// When the member must stop.
-    fn perform(&self, effect: Effect<'_>) -> Result<(), Self::Ending>;
+    fn perform(&self, effect: Effect<'_>) -> Result<(), Self::StopReason>;
 
     /// Durably replaces the engine's content with a received snapshot, and opens the state machine
     /// again. Before that, it persists the snapshot's index, because the log installs the snapshot
@@ -63,7 +63,7 @@ pub trait Environment {
     /// # Errors
     ///
     /// When the member must stop.
-    fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, Self::Ending>;
+    fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, Self::StopReason>;
 
     /// Adds an event to the queue of [`Upkeep`](upkeep::Upkeep).
     fn notify_upkeep(&self, event: upkeep::Event);
@@ -83,7 +83,7 @@ pub trait Environment {
     fn replace_with_copy(
         &self,
         current: &Marker,
-    ) -> Result<Result<Machine, TaskError>, Self::Ending>;
+    ) -> Result<Result<Machine, TaskError>, Self::StopReason>;
 }
 
 /// Which work the orderer's thread may do inline, instead of waking the owner's thread. At low load

@@ -97,7 +97,7 @@ impl Orderer {
         environment: &E,
         work: impl IntoIterator<Item = Work>,
         inline: Inline,
-    ) -> Result<(), E::Ending> {
+    ) -> Result<(), E::StopReason> {
         for one in work {
             self.take(environment, one)?;
         }
@@ -117,7 +117,7 @@ impl Orderer {
         }
     }
 
-    fn take<E: Environment>(&mut self, environment: &E, work: Work) -> Result<(), E::Ending> {
+    fn take<E: Environment>(&mut self, environment: &E, work: Work) -> Result<(), E::StopReason> {
         match work {
             Work::Event(Event::Durable { index }) if self.held.is_some() => self.held = Some(index),
             Work::Event(event) => self.handle(environment, event)?,
@@ -144,7 +144,11 @@ impl Orderer {
         Ok(())
     }
 
-    fn handle<E: Environment>(&mut self, environment: &E, event: Event) -> Result<(), E::Ending> {
+    fn handle<E: Environment>(
+        &mut self,
+        environment: &E,
+        event: Event,
+    ) -> Result<(), E::StopReason> {
         if let Event::SnapshotInstalled { marker } = &event {
             environment.perform(Effect::SnapshotInstalled { marker })?;
         }
@@ -156,7 +160,7 @@ impl Orderer {
         &mut self,
         environment: &E,
         effect: NodeEffect,
-    ) -> Result<(), E::Ending> {
+    ) -> Result<(), E::StopReason> {
         let outside = match effect {
             NodeEffect::Append { ticket, entries, hard_state, sync } => {
                 self.log_work.push(log::Work::Append { ticket, entries, hard_state, sync });
@@ -225,7 +229,7 @@ impl Orderer {
         &mut self,
         environment: &E,
         inline: Inline,
-    ) -> Result<bool, E::Ending> {
+    ) -> Result<bool, E::StopReason> {
         // A thread is not woken for work that can wait for the next write.
         if !self.log_work.iter().any(|work| inline.keep || !work.can_wait()) {
             return Ok(false);
@@ -272,7 +276,7 @@ impl Orderer {
         &mut self,
         environment: &E,
         inline: Inline,
-    ) -> Result<bool, E::Ending> {
+    ) -> Result<bool, E::StopReason> {
         let now = environment.now();
         if self.state_work.is_empty() {
             self.gathering.idle(now);

@@ -25,7 +25,7 @@ const INLINE_REQUESTS_MAX: usize = 4;
 /// # Errors
 ///
 /// When the member must stop.
-pub fn submit<E: Environment>(environment: &E, work: Work) -> Result<Option<Work>, E::Ending> {
+pub fn submit<E: Environment>(environment: &E, work: Work) -> Result<Option<Work>, E::StopReason> {
     let Some(mut orderer) = idle_orderer(environment) else { return Ok(Some(work)) };
     // After an error, the owner is not put back, because the member must stop.
     orderer.run(environment, [work], Inline::NOTHING)?;
@@ -42,7 +42,7 @@ pub fn run_orderer<E: Environment>(
     environment: &E,
     orderer: &mut Orderer,
     work: impl IntoIterator<Item = Work>,
-) -> Result<(), E::Ending> {
+) -> Result<(), E::StopReason> {
     orderer.run(environment, work, environment.inline())
 }
 
@@ -55,7 +55,7 @@ pub fn run_log_writer<E: Environment>(
     environment: &E,
     writer: &mut LogWriter,
     work: impl IntoIterator<Item = LogWork>,
-) -> Result<(), E::Ending> {
+) -> Result<(), E::StopReason> {
     let mut events = writer.write(work)?;
     events.extend(writer.sync()?);
     report_written(environment, events)
@@ -70,7 +70,7 @@ pub fn run_log_writer<E: Environment>(
 pub fn report_written<E: Environment>(
     environment: &E,
     events: Vec<Event>,
-) -> Result<(), E::Ending> {
+) -> Result<(), E::StopReason> {
     // This thread still holds the log's owner, so nothing can be written inline.
     let inline = Inline { keep: false, ..environment.inline() };
     report(environment, events.into_iter().map(Work::Event).collect(), inline)
@@ -86,7 +86,7 @@ pub fn run_applier<E: Environment>(
     environment: &E,
     applier: &mut Applier,
     work: impl IntoIterator<Item = StateWork>,
-) -> Result<(), E::Ending> {
+) -> Result<(), E::StopReason> {
     let reports = applier.run(environment, work)?;
     // Linearizable reads wait for this report, so it precedes the background work.
     report(environment, reports, Inline::NOTHING)?;
@@ -98,7 +98,7 @@ fn report<E: Environment>(
     environment: &E,
     mut reports: Vec<Work>,
     inline: Inline,
-) -> Result<(), E::Ending> {
+) -> Result<(), E::StopReason> {
     if reports.is_empty() {
         return Ok(());
     }

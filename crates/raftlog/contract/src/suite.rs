@@ -1,9 +1,9 @@
 //! The tests that every log must pass. A log's own crate runs them with a few lines:
 //!
 //! ```text
-//! struct Subject(Place);
+//! struct Subject(TempDir);
 //! impl raftlog::suite::Subject for Subject { fn create ..  fn open ..  fn crash .. }
-//! raftlog::suite!(Subject(Place::new()));
+//! raftlog::suite!(Subject(tempdir().unwrap()));
 //! ```
 //!
 //! The log under test should have small limits, so that the tests reach events that are rare in

@@ -16,8 +16,8 @@ use upkeep::question::Question;
 use upkeep::{Effect, OfflineRepair, Output, RepairError, Task, TaskError, TaskId};
 
 use crate::clock::Clock;
-use crate::disks::{Scratch, SecondEngine};
-use crate::error::{Error, Unrepaired};
+use crate::disks::{Scratch, SecondEngine, thread_failure};
+use crate::error::Error;
 use crate::ids::entropy;
 use crate::queues::Waiters;
 
@@ -53,7 +53,7 @@ impl Rescue {
         transport: &dyn Transport,
         scratch: &Scratch,
         config: state::Config,
-    ) -> Result<Marker, Unrepaired> {
+    ) -> Result<Marker, RepairError> {
         let (clock, mut tasks, mut contact) =
             (Clock::start(), Tasks::new(), self.contact.subscribe());
         let mut repair = OfflineRepair::new(clock.now(), config.node, entropy());
@@ -63,8 +63,8 @@ impl Rescue {
                 self.begin(effect, &mut tasks, transport, (scratch, config))?;
             }
             if let Some(outcome) = repair.outcome() {
-                self.second_engine.close().await.map_err(RepairError::from)?;
-                return Ok(outcome.clone()?);
+                self.second_engine.close().await?;
+                return outcome.clone();
             }
             let pause = repair.deadline().map_or(Duration::MAX, |at| at.since(clock.now()));
             tokio::select! {
@@ -74,7 +74,7 @@ impl Rescue {
                     peer.into_iter().for_each(|peer| repair.contacted(clock.now(), peer));
                 }
                 Some(ended) = tasks.join_next() => {
-                    let (id, result) = ended?;
+                    let (id, result) = ended.map_err(thread_failure)?;
                     repair.finished(clock.now(), id, result);
                 }
             }

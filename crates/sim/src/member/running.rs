@@ -479,7 +479,7 @@ impl Running {
 }
 
 impl Environment for Running {
-    type Ending = MemberStop;
+    type StopReason = MemberStop;
     type Queue<O: Owner> = ThreadQueue<O>;
 
     fn orderer(&self) -> &ThreadQueue<Orderer> {

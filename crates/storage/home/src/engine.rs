@@ -10,8 +10,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::copy::{Behind, Copied, Missed};
+use crate::directories::ContentDir;
 use crate::home::{Home, HomeKind};
-use crate::place::ContentDir;
 use crate::tidier::{Fresh, Tidier};
 
 /// The last batches for a copy are written while the writer waits. This is their greatest size in

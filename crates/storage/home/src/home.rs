@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::directories::{ContentDir, sync_directory};
 use crate::fault::Fault;
 use crate::lock::Lockable;
-use crate::place::{ContentDir, sync_directory};
 
 const LOCK: &str = "lock";
 

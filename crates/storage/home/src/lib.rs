@@ -40,22 +40,22 @@
 
 mod books;
 mod copy;
+mod directories;
 mod engine;
 mod fault;
 mod freeing;
 mod home;
 mod lock;
-mod place;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod tidier;
 mod watermark;
 
 pub use books::BatchCounter;
+pub use directories::{ContentDir, sync_below, sync_directory, sync_names};
 pub use engine::{Content, Engine};
 pub use fault::{Fault, catch_damage, is_damage};
 pub use freeing::{LastName, free_gradually};
 pub use home::{Home, HomeKind};
 pub use lock::{Access, Lockable};
-pub use place::{ContentDir, sync_below, sync_directory, sync_names};
 pub use watermark::Watermark;

@@ -59,7 +59,7 @@ struct Trouble {
     trim: usize,
     slow_disk: usize,
     /// The most milliseconds that may pass at once.
-    haste: usize,
+    step_ms_max: usize,
 }
 
 struct World {
@@ -91,7 +91,7 @@ impl World {
             transfer: some(300, 100),
             trim: some(500, 150),
             slow_disk: some(500, 900),
-            haste: 20 + dice.roll(600),
+            step_ms_max: 20 + dice.roll(600),
         };
         let voters: Vec<_> = (1..=1 + dice.roll(5) as u64).map(NodeId).collect();
         let template = config(&mut dice, seed);
@@ -207,7 +207,7 @@ impl World {
     }
 
     fn time(&mut self) {
-        let span = Duration::from_millis(1 + self.dice.roll(self.trouble.haste) as u64);
+        let span = Duration::from_millis(1 + self.dice.roll(self.trouble.step_ms_max) as u64);
         for member in self.cluster.members.values_mut() {
             member.now = member.now + span;
         }
@@ -396,7 +396,7 @@ impl World {
     fn heal(&mut self) {
         self.cluster.cut.clear();
         self.paused.clear();
-        self.trouble = Trouble { haste: 120, ..Trouble::default() };
+        self.trouble = Trouble { step_ms_max: 120, ..Trouble::default() };
         for id in self.cluster.ids() {
             if self.cluster.member(id).machine.is_none() && !self.retired.contains(&id) {
                 self.restart(id);

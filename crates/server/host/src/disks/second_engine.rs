@@ -213,9 +213,12 @@ fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, TaskError> + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> {
     let work = spawn_blocking(work);
-    let fault =
-        |error: JoinError| Fault::Io { doing: "using a copy".into(), error: error.to_string() };
-    async move { work.await.map_err(fault)? }
+    async move { work.await.map_err(thread_failure)? }
+}
+
+/// The error of a task that has panicked while it used the copy.
+pub(crate) fn thread_failure(error: JoinError) -> TaskError {
+    Fault::Io { doing: "using a copy".into(), error: error.to_string() }.into()
 }
 
 /// The chunks of a copy, for as long as the disk has room.

@@ -61,7 +61,7 @@ pub(crate) struct Effects {
 }
 
 impl Environment for Effects {
-    type Ending = StopReason;
+    type StopReason = StopReason;
     type Queue<O: Owner> = BlockingQueue<O>;
 
     fn orderer(&self) -> &BlockingQueue<Orderer> {
