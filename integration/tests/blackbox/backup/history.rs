@@ -115,7 +115,6 @@ fn backups_of_an_earlier_release_are_restored_and_continued() {
 
     // These requests advance the raft index to that of the saved cluster.
     site.run(&format!("put d 1{}", "; del absent".repeat(32)));
-    site.ctl.flags.pop();
     let saved = site.backup("save --full-every=1000000h").remove(0);
     assert_eq!((&saved["number"], &saved["kind"]), (&4.into(), &"changes".into()));
     site.verify("");
