@@ -66,7 +66,9 @@ mod tests {
         let workspace =
             Workspace { packages: Vec::new(), sources: vec![source], texts: vec![document] };
         let complaints = CHECKS.iter().flat_map(|check| check(&workspace));
-        complaints.map(|complaint| complaint.place).collect()
+        // The other places are the recorded crates, which this workspace lacks.
+        let is_file = |place: &String| place.starts_with("a.rs") || place.starts_with("b.md");
+        complaints.map(|complaint| complaint.place).filter(is_file).collect()
     }
 
     #[test]
