@@ -42,12 +42,13 @@ mod tests {
     #[test]
     fn threads_use_all_copies_and_the_sum_has_all_counts() {
         let counter = PerThread::<Counter>::default();
-        std::thread::scope(|scope| {
-            for _ in 0..2 * COPIES {
-                scope.spawn(|| counter.own().add(1));
-            }
-        });
-        assert_eq!(counter.sum(Counter::get), 2 * COPIES as u64);
-        assert_eq!(counter.own().get(), 2);
+        let mut threads = 0;
+        // The threads of other tests also take copies, so the number of threads is not fixed.
+        while counter.sum(|copy| usize::from(copy.get() == 0)) > 0 {
+            assert!(threads < 100 * COPIES as u64, "a copy is not used: {counter:?}");
+            std::thread::scope(|scope| drop(scope.spawn(|| counter.own().add(3))));
+            threads += 1;
+        }
+        assert_eq!(counter.sum(Counter::get), 3 * threads);
     }
 }
