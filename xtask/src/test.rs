@@ -27,7 +27,7 @@ const OF_ROCKSDB: [&str; 4] =
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let (flags, others) = arguments.iter().partition::<Vec<_>, _>(|word| *word == "--all-parts");
     let parts = if flags.is_empty() { Parts::InRust } else { Parts::All };
-    all(parts, &others)
+    all(parts, &for_programs(&others)?)
 }
 
 /// The parts that are tested.
@@ -80,7 +80,7 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
         if parts == Parts::InRust {
             OF_RELEASES.iter().for_each(|variable| set_default(&mut command, variable, ""));
         }
-        run_and_show(command.args(for_programs(arguments))).err()
+        run_and_show(command.args(arguments)).err()
     };
     let failures = thread::scope(|scope| -> Result<Vec<String>, String> {
         let black_box = scope.spawn(|| run(black_box));
@@ -136,13 +136,17 @@ fn build_tests(cargo: &mut Command) -> Result<Vec<Command>, String> {
     Ok(programs)
 }
 
-/// The arguments of `cargo test` that it passes on to test programs: the part of a name that
-/// selects tests, and everything after two dashes.
-fn for_programs<'a>(arguments: &[&'a String]) -> Vec<&'a String> {
+/// The arguments for the test programs: the parts of names that select tests, and everything after
+/// two dashes.
+fn for_programs<'a>(arguments: &[&'a String]) -> Result<Vec<&'a String>, String> {
     let dashes = arguments.iter().position(|word| *word == "--").unwrap_or(arguments.len());
-    let (for_cargo, rest) = arguments.split_at(dashes);
-    let names = for_cargo.iter().filter(|word| !word.starts_with('-'));
-    names.chain(rest.iter().skip(1)).copied().collect()
+    let (names, rest) = arguments.split_at(dashes);
+    // All programs run in any case.
+    let names = names.iter().filter(|word| **word != "--no-fail-fast");
+    match names.clone().find(|word| word.starts_with('-')) {
+        Some(flag) => Err(format!("unknown flag {flag}: use `cargo test` for the flags of Cargo")),
+        None => Ok(names.chain(rest.iter().skip(1)).copied().collect()),
+    }
 }
 
 /// The tests that run beside all others, because they mostly wait for the servers that they start.
@@ -193,10 +197,10 @@ mod tests {
         let passed = |line: &str| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             let words: Vec<&String> = words.iter().collect();
-            for_programs(&words).into_iter().cloned().collect::<Vec<_>>().join(" ")
+            Ok(for_programs(&words)?.into_iter().cloned().collect::<Vec<_>>().join(" "))
         };
-        assert_eq!(passed(""), "");
-        assert_eq!(passed("--no-fail-fast"), "");
-        assert_eq!(passed("lease --no-fail-fast -- --nocapture"), "lease --nocapture");
+        assert_eq!(passed(""), Ok(String::new()));
+        assert_eq!(passed("lease --no-fail-fast -- --exact"), Ok("lease --exact".to_owned()));
+        assert!(passed("lease --lib").is_err_and(|error: String| error.contains("--lib")));
     }
 }
