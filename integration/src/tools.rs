@@ -7,7 +7,6 @@ use std::sync::LazyLock;
 use std::{env, fs};
 
 use harness::installed;
-use parking_lot::Mutex;
 
 /// A released version. Later ones must read its data, and work in a cluster with it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -200,8 +199,8 @@ impl Tools {
     fn release(&self, commit: &str) -> PathBuf {
         // Releases share their intermediate files. Cargo tells their sources apart only by the time
         // of the last change, so each is unpacked with the present time, after the previous build.
-        static BUILDING: Mutex<()> = Mutex::new(());
-        let _alone = BUILDING.lock();
+        let alone = fs::File::create(self.root.join(".releases.lock"));
+        let _alone = alone.and_then(|file| file.lock().map(|()| file)).expect("a file is locked");
         let root = self.root.join(format!("etcdd-{commit}"));
         let server = root.join("target/debug/etcdd");
         if !server.exists() {

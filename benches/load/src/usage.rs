@@ -167,11 +167,13 @@ mod tests {
 
     #[test]
     fn memory_and_growing_cpu_time_of_this_process() {
-        let (before, own_before) = (own(), own_cpu());
+        // Other tests use CPU time too, so the exact interval must contain the one in ticks.
+        let (own_before, before) = (own_cpu(), own());
         assert!(before.resident_bytes > 100_000, "{before:?}");
         assert!(before.anonymous_bytes <= before.resident_bytes, "{before:?}");
         let mut sum = 0_u64;
-        while (own() - before).cpu_seconds < 0.02 {
+        // Three ticks, because user and system time are each rounded down.
+        while (own() - before).cpu_seconds < 0.025 {
             sum = (0..1_000_000).fold(sum, |sum, n| std::hint::black_box(sum ^ n));
         }
         assert!((own_cpu() - own_before).as_secs_f64() > 0.01);

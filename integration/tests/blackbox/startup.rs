@@ -62,6 +62,8 @@ type BadFlags = (&'static [&'static str], i32, &'static str);
 
 fn bad_flags() -> Vec<BadFlags> {
     const CLIENT: &str = "--listen-client-urls=http://127.0.0.1:0";
+    const PEER: &str = "--listen-peer-urls=http://127.0.0.1:0";
+    const OTHER: &str = "--initial-cluster=b=http://127.0.0.1:1";
     const ADVERTISE: &str = "--advertise-client-urls=http://127.0.0.1:1";
     vec![
         (&["--no-such-flag"], 2, "flag provided but not defined: -no-such-flag"),
@@ -74,8 +76,8 @@ fn bad_flags() -> Vec<BadFlags> {
             "--advertise-client-urls is required when --listen-client-urls is set explicitly",
         ),
         (&[CLIENT], 1, "advertise client URLs are not set"),
-        (&["--name=default", "--initial-cluster=b=http://127.0.0.1:1"], 1, "use default name"),
-        (&["--initial-cluster=b=http://127.0.0.1:1"], 1, "'data-dir' was empty; using default"),
+        (&["--name=default", OTHER, CLIENT, ADVERTISE, PEER], 1, "use default name"),
+        (&[OTHER, CLIENT, ADVERTISE, PEER], 1, "'data-dir' was empty; using default"),
         (&["--heartbeat-interval=0"], 1, "--heartbeat-interval must be >0 (set to 0ms)"),
         (&["--election-timeout=0"], 1, "--election-timeout must be >0 (set to 0ms)"),
         (
@@ -95,7 +97,7 @@ fn bad_flags() -> Vec<BadFlags> {
             "error parsing CompactionRetention: time: invalid duration \"often\"",
         ),
         (
-            &["--name=a", "--initial-cluster=b=http://127.0.0.1:2380"],
+            &["--name=a", "--initial-cluster=b=http://127.0.0.1:2380", CLIENT, ADVERTISE, PEER],
             1,
             "couldn't find local name \"a\" in the initial cluster configuration",
         ),
@@ -104,6 +106,9 @@ fn bad_flags() -> Vec<BadFlags> {
                 "--name=a",
                 "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:1",
                 "--initial-advertise-peer-urls=http://127.0.0.1:1",
+                CLIENT,
+                ADVERTISE,
+                PEER,
             ],
             1,
             "has duplicate url",
@@ -113,6 +118,9 @@ fn bad_flags() -> Vec<BadFlags> {
                 "--name=a",
                 "--initial-cluster=a=http://127.0.0.1:1",
                 "--initial-advertise-peer-urls=http://127.0.0.1:2",
+                CLIENT,
+                ADVERTISE,
+                PEER,
             ],
             1,
             "--initial-cluster has a=http://127.0.0.1:1 but missing from \

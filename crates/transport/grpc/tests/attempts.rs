@@ -37,7 +37,8 @@ fn proxy() -> TcpListener {
 
 /// A member whose only peer is behind the proxy. It connects from `local_address`.
 fn member_before(proxy: &TcpListener, local_address: Option<IpAddr>) -> (Grpc, Runtime) {
-    let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    // With a second worker, the next attempt could overtake the task that closes a connection.
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.expect("a runtime can be built");
     let address = proxy.local_addr().expect("a bound listener has one");
     let options = Timeouts::Endless.options(ClusterId(0xc1), OWN, Vec::new());

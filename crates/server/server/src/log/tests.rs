@@ -11,6 +11,9 @@ use crate::config::{LogConfig, LogFormat, LogLevel, LogOutput};
 
 /// The lines that `what` logs in this format.
 fn written(level: LogLevel, format: LogFormat, what: impl FnOnce(Log)) -> String {
+    // All threads share the cache in which `tracing` notes whether a line is enabled.
+    static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _turn = TURN.lock();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("log");
     let outputs = vec![LogOutput::File(path.clone())];

@@ -21,7 +21,7 @@ use server::{Member, ProfiledAllocator};
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::seat::{Seat, get_page, put, start, stop, within};
+use crate::seat::{Seat, across_elections, get_page, put, start, stop, within};
 
 /// All families of etcd 3.7, one a line: a mark, the name, the type, the labels, the bounds of the
 /// buckets and the help text. The marks are `+` for families that show more than zeros after the
@@ -189,10 +189,11 @@ async fn all_metrics_of_etcd_are_there() {
     let watching = within("the work", work(channel.clone())).await;
     let (second, page) = within("the learner", grow(&seat, &learner, &flags)).await;
     for path in ["/health", "/livez", "/readyz"] {
-        get_page(&seat.client_url, path).await;
+        let is_well = async || get_page(&seat.client_url, path).await.starts_with("HTTP/1.1 200");
+        within(path, async { while !is_well().await {} }).await;
     }
     let raise = AlarmRequest { action: 1, member_id: 1, alarm: 1 };
-    MaintenanceClient::new(channel).alarm(raise).await.expect("it is raised");
+    across_elections(async || MaintenanceClient::new(channel.clone()).alarm(raise).await).await;
 
     // Round trips are measured regularly, so the first one may take a moment.
     let mut pages = within("all figures", async {
