@@ -110,10 +110,7 @@ fn callers_with_certificates_have_the_same_permissions() {
 #[test]
 fn large_things_have_the_same_answers() {
     let script = large::script();
-    // The request timeout grows with this flag. Without optimization, the longest key can take
-    // longer than the default on a busy machine. A single member of etcdd leads at once.
-    let flags = vec!["--election-timeout=50000".to_owned()];
-    let ours = Session::run(Server::under_test(), &Script { flags, ..script.clone() });
+    let ours = Session::run(Server::under_test(), &script);
     for reference in [Reference::Etcd37, Reference::Etcd35] {
         let theirs = reference.run_after(&script, &ours);
         if let Err(difference) = reference.compare_answers(&script, &ours, &theirs) {

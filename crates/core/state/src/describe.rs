@@ -17,6 +17,13 @@ use proto::etcdserverpb::{
 
 use crate::Command;
 
+/// Longer keys are cut. Requests wait while a line is logged, and escaping makes a key up to five
+/// times as long.
+const KEY_BYTES_MAX: usize = 1 << 10;
+
+/// Longer descriptions are cut, for the same reason. Names and transactions can be long.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+
 /// Describes a command.
 #[must_use]
 pub fn command(command: &Command) -> String {
@@ -50,7 +57,15 @@ pub fn command(command: &Command) -> String {
     } else {
         users(command)
     };
-    format!("header:<ID:{id}> {what}")
+    cut(format!("header:<ID:{id}> {what}"))
+}
+
+fn cut(mut text: String) -> String {
+    if text.len() > TEXT_BYTES_MAX {
+        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        text.push_str("...");
+    }
+    text
 }
 
 /// Describes a command about users or roles, without passwords and tokens.
@@ -115,12 +130,12 @@ pub fn range(request: &RangeRequest) -> String {
 pub fn txn(request: &TxnRequest) -> String {
     let compares: Vec<String> = request.compare.iter().map(compare).collect();
     let ops = |ops: &[RequestOp]| ops.iter().map(op).collect::<Vec<String>>().join(" ");
-    format!(
+    cut(format!(
         "compare:<{}> success:<{}> failure:<{}>",
         compares.join(" "),
         ops(&request.success),
         ops(&request.failure)
-    )
+    ))
 }
 
 fn put(request: &PutRequest) -> String {
@@ -186,7 +201,9 @@ impl Words {
 
     fn bytes(&mut self, name: &str, value: &[u8]) {
         if !value.is_empty() {
-            self.say(name, format_args!("\"{}\"", value.escape_ascii()));
+            let shown = value[..value.len().min(KEY_BYTES_MAX)].escape_ascii();
+            let rest = if value.len() > KEY_BYTES_MAX { "..." } else { "" };
+            self.say(name, format_args!("\"{shown}\"{rest}"));
         }
     }
 

@@ -72,3 +72,13 @@ fn transactions_are_described_with_all_that_is_in_them() {
          request_txn:<compare:<> success:<> failure:<request_delete_range:{key:\"e\"}>>> failure:<>"
     );
 }
+
+#[test]
+fn long_keys_and_names_are_cut() {
+    let range = RangeRequest { key: [0; 2_000].to_vec().into(), ..RangeRequest::default() };
+    assert_eq!(describe::range(&range).len(), r#"key:""..."#.len() + 4 * 1_024);
+    let mut command = Command::default();
+    command.auth_role_add.get_or_insert_default().name = "é".repeat(100_000);
+    let text = describe::command(&command);
+    assert!(text.len() < 66_000 && text.ends_with("é..."), "{} bytes", text.len());
+}
