@@ -17,21 +17,20 @@
 //! next event. `io.run(task)` begins a [`Task`](crate::Task), and `io.result` waits for it.
 //! `attempt.ask` sends a step to one member, and a `Survey` to several. There, the method with the
 //! step's name answers it. If that takes long, the answer is `Pending`, and the step is sent again.
+//! Read `planted!(…)` as `false`. It is a bug that only the simulator turns on.
 //!
-//! Read these functions in this order. Files without a crate are in the folder `repair`.
+//! An operator's call arrives as [`Event::Repair`](crate::Event::Repair). The member that was
+//! called sends the step `Begin` to the member that is repaired, and asks it for the `Outcome`
+//! (`request.rs`). From there on, these functions in the folder `repair` are the way:
 //!
-//! 1. `request.rs`: `request` and `follow_requests`. An operator's call has arrived as
-//!    [`Event::Repair`](crate::Event::Repair). The member that was called sends the step `Begin` to
-//!    the member that is repaired, and then `Outcome` until it has one.
-//! 2. `online.rs`: the enum, `begin` and `next`. These are the states of the repaired member.
-//! 3. `fetch.rs`: `Phase` and `wait`. The first of these states sends the five steps above.
-//! 4. `voter.rs`: the methods of these steps, and `marked`, which runs when the mark is applied.
-//! 5. `download.rs`: `begin` and `verify`. The rest only waits, and supports older senders.
-//! 6. `host/src/disks/second_engine.rs`: `replace`. [`Task::Replace`](crate::Task::Replace) makes
-//!    the copy the engine's content.
-//! 7. `pipeline/src/apply.rs`: `replace`. It has called 6, and continues with the new data.
+//! 1. `online.rs`: `next` has one arm for each state of the repaired member. The first state runs
+//!    2, and [`Task::Replace`](crate::Task::Replace) runs 4.
+//! 2. `fetch.rs`: `begin` and `wait` send the five steps above, and `majority` counts the digests.
+//! 3. `download.rs`: `verify` accepts the copy.
+//! 4. `crates/server/host/src/disks/second_engine.rs`: `replace` makes it the engine's content.
 //!
-//! A member that cannot run uses `offline.rs` instead of 1, 2, 6 and 7.
+//! `voter.rs` has the other side of 2. A member that cannot run uses `offline.rs` instead of 1 and
+//! 4.
 
 mod download;
 mod fetch;

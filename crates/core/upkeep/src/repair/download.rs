@@ -46,7 +46,8 @@ impl Download {
         Self { attempt, sender, confirmed, receiving, step, storing, is_sending, failure }
     }
 
-    /// Checks that the second engine has what a majority of the right voters has confirmed.
+    /// Checks the digest that this member has computed from the stored copy. The voters in the copy
+    /// must be those that were counted. Otherwise the majority may be one of another membership.
     pub(super) fn verify(
         &self,
         copy: ReceivedCopy,
