@@ -1,5 +1,7 @@
 //! Tests of `check perf` and `check datascale`.
 
+use harness::{PATIENCE, Process, until};
+
 use crate::pair::Pair;
 
 #[test]
@@ -18,16 +20,24 @@ fn a_check_refuses_unknown_loads_and_prefixes_with_keys() {
 #[test]
 fn datascale_writes_all_keys_and_cleans_up() {
     let side = Pair::start().ours;
-    let check = side.run(&["check", "datascale", "--auto-compact", "--auto-defrag"], "");
+    let mut command = side.command(&["check", "datascale", "--auto-compact", "--auto-defrag"]);
+    let mut check = Process::spawn(&mut command, None);
+    // The check can take any time, as long as it advances.
+    for revision in (1..=20).map(|step| format!("--rev={}", step * 500)) {
+        until(&revision, || !side.run(&["get", "key", &revision], "").err.contains("future"));
+    }
+    let code = check.wait(PATIENCE).expect("the check ends").code();
+    let (bar, report): (Vec<_>, Vec<_>) =
+        check.lines().into_iter().partition(|line| line.starts_with("10000 / 10000 [---"));
     assert_eq!(
-        side.normal(&String::from_utf8_lossy(&check.out)),
+        side.normal(&report.join("\n")),
         "Start data scale check for work load [10000 key-value pairs, 1024 bytes per key-value, \
          50 concurrent clients].\n\
          Compacting with revision 10002\nCompacted with revision 10002\n\
          Defragmenting \"ENDPOINT\"\nDefragmented \"ENDPOINT\"\n\
-         PASS: Approximate system memory used :  MB.\n"
+         PASS: Approximate system memory used :  MB."
     );
-    assert!(check.code == Some(0) && check.err.starts_with("10000 / 10000 [---"), "{check:?}");
+    assert_eq!((code, bar.len()), (Some(0), 1));
     assert_eq!(side.run(&["get", "--prefix", ""], "").out, b"");
     assert!(side.run(&["get", "key", "--rev=10001"], "").err.contains("has been compacted"));
 }

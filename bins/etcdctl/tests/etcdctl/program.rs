@@ -38,9 +38,9 @@ pub(crate) struct Outcome {
     pub(crate) err: String,
 }
 
-/// Runs a command until it exits. `check datascale` writes 10,000 keys in this time.
+/// Runs a command until it exits.
 pub(crate) fn run(mut command: Command, input: &str) -> Outcome {
-    let output = harness::output(&mut command, input, 2 * PATIENCE);
+    let output = harness::output(&mut command, input, PATIENCE);
     let err = String::from_utf8_lossy(&output.stderr).into_owned();
     Outcome { code: output.status.code(), out: output.stdout, err }
 }
