@@ -1,7 +1,7 @@
 //! Replaces the data of a member with a copy that a majority of the voters confirms.
 //!
 //! Hashes can be compared only at the same entry. A repair therefore puts an entry into the log,
-//! the *mark*, and each voter keeps its state after it:
+//! the *mark* (`Mark::Compare`), and each voter keeps its state after it:
 //!
 //! ```text
 //!   the member that is repaired          each other voter
@@ -10,7 +10,7 @@
 //!   finds a majority    Digest ───►      hashes that state
 //!   stores the copy     Send ─────►      one of the majority sends that state as a snapshot
 //!   has verified it     Release ──►      drops its state
-//!   applies its log to the copy, replaces its data, and clears its alarm with a second entry
+//!   applies its log to the copy, replaces its data, and clears its alarm CORRUPT
 //! ```
 //!
 //! In the code, a `?` on an `Option` means "wait for this": the function is called again after the
@@ -21,13 +21,14 @@
 //!
 //! An operator's call arrives as [`Event::Repair`](crate::Event::Repair). The member that was
 //! called sends the step `Begin` to the member that is repaired, and asks it for the `Outcome`
-//! (`request.rs`). From there on, these functions in the folder `repair` are the way:
+//! (`repair/request.rs`). From there on, these functions in the same folder are the way:
 //!
-//! 1. `online.rs`: `next` has one arm for each state of the repaired member. The first state runs
-//!    2, and [`Task::Replace`](crate::Task::Replace) runs 4.
+//! 1. `online.rs`: `begin` holds the log and starts 2. `next` has one arm for each state of the
+//!    repaired member. Its [`Task::Replace`](crate::Task::Replace) runs 4.
 //! 2. `fetch.rs`: `begin` and `wait` send the five steps above, and `majority` counts the digests.
-//! 3. `download.rs`: `verify` accepts the copy.
-//! 4. `crates/server/host/src/disks/second_engine.rs`: `replace` makes it the engine's content.
+//! 3. `download.rs`: `verify` accepts the copy, which `host` has stored and hashed.
+//! 4. `crates/server/host/src/disks/second_engine.rs`: `replace` makes the copy the engine's
+//!    content. The member continues with a state machine that it opens on that content.
 //!
 //! `voter.rs` has the other side of 2. A member that cannot run uses `offline.rs` instead of 1 and
 //! 4.
