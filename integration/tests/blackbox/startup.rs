@@ -60,21 +60,20 @@ fn bad_flags_are_refused() {
 /// The flags, the exit code, and a text that the output must contain.
 type BadFlags = (&'static [&'static str], i32, &'static str);
 
+const CLIENT: &str = "--listen-client-urls=http://127.0.0.1:0";
+const PEER: &str = "--listen-peer-urls=http://127.0.0.1:0";
+const OTHER: &str = "--initial-cluster=b=http://127.0.0.1:1";
+const ADVERTISE: &str = "--advertise-client-urls=http://127.0.0.1:1";
+
 fn bad_flags() -> Vec<BadFlags> {
-    const CLIENT: &str = "--listen-client-urls=http://127.0.0.1:0";
-    const PEER: &str = "--listen-peer-urls=http://127.0.0.1:0";
-    const OTHER: &str = "--initial-cluster=b=http://127.0.0.1:1";
-    const ADVERTISE: &str = "--advertise-client-urls=http://127.0.0.1:1";
+    let required =
+        "--advertise-client-urls is required when --listen-client-urls is set explicitly";
     vec![
         (&["--no-such-flag"], 2, "flag provided but not defined: -no-such-flag"),
         (&["--heartbeat-interval=often"], 2, "invalid value"),
         (&["--initial-cluster-state=old"], 2, "invalid value"),
         (&["stray"], 1, "is not a valid flag"),
-        (
-            &[CLIENT],
-            1,
-            "--advertise-client-urls is required when --listen-client-urls is set explicitly",
-        ),
+        (&[CLIENT], 1, required),
         (&[CLIENT], 1, "advertise client URLs are not set"),
         (&["--name=default", OTHER, CLIENT, ADVERTISE, PEER], 1, "use default name"),
         (&[OTHER, CLIENT, ADVERTISE, PEER], 1, "'data-dir' was empty; using default"),
@@ -97,7 +96,7 @@ fn bad_flags() -> Vec<BadFlags> {
             "error parsing CompactionRetention: time: invalid duration \"often\"",
         ),
         (
-            &["--name=a", "--initial-cluster=b=http://127.0.0.1:2380", CLIENT, ADVERTISE, PEER],
+            &["--name=a", OTHER, CLIENT, ADVERTISE, PEER],
             1,
             "couldn't find local name \"a\" in the initial cluster configuration",
         ),
