@@ -73,7 +73,8 @@ fn long_keys(first: i64) -> Vec<Step> {
         let range = RangeRequest { key, revision, sort_order, ..range("long/", 12) };
         steps.push(Step::call("KV.Range", &range));
     }
-    steps.push(put(&key(1_400_000, 'z'), 1));
+    // etcd logs the key of a slow put. Escaping so many zeros could exceed its request timeout.
+    steps.push(put(&(key(70_000, 'z') + &"z".repeat(1_330_000)), 1));
     steps.push(Step::call("KV.Range", &range("long/", 1)));
     steps
 }
