@@ -27,7 +27,7 @@ const OF_ROCKSDB: [&str; 4] =
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let (flags, others) = arguments.iter().partition::<Vec<_>, _>(|word| *word == "--all-parts");
     let parts = if flags.is_empty() { Parts::InRust } else { Parts::All };
-    all(parts, &for_programs(&others)?)
+    all(parts, &others)
 }
 
 /// The parts that are tested.
@@ -70,6 +70,8 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
     installed?;
     let black_box = black_box?.pop().ok_or(format!("cargo has not built the tests {BLACK_BOX}"))?;
 
+    let for_programs = for_programs(arguments);
+    let arguments = for_programs.as_deref().unwrap_or(arguments);
     let (skips, scratch) = (Skips::new()?, Scratch::new());
     let processors = thread::available_parallelism().map_or(1, usize::from);
     let run = |mut command: Command| {
@@ -82,6 +84,9 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
         }
         run_and_show(command.args(arguments)).err()
     };
+    if for_programs.is_none() {
+        return run(parts.cargo("test")).map_or(Ok(()), Err);
+    }
     let failures = thread::scope(|scope| -> Result<Vec<String>, String> {
         let black_box = scope.spawn(|| run(black_box));
         let programs = Mutex::new(other_tests(parts)?.into_iter());
@@ -137,16 +142,14 @@ fn build_tests(cargo: &mut Command) -> Result<Vec<Command>, String> {
 }
 
 /// The arguments for the test programs: the parts of names that select tests, and everything after
-/// two dashes.
-fn for_programs<'a>(arguments: &[&'a String]) -> Result<Vec<&'a String>, String> {
+/// two dashes. `None` if there is a flag for Cargo, which must then run the programs.
+fn for_programs<'a>(arguments: &[&'a String]) -> Option<Vec<&'a String>> {
     let dashes = arguments.iter().position(|word| *word == "--").unwrap_or(arguments.len());
     let (names, rest) = arguments.split_at(dashes);
     // All programs run in any case.
     let names = names.iter().filter(|word| **word != "--no-fail-fast");
-    match names.clone().find(|word| word.starts_with('-')) {
-        Some(flag) => Err(format!("unknown flag {flag}: use `cargo test` for the flags of Cargo")),
-        None => Ok(names.chain(rest.iter().skip(1)).copied().collect()),
-    }
+    let has_flag = names.clone().any(|word| word.starts_with('-'));
+    (!has_flag).then(|| names.chain(rest.iter().skip(1)).copied().collect())
 }
 
 /// The tests that run beside all others, because they mostly wait for the servers that they start.
@@ -197,10 +200,10 @@ mod tests {
         let passed = |line: &str| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             let words: Vec<&String> = words.iter().collect();
-            Ok(for_programs(&words)?.into_iter().cloned().collect::<Vec<_>>().join(" "))
+            Some(for_programs(&words)?.into_iter().cloned().collect::<Vec<_>>().join(" "))
         };
-        assert_eq!(passed(""), Ok(String::new()));
-        assert_eq!(passed("lease --no-fail-fast -- --exact"), Ok("lease --exact".to_owned()));
-        assert!(passed("lease --lib").is_err_and(|error: String| error.contains("--lib")));
+        assert_eq!(passed(""), Some(String::new()));
+        assert_eq!(passed("lease --no-fail-fast -- --exact"), Some("lease --exact".to_owned()));
+        assert_eq!(passed("lease --lib"), None);
     }
 }
