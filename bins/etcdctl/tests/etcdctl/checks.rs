@@ -1,6 +1,8 @@
 //! Tests of `check perf` and `check datascale`.
 
-use harness::{PATIENCE, Process, until};
+use std::thread;
+
+use harness::until;
 
 use crate::pair::Pair;
 
@@ -21,23 +23,22 @@ fn a_check_refuses_unknown_loads_and_prefixes_with_keys() {
 fn datascale_writes_all_keys_and_cleans_up() {
     let side = Pair::start().ours;
     let mut command = side.command(&["check", "datascale", "--auto-compact", "--auto-defrag"]);
-    let mut check = Process::spawn(&mut command, None);
+    let check = thread::spawn(move || command.output());
     // The check can take any time, as long as it advances.
     for revision in (1..=20).map(|step| format!("--rev={}", step * 500)) {
         until(&revision, || !side.run(&["get", "key", &revision], "").err.contains("future"));
     }
-    let code = check.wait(PATIENCE).expect("the check ends").code();
-    let (bar, report): (Vec<_>, Vec<_>) =
-        check.lines().into_iter().partition(|line| line.starts_with("10000 / 10000 [---"));
+    until("the check ends", || check.is_finished());
+    let check = check.join().expect("no panic").expect("etcdctl starts");
     assert_eq!(
-        side.normal(&report.join("\n")),
+        side.normal(&String::from_utf8_lossy(&check.stdout)),
         "Start data scale check for work load [10000 key-value pairs, 1024 bytes per key-value, \
          50 concurrent clients].\n\
          Compacting with revision 10002\nCompacted with revision 10002\n\
          Defragmenting \"ENDPOINT\"\nDefragmented \"ENDPOINT\"\n\
-         PASS: Approximate system memory used :  MB."
+         PASS: Approximate system memory used :  MB.\n"
     );
-    assert_eq!((code, bar.len()), (Some(0), 1));
+    assert!(check.status.success() && check.stderr.starts_with(b"10000 / 10000 [---"), "{check:?}");
     assert_eq!(side.run(&["get", "--prefix", ""], "").out, b"");
     assert!(side.run(&["get", "key", "--rev=10001"], "").err.contains("has been compacted"));
 }
