@@ -17,8 +17,8 @@ use proto::etcdserverpb::{
 
 use crate::Command;
 
-/// Longer keys are cut. Requests wait while a line is logged, and escaping makes a key up to five
-/// times as long.
+/// Longer keys are cut, because requests wait while a line is logged. A byte of a key takes up to
+/// five bytes in a line of JSON.
 const KEY_BYTES_MAX: usize = 1 << 10;
 
 /// Longer descriptions are cut, for the same reason. Names and transactions can be long.

@@ -23,15 +23,16 @@
 //! called sends the step `Begin` to the member that is repaired, and asks it for the `Outcome`
 //! (`repair/request.rs`). From there on, these functions in the same folder are the way:
 //!
-//! 1. `online.rs`: `begin` holds the log and starts 2. `next` has one arm for each state of the
-//!    repaired member. Its [`Task::Replace`](crate::Task::Replace) runs 4.
-//! 2. `fetch.rs`: `begin` and `wait` send the five steps above, and `majority` counts the digests.
-//! 3. `download.rs`: `verify` accepts the copy, which `host` has stored and hashed.
+//! 1. `online.rs`: `begin` holds the log, and `next` has one arm for each state of the repaired
+//!    member. It fetches a copy, waits for the mark, applies its later entries to the copy, hands
+//!    over the leadership, and runs [`Task::Replace`](crate::Task::Replace).
+//! 2. `fetch.rs`: `begin` and `wait` send the steps above. `majority` counts the digests, and fails
+//!    once no majority is possible. The voters answer in `voter.rs`, where `marked` starts a hash.
+//! 3. `download.rs`: `begin` sends `Send`. `verify` accepts the copy, which `host` has hashed.
 //! 4. `crates/server/host/src/disks/second_engine.rs`: `replace` makes the copy the engine's
 //!    content. The member continues with a state machine that it opens on that content.
 //!
-//! `voter.rs` has the other side of 2. A member that cannot run uses `offline.rs` instead of 1 and
-//! 4.
+//! A member that cannot run fetches and verifies its copy in the same way, from `offline.rs`.
 
 mod download;
 mod fetch;
