@@ -89,7 +89,9 @@ async fn a_leader_without_room_makes_way_for_one_that_has_some() {
     let led =
         leading.wait_for(|leading| leading.leadership.leader.is_some_and(|leader| leader != full));
     drop(within("another leader", led).await.expect("the member runs"));
-    for number in 0..20 {
+    // The leader can change before the member has closed its log.
+    until_refused(world.member(full), || delete("b")).await;
+    for number in 2..22 {
         write(world.member(other), "a", &format!("{number}")).await;
     }
     assert_eq!(local(world.member(full), "a").as_deref(), Some("1"), "nothing enters its log");
