@@ -45,6 +45,7 @@ const LAYERS: &[Layer] = &[
     layer("crates/raftlog/contract", &[UNITS], &[]),
     layer("crates/transport/contract", &[UNITS], &[]),
     layer("crates/consensus/contract", &[UNITS, "crates/raftlog/contract"], &[]),
+    layer("crates/api/contract", &["crates/etcd/proto"], &[]),
     // Deterministic state machines.
     layer("crates/core/auth", &[UNITS, "crates/etcd/proto"], &[]),
     layer("crates/core/lease", &[UNITS], &[]),
@@ -242,6 +243,7 @@ const LAYERS: &[Layer] = &[
         // `watch` and `mvcc`: `api` encodes the events that watchers receive.
         &[
             UNITS,
+            "crates/api/contract",
             "crates/core/auth",
             "crates/etcd/go",
             "crates/etcd/locks",

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
+use services::Connection;
 
-use crate::caller::Connection;
 use crate::http::failure;
 
 /// Restricts HTTP requests of clients.

@@ -18,12 +18,12 @@ use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
 use proto::inspectpb::{TopResponse, Traffic};
 use proto::spliced::{Response, TxnResponse};
+use services::Connection;
 use tonic::Status;
 
 use self::ranking::Ranking;
 use self::watchers::Listed;
 pub(crate) use self::watchers::Watchers;
-use crate::caller::Connection;
 
 /// Recordings at the same time. Every request is counted once for each of them.
 const RECORDINGS_MAX: usize = 8;

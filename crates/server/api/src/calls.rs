@@ -5,9 +5,9 @@ use axum::body::HttpBody;
 use axum::http::{Request, Response};
 use bytes::Bytes;
 use proto::Method;
+use services::Caller;
 use tonic::Status;
 
-use crate::caller::Caller;
 use crate::clients::{Routes, encoded};
 use crate::unary::Body;
 

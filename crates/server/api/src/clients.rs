@@ -12,6 +12,7 @@ use axum::http::{Request, Response};
 use bytes::Bytes;
 use prost::Message;
 use proto::Method;
+use services::{Caller, Connection, PayloadKind, Traces, Unsent};
 use tokio::task::spawn_blocking;
 use tonic::server::Grpc;
 use tonic::{Code, Status, Streaming};
@@ -21,13 +22,10 @@ use tracing::warn;
 
 use crate::access::Access;
 use crate::activity::{received, sent};
-use crate::budget::{PayloadKind, Unsent};
-use crate::caller::{Caller, Connection};
 use crate::calls::{Streams, streams};
 use crate::codec::Counted;
 use crate::messages::Messages;
 use crate::service::{Answers, Service};
-use crate::trace::Traces;
 use crate::unary::{self, Body};
 use crate::{error, gate, http, words};
 

@@ -9,12 +9,12 @@ use proto::etcdserverpb::{
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse,
 };
+use services::Caller;
 use state::{MemberChange, Members};
 use tonic::Status;
 use units::NodeId;
 use urls::Urls;
 
-use crate::caller::Caller;
 use crate::service::Service;
 use crate::{error, ids};
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 use proto::Method;
+use services::{Caller, Connection};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use crate::activity::{Activity, received, sent};
-use crate::caller::{Caller, Connection};
 use crate::monitor::Monitor;
 use crate::service::Service;
 

@@ -2,11 +2,11 @@
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use services::Caller;
 use state::{Version, downgrade_to};
 use tonic::Status;
 use tracing::warn;
 
-use crate::caller::Caller;
 use crate::error;
 use crate::service::Service;
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use host::Handle;
+use services::Caller;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time;
 use tonic::Status;
 
-use crate::caller::Caller;
 use crate::error;
 
 /// Successive checks without a leader after which it counts as lost, one per election timeout.

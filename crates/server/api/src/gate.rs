@@ -4,9 +4,9 @@
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use proto::Method;
+use services::{Caller, metadata};
 use tonic::Status;
 
-use crate::caller::{Caller, metadata};
 use crate::{calls, error};
 
 /// The member's state, as far as it decides which calls are accepted.

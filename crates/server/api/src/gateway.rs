@@ -25,12 +25,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use prost_reflect::MessageDescriptor;
 use proto::Method;
+use services::{Caller, Connection, ConnectionBudget, PayloadKind, Unsent};
 use tonic::{Code, Status};
 
 use self::deadline::Deadline;
 use self::messages::{Messages, Objects, framed, too_long};
-use crate::budget::{ConnectionBudget, PayloadKind, Unsent};
-use crate::caller::{Caller, Connection};
 use crate::clients::{Routes, on_suitable_thread};
 use crate::http::{failure, skip_body};
 use crate::redirect::redirect;

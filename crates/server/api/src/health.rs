@@ -8,9 +8,9 @@ use proto::health::health_check_response::ServingStatus;
 use proto::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
 };
+use services::Caller;
 use tonic::Status;
 
-use crate::caller::Caller;
 use crate::service::{Answers, Service};
 
 /// The name that stands for the whole server, the only one that etcd has.

@@ -13,10 +13,10 @@ use axum::http::{HeaderValue, Method, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any, get};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
+use services::Connection;
 use state::read;
 
 use crate::access::Gateway;
-use crate::caller::Connection;
 use crate::clients::Routes;
 use crate::metrics_page::metrics;
 use crate::peer_pages::{downgrade_enabled, hash_kv, members};

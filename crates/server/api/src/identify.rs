@@ -6,12 +6,12 @@ use std::time::SystemTime;
 use identity::{AuthToken, Passwords};
 use proto::Method;
 use proto::etcdserverpb::RequestHeader;
+use services::Caller;
 use state::{Published, Refusal, auth};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 use tracing::warn;
 
-use crate::caller::Caller;
 use crate::calls::{Permission, needed};
 use crate::error;
 use crate::service::Service;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use proto::inspectpb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
+use services::Caller;
 use state::auth::Access;
 use state::read;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use crate::activity::{Grouping, Recording};
-use crate::caller::Caller;
 use crate::clients::on_suitable_thread;
 use crate::ends::StreamEnd;
 use crate::error;

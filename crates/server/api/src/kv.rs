@@ -11,6 +11,7 @@ use proto::etcdserverpb::{
     TxnRequest,
 };
 use proto::spliced::{DeleteRangeResponse, PutResponse, RangeStreamResponse, TxnResponse};
+use services::{Caller, PayloadKind, Unsent};
 use state::{
     Command, Published, RangePiece, RangeRest, RangeStream, Refusal, StreamRefusal, check, permit,
     read,
@@ -19,8 +20,7 @@ use tonic::Status;
 use units::Revision;
 
 use crate::activity::{received, sent};
-use crate::budget::{PayloadKind, Unsent};
-use crate::caller::Caller;
+use crate::attributes::Described;
 use crate::error;
 use crate::identify::Identity;
 use crate::service::{Answers, Service, expect_outcome};
@@ -39,7 +39,7 @@ impl Service {
             self.refuse_learner()?;
         }
         check::range(request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("range", request);
+        let _step = caller.traces.step("range", || request.attributes());
         let reading = Reading::begin(self.handle.metrics(), self.options.slow_read);
         let answer = self.read_range(caller, request, bytes_max).await;
         reading.end_range(request, &answer);
@@ -58,7 +58,7 @@ impl Service {
         request: RangeRequest,
     ) -> Result<Answers<RangeStreamResponse>, Status> {
         check::range(&request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("range_streaming", &request);
+        let _step = caller.traces.step("range_streaming", || request.attributes());
         let range = RangeStream::new(request.clone(), self.options.request_bytes_max);
         let range = range.map_err(|refusal| match refusal {
             StreamRefusal::Filters => error::range_stream_filters(),
@@ -99,7 +99,7 @@ impl Service {
         request: PutRequest,
     ) -> Result<PutResponse, Status> {
         check::put(&request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("put", &request);
+        let _step = caller.traces.step("put", || request.attributes());
         let kept = self.activity.keep(&request);
         let header = self.identify(caller).await?.header();
         let proposed = self.propose(Command { header, put: Some(request), ..Command::default() });
@@ -117,7 +117,7 @@ impl Service {
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Status> {
         check::delete_range(&request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("delete_range", &request);
+        let _step = caller.traces.step("delete_range", || request.attributes());
         let kept = self.activity.keep(&request);
         if request.prev_kv && !request.range_end.is_empty() {
             let request = Some(Operation::RequestDeleteRange(request.clone()));
@@ -142,7 +142,7 @@ impl Service {
         request: TxnRequest,
     ) -> Result<TxnResponse, Status> {
         check::txn(&request, self.options.txn_ops_max).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("txn", &request);
+        let _step = caller.traces.step("txn", || request.attributes());
         let kept = self.activity.keep(&request);
         let mut response = if state::is_read_only(&request) {
             let reading = Reading::begin(self.handle.metrics(), self.options.slow_read);
@@ -170,7 +170,7 @@ impl Service {
         caller: &Caller,
         request: CompactionRequest,
     ) -> Result<CompactionResponse, Status> {
-        let _step = caller.traces.step("compact", &request);
+        let _step = caller.traces.step("compact", || request.attributes());
         let (revision, physical) = (Revision(request.revision), request.physical);
         let proposed = self.propose(Command { compaction: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Compact);

@@ -11,13 +11,14 @@ use proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use services::Caller;
 use state::auth::Access;
 use state::permit::{self, LeasePermit};
 use state::{Command, Published};
 use tonic::{Status, Streaming};
 use units::LeaseId;
 
-use crate::caller::Caller;
+use crate::attributes::Described;
 use crate::ends::StreamEnd;
 use crate::identify::Identity;
 use crate::monitor::{Monitor, note_broken};
@@ -41,7 +42,7 @@ impl Service {
         if request.id == 0 {
             request.id = self.fresh_lease_id();
         }
-        let _step = caller.traces.step("lease_grant", &request);
+        let _step = caller.traces.step("lease_grant", || request.attributes());
         let command = Command { lease_grant: Some(request), ..Command::default() };
         let mut response = expect_outcome!(self.propose(command).await?, LeaseGrant);
         self.complete(&mut response.header);
@@ -53,7 +54,7 @@ impl Service {
         caller: &Caller,
         request: LeaseRevokeRequest,
     ) -> Result<LeaseRevokeResponse, Status> {
-        let _step = caller.traces.step("lease_revoke", &LeaseId(request.id));
+        let _step = caller.traces.step("lease_revoke", || LeaseId(request.id).attributes());
         let header = self.identify(caller).await?.header();
         let command = Command { header, lease_revoke: Some(request), ..Command::default() };
         let mut response = expect_outcome!(self.propose(command).await?, LeaseRevoke);
@@ -171,7 +172,7 @@ impl Service {
         caller: &Caller,
         id: LeaseId,
     ) -> Result<LeaseKeepAliveResponse, Status> {
-        let _step = caller.traces.step("lease_renew", &id);
+        let _step = caller.traces.step("lease_renew", || id.attributes());
         let identity = self.require_user(caller).await?;
         self.require_renewable(identity, id).await?;
         // The header is made before the renewal. So its revision is not later than a deletion that

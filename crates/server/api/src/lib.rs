@@ -32,8 +32,7 @@
 
 mod access;
 mod activity;
-mod budget;
-mod caller;
+mod attributes;
 mod calls;
 mod clients;
 mod cluster;
@@ -63,15 +62,12 @@ pub mod secrets;
 mod service;
 mod slow;
 mod snapshot;
-mod trace;
 mod unary;
 mod users;
 mod watch;
 mod words;
 
 pub use access::{Access, Allowed, Gateway};
-pub use budget::ConnectionBudget;
-pub use caller::{Caller, Connection};
 pub use calls::{Permission, needed};
 pub use clients::{Clients, ServedRequests};
 pub use debug::{CallLog, profile_pages};
@@ -80,7 +76,7 @@ pub use metrics_page::{Feature, ProgramInfo};
 pub use monitor::MetricsLevel;
 pub use proto::ETCD_VERSION as VERSION;
 pub use service::{Api, Options};
+pub use services::{Attribute, Caller, Connection, ConnectionBudget, Data, Step, Trace, Tracer};
 pub use tonic::Code;
-pub use trace::{Attribute, Step, Trace, Tracer};
-pub use unary::{Body, Data};
+pub use unary::Body;
 pub use urls::{self, ids};

@@ -20,10 +20,10 @@ use proto::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use services::Caller;
 use tokio::runtime::Handle as Runtime;
 use tonic::Status;
 
-use crate::caller::Caller;
 use crate::error;
 use crate::service::{Answers, Service};
 

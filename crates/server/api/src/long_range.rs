@@ -6,17 +6,16 @@ use std::time::Duration;
 use axum::http::Response;
 use bytes::{Buf, BytesMut};
 use proto::etcdserverpb::RangeRequest;
+use services::{Caller, Connection, Data, PayloadKind, Unsent};
 use state::RangeRest;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::Status;
 use tracing::warn;
 
-use crate::budget::{PayloadKind, Unsent};
-use crate::caller::{Caller, Connection};
 use crate::error;
 use crate::service::Service;
-use crate::unary::{self, Body, Data};
+use crate::unary::{self, Body};
 
 /// The most bytes of records that are collected before an answer begins. The heads of further keys
 /// are read twice. A connection may have as many unsent bytes.

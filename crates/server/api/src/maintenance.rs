@@ -10,12 +10,12 @@ use proto::etcdserverpb::{
     DowngradeInfo, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
+use services::Caller;
 use state::{Command, Published, read};
 use tonic::Status;
 use tracing::{info, warn};
 use units::{NodeId, Revision};
 
-use crate::caller::Caller;
 use crate::service::{Service, expect_outcome};
 use crate::{VERSION, error};
 

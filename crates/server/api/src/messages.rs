@@ -11,10 +11,9 @@ use std::task::{Context, Poll, ready};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use http_body::Frame;
+use services::{Connection, Taken};
 use tonic::Status;
 
-use crate::budget::Taken;
-use crate::caller::Connection;
 use crate::unary::PREFIX_BYTES;
 
 /// Shorter messages are not counted: requests for watchers and leases are shorter, and must not

@@ -7,12 +7,11 @@ use axum::http::HeaderMap;
 use metrics::{Buckets, Counter, Gauge, Histogram, Page, PerThread};
 use parking_lot::Mutex;
 use proto::Method;
+use services::{Traces, metadata};
 use tonic::{Code, Status};
 use watch::{Body, LazyResponse};
 
-use crate::caller::metadata;
 use crate::calls::{Streams, streams};
-use crate::trace::Traces;
 
 /// Which figures are shown: `--metrics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

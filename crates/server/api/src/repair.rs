@@ -1,11 +1,11 @@
 //! `etcdd.repair.v1.Repair`: replaces the data of a member with a verified copy.
 
 use proto::repairpb::{MemberRepairRequest, MemberRepairResponse};
+use services::Caller;
 use state::Refusal;
 use tonic::Status;
 use units::NodeId;
 
-use crate::caller::Caller;
 use crate::error;
 use crate::service::Service;
 

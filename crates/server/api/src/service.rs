@@ -9,6 +9,7 @@ use futures_util::Stream;
 use host::Handle;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
+use services::Tracer;
 use state::{Command, Fault, Outcome, Published, Quota, Refusal};
 use tokio::sync::{Semaphore, watch};
 use tonic::Status;
@@ -26,7 +27,6 @@ use crate::locks::Locks;
 use crate::metrics_page::ProgramInfo;
 use crate::monitor::{MetricsLevel, Monitor};
 use crate::snapshot::DOWNLOADS_MAX;
-use crate::trace::Tracer;
 use crate::{error, gate, http};
 
 /// The limits and timeouts of the API.

@@ -5,11 +5,11 @@ use std::time::Instant;
 use futures_util::{StreamExt, stream};
 use host::{SnapshotChunk, send_snapshot_file};
 use proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use services::Caller;
 use tokio::sync::mpsc;
 use tonic::Status;
 use tracing::warn;
 
-use crate::caller::Caller;
 use crate::error;
 use crate::long_range::STALL_MAX;
 use crate::service::{Answers, Service};

@@ -17,17 +17,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Frame, SizeHint};
 use prost::Message;
 use proto::spliced::RangeResponse;
+use services::{Connection, ConnectionBudget, Data, PayloadKind, Unsent, metadata};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
-pub use self::data::Data;
-use crate::budget::{ConnectionBudget, PayloadKind, Unsent};
-use crate::caller::{Connection, metadata};
 use crate::error;
 use crate::monitor::{Call, Monitor};
-
-mod data;
 
 /// The bytes before a message: whether it is compressed, and its length in four bytes.
 pub(crate) const PREFIX_BYTES: usize = 5;

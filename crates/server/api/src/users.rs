@@ -19,12 +19,12 @@ use proto::etcdserverpb::{
     AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse,
     InternalAuthenticateRequest,
 };
+use services::Caller;
 use state::auth::{self, Auth};
 use state::{Command, Outcome};
 use tonic::Status;
 use tracing::{info, warn};
 
-use crate::caller::Caller;
 use crate::service::{Service, expect_outcome};
 use crate::{error, identify};
 

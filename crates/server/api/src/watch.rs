@@ -15,6 +15,7 @@ use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::spliced::WatchResponse;
+use services::{Caller, PayloadKind, Unsent};
 use state::Published;
 use state::auth::Access;
 use tonic::codec::Codec;
@@ -26,8 +27,7 @@ use watch::{Create, Filters, WatchId};
 use self::encode::{Encoding, Limits, Piece};
 use self::frames::Frames;
 use crate::activity::{Watchers, received, sent};
-use crate::budget::{PayloadKind, Unsent};
-use crate::caller::Caller;
+use crate::attributes::Described;
 use crate::codec::Counted;
 use crate::ends::StreamEnd;
 use crate::messages::Messages;
@@ -201,7 +201,7 @@ impl Watching {
     fn pass_on(&mut self, request: WatchRequest) -> Result<(), host::Error> {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
-                let _step = self.caller.traces.step("watch", &request);
+                let _step = self.caller.traces.step("watch", || request.attributes());
                 self.service.activity.count_key(&request.key, || received(request.encoded_len()));
                 let filtered = |kind| request.filters.contains(&i32::from(kind));
                 self.changes.create(Create {

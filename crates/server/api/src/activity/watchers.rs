@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use services::Connection;
 use watch::{Body, WatchId};
 
 use super::{Activity, sent};
-use crate::caller::Connection;
 
 /// The watchers of one stream. Reports include them until this value is dropped.
 pub(crate) struct Watchers {

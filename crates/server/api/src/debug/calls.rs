@@ -13,11 +13,10 @@ use axum::http::HeaderMap;
 use axum::response::Html;
 use axum::routing::any;
 use parking_lot::{Mutex, MutexGuard};
+use services::{Connection, Step, Trace, Tracer};
 use tonic::Code;
 
-use crate::caller::Connection;
 use crate::monitor::CODES;
-use crate::trace::{Step, Trace, Tracer};
 
 /// The finished calls that are kept for each method, as in etcd.
 const RECENT_MAX: usize = 10;

@@ -2,10 +2,10 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use proto::Method;
+use services::Caller;
 use tonic::{Code, Status};
 
 use super::Standing;
-use crate::caller::Caller;
 
 const LEADING: Standing = Standing { has_leader: true, is_learner: false };
 

@@ -10,10 +10,9 @@ use axum::http::Response;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::StreamExt;
 use proto::Method;
+use services::{Connection, Taken};
 use tonic::{Code, Status};
 
-use crate::budget::Taken;
-use crate::caller::Connection;
 use crate::messages::COUNTED_BYTES_MIN;
 use crate::unary::{Body, PREFIX_BYTES};
 

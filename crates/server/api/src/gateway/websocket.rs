@@ -17,6 +17,7 @@ use futures_util::{Sink, SinkExt, Stream, StreamExt, stream};
 use hyper::upgrade::{self, OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use proto::Method;
+use services::{Caller, Connection};
 use sha1::{Digest, Sha1};
 use tokio::io::{self, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -29,7 +30,6 @@ use tonic::Status;
 
 use super::messages::{Objects, framed};
 use super::{enveloped, json, method_of, stream_of};
-use crate::caller::{Caller, Connection};
 use crate::clients::Routes;
 use crate::http::failure;
 

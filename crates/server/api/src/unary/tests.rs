@@ -9,10 +9,10 @@ use prost::encoding::{DecodeContext, WireType};
 use prost::{DecodeError, Message};
 use proto::etcdserverpb::{PutRequest, ResponseHeader, TxnRequest};
 use proto::spliced::RangeResponse;
+use services::ConnectionBudget;
 use tonic::{Code, Status};
 
 use super::{Arriving, WHOLE_BYTES_MAX, check_encoding, range, request, response};
-use crate::budget::ConnectionBudget;
 
 const BYTES_MAX: usize = 100;
 

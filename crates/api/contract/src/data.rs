@@ -5,7 +5,7 @@ use std::vec;
 
 use bytes::{Buf, Bytes};
 
-use crate::budget::Unsent;
+use crate::connection::Unsent;
 
 /// Bytes to be sent, in one piece or several. Each piece is freed when it has been sent.
 ///
@@ -44,7 +44,7 @@ impl From<Vec<Bytes>> for Data {
 
 impl Data {
     /// Keeps the count of these bytes until they are sent.
-    pub(crate) fn count(&mut self, unsent: Option<Unsent>) {
+    pub fn count(&mut self, unsent: Option<Unsent>) {
         self.unsent = unsent.map(Box::new);
     }
 }

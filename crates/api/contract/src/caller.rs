@@ -1,29 +1,18 @@
 //! The client that makes a call.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue};
 
-use crate::budget::ConnectionBudget;
+use crate::connection::Connection;
 use crate::trace::Traces;
 
-/// Facts about a connection that are known before its first request.
-#[derive(Debug, Default)]
-pub struct Connection {
-    /// The client's address; `None` for a Unix socket.
-    pub address: Option<SocketAddr>,
-    /// The common name in the client's certificate, if there is one that was verified.
-    pub certificate: Option<String>,
-    /// Whether the connection uses TLS.
-    pub is_secure: bool,
-    /// The memory that its requests and answers take.
-    pub budget: ConnectionBudget,
-}
-
-/// The client that makes a call. It is created for each call.
-#[derive(Clone)]
+/// The client that makes a call. It is created for each call. The default is a caller in this
+/// process, without credentials.
+#[derive(Clone, Default)]
+#[non_exhaustive]
 pub struct Caller {
     /// The connection of the call.
     pub connection: Arc<Connection>,
@@ -34,22 +23,28 @@ pub struct Caller {
     /// Whether a JSON gateway forwards the call. The certificate of the connection is the gateway's
     /// then, and does not tell who the client is.
     pub is_forwarded: bool,
-    pub(crate) traces: Traces,
+    /// How long the caller waits. A remote member is told, so that it stops its work then.
+    pub timeout: Option<Duration>,
+    /// The traces to which an implementation reports its steps.
+    pub traces: Traces,
 }
 
 impl Caller {
-    pub(crate) fn new(connection: &Arc<Connection>, headers: &HeaderMap) -> Self {
+    /// The caller of a gRPC call with this metadata.
+    #[must_use]
+    pub fn new(connection: &Arc<Connection>, headers: &HeaderMap) -> Self {
         Self {
             connection: Arc::clone(connection),
             token: token(headers),
             requires_leader: metadata(headers, "hasleader").is_some_and(|value| value == "true"),
             is_forwarded: metadata(headers, "grpcgateway-accept").is_some(),
+            timeout: None,
             traces: Traces::default(),
         }
     }
 
     /// The common name in the client's certificate.
-    pub(crate) fn certified_user(&self) -> Option<&str> {
+    pub fn certified_user(&self) -> Option<&str> {
         self.connection.certificate.as_deref().filter(|_| !self.is_forwarded)
     }
 }
@@ -68,7 +63,7 @@ impl fmt::Debug for Caller {
 
 /// The first value of a header, whose name is given in lower case. A call has few headers, so
 /// comparing their names costs less than parsing and hashing this one.
-pub(crate) fn metadata<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
+pub fn metadata<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
     headers.get(headers.keys().find(|known| known.as_str() == name)?)
 }
 
@@ -83,7 +78,7 @@ fn token(headers: &HeaderMap) -> Option<Arc<str>> {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderName;
+    use http::HeaderName;
 
     use super::*;
 

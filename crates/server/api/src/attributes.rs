@@ -5,23 +5,11 @@ use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest,
     WatchCreateRequest,
 };
+use services::Attribute::{self, Flag, Number, Text};
 use units::LeaseId;
-
-use self::Attribute::{Flag, Number, Text};
 
 /// Longer keys are cut, because thousands of spans can wait for their collector.
 const KEY_BYTES_MAX: usize = 1 << 10;
-
-/// A fact about a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Attribute {
-    /// Whether an option is set.
-    Flag(bool),
-    /// A revision, an id or a count.
-    Number(i64),
-    /// A key or a name. Bytes that are not UTF-8 are replaced.
-    Text(String),
-}
 
 /// A request that has a step in traces.
 pub(crate) trait Described {

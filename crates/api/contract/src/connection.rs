@@ -9,14 +9,15 @@
 //! still gets answers to the calls that it makes meanwhile. `crates/core/watch/src/stream.rs`
 //! limits the changes that wait before they are encoded.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use proto::Reason;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tonic::Status;
 
-use crate::caller::Connection;
-use crate::error;
+use crate::status::status;
 
 /// Above this number of unsent bytes, no further answer is made and no further change encoded. A
 /// client that reads never has that many.
@@ -41,6 +42,19 @@ const WAITING_MAX: usize = 2_048;
 /// Why waiting for a permit cannot fail.
 const OPEN: &str = "the semaphore is never closed";
 
+/// Facts about a connection that are known before its first request.
+#[derive(Debug, Default)]
+pub struct Connection {
+    /// The client's address; `None` for a Unix socket.
+    pub address: Option<SocketAddr>,
+    /// The common name in the client's certificate, if there is one that was verified.
+    pub certificate: Option<String>,
+    /// Whether the connection uses TLS.
+    pub is_secure: bool,
+    /// The memory that its requests and answers take.
+    pub budget: ConnectionBudget,
+}
+
 /// What the requests and answers of a connection take.
 #[derive(Debug)]
 pub struct ConnectionBudget {
@@ -62,7 +76,8 @@ struct Sending {
 
 /// What is sent to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PayloadKind {
+pub enum PayloadKind {
+    /// The answer to a call.
     Answer,
     /// Changes for a watcher.
     Changes,
@@ -70,14 +85,15 @@ pub(crate) enum PayloadKind {
 
 /// Counts bytes until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Unsent {
+pub struct Unsent {
     connection: Arc<Connection>,
     kind: PayloadKind,
     bytes: usize,
 }
 
 /// Room for an unfinished message until this is dropped.
-pub(crate) struct Taken {
+#[derive(Debug)]
+pub struct Taken {
     connection: Arc<Connection>,
     kib: u32,
 }
@@ -96,7 +112,7 @@ impl Default for ConnectionBudget {
 
 impl ConnectionBudget {
     /// Waits while too many bytes of this kind are unsent.
-    pub(crate) async fn to_send(&self, kind: PayloadKind) {
+    pub async fn to_send(&self, kind: PayloadKind) {
         let sending = self.sending(kind);
         if sending.is_full() {
             // Boxed, because it happens seldom and would enlarge the future of every request.
@@ -105,7 +121,7 @@ impl ConnectionBudget {
     }
 
     /// The same for the answer of a long read. Keep the returned value until the answer is made.
-    pub(crate) async fn for_a_long_answer(&self) -> SemaphorePermit<'_> {
+    pub async fn for_a_long_answer(&self) -> SemaphorePermit<'_> {
         let read = self.reads.acquire().await.expect(OPEN);
         self.to_send(PayloadKind::Answer).await;
         read
@@ -117,12 +133,12 @@ impl ConnectionBudget {
     /// # Errors
     ///
     /// When too many messages wait already.
-    pub(crate) async fn for_a_message(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Status> {
+    pub async fn for_a_message(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Status> {
         let kib = kib(bytes);
         if let Ok(permit) = self.unfinished.try_acquire_many(kib) {
             return Ok(permit);
         }
-        let _place = self.waiting.try_acquire().map_err(|_| error::too_many_requests())?;
+        let _place = self.waiting.try_acquire().map_err(|_| status(Reason::TooManyRequests))?;
         let permit = Box::pin(self.unfinished.acquire_many(kib)).await;
         Ok(permit.expect(OPEN))
     }
@@ -161,10 +177,10 @@ impl Taken {
     /// # Errors
     ///
     /// When there is none. The client's other streams must not wait for this one.
-    pub(crate) fn new(connection: &Arc<Connection>, bytes: usize) -> Result<Self, Status> {
+    pub fn new(connection: &Arc<Connection>, bytes: usize) -> Result<Self, Status> {
         let kib = kib(bytes);
         let permit = connection.budget.unfinished.try_acquire_many(kib);
-        permit.map_err(|_| error::too_many_requests())?.forget();
+        permit.map_err(|_| status(Reason::TooManyRequests))?.forget();
         Ok(Self { connection: Arc::clone(connection), kib })
     }
 }
@@ -177,11 +193,7 @@ impl Drop for Taken {
 
 impl Unsent {
     /// Counts bytes for this connection, unless they are few.
-    pub(crate) fn new(
-        connection: &Arc<Connection>,
-        kind: PayloadKind,
-        bytes: usize,
-    ) -> Option<Self> {
+    pub fn new(connection: &Arc<Connection>, kind: PayloadKind, bytes: usize) -> Option<Self> {
         if bytes < COUNTED_BYTES_MIN {
             return None;
         }

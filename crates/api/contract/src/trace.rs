@@ -1,17 +1,13 @@
 //! Reports single calls to tracers: the beginning, the requests, and the end of each.
 
-mod requests;
-
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use axum::http::HeaderMap;
+use http::HeaderMap;
 use proto::Method;
 use tonic::Code;
 
-pub use self::requests::Attribute;
-use self::requests::Described;
-use crate::caller::Connection;
+use crate::connection::Connection;
 
 /// Follows calls. Its methods, and those of its traces, must not block.
 pub trait Tracer: Send + Sync {
@@ -45,12 +41,25 @@ pub struct Step {
     pub began: SystemTime,
 }
 
+/// A fact about a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Attribute {
+    /// Whether an option is set.
+    Flag(bool),
+    /// A revision, an id or a count.
+    Number(i64),
+    /// A key or a name. Bytes that are not UTF-8 are replaced.
+    Text(String),
+}
+
 /// All traces of a call. Usually there are none, and this allocates nothing.
 #[derive(Clone, Default)]
-pub(crate) struct Traces(Option<Arc<[Box<dyn Trace>]>>);
+pub struct Traces(Option<Arc<[Box<dyn Trace>]>>);
 
 impl Traces {
-    pub(crate) fn begin(
+    /// Begins the traces of a call.
+    #[must_use]
+    pub fn begin(
         tracers: &[Arc<dyn Tracer>],
         method: Method,
         headers: &HeaderMap,
@@ -65,18 +74,19 @@ impl Traces {
 
     /// Begins the step for a request. It ends when the result is dropped. The box keeps the futures
     /// of calls small.
-    pub(crate) fn step(
+    pub fn step(
         &self,
         name: &'static str,
-        request: &impl Described,
+        attributes: impl FnOnce() -> Vec<(&'static str, Attribute)>,
     ) -> Option<Box<OpenStep>> {
         self.0.is_some().then(|| {
-            let step = Step { name, attributes: request.attributes(), began: SystemTime::now() };
+            let step = Step { name, attributes: attributes(), began: SystemTime::now() };
             Box::new(OpenStep { traces: self.clone(), step })
         })
     }
 
-    pub(crate) fn end(&self, code: Code) {
+    /// Reports the end of the call, once.
+    pub fn end(&self, code: Code) {
         self.all().iter().for_each(|trace| trace.end(code));
     }
 
@@ -86,7 +96,7 @@ impl Traces {
 }
 
 /// A step in progress.
-pub(crate) struct OpenStep {
+pub struct OpenStep {
     traces: Traces,
     step: Step,
 }
