@@ -14,7 +14,7 @@ use proto::etcdserverpb::{
     AuthUserRevokeRoleResponse, AuthenticateResponse,
 };
 
-use crate::call::Repeat;
+use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::Keys;
@@ -31,10 +31,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn auth_enable(&self) -> Result<AuthEnableResponse, Error> {
         let request = AuthEnableRequest {};
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().auth_enable(request).await
-        })
-        .await
+        self.call(request, send!(auth.auth_enable)).await
     }
 
     /// Turns authentication off. Members then ignore tokens and permissions.
@@ -44,10 +41,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn auth_disable(&self) -> Result<AuthDisableResponse, Error> {
         let request = AuthDisableRequest {};
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().auth_disable(request).await
-        })
-        .await
+        self.call(request, send!(auth.auth_disable)).await
     }
 
     /// Whether authentication is on, and the revision of the users and roles.
@@ -57,10 +51,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {
         let request = AuthStatusRequest {};
-        self.call(Repeat::Always, request, |link, request| async move {
-            link.auth().auth_status(request).await
-        })
-        .await
+        self.call(request, send!(auth.auth_status)).await
     }
 
     /// Exchanges a user's name and password for a token. A client with
@@ -95,10 +86,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn users(&self) -> Result<AuthUserListResponse, Error> {
         let request = AuthUserListRequest {};
-        self.call(Repeat::Always, request, |link, request| async move {
-            link.auth().user_list(request).await
-        })
-        .await
+        self.call(request, send!(auth.user_list)).await
     }
 
     /// The roles of a user.
@@ -108,10 +96,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn user(&self, name: &str) -> Result<AuthUserGetResponse, Error> {
         let request = AuthUserGetRequest { name: name.to_owned() };
-        self.call(Repeat::Always, request, |link, request| async move {
-            link.auth().user_get(request).await
-        })
-        .await
+        self.call(request, send!(auth.user_get)).await
     }
 
     /// Adds a user. Members recognize a user without a password only by a client certificate whose
@@ -131,10 +116,7 @@ impl Client {
             options: Some(UserAddOptions { no_password: password.is_none() }),
             ..AuthUserAddRequest::default()
         };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().user_add(request).await
-        })
-        .await
+        self.call(request, send!(auth.user_add)).await
     }
 
     /// Deletes a user.
@@ -144,10 +126,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn user_delete(&self, name: &str) -> Result<AuthUserDeleteResponse, Error> {
         let request = AuthUserDeleteRequest { name: name.to_owned() };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().user_delete(request).await
-        })
-        .await
+        self.call(request, send!(auth.user_delete)).await
     }
 
     /// Changes the password of a user. The tokens of the user become invalid.
@@ -166,10 +145,7 @@ impl Client {
             password,
             ..AuthUserChangePasswordRequest::default()
         };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().user_change_password(request).await
-        })
-        .await
+        self.call(request, send!(auth.user_change_password)).await
     }
 
     /// Gives a role to a user.
@@ -183,10 +159,7 @@ impl Client {
         role: &str,
     ) -> Result<AuthUserGrantRoleResponse, Error> {
         let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().user_grant_role(request).await
-        })
-        .await
+        self.call(request, send!(auth.user_grant_role)).await
     }
 
     /// Takes a role from a user.
@@ -200,10 +173,7 @@ impl Client {
         role: &str,
     ) -> Result<AuthUserRevokeRoleResponse, Error> {
         let request = AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().user_revoke_role(request).await
-        })
-        .await
+        self.call(request, send!(auth.user_revoke_role)).await
     }
 
     /// Lists the names of all roles.
@@ -213,10 +183,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn roles(&self) -> Result<AuthRoleListResponse, Error> {
         let request = AuthRoleListRequest {};
-        self.call(Repeat::Always, request, |link, request| async move {
-            link.auth().role_list(request).await
-        })
-        .await
+        self.call(request, send!(auth.role_list)).await
     }
 
     /// The permissions of a role.
@@ -226,10 +193,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn role(&self, name: &str) -> Result<AuthRoleGetResponse, Error> {
         let request = AuthRoleGetRequest { role: name.to_owned() };
-        self.call(Repeat::Always, request, |link, request| async move {
-            link.auth().role_get(request).await
-        })
-        .await
+        self.call(request, send!(auth.role_get)).await
     }
 
     /// Adds a role without permissions.
@@ -239,10 +203,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn role_add(&self, name: &str) -> Result<AuthRoleAddResponse, Error> {
         let request = AuthRoleAddRequest { name: name.to_owned() };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().role_add(request).await
-        })
-        .await
+        self.call(request, send!(auth.role_add)).await
     }
 
     /// Deletes a role, and takes it from all users.
@@ -252,10 +213,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn role_delete(&self, name: &str) -> Result<AuthRoleDeleteResponse, Error> {
         let request = AuthRoleDeleteRequest { role: name.to_owned() };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().role_delete(request).await
-        })
-        .await
+        self.call(request, send!(auth.role_delete)).await
     }
 
     /// Permits a role to access these keys. This replaces a permission for exactly the same keys.
@@ -272,10 +230,7 @@ impl Client {
         let Keys { key, range_end } = keys.into();
         let perm = Some(Permission { perm_type: access.into(), key, range_end });
         let request = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().role_grant_permission(request).await
-        })
-        .await
+        self.call(request, send!(auth.role_grant_permission)).await
     }
 
     /// Removes a role's permission for exactly these keys.
@@ -290,9 +245,6 @@ impl Client {
     ) -> Result<AuthRoleRevokePermissionResponse, Error> {
         let Keys { key, range_end } = keys.into();
         let request = AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.auth().role_revoke_permission(request).await
-        })
-        .await
+        self.call(request, send!(auth.role_revoke_permission)).await
     }
 }

@@ -1,16 +1,21 @@
 //! Sends a request to a member, and retries it where that is safe.
 
 use std::collections::hash_map::RandomState;
+use std::error::Error as _;
 use std::hash::{BuildHasher, Hasher};
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::Reason;
+use services::Caller;
 use tokio::time::{self, Instant};
-use tonic::{Code, Request, Response, Status};
+use tonic::Status;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::pool::{Link, Pool};
+use crate::rules::{Repeat, Rules};
 use crate::tokens::RENEWALS_MAX;
 
 /// The first and the longest pause after all members have failed. etcd's clients begin with the
@@ -21,39 +26,56 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Limit of attempts at one call, as in etcd's clients. It ends calls that have no timeout.
 const ATTEMPTS_MAX: usize = 100;
 
-/// When a call may be sent again.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Repeat {
-    /// For calls that change nothing, or for which twice is as good as once: after every error that
-    /// another attempt may avoid.
-    Always,
-    /// For calls that change something: only if the failed attempt certainly did nothing.
-    IfUndone,
+/// Until when a call may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Deadlines {
+    /// Until when the client connects to members, and begins further attempts.
+    pub(crate) attempts: Option<Instant>,
+    /// Until when a connected member may answer. It is not earlier than `attempts`.
+    pub(crate) answer: Option<Instant>,
 }
 
-impl Repeat {
-    pub(crate) fn allows(self, error: &Error) -> bool {
-        match error {
-            Error::Connect { .. } => true,
-            // Members return these errors before they process the request. Another member may
-            // accept it.
-            Error::Refused {
-                reason: Reason::NoLeader | Reason::NotSupportedForLearner, ..
-            } => true,
-            Error::Refused { code: Code::Unavailable, .. } | Error::Transport { .. } => {
-                self == Self::Always
-            }
-            Error::Compacted { .. }
-            | Error::Credentials { .. }
-            | Error::Deadline { .. }
-            | Error::Endpoint { .. }
-            | Error::NotOwner { .. }
-            | Error::Tls(_)
-            | Error::Refused { .. }
-            | Error::WatchCanceled { .. } => false,
-        }
+impl Deadlines {
+    /// One deadline for the whole call.
+    pub(crate) fn both(deadline: Option<Instant>) -> Self {
+        Self { attempts: deadline, answer: deadline }
     }
 }
+
+/// Why a call failed. `previous` is the status of the attempt before the last one.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// The last attempt failed, and no further one is allowed.
+    Final { status: Status, previous: Option<Status> },
+    /// The last attempt failed, and the deadline passed before the next one.
+    Pausing { status: Status },
+    /// The deadline passed during the last attempt.
+    Unanswered { previous: Option<Status> },
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        let last = match failure {
+            Failure::Final { status, previous } => match Self::of_status(&status) {
+                Self::Deadline { .. } => previous,
+                error => return error,
+            },
+            Failure::Pausing { status } => Some(status),
+            Failure::Unanswered { previous } => previous,
+        };
+        Self::Deadline { last: last.map(|status| Box::new(Self::of_status(&status))) }
+    }
+}
+
+/// The closure that makes one attempt with this function of the contract: `send!(kv.put)`.
+macro_rules! send {
+    ($service:ident . $function:ident) => {
+        |link, caller, request| async move {
+            link.services.$service.$function(&caller, request).await
+        }
+    };
+}
+pub(crate) use send;
 
 /// The pause before each further attempt. There is none until all members have been asked. After
 /// each such round there is one, and each is longer than the one before.
@@ -85,26 +107,27 @@ impl Pauses {
 }
 
 impl Client {
-    /// Sends a request until a member answers it, `repeat` forbids another attempt, or the client's
+    /// Sends a request until a member answers it, its rules forbid another attempt, or the client's
     /// timeout expires. A request whose token a member rejects is sent again with a new token.
     pub(crate) async fn call<M, R, F>(
         &self,
-        repeat: Repeat,
         message: M,
-        send: impl Fn(Link, Request<M>) -> F,
+        send: impl Fn(Arc<Link>, Caller, M) -> F,
     ) -> Result<R, Error>
     where
-        M: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
+        M: Rules + Clone,
+        F: Future<Output = Result<R, Status>>,
     {
-        let deadline = self.deadline();
+        let (deadline, repeat) = (self.deadline(), message.repeat());
         let mut renewals = 0;
         loop {
             let token = self.tokens.get(deadline).await?;
-            let request = || self.request(message.clone(), &token);
-            let error = match self.pool.call(deadline, repeat, request, &send).await {
+            let caller = self.caller(&token);
+            let attempt = |link, caller| send(link, caller, message.clone());
+            let deadlines = Deadlines::both(deadline);
+            let error = match self.pool.call(deadlines, repeat, &caller, attempt).await {
                 Ok(answer) => return Ok(answer),
-                Err(error) => error,
+                Err(failure) => Error::from(failure),
             };
             if renewals == RENEWALS_MAX || !self.tokens.allows_retry(&error) {
                 return Err(error);
@@ -116,49 +139,47 @@ impl Client {
 }
 
 impl Pool {
-    /// Sends a request until a member answers it, `repeat` forbids another attempt, or the deadline
-    /// passes.
-    pub(crate) async fn call<M, R, F>(
+    /// Makes attempts until a member answers, `repeat` forbids another one, or a deadline passes.
+    pub(crate) async fn call<R, F>(
         &self,
-        deadline: Option<Instant>,
+        deadlines: Deadlines,
         repeat: Repeat,
-        request: impl Fn() -> Request<M>,
-        send: impl Fn(Link, Request<M>) -> F,
-    ) -> Result<R, Error>
+        caller: &Caller,
+        attempt: impl Fn(Arc<Link>, Caller) -> F,
+    ) -> Result<R, Failure>
     where
-        F: Future<Output = Result<Response<R>, Status>>,
+        F: Future<Output = Result<R, Status>>,
     {
         let mut pauses = Pauses::new(self.members());
-        let mut last = None;
+        let mut previous = None;
         loop {
             let link = self.pick();
-            let member = link.member;
-            let mut request = request();
-            if let Some(deadline) = deadline {
-                // The member gets the timeout too, so that it does not work for a client that has
-                // stopped waiting.
-                request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-            }
-            let outcome = match before(deadline, send(link, request)).await {
-                Some(Ok(response)) => Ok(response.into_inner()),
-                Some(Err(status)) => Err(Error::of_status(&status)),
-                None => Err(Error::Deadline { last: None }),
-            };
-            let error = match outcome {
-                Ok(answer) => {
-                    self.record_success(member);
+            let mut caller = caller.clone();
+            // The member gets the timeout too, so that it does not work for a client that has
+            // stopped waiting.
+            caller.timeout =
+                deadlines.answer.map(|end| end.saturating_duration_since(Instant::now()));
+            let status = match answer(&link, deadlines, attempt(Arc::clone(&link), caller)).await {
+                Some(Ok(answer)) => {
+                    self.record_success(link.member);
                     return Ok(answer);
                 }
-                Err(Error::Deadline { .. }) => {
+                Some(Err(status)) => status,
+                None => {
                     // This member may be stuck. The next calls go to others.
-                    self.record_failure(member);
-                    return Err(Error::Deadline { last });
+                    self.record_failure(link.member);
+                    return Err(Failure::Unanswered { previous });
                 }
-                Err(error) => error,
             };
+            let error = Error::of_status(&status);
+            let is_late = matches!(error, Error::Deadline { .. });
             // Another member may not have this problem, even if this call must not be repeated.
-            if Repeat::Always.allows(&error) {
-                self.record_failure(member);
+            if is_late || Repeat::Always.allows(&error) {
+                self.record_failure(link.member);
+            }
+            // The connection has a timer of its own for the timeout.
+            if is_late && status.source().is_some() {
+                return Err(Failure::Unanswered { previous });
             }
             // A learner is unlikely to be promoted during a call, so each member is asked once.
             let attempts_max = match error.reason() {
@@ -166,15 +187,26 @@ impl Pool {
                 _ => ATTEMPTS_MAX,
             };
             if !repeat.allows(&error) || pauses.attempts + 1 >= attempts_max {
-                return Err(error);
+                return Err(Failure::Final { status, previous });
             }
-            last = Some(Box::new(error));
-            let pause = pauses.next();
-            if before(deadline, time::sleep(pause)).await.is_none() {
-                return Err(Error::Deadline { last });
+            if before(deadlines.attempts, time::sleep(pauses.next())).await.is_none() {
+                return Err(Failure::Pausing { status });
             }
+            previous = Some(status);
         }
     }
+}
+
+/// The output of an attempt, or `None` if a deadline passes first.
+async fn answer<F: Future>(link: &Link, deadlines: Deadlines, attempt: F) -> Option<F::Output> {
+    let mut attempt = pin!(attempt);
+    if let Some(output) = before(deadlines.attempts, attempt.as_mut()).await {
+        return Some(output);
+    }
+    if deadlines.answer == deadlines.attempts || !link.is_connected() {
+        return None;
+    }
+    before(deadlines.answer, attempt).await
 }
 
 /// The output of `future`, or `None` if the deadline passes first.

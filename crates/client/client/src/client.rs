@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use locks::Unfinished;
+use services::{Caller, Services};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
-use tonic::Request;
-use tonic::metadata::MetadataValue;
 
 use crate::error::Error;
 use crate::pool::Pool;
@@ -82,7 +81,20 @@ impl Client {
     /// When there is no endpoint, when an endpoint is invalid, or when the TLS files or the
     /// credentials cannot be used. Members check credentials later.
     pub fn new(options: Options) -> Result<Self, Error> {
-        let pool = Arc::new(Pool::new(&options)?);
+        Self::of(Arc::new(Pool::new(&options)?), options)
+    }
+
+    /// Creates a client that calls an implementation of the contract, without a socket: for example
+    /// a member in this process. Call this function on a Tokio runtime.
+    ///
+    /// The client has no endpoints, no limits for the size of messages, and the default timeout.
+    /// See [`Client::with_credentials`] and [`Client::with_timeout`].
+    pub fn over(services: Services) -> Self {
+        Self::of(Arc::new(Pool::over(services)), Options::new(Vec::<String>::new()))
+            .expect("only credentials can be invalid, and there are none")
+    }
+
+    fn of(pool: Arc<Pool>, options: Options) -> Result<Self, Error> {
         let tokens = Arc::new(Tokens::new(&pool, options.credentials.as_ref())?);
         Ok(Self {
             sessions: Arc::new(Sessions::new(&pool, &tokens)),
@@ -97,7 +109,7 @@ impl Client {
     }
 
     /// A client of one member, with the same options. It is for requests that concern this member
-    /// and not the whole cluster.
+    /// and not the whole cluster. A client from [`Client::over`] ignores the endpoint.
     ///
     /// # Errors
     ///
@@ -107,13 +119,20 @@ impl Client {
     }
 
     /// A client with connections of its own to these members of the same cluster. It has the same
-    /// options and the same timeout, and does not need to log in again.
+    /// options and the same timeout, and does not need to log in again. A client from
+    /// [`Client::over`] ignores the endpoints, and returns a client of the same services.
     ///
     /// # Errors
     ///
     /// As [`Client::new`].
     pub fn separate(&self, endpoints: Vec<String>) -> Result<Self, Error> {
-        let client = Self::new(Options { endpoints, ..(*self.options).clone() })?;
+        let options = (*self.options).clone();
+        // Only a client without a socket has no endpoints.
+        let client = if options.endpoints.is_empty() {
+            Self::of(Arc::clone(&self.pool), options)?
+        } else {
+            Self::new(Options { endpoints, ..options })?
+        };
         // All members accept the same tokens.
         client.tokens.adopt(&self.tokens);
         Ok(Self { unfinished: self.unfinished.clone(), timeout: self.timeout, ..client })
@@ -129,6 +148,20 @@ impl Client {
         Self { timeout, ..self.clone() }
     }
 
+    /// The same client for another user. It shares the connections, but not the tokens and the
+    /// watch streams.
+    ///
+    /// # Errors
+    ///
+    /// When a token contains characters that requests cannot contain. Members check credentials
+    /// later.
+    pub fn with_credentials(&self, credentials: Credentials) -> Result<Self, Error> {
+        let tokens = Arc::new(Tokens::new(&self.pool, Some(&credentials))?);
+        let sessions = Arc::new(Sessions::new(&self.pool, &tokens));
+        let options = Options { credentials: Some(credentials), ..(*self.options).clone() };
+        Ok(Self { tokens, sessions, options: Arc::new(options), ..self.clone() })
+    }
+
     /// The same client, except that members without a leader reject its calls and end its watches.
     pub fn requiring_leader(&self) -> Self {
         Self { require_leader: true, ..self.clone() }
@@ -139,18 +172,11 @@ impl Client {
         self.timeout.map(|timeout| Instant::now() + timeout)
     }
 
-    pub(crate) fn request<M>(&self, message: M, token: &Token) -> Request<M> {
-        let mut request = Request::new(message);
-        token.add_to(&mut request);
-        if self.require_leader {
-            require_leader(&mut request);
-        }
-        request
+    /// The caller of a call with this token.
+    pub(crate) fn caller(&self, token: &Token) -> Caller {
+        let mut caller = self.pool.caller();
+        token.add_to(&mut caller);
+        caller.requires_leader = self.require_leader;
+        caller
     }
-}
-
-/// Adds the metadata by which etcd's clients ask a member to reject the request if it has no
-/// leader.
-pub(crate) fn require_leader<M>(request: &mut Request<M>) {
-    request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
 }

@@ -7,7 +7,7 @@ use proto::etcdserverpb::{
 };
 use proto::repairpb::{MemberRepairRequest, MemberRepairResponse};
 
-use crate::call::Repeat;
+use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
 
@@ -38,10 +38,7 @@ impl Client {
     pub async fn members(&self, consistency: Consistency) -> Result<MemberListResponse, Error> {
         let linearizable = consistency == Consistency::Linearizable;
         let request = MemberListRequest { linearizable };
-        self.call(Repeat::Always, request, |link, request| async move {
-            link.cluster().member_list(request).await
-        })
-        .await
+        self.call(request, send!(cluster.member_list)).await
     }
 
     /// Adds a member to the cluster. Its process is started afterwards.
@@ -55,10 +52,7 @@ impl Client {
         role: Role,
     ) -> Result<MemberAddResponse, Error> {
         let request = MemberAddRequest { peer_urls, is_learner: role == Role::Learner };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.cluster().member_add(request).await
-        })
-        .await
+        self.call(request, send!(cluster.member_add)).await
     }
 
     /// Removes a member.
@@ -67,10 +61,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn member_remove(&self, id: u64) -> Result<MemberRemoveResponse, Error> {
-        self.call(Repeat::IfUndone, MemberRemoveRequest { id }, |link, request| async move {
-            link.cluster().member_remove(request).await
-        })
-        .await
+        self.call(MemberRemoveRequest { id }, send!(cluster.member_remove)).await
     }
 
     /// Changes a member's peer URLs.
@@ -84,10 +75,7 @@ impl Client {
         peer_urls: Vec<String>,
     ) -> Result<MemberUpdateResponse, Error> {
         let request = MemberUpdateRequest { id, peer_urls };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.cluster().member_update(request).await
-        })
-        .await
+        self.call(request, send!(cluster.member_update)).await
     }
 
     /// Replaces the data of a running member with a copy that a majority of the voters confirms,
@@ -98,10 +86,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn member_repair(&self, id: u64) -> Result<MemberRepairResponse, Error> {
-        self.call(Repeat::IfUndone, MemberRepairRequest { id }, |link, request| async move {
-            link.repair().member(request).await
-        })
-        .await
+        self.call(MemberRepairRequest { id }, send!(repair.member_repair)).await
     }
 
     /// Makes a learner a voter.
@@ -110,9 +95,6 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn member_promote(&self, id: u64) -> Result<MemberPromoteResponse, Error> {
-        self.call(Repeat::IfUndone, MemberPromoteRequest { id }, |link, request| async move {
-            link.cluster().member_promote(request).await
-        })
-        .await
+        self.call(MemberPromoteRequest { id }, send!(cluster.member_promote)).await
     }
 }

@@ -1,11 +1,11 @@
 //! Calls of the service `Inspect`. etcd rejects them with [`Code::Unimplemented`](crate::Code).
 
 use proto::inspectpb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
-use tonic::Streaming;
 
-use crate::call::{Repeat, before};
+use crate::call::{before, send};
 use crate::client::Client;
 use crate::error::Error;
+use crate::incoming::Incoming;
 use crate::keys::Keys;
 
 impl Client {
@@ -17,10 +17,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn usage(&self, keys: Keys, revision: i64) -> Result<UsageResponse, Error> {
         let request = UsageRequest { key: keys.key, range_end: keys.range_end, revision };
-        self.call(Repeat::Always, request, |link, request| async move {
-            link.inspect().usage(request).await
-        })
-        .await
+        self.call(request, send!(inspect.usage)).await
     }
 
     /// Starts periodic reports of one member's traffic. The client's timeout applies only to the
@@ -31,16 +28,15 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn top(&self, request: TopRequest) -> Result<Top, Error> {
         let unlimited = self.with_timeout(None);
-        let started = unlimited.call(Repeat::Always, request, |link, request| async move {
-            link.inspect().top(request).await
-        });
-        before(self.deadline(), started).await.ok_or(Error::Deadline { last: None })?.map(Top)
+        let started = unlimited.call(request, send!(inspect.top));
+        let reports = before(self.deadline(), started).await;
+        Ok(Top(Incoming::new(reports.ok_or(Error::Deadline { last: None })??)))
     }
 }
 
 /// The reports of a member's traffic. The member counts until this value is dropped.
 #[derive(Debug)]
-pub struct Top(Streaming<TopResponse>);
+pub struct Top(Incoming<TopResponse>);
 
 impl Top {
     /// Waits for the next report.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::stream;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use services::Messages;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{self, Instant};
@@ -12,6 +13,7 @@ use tonic::{Code, Status};
 use crate::call::{Pauses, before};
 use crate::client::Client;
 use crate::error::Error;
+use crate::incoming::Incoming;
 use crate::tokens::RENEWALS_MAX;
 
 /// Why a keeper stopped renewing its lease.
@@ -168,18 +170,17 @@ async fn renew_at_one_member(client: &Client, id: i64, life: &mut Life, state: &
         status.map_or(End::Failed, |status| end(Error::of_status(&status)))
     };
     // At most one request is unanswered at a time.
-    let (requests, mut receiver) = mpsc::channel(1);
-    let outgoing = stream::poll_fn(move |context| receiver.poll_recv(context));
-    let mut service = link.lease();
+    let (requests, receiver) = mpsc::channel::<LeaseKeepAliveRequest>(1);
+    let caller = client.caller(&token);
     let mut asked = Instant::now();
     // A member sends its response headers with its first answer. The stream therefore opens only if
     // a request is sent before.
     if requests.send(LeaseKeepAliveRequest { id }).await.is_err() {
         return failed(None);
     }
-    let opening = service.lease_keep_alive(client.request(outgoing, &token));
+    let opening = link.services.lease.lease_keep_alive(&caller, outgoing(receiver));
     let mut answers = match before(answer_deadline(life), opening).await {
-        Some(Ok(response)) => response.into_inner(),
+        Some(Ok(answers)) => Incoming::new(answers),
         Some(Err(status)) => return failed(Some(status)),
         None => return failed(None),
     };
@@ -202,6 +203,13 @@ async fn renew_at_one_member(client: &Client, id: i64, life: &mut Life, state: &
             return failed(None);
         }
     }
+}
+
+/// The requests of a stream.
+fn outgoing(
+    mut receiver: mpsc::Receiver<LeaseKeepAliveRequest>,
+) -> Messages<LeaseKeepAliveRequest> {
+    Box::pin(stream::poll_fn(move |context| receiver.poll_recv(context).map(|next| next.map(Ok))))
 }
 
 /// Until when to wait for an answer. If none arrives, there is time to ask another member.

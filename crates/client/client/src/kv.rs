@@ -7,11 +7,11 @@ use proto::etcdserverpb::{
     PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, TxnResponse,
 };
 use tokio::time::Instant;
-use tonic::Streaming;
 
-use crate::call::{Repeat, before};
+use crate::call::{before, send};
 use crate::client::Client;
 use crate::error::Error;
+use crate::incoming::Incoming;
 use crate::keys::Keys;
 use crate::txn::Txn;
 
@@ -189,12 +189,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn get(&self, get: Get) -> Result<RangeResponse, Error> {
-        self.call(
-            Repeat::Always,
-            get.0,
-            |link, request| async move { link.kv().range(request).await },
-        )
-        .await
+        self.call(get.0, send!(kv.range)).await
     }
 
     /// Reads keys in chunks. All chunks are from the same revision.
@@ -204,12 +199,8 @@ impl Client {
     /// As [`Client::get`]. Some members do not support this call, or not with these options.
     pub async fn get_stream(&self, get: Get) -> Result<RangeStream, Error> {
         let deadline = self.deadline();
-        let chunks = self
-            .call(Repeat::Always, get.0, |link, request| async move {
-                link.kv().range_stream(request).await
-            })
-            .await?;
-        Ok(RangeStream { chunks, deadline })
+        let chunks = self.call(get.0, send!(kv.range_stream)).await?;
+        Ok(RangeStream { chunks: Incoming::new(chunks), deadline })
     }
 
     /// Writes a key.
@@ -218,12 +209,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn put(&self, put: Put) -> Result<PutResponse, Error> {
-        self.call(
-            Repeat::IfUndone,
-            put.0,
-            |link, request| async move { link.kv().put(request).await },
-        )
-        .await
+        self.call(put.0, send!(kv.put)).await
     }
 
     /// Deletes keys.
@@ -232,10 +218,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn delete(&self, delete: Delete) -> Result<DeleteRangeResponse, Error> {
-        self.call(Repeat::IfUndone, delete.0, |link, request| async move {
-            link.kv().delete_range(request).await
-        })
-        .await
+        self.call(delete.0, send!(kv.delete_range)).await
     }
 
     /// Runs a transaction. Either all operations of the chosen branch take effect, or none.
@@ -244,8 +227,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
-        let repeat = if txn.only_reads() { Repeat::Always } else { Repeat::IfUndone };
-        self.call(repeat, txn.0, |link, request| async move { link.kv().txn(request).await }).await
+        self.call(txn.0, send!(kv.txn)).await
     }
 
     /// Discards the history before a revision.
@@ -260,10 +242,7 @@ impl Client {
     ) -> Result<CompactionResponse, Error> {
         let physical = compaction == Compaction::Physical;
         let request = CompactionRequest { revision, physical };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.kv().compact(request).await
-        })
-        .await
+        self.call(request, send!(kv.compact)).await
     }
 }
 
@@ -271,7 +250,7 @@ impl Client {
 /// count.
 #[derive(Debug)]
 pub struct RangeStream {
-    chunks: Streaming<RangeStreamResponse>,
+    chunks: Incoming<RangeStreamResponse>,
     deadline: Option<Instant>,
 }
 

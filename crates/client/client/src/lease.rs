@@ -1,5 +1,7 @@
 //! Calls for leases. When a lease expires or is revoked, the keys attached to it are deleted.
 
+use std::sync::Arc;
+
 use futures_util::stream;
 use proto::Reason;
 use proto::etcdserverpb::{
@@ -7,12 +9,14 @@ use proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use services::{Caller, Messages};
 use tokio::time::Instant;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
-use crate::call::Repeat;
+use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
+use crate::incoming::Incoming;
 use crate::keeper::Keeper;
 use crate::pool::Link;
 
@@ -24,10 +28,7 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn grant(&self, ttl_s: i64, id: i64) -> Result<LeaseGrantResponse, Error> {
         let request = LeaseGrantRequest { ttl: ttl_s, id };
-        self.call(Repeat::IfUndone, request, |link, request| async move {
-            link.lease().lease_grant(request).await
-        })
-        .await
+        self.call(request, send!(lease.lease_grant)).await
     }
 
     /// Revokes a lease. The keys attached to it are deleted.
@@ -36,10 +37,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn revoke(&self, id: i64) -> Result<LeaseRevokeResponse, Error> {
-        self.call(Repeat::IfUndone, LeaseRevokeRequest { id }, |link, request| async move {
-            link.lease().lease_revoke(request).await
-        })
-        .await
+        self.call(LeaseRevokeRequest { id }, send!(lease.lease_revoke)).await
     }
 
     /// The remaining time of a lease, in seconds. The TTL is −1 if the lease does not exist. It is
@@ -65,10 +63,7 @@ impl Client {
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, Error> {
-        self.call(Repeat::Always, request, |link, request| async move {
-            link.lease().lease_time_to_live(request).await
-        })
-        .await
+        self.call(request, send!(lease.lease_time_to_live)).await
     }
 
     /// Lists all leases.
@@ -77,10 +72,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn leases(&self) -> Result<LeaseLeasesResponse, Error> {
-        self.call(Repeat::Always, LeaseLeasesRequest {}, |link, request| async move {
-            link.lease().lease_leases(request).await
-        })
-        .await
+        self.call(LeaseLeasesRequest {}, send!(lease.lease_leases)).await
     }
 
     /// Renews a lease once.
@@ -90,15 +82,16 @@ impl Client {
     /// [`Error::Refused`] with [`Reason::LeaseNotFound`] if the lease has ended. Otherwise as in
     /// every call.
     pub async fn keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let send = |link: Link, request: Request<LeaseKeepAliveRequest>| async move {
-            let request = request.map(|message| stream::iter([message]));
-            let mut answers = link.lease().lease_keep_alive(request).await?.into_inner();
+        let renew = |link: Arc<Link>, caller: Caller, request: LeaseKeepAliveRequest| async move {
+            let requests: Messages<LeaseKeepAliveRequest> = Box::pin(stream::iter([Ok(request)]));
+            let opening = link.services.lease.lease_keep_alive(&caller, requests);
+            let mut answers = Incoming::new(opening.await?);
             let answer = answers.message().await?;
             // `call` asks another member after an error with this code.
             let silent = || Status::unavailable("the keep-alive stream closed without an answer");
-            answer.map(Response::new).ok_or_else(silent)
+            answer.ok_or_else(silent)
         };
-        let response = self.call(Repeat::Always, LeaseKeepAliveRequest { id }, send).await?;
+        let response = self.call(LeaseKeepAliveRequest { id }, renew).await?;
         if response.ttl <= 0 {
             return Err(Error::refused(Code::NotFound, Reason::LeaseNotFound));
         }

@@ -8,6 +8,9 @@
 //!   Credentials ──► Tokens: one for all requests, renewed when a member rejects it
 //! ```
 //!
+//! Each member of the pool is an implementation of the contract in `services`: a gRPC connection,
+//! or the services that [`Client::over`] gets. [`Client::remote`] makes the whole pool one.
+//!
 //! The inputs are endpoints and requests. The outputs are etcd's own messages, or an [`Error`] that
 //! says whether the request may have been executed.
 //!
@@ -34,17 +37,19 @@
 //!
 //! # Where to start
 //!
-//! The [`guide`] and [`Client`]; then `call.rs` for the rules of retrying, and `watch/session.rs`
-//! for resuming watches.
+//! The [`guide`] and [`Client`]; then `rules.rs` and `call.rs` for retrying, and
+//! `watch/session.rs` for resuming watches.
 
 mod auth;
 mod call;
 mod client;
 mod cluster;
+mod connection;
 mod download;
 mod election;
 mod error;
 pub mod guide;
+mod incoming;
 mod inspect;
 mod keeper;
 mod keys;
@@ -54,7 +59,10 @@ mod lock;
 mod maintenance;
 mod pool;
 mod preface;
+mod remote;
+mod rules;
 mod session;
+mod table;
 mod tokens;
 mod txn;
 mod watch;

@@ -8,11 +8,11 @@ use proto::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
-use tonic::Streaming;
 
-use crate::call::Repeat;
+use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
+use crate::incoming::Incoming;
 
 impl Client {
     /// The status of a member.
@@ -21,10 +21,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn status(&self) -> Result<StatusResponse, Error> {
-        self.call(Repeat::Always, StatusRequest {}, |link, request| async move {
-            link.maintenance().status(request).await
-        })
-        .await
+        self.call(StatusRequest {}, send!(maintenance.status)).await
     }
 
     /// Lists the active alarms.
@@ -33,7 +30,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn alarms(&self) -> Result<AlarmResponse, Error> {
-        self.alarm(Repeat::Always, AlarmAction::Get, AlarmMember::default()).await
+        self.alarm(AlarmAction::Get, AlarmMember::default()).await
     }
 
     /// Raises an alarm.
@@ -42,7 +39,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn alarm_raise(&self, alarm: AlarmMember) -> Result<AlarmResponse, Error> {
-        self.alarm(Repeat::IfUndone, AlarmAction::Activate, alarm).await
+        self.alarm(AlarmAction::Activate, alarm).await
     }
 
     /// Clears an alarm.
@@ -51,20 +48,16 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn alarm_disarm(&self, alarm: AlarmMember) -> Result<AlarmResponse, Error> {
-        self.alarm(Repeat::IfUndone, AlarmAction::Deactivate, alarm).await
+        self.alarm(AlarmAction::Deactivate, alarm).await
     }
 
     async fn alarm(
         &self,
-        repeat: Repeat,
         action: AlarmAction,
         AlarmMember { member_id, alarm }: AlarmMember,
     ) -> Result<AlarmResponse, Error> {
         let request = AlarmRequest { action: action.into(), member_id, alarm };
-        self.call(repeat, request, |link, request| async move {
-            link.maintenance().alarm(request).await
-        })
-        .await
+        self.call(request, send!(maintenance.alarm)).await
     }
 
     /// Defragments a member's database. A genuine etcd member does nothing else meanwhile.
@@ -73,10 +66,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn defragment(&self) -> Result<DefragmentResponse, Error> {
-        self.call(Repeat::IfUndone, DefragmentRequest {}, |link, request| async move {
-            link.maintenance().defragment(request).await
-        })
-        .await
+        self.call(DefragmentRequest {}, send!(maintenance.defragment)).await
     }
 
     /// A hash of all keys and their history up to a revision; 0 means the newest.
@@ -85,10 +75,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Error> {
-        self.call(Repeat::Always, HashKvRequest { revision }, |link, request| async move {
-            link.maintenance().hash_kv(request).await
-        })
-        .await
+        self.call(HashKvRequest { revision }, send!(maintenance.hash_kv)).await
     }
 
     /// Transfers the leadership to another member. Only the leader accepts this request.
@@ -97,10 +84,7 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn move_leader(&self, target_id: u64) -> Result<MoveLeaderResponse, Error> {
-        self.call(Repeat::IfUndone, MoveLeaderRequest { target_id }, |link, request| async move {
-            link.maintenance().move_leader(request).await
-        })
-        .await
+        self.call(MoveLeaderRequest { target_id }, send!(maintenance.move_leader)).await
     }
 
     /// Checks whether the cluster can be downgraded, prepares a downgrade, or cancels it.
@@ -113,15 +97,8 @@ impl Client {
         action: DowngradeAction,
         version: String,
     ) -> Result<DowngradeResponse, Error> {
-        let repeat = match action {
-            DowngradeAction::Validate => Repeat::Always,
-            DowngradeAction::Enable | DowngradeAction::Cancel => Repeat::IfUndone,
-        };
         let request = DowngradeRequest { action: action.into(), version };
-        self.call(repeat, request, |link, request| async move {
-            link.maintenance().downgrade(request).await
-        })
-        .await
+        self.call(request, send!(maintenance.downgrade)).await
     }
 
     /// A copy of a member's database. The client's timeout does not apply to it.
@@ -130,20 +107,16 @@ impl Client {
     ///
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
-        let chunks = self
-            .with_timeout(None)
-            .call(Repeat::Always, SnapshotRequest {}, |link, request| async move {
-                link.maintenance().snapshot(request).await
-            })
-            .await?;
-        Ok(Snapshot { chunks })
+        let chunks =
+            self.with_timeout(None).call(SnapshotRequest {}, send!(maintenance.snapshot)).await?;
+        Ok(Snapshot { chunks: Incoming::new(chunks) })
     }
 }
 
 /// A copy of a database, chunk by chunk.
 #[derive(Debug)]
 pub struct Snapshot {
-    chunks: Streaming<SnapshotResponse>,
+    chunks: Incoming<SnapshotResponse>,
 }
 
 impl Snapshot {

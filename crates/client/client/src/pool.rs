@@ -1,21 +1,18 @@
 //! The connections to the members, and the choice of a member for each request.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use proto::etcdserverpb::auth_client::AuthClient;
-use proto::etcdserverpb::cluster_client::ClusterClient;
-use proto::etcdserverpb::kv_client::KvClient;
-use proto::etcdserverpb::lease_client::LeaseClient;
-use proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use proto::etcdserverpb::watch_client::WatchClient;
-use proto::inspectpb::inspect_client::InspectClient;
-use proto::repairpb::repair_client::RepairClient;
+use services::{Caller, Services};
 use tls::Connector;
-use tonic::transport::{Channel, Endpoint};
+use tonic::client::Grpc;
+use tonic::transport::Endpoint;
 use urls::Target;
 
 use crate::client::Options;
+use crate::connection::MemberConnection;
 use crate::error::Error;
 use crate::preface::Confirming;
 
@@ -42,14 +39,13 @@ const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// error is a header.
 const HEADER_BYTES_MAX: u32 = 16 << 20;
 
-/// The members in the order of their endpoints. Each has one connection. It is opened when it is
-/// first used, and again after it breaks.
+/// The members in the order of their endpoints. Each has one connection, or runs in this process.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    channels: Vec<Channel>,
+    links: Vec<Arc<Link>>,
     turns: Mutex<Turns>,
-    receive_bytes_max: usize,
-    send_bytes_max: usize,
+    /// The caller that the client's own calls begin with. They share its connection.
+    anonymous: Caller,
 }
 
 #[derive(Debug)]
@@ -59,14 +55,14 @@ struct Turns {
     avoided_until: Vec<Option<Instant>>,
 }
 
-/// A member that was chosen for a request.
-#[derive(Clone, Debug)]
+/// A member of a pool.
+#[derive(Debug)]
 pub(crate) struct Link {
     /// Its position in the pool.
     pub(crate) member: usize,
-    channel: Channel,
-    receive_bytes_max: usize,
-    send_bytes_max: usize,
+    pub(crate) services: Services,
+    /// The number of open sockets to it; `None` if it needs none.
+    sockets: Option<Arc<AtomicUsize>>,
 }
 
 impl Pool {
@@ -87,30 +83,40 @@ impl Pool {
             // This reports unusable files at once. Otherwise only the first call would fail.
             connector.config().map_err(Error::Tls)?;
         }
-        let channels: Vec<Channel> = options
+        let links = options
             .endpoints
             .iter()
-            .map(|endpoint| channel(endpoint, options, &connector))
+            .enumerate()
+            .map(|(member, endpoint)| link(member, endpoint, options, &connector).map(Arc::new))
             .collect::<Result<_, _>>()?;
-        let turns = Turns { next: 0, avoided_until: vec![None; channels.len()] };
-        Ok(Self {
-            channels,
-            turns: Mutex::new(turns),
-            receive_bytes_max: options.receive_bytes_max,
-            send_bytes_max: options.send_bytes_max,
-        })
+        Ok(Self::of(links))
+    }
+
+    /// A pool whose only member is an implementation of the contract.
+    pub(crate) fn over(services: Services) -> Self {
+        Self::of(vec![Arc::new(Link { member: 0, services, sockets: None })])
+    }
+
+    fn of(links: Vec<Arc<Link>>) -> Self {
+        let turns = Turns { next: 0, avoided_until: vec![None; links.len()] };
+        Self { links, turns: Mutex::new(turns), anonymous: Caller::default() }
     }
 
     pub(crate) fn members(&self) -> usize {
-        self.channels.len()
+        self.links.len()
+    }
+
+    /// A caller without a token, a timeout and requirements.
+    pub(crate) fn caller(&self) -> Caller {
+        self.anonymous.clone()
     }
 
     /// Chooses the next member in turn that is not avoided. If all are avoided, chooses the one
     /// whose last failure is the oldest.
-    pub(crate) fn pick(&self) -> Link {
+    pub(crate) fn pick(&self) -> Arc<Link> {
         let now = Instant::now();
         let mut turns = self.turns.lock();
-        let members = self.channels.len();
+        let members = self.links.len();
         let first = turns.next;
         let in_turn = (first..first + members).map(|position| position % members);
         // `None` is less than every time, so members that are not avoided come first.
@@ -118,12 +124,7 @@ impl Pool {
         // `min_by_key` returns the first of several equal members, so they take turns.
         let member = in_turn.min_by_key(avoided).expect("a pool has at least one member");
         turns.next = (member + 1) % members;
-        Link {
-            member,
-            channel: self.channels[member].clone(),
-            receive_bytes_max: self.receive_bytes_max,
-            send_bytes_max: self.send_bytes_max,
-        }
+        Arc::clone(&self.links[member])
     }
 
     /// Records that a member has answered.
@@ -138,54 +139,18 @@ impl Pool {
 }
 
 impl Link {
-    pub(crate) fn auth(&self) -> AuthClient<Channel> {
-        AuthClient::new(self.channel.clone())
-            .max_decoding_message_size(self.receive_bytes_max)
-            .max_encoding_message_size(self.send_bytes_max)
-    }
-
-    pub(crate) fn kv(&self) -> KvClient<Channel> {
-        KvClient::new(self.channel.clone())
-            .max_decoding_message_size(self.receive_bytes_max)
-            .max_encoding_message_size(self.send_bytes_max)
-    }
-
-    pub(crate) fn watch(&self) -> WatchClient<Channel> {
-        WatchClient::new(self.channel.clone())
-            .max_decoding_message_size(self.receive_bytes_max)
-            .max_encoding_message_size(self.send_bytes_max)
-    }
-
-    pub(crate) fn lease(&self) -> LeaseClient<Channel> {
-        LeaseClient::new(self.channel.clone())
-            .max_decoding_message_size(self.receive_bytes_max)
-            .max_encoding_message_size(self.send_bytes_max)
-    }
-
-    pub(crate) fn repair(&self) -> RepairClient<Channel> {
-        RepairClient::new(self.channel.clone())
-    }
-
-    pub(crate) fn cluster(&self) -> ClusterClient<Channel> {
-        ClusterClient::new(self.channel.clone())
-            .max_decoding_message_size(self.receive_bytes_max)
-            .max_encoding_message_size(self.send_bytes_max)
-    }
-
-    pub(crate) fn inspect(&self) -> InspectClient<Channel> {
-        InspectClient::new(self.channel.clone())
-            .max_decoding_message_size(self.receive_bytes_max)
-            .max_encoding_message_size(self.send_bytes_max)
-    }
-
-    pub(crate) fn maintenance(&self) -> MaintenanceClient<Channel> {
-        MaintenanceClient::new(self.channel.clone())
-            .max_decoding_message_size(self.receive_bytes_max)
-            .max_encoding_message_size(self.send_bytes_max)
+    /// Whether a request can have reached the member, and can still be answered.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.sockets.as_ref().is_none_or(|sockets| sockets.load(Ordering::Relaxed) > 0)
     }
 }
 
-fn channel(endpoint: &str, options: &Options, connector: &Connector) -> Result<Channel, Error> {
+fn link(
+    member: usize,
+    endpoint: &str,
+    options: &Options,
+    connector: &Connector,
+) -> Result<Link, Error> {
     let refuse = |why| Error::Endpoint { endpoint: endpoint.to_owned(), why };
     let target = Target::parse(endpoint, options.tls.is_some()).map_err(refuse)?;
     let connector = match target.socket {
@@ -202,8 +167,14 @@ fn channel(endpoint: &str, options: &Options, connector: &Connector) -> Result<C
         // A server may answer requests that the client has cancelled. `h2` counts such answers as
         // errors over the whole life of a connection, and closes it after 1,024 of them.
         .http2_max_local_error_reset_streams(None);
-    Ok(endpoint
-        .connect_with_connector_lazy(Confirming { connector, timeout: options.connect_timeout }))
+    let sockets = Arc::new(AtomicUsize::new(0));
+    let timeout = options.connect_timeout;
+    let confirming = Confirming { connector, timeout, sockets: Arc::clone(&sockets) };
+    let grpc = Grpc::new(endpoint.connect_with_connector_lazy(confirming))
+        .max_decoding_message_size(options.receive_bytes_max)
+        .max_encoding_message_size(options.send_bytes_max);
+    let services = Services::of(Arc::new(MemberConnection(grpc)));
+    Ok(Link { member, services, sockets: Some(sockets) })
 }
 
 /// How long nothing may arrive on a connection with open requests before the client sends a ping.

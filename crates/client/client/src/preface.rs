@@ -7,6 +7,8 @@
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -36,6 +38,8 @@ pub(crate) struct Confirming {
     pub(crate) connector: Connector,
     /// How long the server has for its answer.
     pub(crate) timeout: Duration,
+    /// Counts the connections that are open.
+    pub(crate) sockets: Arc<AtomicUsize>,
 }
 
 impl Service<Uri> for Confirming {
@@ -49,11 +53,15 @@ impl Service<Uri> for Confirming {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let (connecting, limit) = (self.connector.call(uri), self.timeout);
+        let sockets = Arc::clone(&self.sockets);
         Box::pin(async move {
             let mut stream = connecting.await?.into_inner();
             let answered = timeout(limit, exchange(&mut stream)).await;
             match answered.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
-                Ok(early) => Ok(TokioIo::new(Confirmed { stream, early, skipped: PREFACE.len() })),
+                Ok(early) => {
+                    sockets.fetch_add(1, Ordering::Relaxed);
+                    Ok(TokioIo::new(Confirmed { stream, early, skipped: PREFACE.len(), sockets }))
+                }
                 Err(error) => {
                     let why = match error.kind() {
                         ErrorKind::TimedOut => "i/o timeout".to_owned(),
@@ -98,6 +106,13 @@ pub(crate) struct Confirmed {
     early: Bytes,
     /// How many bytes of the next writes are dropped, because they repeat the preface.
     skipped: usize,
+    sockets: Arc<AtomicUsize>,
+}
+
+impl Drop for Confirmed {
+    fn drop(&mut self) {
+        self.sockets.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl AsyncRead for Confirmed {

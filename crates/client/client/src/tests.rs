@@ -2,7 +2,8 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
-use crate::call::{Pauses, Repeat};
+use crate::call::Pauses;
+use crate::rules::{Repeat, Rules};
 use crate::{Delete, Error, Get, Keys, Options, Order, Put, Reason, SortBy, Txn, prefix_end};
 
 #[test]
@@ -30,11 +31,12 @@ fn ascending_order_by_key_is_not_requested() {
 #[test]
 fn a_transaction_is_a_read_if_both_branches_only_read() {
     let read = || Txn::new().then([Get::new("a").into()]).otherwise([Get::new("b").into()]);
-    assert!(Txn::new().only_reads());
-    assert!(read().only_reads());
-    assert!(read().then([read().into()]).only_reads());
-    assert!(!read().otherwise([Put::new("a", "1").into()]).only_reads());
-    assert!(!read().then([Txn::new().otherwise([Delete::new("a").into()]).into()]).only_reads());
+    let only_reads = |txn: Txn| txn.0.repeat() == Repeat::Always;
+    assert!(only_reads(Txn::new()));
+    assert!(only_reads(read()));
+    assert!(only_reads(read().then([read().into()])));
+    assert!(!only_reads(read().otherwise([Put::new("a", "1").into()])));
+    assert!(!only_reads(read().then([Txn::new().otherwise([Delete::new("a").into()]).into()])));
 }
 
 #[test]

@@ -12,14 +12,15 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use proto::Reason;
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use services::Caller;
 use tokio::sync;
 use tokio::time::Instant;
-use tonic::Request;
-use tonic::metadata::{Ascii, MetadataValue};
 
-use crate::call::{Repeat, before};
+use crate::call::{Deadlines, before};
+use crate::connection::token_metadata;
 use crate::error::Error;
-use crate::pool::Pool;
+use crate::pool::{Link, Pool};
+use crate::rules::Rules;
 
 /// How often in a row a request is sent again with a new token. One new token is usually enough. If
 /// other clients change users or roles at the same time, it can be outdated, too.
@@ -56,31 +57,29 @@ impl fmt::Debug for Credentials {
 }
 
 /// What a client adds to its requests so that members recognize its user.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Token {
     /// Differs for each token that a client gets.
     number: u64,
     /// None if the client has no credentials, or if the cluster does not use authentication.
-    value: Option<MetadataValue<Ascii>>,
+    value: Option<Arc<str>>,
 }
 
 impl Token {
     fn new(text: &str) -> Result<Self, Error> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
-        let mut value = MetadataValue::<Ascii>::try_from(text).map_err(|_| Error::Credentials {
-            why: "the token contains characters that requests cannot contain",
-        })?;
-        // This hides the value in debug output, and keeps it out of the compression of headers.
-        value.set_sensitive(true);
-        let value = Some(value).filter(|value| !value.is_empty());
+        if token_metadata(text).is_none() {
+            return Err(Error::Credentials {
+                why: "the token contains characters that requests cannot contain",
+            });
+        }
+        let value = (!text.is_empty()).then(|| Arc::from(text));
         Ok(Self { number: NEXT.fetch_add(1, Ordering::Relaxed), value })
     }
 
-    /// Adds the token to a request.
-    pub(crate) fn add_to<M>(&self, request: &mut Request<M>) {
-        if let Some(value) = &self.value {
-            request.metadata_mut().insert("token", value.clone());
-        }
+    /// Gives the token to the caller of a request.
+    pub(crate) fn add_to(&self, caller: &mut Caller) {
+        caller.token.clone_from(&self.value);
     }
 }
 
@@ -202,12 +201,11 @@ pub(crate) async fn authenticate(
     name: &str,
     password: &str,
 ) -> Result<AuthenticateResponse, Error> {
-    let request = || {
-        let (name, password) = (name.to_owned(), password.to_owned());
-        Request::new(AuthenticateRequest { name, password })
+    let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+    let attempt = |link: Arc<Link>, caller: Caller| {
+        let request = request.clone();
+        async move { link.services.auth.authenticate(&caller, request).await }
     };
-    pool.call(deadline, Repeat::Always, request, |link, request| async move {
-        link.auth().authenticate(request).await
-    })
-    .await
+    let caller = pool.caller();
+    Ok(pool.call(Deadlines::both(deadline), request.repeat(), &caller, attempt).await?)
 }

@@ -40,18 +40,6 @@ impl Txn {
         self.0.failure.extend(operations.into_iter().map(|operation| operation.0));
         self
     }
-
-    pub(crate) fn only_reads(&self) -> bool {
-        only_reads(&self.0)
-    }
-}
-
-fn only_reads(txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
-        Some(Request::RequestRange(_)) => true,
-        Some(Request::RequestTxn(txn)) => only_reads(txn),
-        Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) | None => false,
-    })
 }
 
 /// An operation in a transaction.

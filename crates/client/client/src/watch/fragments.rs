@@ -3,19 +3,20 @@
 use futures_util::stream;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use tonic::{Status, Streaming};
+use services::Messages;
+use tonic::Status;
 
 use super::Watch;
 use super::session::{ending, receive};
-use crate::call::Repeat;
 use crate::client::Client;
 use crate::error::{Error, description};
+use crate::incoming::Incoming;
 
 /// The responses of one watch. The member sends them only as fast as they are read. The watch ends
 /// when this value is dropped.
 #[derive(Debug)]
 pub struct Fragments {
-    answers: Streaming<WatchResponse>,
+    answers: Incoming<WatchResponse>,
 }
 
 impl Fragments {
@@ -40,17 +41,18 @@ impl Client {
     /// When a member rejects the watch, or when no member is reachable.
     pub async fn watch_fragments(&self, watch: Watch) -> Result<Fragments, Error> {
         let create = RequestUnion::CreateRequest(WatchCreateRequest { fragment: true, ..watch.0 });
-        // A watch continues after the last request of its stream.
-        let requests = stream::iter([WatchRequest { request_union: Some(create) }]);
+        let request = WatchRequest { request_union: Some(create) };
         let client = self.with_timeout(None);
-        let answers = client.call(Repeat::Always, requests, |link, request| async move {
-            let mut response = link.watch().watch(request).await?;
-            match response.get_mut().message().await? {
+        let answers = client.call(request, |link, caller, request| async move {
+            // A watch continues after the last request of its stream.
+            let requests: Messages<WatchRequest> = Box::pin(stream::iter([Ok(request)]));
+            let mut answers = Incoming::new(link.services.watch.watch(&caller, requests).await?);
+            match answers.message().await? {
                 // As a status, the rejection of an expired token causes a retry with a new one.
                 Some(first) if first.canceled => {
                     Err(Status::cancelled(description(&first.cancel_reason)))
                 }
-                _ => Ok(response),
+                _ => Ok(answers),
             }
         });
         Ok(Fragments { answers: answers.await? })

@@ -16,15 +16,16 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use services::Messages;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{self, Instant};
-use tonic::{Code, Request, Streaming};
+use tonic::Code;
 
 use super::UNREAD_MAX;
 use crate::call::Pauses;
-use crate::client::require_leader;
 use crate::error::Error;
+use crate::incoming::Incoming;
 use crate::pool::Pool;
 use crate::tokens::{RENEWALS_MAX, Token, Tokens};
 
@@ -137,7 +138,7 @@ enum Answers {
 }
 
 struct Open {
-    answers: Streaming<WatchResponse>,
+    answers: Incoming<WatchResponse>,
     /// The token with which the stream was opened. It applies to all watches on it.
     token: Token,
 }
@@ -224,18 +225,19 @@ impl Session {
     fn open_stream(&mut self) {
         assert!(self.stream.is_none(), "one stream at a time");
         let link = self.pool.pick();
-        let (requests, mut receiver) = mpsc::unbounded_channel();
-        let mut request = Request::new(stream::poll_fn(move |cx| receiver.poll_recv(cx)));
-        if self.leader_required {
-            require_leader(&mut request);
-        }
+        let (requests, mut receiver) = mpsc::unbounded_channel::<WatchRequest>();
+        let outgoing: Messages<WatchRequest> = Box::pin(stream::poll_fn(move |context| {
+            receiver.poll_recv(context).map(|next| next.map(Ok))
+        }));
+        let mut caller = self.pool.caller();
+        caller.requires_leader = self.leader_required;
         let member = link.member;
         let tokens = Arc::clone(&self.tokens);
         let opening = Box::pin(async move {
             let token = tokens.get(None).await?;
-            token.add_to(&mut request);
-            match link.watch().watch(request).await {
-                Ok(response) => Ok(Open { answers: response.into_inner(), token }),
+            token.add_to(&mut caller);
+            match link.services.watch.watch(&caller, outgoing).await {
+                Ok(answers) => Ok(Open { answers: Incoming::new(answers), token }),
                 Err(status) => {
                     tokens.forget(&token);
                     Err(Error::of_status(&status))
@@ -458,9 +460,7 @@ async fn answer(stream: &mut Option<Stream>) -> Result<WatchResponse, Error> {
 }
 
 /// The next response of an open stream. The end of the stream is an error.
-pub(super) async fn receive(
-    answers: &mut Streaming<WatchResponse>,
-) -> Result<WatchResponse, Error> {
+pub(super) async fn receive(answers: &mut Incoming<WatchResponse>) -> Result<WatchResponse, Error> {
     let ended = || Error::Transport { message: "the member closed the watch stream".to_owned() };
     let answer = answers.message().await.map_err(|status| Error::of_status(&status))?;
     answer.ok_or_else(ended)

@@ -1,0 +1,169 @@
+//! Sends the calls of the contract to one member, by gRPC. `table.rs` lists them.
+//!
+//! A stream is open when the member has sent its response headers. etcd sends them with its first
+//! answer. Statuses are returned as `tonic` made them, because their sources tell whether a request
+//! was sent.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::future::Fuse;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use http::uri::PathAndQuery;
+use prost::Message;
+use proto::{Method, Reason};
+use services::{Caller, Messages};
+use tokio::sync::oneshot;
+use tonic::client::Grpc;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::transport::Channel;
+use tonic::{Request, Status, Streaming};
+use tonic_prost::ProstCodec;
+
+/// The connection to one member. It is opened when it is first used, and again after it breaks.
+pub(crate) struct MemberConnection(pub(crate) Grpc<Channel>);
+
+impl MemberConnection {
+    /// Sends one request, and receives one answer.
+    pub(crate) async fn unary<Q, A>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        message: Q,
+    ) -> Result<A, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let request = request(caller, message)?;
+        let mut grpc = self.ready().await?;
+        let response = grpc.unary(request, path(method), ProstCodec::<Q, A>::new()).await?;
+        Ok(response.into_inner())
+    }
+
+    /// Sends one request, and opens the stream of its answers.
+    pub(crate) async fn streaming<Q, A>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        message: Q,
+    ) -> Result<Messages<A>, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let request = request(caller, message)?;
+        let mut grpc = self.ready().await?;
+        let codec = ProstCodec::<Q, A>::new();
+        Ok(grpc.server_streaming(request, path(method), codec).await?.into_inner().boxed())
+    }
+
+    /// Opens a stream in both directions. An error among the requests ends the call.
+    pub(crate) async fn duplex<Q, A>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        requests: Messages<Q>,
+    ) -> Result<Messages<A>, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let (failed, failure) = oneshot::channel();
+        let mut failure = failure.fuse();
+        let request = request(caller, Outgoing { requests, failed: Some(failed) })?;
+        let mut grpc = self.ready().await?;
+        let opening = grpc.streaming(request, path(method), ProstCodec::<Q, A>::new());
+        let response = tokio::select! {
+            biased;
+            Ok(status) = &mut failure => Err(status),
+            response = opening => response,
+        };
+        Ok(until_failure(response?.into_inner(), failure))
+    }
+
+    async fn ready(&self) -> Result<Grpc<Channel>, Status> {
+        let mut grpc = self.0.clone();
+        let ready = grpc.ready().await;
+        ready.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+        Ok(grpc)
+    }
+}
+
+/// A token as metadata; `None` if it contains characters that requests cannot contain.
+pub(crate) fn token_metadata(token: &str) -> Option<MetadataValue<Ascii>> {
+    let mut value = MetadataValue::<Ascii>::try_from(token).ok()?;
+    // This hides the value in debug output, and keeps it out of the compression of headers.
+    value.set_sensitive(true);
+    Some(value)
+}
+
+/// A request with the caller's metadata, under the names that etcd's clients use.
+fn request<M>(caller: &Caller, message: M) -> Result<Request<M>, Status> {
+    let mut request = Request::new(message);
+    if let Some(token) = &caller.token {
+        let invalid = || services::status(Reason::InvalidAuthToken);
+        request.metadata_mut().insert("token", token_metadata(token).ok_or_else(invalid)?);
+    }
+    if caller.requires_leader {
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+    }
+    if let Some(timeout) = caller.timeout {
+        request.set_timeout(timeout);
+    }
+    Ok(request)
+}
+
+fn path(method: Method) -> PathAndQuery {
+    PathAndQuery::from_static(method.path())
+}
+
+/// The requests of a stream. The task of the HTTP/2 connection reads them.
+struct Outgoing<Q> {
+    requests: Messages<Q>,
+    /// Passes an error among the requests to the answers. `None` after that.
+    failed: Option<oneshot::Sender<Status>>,
+}
+
+impl<Q> Stream for Outgoing<Q> {
+    type Item = Q;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Q>> {
+        let Self { requests, failed } = self.get_mut();
+        let Some(sender) = failed.as_mut() else { return Poll::Ready(None) };
+        match requests.poll_next_unpin(context) {
+            Poll::Ready(Some(Ok(request))) => Poll::Ready(Some(request)),
+            Poll::Ready(Some(Err(status))) => {
+                if let Some(sender) = failed.take() {
+                    // With its source, the status would look like a failure of this connection.
+                    // Sending fails only if the answers were dropped.
+                    drop(sender.send(Status::new(status.code(), status.message())));
+                }
+                Poll::Ready(None)
+            }
+            Poll::Ready(None) => Poll::Ready(None),
+            // The requests end when the answers are dropped, because HTTP/2 cancels a stream only
+            // when neither direction is in use.
+            Poll::Pending => sender.poll_closed(context).map(|()| None),
+        }
+    }
+}
+
+/// The answers of a stream, until its requests fail.
+fn until_failure<A: 'static>(
+    answers: Streaming<A>,
+    mut failure: Fuse<oneshot::Receiver<Status>>,
+) -> Messages<A> {
+    let mut answers = Some(answers);
+    Box::pin(stream::poll_fn(move |context| {
+        if let Poll::Ready(Ok(status)) = failure.poll_unpin(context) {
+            return Poll::Ready(answers.take().map(|_| Err(status)));
+        }
+        let Some(open) = &mut answers else { return Poll::Ready(None) };
+        let next = open.poll_next_unpin(context);
+        if matches!(next, Poll::Ready(None | Some(Err(_)))) {
+            answers = None;
+        }
+        next
+    }))
+}

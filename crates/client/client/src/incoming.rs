@@ -1,0 +1,29 @@
+//! The answers of a stream, for the public types that contain one.
+
+use std::fmt;
+
+use futures_util::StreamExt;
+use futures_util::stream::Fuse;
+use parking_lot::Mutex;
+use services::Messages;
+use tonic::Status;
+
+/// The answers of a stream. The mutex is never locked: it makes the type `Sync`.
+pub(crate) struct Incoming<A>(Mutex<Fuse<Messages<A>>>);
+
+impl<A> Incoming<A> {
+    pub(crate) fn new(answers: Messages<A>) -> Self {
+        Self(Mutex::new(answers.fuse()))
+    }
+
+    /// The next answer, or `None` after the last one. This function is cancel-safe.
+    pub(crate) async fn message(&mut self) -> Result<Option<A>, Status> {
+        self.0.get_mut().next().await.transpose()
+    }
+}
+
+impl<A> fmt::Debug for Incoming<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Incoming").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,258 @@
+//! The cluster of a client as an implementation of the contract. `table.rs` lists its calls.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryFutureExt, future, stream};
+use parking_lot::Mutex;
+use proto::Method;
+use services::{Caller, Messages, Services};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::call::{Deadlines, Failure};
+use crate::client::Client;
+use crate::error::Error;
+use crate::pool::{Link, Pool};
+use crate::rules::{Repeat, Rules, Wait};
+
+/// A longer timeout of a caller counts as this one, a year. Clocks and gRPC's metadata cannot
+/// express every duration.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+impl Client {
+    /// This client's cluster as an implementation of the contract, for proxies. It uses the
+    /// client's connections, and repeats calls by the client's rules. The statuses of members keep
+    /// their code and text. If no member is reached within the client's timeout, or a connection
+    /// breaks, the code is `Unavailable`.
+    ///
+    /// Each call has the token of its caller, and never this client's credentials. **But members
+    /// may take the common name in this client's TLS certificate for the user of a caller without a
+    /// token.** A proxy must therefore use a certificate without a common name.
+    ///
+    /// The [guide](crate::guide) describes timeouts and streams.
+    #[must_use]
+    pub fn remote(&self) -> Services {
+        Services::of(Arc::new(Remote { pool: Arc::clone(&self.pool), timeout: self.timeout }))
+    }
+}
+
+/// Forwards each call to a member. The parameter `send` of its functions makes one attempt.
+pub(crate) struct Remote {
+    pool: Arc<Pool>,
+    /// The client's timeout.
+    timeout: Option<Duration>,
+}
+
+impl Remote {
+    /// Forwards one request, and returns its answer.
+    pub(crate) async fn unary<Q, A, F>(
+        &self,
+        _method: Method,
+        caller: &Caller,
+        request: Q,
+        send: impl Fn(Arc<Link>, Caller, Q) -> F,
+    ) -> Result<A, Status>
+    where
+        Q: Rules + Clone,
+        F: Future<Output = Result<A, Status>>,
+    {
+        let attempt = |link, caller| send(link, caller, request.clone());
+        self.forward(caller, request.repeat(), request.wait(), attempt).await
+    }
+
+    /// Forwards one request, and opens the stream of its answers.
+    pub(crate) async fn streaming<Q, A, F>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        request: Q,
+        send: impl Fn(Arc<Link>, Caller, Q) -> F,
+    ) -> Result<Messages<A>, Status>
+    where
+        Q: Rules + Clone,
+        A: 'static,
+        F: Future<Output = Result<Messages<A>, Status>>,
+    {
+        // etcd opens this stream when the election has a leader. Its request is also that of the
+        // call `Leader`, whose wait is short.
+        let wait = if method == Method::ElectionObserve { Wait::Unlimited } else { request.wait() };
+        let attempt = |link, caller| send(link, caller, request.clone());
+        self.open(caller, request.repeat(), wait, attempt).await
+    }
+
+    /// Opens a stream in both directions. Other members are tried until one reads the requests.
+    pub(crate) async fn duplex<Q, A, F>(
+        &self,
+        _method: Method,
+        caller: &Caller,
+        requests: Messages<Q>,
+        send: impl Fn(Arc<Link>, Caller, Messages<Q>) -> F,
+    ) -> Result<Messages<A>, Status>
+    where
+        Q: Send + 'static,
+        A: Send + 'static,
+        F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
+    {
+        let unread = Mutex::new(Some(requests));
+        let (unread, send) = (&unread, &send);
+        let attempt = move |link: Arc<Link>, caller: Caller| {
+            offer(unread, move |requests| send(link, caller, requests))
+        };
+        self.open(caller, Repeat::Always, Wait::Short, attempt).await
+    }
+
+    async fn open<A, F>(
+        &self,
+        caller: &Caller,
+        repeat: Repeat,
+        wait: Wait,
+        attempt: impl Fn(Arc<Link>, Caller) -> F,
+    ) -> Result<Messages<A>, Status>
+    where
+        A: 'static,
+        F: Future<Output = Result<Messages<A>, Status>>,
+    {
+        let has_timeout = caller.timeout.is_some();
+        let attempt = |link: Arc<Link>, mut caller: Caller| {
+            // A member applies a timeout to the whole stream. The client's is only for the opening.
+            if !has_timeout {
+                caller.timeout = None;
+            }
+            let member = link.member;
+            let opening = attempt(link, caller);
+            async move { opening.await.map(|answers| (member, answers)) }
+        };
+        let (member, answers) = self.forward(caller, repeat, wait, attempt).await?;
+        Ok(passed_on(Arc::clone(&self.pool), member, answers))
+    }
+
+    async fn forward<A, F>(
+        &self,
+        caller: &Caller,
+        repeat: Repeat,
+        wait: Wait,
+        attempt: impl Fn(Arc<Link>, Caller) -> F,
+    ) -> Result<A, Status>
+    where
+        F: Future<Output = Result<A, Status>>,
+    {
+        let now = Instant::now();
+        let of_caller = caller.timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX));
+        let of_client = self.timeout.map(|timeout| now + timeout);
+        let deadlines = Deadlines {
+            attempts: of_caller.into_iter().chain(of_client).min(),
+            answer: match wait {
+                Wait::Short => of_caller.or(of_client),
+                Wait::Unlimited => of_caller,
+            },
+        };
+        let outcome = self.pool.call(deadlines, repeat, caller, attempt).await;
+        outcome.map_err(|failure| match failure {
+            Failure::Final { status, .. } | Failure::Pausing { status } => for_caller(&status),
+            Failure::Unanswered { .. } if of_caller.is_some_and(|end| end <= Instant::now()) => {
+                deadline_exceeded()
+            }
+            Failure::Unanswered { previous } => unanswered(previous.as_ref()),
+        })
+    }
+}
+
+/// Makes one attempt to open a stream with the requests in `unread`. Puts them back if it fails.
+///
+/// The stream counts as open when its requests are first read, which happens only on an established
+/// connection. This function does not wait for the response headers: etcd sends them with its first
+/// answer, and a caller may send its first request only after the stream is open.
+async fn offer<Q, A, F>(
+    unread: &Mutex<Option<Messages<Q>>>,
+    send: impl FnOnce(Messages<Q>) -> F,
+) -> Result<Messages<A>, Status>
+where
+    Q: Send + 'static,
+    A: Send + 'static,
+    F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
+{
+    // Each attempt has a place of its own, so that a failed one cannot take the requests later.
+    let offered = Arc::new(Mutex::new(unread.lock().take()));
+    let (taken, taking) = oneshot::channel();
+    let mut opening = Box::pin(send(taken_when_read(Arc::clone(&offered), taken)));
+    let opened = tokio::select! {
+        biased;
+        opened = &mut opening => Some(opened),
+        Ok(()) = taking => None,
+    };
+    match opened {
+        None => Ok(opening.try_flatten_stream().boxed()),
+        Some(Ok(answers)) => Ok(answers),
+        Some(Err(status)) => {
+            let requests = offered.lock().take();
+            if requests.is_none() {
+                // Another member would miss the requests that this one has read.
+                return Ok(stream::iter([Err(status)]).boxed());
+            }
+            *unread.lock() = requests;
+            Err(status)
+        }
+    }
+}
+
+/// A stream that takes the offered requests when it is first read, and reports that.
+fn taken_when_read<Q: Send + 'static>(
+    offered: Arc<Mutex<Option<Messages<Q>>>>,
+    taken: oneshot::Sender<()>,
+) -> Messages<Q> {
+    let take = future::lazy(move |_| {
+        let requests = offered.lock().take();
+        // Sending fails if the attempt has ended, and then nothing waits for the report.
+        taken.send(()).unwrap_or_default();
+        stream::iter(requests).flatten()
+    });
+    stream::once(take).flatten().boxed()
+}
+
+/// The answers of a member, with the statuses that a caller gets.
+fn passed_on<A: 'static>(pool: Arc<Pool>, member: usize, answers: Messages<A>) -> Messages<A> {
+    Box::pin(answers.map(move |answer| {
+        answer.map_err(|status| {
+            // The caller's next stream goes to another member.
+            if Repeat::Always.allows(&Error::of_status(&status)) {
+                pool.record_failure(member);
+            }
+            for_caller(&status)
+        })
+    }))
+}
+
+/// A member's status without its response headers, or the status for a failure of the connection.
+fn for_caller(status: &Status) -> Status {
+    match Error::of_status(status) {
+        Error::Connect { message } => {
+            Status::unavailable(format!("the cluster is unreachable: {message}"))
+        }
+        Error::Transport { message } => {
+            Status::unavailable(format!("the connection to the cluster broke: {message}"))
+        }
+        Error::Deadline { .. } if status.source().is_some() => deadline_exceeded(),
+        _ => {
+            let details = Bytes::copy_from_slice(status.details());
+            Status::with_details(status.code(), status.message(), details)
+        }
+    }
+}
+
+fn deadline_exceeded() -> Status {
+    Status::deadline_exceeded(Error::Deadline { last: None }.to_string())
+}
+
+/// The status for an attempt without an answer. It must differ from that of the previous attempt,
+/// which may tell the caller that its write was not executed.
+fn unanswered(previous: Option<&Status>) -> Status {
+    let text = "the cluster is unreachable or too slow: no member answered within the timeout";
+    match previous.map(for_caller) {
+        Some(previous) => Status::unavailable(format!("{text} (before: {})", previous.message())),
+        None => Status::unavailable(text),
+    }
+}

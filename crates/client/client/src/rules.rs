@@ -1,0 +1,140 @@
+//! For each request: when it may be sent again, and how long its answer may take.
+
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::downgrade_request::DowngradeAction;
+use proto::etcdserverpb::request_op::Request;
+use proto::{Reason, etcdserverpb as pb, health, inspectpb, repairpb, v3electionpb, v3lockpb};
+use tonic::Code;
+
+use crate::error::Error;
+
+/// When a call may be sent again.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Repeat {
+    /// For calls that change nothing, or for which twice is as good as once: after every error that
+    /// another attempt may avoid.
+    Always,
+    /// For calls that change something: only if the failed attempt certainly did nothing.
+    IfUndone,
+}
+
+impl Repeat {
+    pub(crate) fn allows(self, error: &Error) -> bool {
+        match error {
+            Error::Connect { .. } => true,
+            // Members return these errors before they process the request. Another member may
+            // accept it.
+            Error::Refused {
+                reason: Reason::NoLeader | Reason::NotSupportedForLearner, ..
+            } => true,
+            Error::Refused { code: Code::Unavailable, .. } | Error::Transport { .. } => {
+                self == Self::Always
+            }
+            Error::Compacted { .. }
+            | Error::Credentials { .. }
+            | Error::Deadline { .. }
+            | Error::Endpoint { .. }
+            | Error::NotOwner { .. }
+            | Error::Tls(_)
+            | Error::Refused { .. }
+            | Error::WatchCanceled { .. } => false,
+        }
+    }
+}
+
+/// How long a member needs for its answer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Wait {
+    /// A healthy member answers soon.
+    Short,
+    /// The answer waits for other clients, or for work on all data.
+    Unlimited,
+}
+
+/// The rules for a request.
+pub(crate) trait Rules {
+    /// When the request may be sent again.
+    fn repeat(&self) -> Repeat;
+
+    /// How long a proxy waits for the answer if its caller has no timeout.
+    fn wait(&self) -> Wait {
+        Wait::Short
+    }
+}
+
+/// Implements [`Rules`] for the requests whose fields do not matter.
+macro_rules! rules {
+    ($($repeat:ident, $wait:ident: $($request:ty),+;)+) => {$($(
+        impl Rules for $request {
+            fn repeat(&self) -> Repeat {
+                Repeat::$repeat
+            }
+
+            fn wait(&self) -> Wait {
+                Wait::$wait
+            }
+        }
+    )+)+};
+}
+
+rules! {
+    Always, Short:
+        pb::RangeRequest, pb::WatchRequest, pb::LeaseKeepAliveRequest, pb::LeaseTimeToLiveRequest,
+        pb::LeaseLeasesRequest, pb::MemberListRequest, pb::StatusRequest, pb::AuthStatusRequest,
+        pb::AuthenticateRequest, pb::AuthUserGetRequest, pb::AuthUserListRequest,
+        pb::AuthRoleGetRequest, pb::AuthRoleListRequest, v3electionpb::LeaderRequest,
+        health::HealthCheckRequest, health::HealthListRequest, inspectpb::UsageRequest,
+        inspectpb::TopRequest;
+    Always, Unlimited:
+        pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest;
+    IfUndone, Short:
+        pb::PutRequest, pb::DeleteRangeRequest, pb::LeaseGrantRequest, pb::LeaseRevokeRequest,
+        pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest,
+        pb::MemberPromoteRequest, pb::MoveLeaderRequest, pb::AuthEnableRequest,
+        pb::AuthDisableRequest, pb::AuthUserAddRequest, pb::AuthUserDeleteRequest,
+        pb::AuthUserChangePasswordRequest, pb::AuthUserGrantRoleRequest,
+        pb::AuthUserRevokeRoleRequest, pb::AuthRoleAddRequest, pb::AuthRoleDeleteRequest,
+        pb::AuthRoleGrantPermissionRequest, pb::AuthRoleRevokePermissionRequest,
+        v3lockpb::UnlockRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest;
+    IfUndone, Unlimited:
+        pb::DefragmentRequest, v3lockpb::LockRequest, v3electionpb::CampaignRequest,
+        repairpb::MemberRepairRequest;
+}
+
+impl Rules for pb::TxnRequest {
+    fn repeat(&self) -> Repeat {
+        if only_reads(self) { Repeat::Always } else { Repeat::IfUndone }
+    }
+}
+
+impl Rules for pb::CompactionRequest {
+    fn repeat(&self) -> Repeat {
+        Repeat::IfUndone
+    }
+
+    fn wait(&self) -> Wait {
+        if self.physical { Wait::Unlimited } else { Wait::Short }
+    }
+}
+
+impl Rules for pb::AlarmRequest {
+    fn repeat(&self) -> Repeat {
+        let only_lists = self.action == i32::from(AlarmAction::Get);
+        if only_lists { Repeat::Always } else { Repeat::IfUndone }
+    }
+}
+
+impl Rules for pb::DowngradeRequest {
+    fn repeat(&self) -> Repeat {
+        let only_checks = self.action == i32::from(DowngradeAction::Validate);
+        if only_checks { Repeat::Always } else { Repeat::IfUndone }
+    }
+}
+
+fn only_reads(txn: &pb::TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
+        Some(Request::RequestRange(_)) => true,
+        Some(Request::RequestTxn(txn)) => only_reads(txn),
+        Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) | None => false,
+    })
+}

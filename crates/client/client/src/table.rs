@@ -1,0 +1,158 @@
+//! All calls of the contract, for the connection to one member and for the whole cluster.
+
+use futures_util::TryStreamExt;
+use proto::{
+    Method, etcdserverpb as pb, health, inspectpb, repairpb, spliced, v3electionpb, v3lockpb,
+};
+use services::{
+    Auth, Caller, Cluster, Election, Health, Inspect, Kv, Lease, Lock, Maintenance, Messages,
+    Repair, SplicedRange, Watch, WatchPiece, async_trait,
+};
+use tonic::Status;
+
+use crate::call::send;
+use crate::connection::MemberConnection;
+use crate::remote::Remote;
+
+/// Implements each service for both types. A row has their function for this kind of call, the
+/// [`Method`], and the function of the trait with its messages. If the answer is not what a member
+/// sends, a conversion follows after `=>`.
+macro_rules! calls {
+    ($($field:ident: $service:ident {
+        $(
+            $kind:ident $method:ident $function:ident($request:ty)
+                -> $answer:ty $(=> $convert:ident)?;
+        )*
+    })*) => {$(
+        #[async_trait]
+        impl $service for MemberConnection {
+            $(async fn $function(&self, caller: &Caller, request: $request)
+                -> Result<$answer, Status>
+            {
+                self.$kind(Method::$method, caller, request).await $(.map($convert))?
+            })*
+        }
+
+        #[async_trait]
+        impl $service for Remote {
+            $(async fn $function(&self, caller: &Caller, request: $request)
+                -> Result<$answer, Status>
+            {
+                self.$kind(Method::$method, caller, request, send!($field.$function)).await
+            })*
+        }
+    )*};
+}
+
+calls! {
+    kv: Kv {
+        unary KvRange range(pb::RangeRequest) -> pb::RangeResponse;
+        unary KvRange range_spliced(pb::RangeRequest) -> SplicedRange => whole_range;
+        streaming KvRangeStream range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>;
+        streaming KvRangeStream range_stream_spliced(pb::RangeRequest)
+            -> Messages<spliced::RangeStreamResponse>;
+        unary KvPut put(pb::PutRequest) -> pb::PutResponse;
+        unary KvPut put_spliced(pb::PutRequest) -> spliced::PutResponse;
+        unary KvDeleteRange delete_range(pb::DeleteRangeRequest) -> pb::DeleteRangeResponse;
+        unary KvDeleteRange delete_range_spliced(pb::DeleteRangeRequest)
+            -> spliced::DeleteRangeResponse;
+        unary KvTxn txn(pb::TxnRequest) -> pb::TxnResponse;
+        unary KvTxn txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
+        unary KvCompact compact(pb::CompactionRequest) -> pb::CompactionResponse;
+    }
+    watch: Watch {
+        duplex WatchWatch watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse>;
+        duplex WatchWatch watch_spliced(Messages<pb::WatchRequest>)
+            -> Messages<WatchPiece> => whole_responses;
+    }
+    lease: Lease {
+        unary LeaseLeaseGrant lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
+        unary LeaseLeaseRevoke lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
+        duplex LeaseLeaseKeepAlive lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
+            -> Messages<pb::LeaseKeepAliveResponse>;
+        unary LeaseLeaseTimeToLive lease_time_to_live(pb::LeaseTimeToLiveRequest)
+            -> pb::LeaseTimeToLiveResponse;
+        unary LeaseLeaseLeases lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
+    }
+    cluster: Cluster {
+        unary ClusterMemberAdd member_add(pb::MemberAddRequest) -> pb::MemberAddResponse;
+        unary ClusterMemberRemove member_remove(pb::MemberRemoveRequest)
+            -> pb::MemberRemoveResponse;
+        unary ClusterMemberUpdate member_update(pb::MemberUpdateRequest)
+            -> pb::MemberUpdateResponse;
+        unary ClusterMemberList member_list(pb::MemberListRequest) -> pb::MemberListResponse;
+        unary ClusterMemberPromote member_promote(pb::MemberPromoteRequest)
+            -> pb::MemberPromoteResponse;
+    }
+    maintenance: Maintenance {
+        unary MaintenanceAlarm alarm(pb::AlarmRequest) -> pb::AlarmResponse;
+        unary MaintenanceStatus status(pb::StatusRequest) -> pb::StatusResponse;
+        unary MaintenanceDefragment defragment(pb::DefragmentRequest) -> pb::DefragmentResponse;
+        unary MaintenanceHash hash(pb::HashRequest) -> pb::HashResponse;
+        unary MaintenanceHashKV hash_kv(pb::HashKvRequest) -> pb::HashKvResponse;
+        streaming MaintenanceSnapshot snapshot(pb::SnapshotRequest)
+            -> Messages<pb::SnapshotResponse>;
+        unary MaintenanceMoveLeader move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
+        unary MaintenanceDowngrade downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
+    }
+    auth: Auth {
+        unary AuthAuthEnable auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse;
+        unary AuthAuthDisable auth_disable(pb::AuthDisableRequest) -> pb::AuthDisableResponse;
+        unary AuthAuthStatus auth_status(pb::AuthStatusRequest) -> pb::AuthStatusResponse;
+        unary AuthAuthenticate authenticate(pb::AuthenticateRequest) -> pb::AuthenticateResponse;
+        unary AuthUserAdd user_add(pb::AuthUserAddRequest) -> pb::AuthUserAddResponse;
+        unary AuthUserGet user_get(pb::AuthUserGetRequest) -> pb::AuthUserGetResponse;
+        unary AuthUserList user_list(pb::AuthUserListRequest) -> pb::AuthUserListResponse;
+        unary AuthUserDelete user_delete(pb::AuthUserDeleteRequest) -> pb::AuthUserDeleteResponse;
+        unary AuthUserChangePassword user_change_password(pb::AuthUserChangePasswordRequest)
+            -> pb::AuthUserChangePasswordResponse;
+        unary AuthUserGrantRole user_grant_role(pb::AuthUserGrantRoleRequest)
+            -> pb::AuthUserGrantRoleResponse;
+        unary AuthUserRevokeRole user_revoke_role(pb::AuthUserRevokeRoleRequest)
+            -> pb::AuthUserRevokeRoleResponse;
+        unary AuthRoleAdd role_add(pb::AuthRoleAddRequest) -> pb::AuthRoleAddResponse;
+        unary AuthRoleGet role_get(pb::AuthRoleGetRequest) -> pb::AuthRoleGetResponse;
+        unary AuthRoleList role_list(pb::AuthRoleListRequest) -> pb::AuthRoleListResponse;
+        unary AuthRoleDelete role_delete(pb::AuthRoleDeleteRequest) -> pb::AuthRoleDeleteResponse;
+        unary AuthRoleGrantPermission role_grant_permission(pb::AuthRoleGrantPermissionRequest)
+            -> pb::AuthRoleGrantPermissionResponse;
+        unary AuthRoleRevokePermission role_revoke_permission(pb::AuthRoleRevokePermissionRequest)
+            -> pb::AuthRoleRevokePermissionResponse;
+    }
+    lock: Lock {
+        unary LockLock lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
+        unary LockUnlock unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
+    }
+    election: Election {
+        unary ElectionCampaign campaign(v3electionpb::CampaignRequest)
+            -> v3electionpb::CampaignResponse;
+        unary ElectionProclaim proclaim(v3electionpb::ProclaimRequest)
+            -> v3electionpb::ProclaimResponse;
+        unary ElectionLeader leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
+        streaming ElectionObserve observe(v3electionpb::LeaderRequest)
+            -> Messages<v3electionpb::LeaderResponse>;
+        unary ElectionResign resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
+    }
+    health: Health {
+        unary HealthCheck health_check(health::HealthCheckRequest) -> health::HealthCheckResponse;
+        unary HealthList health_list(health::HealthListRequest) -> health::HealthListResponse;
+        streaming HealthWatch health_watch(health::HealthCheckRequest)
+            -> Messages<health::HealthCheckResponse>;
+    }
+    inspect: Inspect {
+        unary InspectUsage usage(inspectpb::UsageRequest) -> inspectpb::UsageResponse;
+        streaming InspectTop top(inspectpb::TopRequest) -> Messages<inspectpb::TopResponse>;
+    }
+    repair: Repair {
+        unary RepairMember member_repair(repairpb::MemberRepairRequest)
+            -> repairpb::MemberRepairResponse;
+    }
+}
+
+fn whole_range(response: spliced::RangeResponse) -> SplicedRange {
+    response.into()
+}
+
+fn whole_responses(responses: Messages<spliced::WatchResponse>) -> Messages<WatchPiece> {
+    Box::pin(responses.map_ok(WatchPiece::from))
+}
