@@ -9,4 +9,6 @@ mod connections;
 mod leases;
 mod locks;
 mod member;
+mod over;
+mod remote;
 mod watches;

@@ -28,6 +28,8 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::KeyValue;
 use proto::spliced;
+use proto::v3lockpb::lock_server::{Lock, LockServer};
+use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tokio::runtime::{self, Runtime};
 use tokio::sync::mpsc;
 use tonic::transport::Server;
@@ -116,6 +118,7 @@ impl Member {
             Server::builder()
                 .add_service(AuthServer::from_arc(Arc::clone(&service)))
                 .add_service(KvServer::from_arc(Arc::clone(&service)))
+                .add_service(LockServer::from_arc(Arc::clone(&service)))
                 .add_service(WatchServer::from_arc(Arc::clone(&service)))
                 .add_service(LeaseServer::from_arc(service))
                 .serve_with_incoming(incoming)
@@ -385,4 +388,10 @@ scripted! {
     lease_revoke: LeaseRevokeRequest => LeaseRevokeResponse,
     lease_time_to_live: LeaseTimeToLiveRequest => LeaseTimeToLiveResponse,
     lease_leases: LeaseLeasesRequest => LeaseLeasesResponse,
+}
+
+scripted! {
+    impl Lock {}
+    lock: LockRequest => LockResponse,
+    unlock: UnlockRequest => UnlockResponse,
 }

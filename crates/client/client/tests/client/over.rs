@@ -1,0 +1,114 @@
+//! The client without a socket.
+
+use std::sync::Arc;
+
+use client::{Client, Code, Credentials, Error, Get, Put, Reason};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use proto::etcdserverpb::{
+    AuthenticateRequest, AuthenticateResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    PutRequest, PutResponse, WatchRequest, WatchResponse,
+};
+use services::{Auth, Caller, Kv, Lease, Messages, Services, Status, Watch, async_trait};
+
+use crate::member::{RENEWAL, TTL, response, skip, soon};
+
+/// Accepts the puts of users who have logged in. It reads the requests of a stream only while its
+/// answers are read.
+struct Small;
+
+#[async_trait]
+impl Kv for Small {
+    async fn put(&self, caller: &Caller, _request: PutRequest) -> Result<PutResponse, Status> {
+        match caller.token.as_deref() {
+            Some("token of app") => Ok(PutResponse::default()),
+            _ => Err(services::status(Reason::UserEmpty)),
+        }
+    }
+}
+
+#[async_trait]
+impl Auth for Small {
+    async fn authenticate(
+        &self,
+        _caller: &Caller,
+        request: AuthenticateRequest,
+    ) -> Result<AuthenticateResponse, Status> {
+        Ok(AuthenticateResponse { header: None, token: format!("token of {}", request.name) })
+    }
+}
+
+#[async_trait]
+impl Watch for Small {
+    async fn watch(
+        &self,
+        _caller: &Caller,
+        requests: Messages<WatchRequest>,
+    ) -> Result<Messages<WatchResponse>, Status> {
+        let answers = requests.zip(stream::iter(0..)).flat_map(|(_, id)| {
+            let created = WatchResponse { created: true, ..response(id, 7) };
+            stream::iter([created, response(id, 8)])
+        });
+        Ok(answers.map(Ok).boxed())
+    }
+}
+
+#[async_trait]
+impl Lease for Small {
+    async fn lease_keep_alive(
+        &self,
+        _caller: &Caller,
+        requests: Messages<LeaseKeepAliveRequest>,
+    ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
+        let renewal =
+            |LeaseKeepAliveRequest { id }| LeaseKeepAliveResponse { header: None, id, ttl: TTL };
+        Ok(requests.map_ok(renewal).boxed())
+    }
+}
+
+fn small() -> Client {
+    let mut all = Services::default();
+    all.kv = Arc::new(Small);
+    all.auth = Arc::new(Small);
+    all.watch = Arc::new(Small);
+    all.lease = Arc::new(Small);
+    Client::over(all).with_timeout(None)
+}
+
+#[tokio::test]
+async fn a_client_and_those_made_from_it_call_the_services_with_their_credentials() {
+    let anonymous = small();
+    let user = Credentials::User { name: "app".into(), password: "secret".into() };
+    let app = anonymous.with_credentials(user).unwrap();
+    for client in [app.at("ignored").unwrap(), app.separate(Vec::new()).unwrap(), app] {
+        client.with_timeout(None).put(Put::new("a", "1")).await.unwrap();
+    }
+    let error = anonymous.put(Put::new("a", "1")).await.unwrap_err();
+    assert_eq!(error.reason(), Reason::UserEmpty);
+    let malformed = anonymous.with_credentials(Credentials::Token("two\nlines".into()));
+    assert!(matches!(malformed, Err(Error::Credentials { .. })));
+}
+
+#[tokio::test]
+async fn a_call_that_the_services_lack_is_refused() {
+    let error = small().get(Get::new("a")).await.unwrap_err();
+    assert!(matches!(error, Error::Refused { code: Code::Unimplemented, .. }), "{error:?}");
+}
+
+#[tokio::test]
+async fn the_requests_of_watches_are_read() {
+    let client = small();
+    let mut first = soon(client.watch(client::Watch::new("a"))).await.unwrap();
+    let mut second = soon(client.watch(client::Watch::new("b"))).await.unwrap();
+    assert_eq!(soon(first.next()).await, Some(Ok(response(0, 8))));
+    assert_eq!(soon(second.next()).await, Some(Ok(response(1, 8))));
+}
+
+#[tokio::test]
+async fn a_keeper_renews_its_lease() {
+    let client = small();
+    let mut keeper = soon(client.keep_alive(5)).await.unwrap();
+    for _ in 0..2 {
+        skip(RENEWAL).await;
+        assert_eq!(soon(keeper.renewed()).await.unwrap().id, 5);
+    }
+}

@@ -1,0 +1,181 @@
+//! The cluster as an implementation of the contract.
+
+use std::time::Duration;
+
+use client::{Code, Credentials};
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{
+    LeaseKeepAliveRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
+    WatchRequest,
+};
+use proto::mvccpb::KeyValue;
+use proto::v3lockpb::LockRequest;
+use services::{Caller, Messages};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use crate::member::{Answer, Call, Member, cluster, response, skip, soon};
+
+/// A timeout that only [`skip`] reaches.
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A stream of requests, and its sender.
+fn requests<Q: Send + 'static>() -> (mpsc::UnboundedSender<Result<Q, Status>>, Messages<Q>) {
+    let (sender, mut receiver) = mpsc::unbounded_channel::<Result<Q, Status>>();
+    (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())
+}
+
+async fn until_called(member: &Member) {
+    soon(async {
+        while member.calls().is_empty() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_call_has_the_token_of_its_caller_and_never_that_of_the_client() {
+    let ([member], client) = cluster();
+    let remote = client.with_credentials(Credentials::Token("proxy".into())).unwrap().remote();
+    let mut caller = Caller::default();
+    remote.kv.put(&caller, PutRequest::default()).await.unwrap();
+    caller.token = Some("user".into());
+    caller.requires_leader = true;
+    remote.kv.put(&caller, PutRequest::default()).await.unwrap();
+    caller.token = Some("two\nlines".into());
+    let status = remote.kv.put(&caller, PutRequest::default()).await.unwrap_err();
+    assert_eq!(status.code(), Code::Unauthenticated);
+    let anonymous = Call { method: "put", leader_required: false, with_timeout: true, token: None };
+    let user = Call { leader_required: true, token: Some("user".into()), ..anonymous.clone() };
+    assert_eq!(member.calls(), [anonymous, user]);
+}
+
+#[tokio::test]
+async fn the_status_of_a_member_is_passed_on_and_a_write_is_not_repeated() {
+    for code in [Code::Unavailable, Code::DeadlineExceeded, Code::PermissionDenied] {
+        let (members, client) = cluster::<2>();
+        members[0].will(Answer::Refuse(Status::new(code, "the member's text")));
+        let (remote, caller) = (client.remote(), Caller::default());
+        let status = remote.kv.put(&caller, PutRequest::default()).await.unwrap_err();
+        assert_eq!((status.code(), status.message()), (code, "the member's text"));
+        assert_eq!(members[1].methods(), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_read_is_repeated_and_its_records_stay_encoded() {
+    let (members, client) = cluster::<2>();
+    let record = KeyValue { key: "a".into(), ..KeyValue::default() };
+    let answer = RangeResponse { kvs: vec![record.clone()], ..RangeResponse::default() };
+    members[0].will(Answer::Vanish);
+    members[1].will(Answer::Message(answer.encode_to_vec()));
+    let (remote, caller) = (client.remote(), Caller::default());
+    let range = remote.kv.range_spliced(&caller, RangeRequest::default()).await.unwrap();
+    assert_eq!(range.first.kvs.last(), Some(&record.encode_to_vec()[..]));
+}
+
+#[tokio::test]
+async fn an_unreachable_cluster_is_unavailable_for_calls_streams_and_locks() {
+    let ([mut member], client) = cluster();
+    member.vanish();
+    let remote = client.with_timeout(Some(Duration::from_millis(50))).remote();
+    let caller = Caller::default();
+    let statuses = [
+        soon(remote.kv.put(&caller, PutRequest::default())).await.err(),
+        soon(remote.kv.range_stream(&caller, RangeRequest::default())).await.err(),
+        soon(remote.watch.watch(&caller, requests().1)).await.err(),
+        soon(remote.lock.lock(&caller, LockRequest::default())).await.err(),
+    ];
+    for status in statuses {
+        let status = status.expect("the call fails");
+        assert_eq!(status.code(), Code::Unavailable);
+        assert!(status.message().starts_with("the cluster is unreachable"), "{status}");
+    }
+}
+
+#[tokio::test]
+async fn an_unanswered_call_is_unavailable_unless_the_caller_set_the_timeout() {
+    for (timeout, code) in [(None, Code::Unavailable), (Some(HOUR), Code::DeadlineExceeded)] {
+        let ([member], client) = cluster();
+        member.will(Answer::Silence);
+        let remote = client.with_timeout(Some(HOUR)).remote();
+        let mut caller = Caller::default();
+        caller.timeout = timeout;
+        let put = tokio::spawn(async move { remote.kv.put(&caller, PutRequest::default()).await });
+        until_called(&member).await;
+        skip(HOUR * 2).await;
+        assert_eq!(soon(put).await.unwrap().unwrap_err().code(), code);
+    }
+}
+
+#[tokio::test]
+async fn a_lock_waits_for_longer_than_the_timeout() {
+    let ([mut member], client) = cluster();
+    member.will(Answer::Silence);
+    let remote = client.with_timeout(Some(HOUR)).remote();
+    let lock = tokio::spawn({
+        let (remote, caller) = (remote.clone(), Caller::default());
+        async move { remote.lock.lock(&caller, LockRequest::default()).await }
+    });
+    until_called(&member).await;
+    skip(HOUR * 2).await;
+    soon(remote.kv.put(&Caller::default(), PutRequest::default())).await.unwrap();
+    assert!(!lock.is_finished() && !member.calls()[0].with_timeout);
+    member.vanish();
+    assert_eq!(soon(lock).await.unwrap().unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn an_open_stream_has_no_timeout() {
+    let ([member], client) = cluster();
+    let (remote, caller) = (client.remote(), Caller::default());
+    let chunks = remote.kv.range_stream(&caller, RangeRequest::default()).await.unwrap();
+    assert_eq!(soon(chunks.count()).await, 2);
+    assert!(!member.calls()[0].with_timeout);
+}
+
+#[tokio::test]
+async fn a_stream_keeps_its_requests_for_a_reachable_member_and_breaks_with_it() {
+    let ([mut away, mut member], client) = cluster();
+    away.vanish();
+    let (sender, requests) = requests();
+    let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
+    let request_union = Some(RequestUnion::CreateRequest(create.clone()));
+    sender.send(Ok(WatchRequest { request_union })).unwrap();
+    let (remote, caller) = (client.remote(), Caller::default());
+    let mut answers = soon(remote.watch.watch(&caller, requests)).await.unwrap();
+    let mut stream = member.watch_stream().await;
+    assert_eq!(stream.begin(3, 7).await, create);
+    assert!(soon(answers.next()).await.unwrap().unwrap().created);
+    stream.answer(response(3, 8));
+    assert_eq!(soon(answers.next()).await.unwrap().unwrap(), response(3, 8));
+    member.vanish();
+    assert_eq!(soon(answers.next()).await.unwrap().unwrap_err().code(), Code::Unavailable);
+    assert!(soon(answers.next()).await.is_none());
+}
+
+#[tokio::test]
+async fn an_error_among_the_requests_ends_the_stream() {
+    let ([_member], client) = cluster();
+    let (sender, requests) = requests::<LeaseKeepAliveRequest>();
+    let (remote, caller) = (client.remote(), Caller::default());
+    let mut answers = soon(remote.lease.lease_keep_alive(&caller, requests)).await.unwrap();
+    sender.send(Err(Status::invalid_argument("malformed"))).unwrap();
+    assert_eq!(soon(answers.next()).await.unwrap().unwrap_err().message(), "malformed");
+    assert!(soon(answers.next()).await.is_none());
+}
+
+#[tokio::test]
+async fn dropping_the_answers_ends_the_call() {
+    let ([mut member], client) = cluster();
+    let (sender, requests) = requests::<WatchRequest>();
+    let (remote, caller) = (client.remote(), Caller::default());
+    let answers = soon(remote.watch.watch(&caller, requests)).await.unwrap();
+    let stream = member.watch_stream().await;
+    drop(answers);
+    soon(sender.closed()).await;
+    soon(stream.answers.closed()).await;
+}
