@@ -1,0 +1,85 @@
+//! The names and types of fields, from `fields.txt`. That file describes its format.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+/// The fields of each message.
+pub(crate) static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> = LazyLock::new(|| {
+    let mut messages = HashMap::<_, Vec<_>>::new();
+    let mut message = "";
+    let lines = include_str!("fields.txt").lines().filter(|line| !line.starts_with('#'));
+    for word in lines.flat_map(str::split_whitespace) {
+        let field = Field::parse(word);
+        if field.is_none() {
+            message = word;
+        }
+        messages.entry(message).or_default().extend(field);
+    }
+    messages
+});
+
+/// A field of a message.
+pub(crate) struct Field {
+    pub(crate) number: u32,
+    /// Empty if the fields of its message are shown in its place.
+    pub(crate) name: &'static str,
+    /// Whether the field is also shown if it is "", 0, false or null.
+    pub(crate) shows_zero: bool,
+    pub(crate) shape: Shape,
+    pub(crate) of: FieldType,
+}
+
+/// How many values a field has.
+#[derive(Clone, Copy)]
+pub(crate) enum Shape {
+    One,
+    List,
+    Map,
+}
+
+/// The type of a field's values.
+#[derive(Clone, Copy)]
+pub(crate) enum FieldType {
+    Bool,
+    /// Shown in base64.
+    Bytes,
+    Int,
+    IntOrString,
+    /// A message with JSON in its only field.
+    Json,
+    Message(&'static str),
+    MicroTime,
+    Quantity,
+    String,
+    /// A message with a list of strings in its only field.
+    Strings,
+    Time,
+}
+
+impl Field {
+    /// Returns `None` if the word is the name of a message.
+    fn parse(word: &'static str) -> Option<Self> {
+        let (number, rest) = word.split_once(':')?;
+        let (name, of) = rest.split_once(':').unwrap_or((rest, ""));
+        let (shape, of) = match of.split_at_checked(2) {
+            Some(("[]", of)) => (Shape::List, of),
+            Some(("{}", of)) => (Shape::Map, of),
+            _ => (Shape::One, of),
+        };
+        let of = match of {
+            "" => FieldType::String,
+            "bool" => FieldType::Bool,
+            "bytes" => FieldType::Bytes,
+            "int" => FieldType::Int,
+            "intorstring" => FieldType::IntOrString,
+            "json" => FieldType::Json,
+            "microtime" => FieldType::MicroTime,
+            "quantity" => FieldType::Quantity,
+            "strings" => FieldType::Strings,
+            "time" => FieldType::Time,
+            message => FieldType::Message(message),
+        };
+        let (shows_zero, name) = (name.ends_with('!'), name.trim_end_matches('!'));
+        Some(Self { number: number.parse().ok()?, name, shows_zero, shape, of })
+    }
+}

@@ -1,0 +1,149 @@
+//! Writes a tree as YAML, with sorted keys and the indentation of `kubectl`.
+
+use std::collections::BTreeMap;
+
+/// YAML limits a key to 1024 characters, unless `?` marks it.
+const KEY_BYTES_MAX: usize = 1000;
+
+/// The words that YAML 1.1 or 1.2 does not read as strings, in lower case.
+const RESERVED: [&str; 12] =
+    ["<<", "=", "false", "n", "no", "null", "off", "on", "true", "y", "yes", "~"];
+
+/// A string as a YAML scalar on one line, for a key or a value outside of brackets. It is quoted if
+/// a parser of YAML 1.1 or 1.2 could read it as something else. Control characters are escaped.
+#[must_use]
+pub fn scalar(text: &str) -> String {
+    if is_plain(text) {
+        return text.to_owned();
+    }
+    let mut quoted = String::from('"');
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
+            '\n' => quoted += "\\n",
+            '\r' => quoted += "\\r",
+            '\t' => quoted += "\\t",
+            _ if needs_escape(character) => quoted += &format!("\\u{:04X}", u32::from(character)),
+            _ => quoted.push(character),
+        }
+    }
+    quoted.push('"');
+    quoted
+}
+
+/// A value in a document.
+pub(crate) enum Node {
+    List(Vec<Node>),
+    /// A number, a boolean, null or tagged bytes, which is written as it is.
+    Literal(String),
+    Map(BTreeMap<String, Node>),
+    Text(String),
+}
+
+/// The lines of a map that is not empty.
+pub(crate) fn document(map: &BTreeMap<String, Node>) -> String {
+    let mut out = String::new();
+    write_map(&mut out, map, 0);
+    out
+}
+
+/// Whether YAML forbids the character, or it changes how a terminal shows other text.
+pub(crate) fn needs_escape(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}')
+        || matches!(character, '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+}
+
+fn is_plain(text: &str) -> bool {
+    let is_syntax = text.starts_with(|first: char| "?:,[]{}#&*!|>'\"%@`".contains(first))
+        || ["- ", "---", "..."].iter().any(|start| text.starts_with(start))
+        || text.contains(": ")
+        || text.contains(" #")
+        || text.ends_with(':');
+    let is_changed = text.trim().len() < text.len() || text.contains(needs_escape);
+    let is_reserved = RESERVED.iter().any(|word| text.eq_ignore_ascii_case(word));
+    !(is_syntax || is_changed || is_reserved || may_be_number(text) || may_be_date(text))
+}
+
+/// This is also true for the empty string and for a lone sign, which need quotes too.
+fn may_be_number(text: &str) -> bool {
+    // Go's parser ignores underscores anywhere in a number.
+    let digits = text.strip_prefix(['+', '-']).unwrap_or(text).replace('_', "").to_lowercase();
+    let is_decimal = digits.chars().all(|one| one.is_ascii_digit() || ".:e+-".contains(one))
+        && digits.matches('.').count() <= 1
+        && !digits.starts_with('e');
+    is_decimal || ["0b", "0o", "0x", ".inf", ".nan"].iter().any(|start| digits.starts_with(start))
+}
+
+fn may_be_date(text: &str) -> bool {
+    let mut parts = text.split('-');
+    let mut is_number = |digits_max: usize| {
+        parts.next().is_some_and(|part| part.len() <= digits_max && part.parse::<u16>().is_ok())
+    };
+    is_number(4) && is_number(2)
+}
+
+/// Whether a text has several lines, and a literal block shows it exactly.
+fn fits_block(text: &str) -> bool {
+    let is_visible = |line: &str| !line.contains(needs_escape) && !line.ends_with(' ');
+    text.contains('\n')
+        && !text.starts_with([' ', '\n'])
+        && !text.ends_with("\n\n")
+        && text.split('\n').all(is_visible)
+}
+
+/// Writes the entries of a map. The first line is already indented.
+fn write_map(out: &mut String, map: &BTreeMap<String, Node>, indent: usize) {
+    let margin = " ".repeat(indent);
+    for (nth, (key, value)) in map.iter().enumerate() {
+        if nth > 0 {
+            out.push_str(&margin);
+        }
+        let key = scalar(key);
+        if key.len() > KEY_BYTES_MAX {
+            out.push_str(&format!("? {key}\n{margin}"));
+        } else {
+            out.push_str(&key);
+        }
+        let inner = match value {
+            Node::List(list) if !list.is_empty() => {
+                out.push_str(&format!(":\n{margin}"));
+                indent
+            }
+            Node::Map(map) if !map.is_empty() => {
+                out.push_str(&format!(":\n{margin}  "));
+                indent + 2
+            }
+            _ => {
+                out.push_str(": ");
+                indent + 2
+            }
+        };
+        write(out, value, inner);
+    }
+}
+
+/// Writes a value and ends its last line. The first line is already begun.
+fn write(out: &mut String, node: &Node, indent: usize) {
+    match node {
+        Node::List(list) if list.is_empty() => out.push_str("[]\n"),
+        Node::List(list) => {
+            for (nth, item) in list.iter().enumerate() {
+                out.push_str(&" ".repeat(if nth > 0 { indent } else { 0 }));
+                out.push_str("- ");
+                write(out, item, indent + 2);
+            }
+        }
+        Node::Literal(literal) => out.extend([literal.as_str(), "\n"]),
+        Node::Map(map) if map.is_empty() => out.push_str("{}\n"),
+        Node::Map(map) => write_map(out, map, indent),
+        Node::Text(text) if fits_block(text) => {
+            out.push_str(if text.ends_with('\n') { "|\n" } else { "|-\n" });
+            for line in text.lines() {
+                out.push_str(&" ".repeat(if line.is_empty() { 0 } else { indent }));
+                out.extend([line, "\n"]);
+            }
+        }
+        Node::Text(text) => out.extend([scalar(text).as_str(), "\n"]),
+    }
+}
