@@ -27,6 +27,7 @@
 //! the data directories of etcd.
 
 mod convert;
+mod copy;
 mod directory;
 mod error;
 pub mod etcd;
@@ -39,6 +40,7 @@ mod source;
 mod target;
 
 pub use convert::{Conversion, Converted};
+pub use copy::StateCopy;
 pub use directory::{DataDir, DataLocation, PartNames, raise_descriptors_max};
 pub use error::{Error, Unavailable};
 pub use parts::{Choices, ChosenStores, EnginePart, LogPart, LogSite, PartKind, Parts};
