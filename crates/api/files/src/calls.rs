@@ -1,0 +1,209 @@
+//! The services other than `KV`. Watches are not supported, because nothing changes.
+
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::{
+    ETCD_VERSION, Reason, etcdserverpb as pb, inspectpb, repairpb, v3electionpb, v3lockpb,
+};
+use services::{
+    Auth, Caller, Cluster, Election, Health, Inspect, Lease, Lock, Maintenance, Messages, Repair,
+    Status, Watch, async_trait, status,
+};
+use state::read;
+use units::{LeaseId, Revision, Time};
+
+use crate::store::Store;
+
+/// The TTL that etcd reports for a lease that does not exist.
+const NO_TTL: i64 = -1;
+
+/// Implements a service whose listed calls are refused. Its other calls follow the list.
+macro_rules! refusing {
+    ($service:ident [$($function:ident($request:ty) -> $answer:ty;)*] $($others:tt)*) => {
+        #[async_trait]
+        impl $service for Store {
+            $(
+                async fn $function(&self, _: &Caller, _: $request) -> Result<$answer, Status> {
+                    Err(self.read_only())
+                }
+            )*
+            $($others)*
+        }
+    };
+}
+
+refusing! {
+    Lease [
+        lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
+        lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
+        lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
+            -> Messages<pb::LeaseKeepAliveResponse>;
+    ]
+
+    /// Reports the whole TTL, because only a leader has deadlines.
+    async fn lease_time_to_live(
+        &self,
+        _: &Caller,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+        let (header, id) = (self.header(), LeaseId(request.id));
+        let found = self.machine().time_to_live(Time::default(), id);
+        let (ttl, granted_ttl) = found.map_or((NO_TTL, 0), |left| (left.remaining_s, left.ttl_s));
+        let keys = if request.keys {
+            self.read(move |state| read::lease_keys(state, id).map(Ok)).await?
+        } else {
+            Vec::new()
+        };
+        Ok(pb::LeaseTimeToLiveResponse { header, id: id.0, ttl, granted_ttl, keys })
+    }
+
+    async fn lease_leases(
+        &self,
+        _: &Caller,
+        _: pb::LeaseLeasesRequest,
+    ) -> Result<pb::LeaseLeasesResponse, Status> {
+        let ids = self.machine().leases();
+        let leases = ids.into_iter().map(|LeaseId(id)| pb::LeaseStatus { id }).collect();
+        Ok(pb::LeaseLeasesResponse { header: self.header(), leases })
+    }
+}
+
+refusing! {
+    Cluster [
+        member_add(pb::MemberAddRequest) -> pb::MemberAddResponse;
+        member_remove(pb::MemberRemoveRequest) -> pb::MemberRemoveResponse;
+        member_update(pb::MemberUpdateRequest) -> pb::MemberUpdateResponse;
+        member_promote(pb::MemberPromoteRequest) -> pb::MemberPromoteResponse;
+    ]
+
+    async fn member_list(
+        &self,
+        _: &Caller,
+        _: pb::MemberListRequest,
+    ) -> Result<pb::MemberListResponse, Status> {
+        let members = self.published().members.current.values().cloned().map(|member| {
+            let state::Member { id, name, peer_urls, client_urls, is_learner } = member;
+            pb::Member { id, name, peer_urls, client_urls, is_learner }
+        });
+        let header = self.header().map(|header| pb::ResponseHeader { revision: 0, ..header });
+        Ok(pb::MemberListResponse { header, members: members.collect() })
+    }
+}
+
+refusing! {
+    Maintenance [
+        defragment(pb::DefragmentRequest) -> pb::DefragmentResponse;
+        move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
+        downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
+    ]
+
+    async fn alarm(
+        &self,
+        _: &Caller,
+        request: pb::AlarmRequest,
+    ) -> Result<pb::AlarmResponse, Status> {
+        if request.action != i32::from(AlarmAction::Get) {
+            return Err(self.read_only());
+        }
+        let mut alarms = self.published().alarms.of(pb::AlarmType::None);
+        let wants_all = request.alarm == i32::from(pb::AlarmType::None);
+        alarms.retain(|one| wants_all || one.alarm == request.alarm);
+        Ok(pb::AlarmResponse { header: self.header(), alarms })
+    }
+
+    /// Reports no leader. Both sizes are that of the data, without the free space in the source.
+    async fn status(&self, _: &Caller, _: pb::StatusRequest) -> Result<pb::StatusResponse, Status> {
+        let (state, header) = (self.published(), self.header());
+        let size = i64::try_from(state.size()).unwrap_or(i64::MAX);
+        let this = header.map(|header| header.member_id);
+        let mut members = state.members.current.values();
+        Ok(pb::StatusResponse {
+            header,
+            version: ETCD_VERSION.to_owned(),
+            db_size: size,
+            db_size_in_use: size,
+            raft_index: state.applied.index.0,
+            raft_term: state.applied.term.0,
+            raft_applied_index: state.applied.index.0,
+            is_learner: members.any(|member| Some(member.id) == this && member.is_learner),
+            ..pb::StatusResponse::default()
+        })
+    }
+
+    async fn hash_kv(
+        &self,
+        _: &Caller,
+        request: pb::HashKvRequest,
+    ) -> Result<pb::HashKvResponse, Status> {
+        let revision = Revision(request.revision);
+        let response = self.read(move |state| read::hash_kv(state, revision)).await?;
+        Ok(pb::HashKvResponse { header: self.header(), ..response })
+    }
+}
+
+refusing! {
+    Auth [
+        auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse;
+        auth_disable(pb::AuthDisableRequest) -> pb::AuthDisableResponse;
+        user_add(pb::AuthUserAddRequest) -> pb::AuthUserAddResponse;
+        user_delete(pb::AuthUserDeleteRequest) -> pb::AuthUserDeleteResponse;
+        user_change_password(pb::AuthUserChangePasswordRequest)
+            -> pb::AuthUserChangePasswordResponse;
+        user_grant_role(pb::AuthUserGrantRoleRequest) -> pb::AuthUserGrantRoleResponse;
+        user_revoke_role(pb::AuthUserRevokeRoleRequest) -> pb::AuthUserRevokeRoleResponse;
+        role_add(pb::AuthRoleAddRequest) -> pb::AuthRoleAddResponse;
+        role_delete(pb::AuthRoleDeleteRequest) -> pb::AuthRoleDeleteResponse;
+        role_grant_permission(pb::AuthRoleGrantPermissionRequest)
+            -> pb::AuthRoleGrantPermissionResponse;
+        role_revoke_permission(pb::AuthRoleRevokePermissionRequest)
+            -> pb::AuthRoleRevokePermissionResponse;
+    ]
+
+    /// After this error, a client that has a password continues without a token.
+    async fn authenticate(
+        &self,
+        _: &Caller,
+        _: pb::AuthenticateRequest,
+    ) -> Result<pb::AuthenticateResponse, Status> {
+        Err(status(Reason::AuthNotEnabled))
+    }
+}
+
+refusing! {
+    Lock [
+        lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
+        unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
+    ]
+}
+
+refusing! {
+    Election [
+        campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
+        proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
+        resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
+    ]
+}
+
+refusing! {
+    Repair [
+        member_repair(repairpb::MemberRepairRequest) -> repairpb::MemberRepairResponse;
+    ]
+}
+
+#[async_trait]
+impl Inspect for Store {
+    async fn usage(
+        &self,
+        _: &Caller,
+        request: inspectpb::UsageRequest,
+    ) -> Result<inspectpb::UsageResponse, Status> {
+        if request.key.is_empty() {
+            return Err(status(Reason::EmptyKey));
+        }
+        let response = self.read(move |state| read::usage(state, &request)).await?;
+        Ok(inspectpb::UsageResponse { header: self.header(), ..response })
+    }
+}
+
+impl Health for Store {}
+
+impl Watch for Store {}

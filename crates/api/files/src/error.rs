@@ -1,0 +1,60 @@
+//! Why a source cannot be opened, and the statuses of calls that fail.
+
+use std::io;
+use std::path::PathBuf;
+
+use proto::Reason;
+use services::{Status, status};
+use state::check::InvalidRequest;
+use state::{Refusal, StreamRefusal};
+
+/// Why a snapshot file or a data directory cannot be opened. The message is one line.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A running member has locked this file.
+    #[error("{} is in use by a running member: stop it, or read from its endpoint", .0.display())]
+    InUse(PathBuf),
+    /// The directory for the temporary copy cannot be created.
+    #[error("cannot create a temporary directory: {0}; set TMPDIR to another place")]
+    Scratch(io::Error),
+    /// The source is missing, is damaged or needs a part that is not compiled in, or a disk fails.
+    #[error("{0}")]
+    Unreadable(String),
+}
+
+pub(crate) fn of_datadir(error: datadir::Error) -> Error {
+    match error {
+        datadir::Error::InUse(path) => Error::InUse(path),
+        error => Error::Unreadable(error.to_string()),
+    }
+}
+
+pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
+    status(match invalid {
+        InvalidRequest::DuplicateKey => Reason::DuplicateKey,
+        InvalidRequest::EmptyKey => Reason::EmptyKey,
+        InvalidRequest::EmptyOperation => Reason::KeyNotFound,
+        InvalidRequest::LeaseProvided => Reason::LeaseProvided,
+        InvalidRequest::SortOption => Reason::InvalidSortOption,
+        InvalidRequest::TooManyOperations => Reason::TooManyOperations,
+        InvalidRequest::ValueProvided => Reason::ValueProvided,
+    })
+}
+
+/// A read is refused only for its revision.
+pub(crate) fn of_refusal(refusal: Refusal) -> Status {
+    match refusal {
+        Refusal::Compacted => status(Reason::Compacted),
+        Refusal::Future => status(Reason::FutureRevision),
+        refusal => Status::internal(refusal.to_string()),
+    }
+}
+
+pub(crate) fn of_stream(refusal: StreamRefusal) -> Status {
+    let what = match refusal {
+        StreamRefusal::Filters => "revision filters",
+        StreamRefusal::Order => "custom sort orders",
+    };
+    Status::unimplemented(format!("RangeStream does not support {what}"))
+}

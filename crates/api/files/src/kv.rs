@@ -1,0 +1,128 @@
+//! `etcdserverpb.KV`: ranges, and transactions that only read.
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use proto::{etcdserverpb as pb, spliced};
+use services::{Caller, Data, Kv, Messages, SplicedRange, Status, async_trait, recoded};
+use state::{ANSWER_BYTES_MAX, RangeRest, RangeStream, check, read};
+
+use crate::error::{of_invalid, of_stream};
+use crate::store::Store;
+
+/// The size of a chunk of a stream, and of a piece of a long range. It is etcd's default limit for
+/// requests, which clients accept in any case.
+const CHUNK_BYTES: usize = 3 << 19;
+
+/// The operations in one list of a transaction: the default of `--max-txn-ops`.
+const TXN_OPS_MAX: usize = 128;
+
+#[async_trait]
+impl Kv for Store {
+    async fn range(
+        &self,
+        _: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        check::range(&request).map_err(of_invalid)?;
+        let mut response = self.read(move |state| read::range(state, &request)).await?;
+        response.header = self.header();
+        recoded(&response)
+    }
+
+    async fn range_spliced(
+        &self,
+        _: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<SplicedRange, Status> {
+        check::range(&request).map_err(of_invalid)?;
+        let begun = self.read(move |state| RangeRest::begin(state, &request, CHUNK_BYTES, in_turn));
+        let (mut first, rest) = begun.await?;
+        first.header = self.header();
+        let Some(rest) = rest else { return Ok(first.into()) };
+        let bytes = rest.bytes();
+        let pieces = stream::try_unfold((Some(rest), self.clone()), next_piece);
+        Ok(SplicedRange::begun(first, bytes, pieces.boxed()))
+    }
+
+    async fn range_stream(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<Messages<pb::RangeStreamResponse>, Status> {
+        let chunks = self.range_stream_spliced(caller, request).await?;
+        Ok(chunks.map(|chunk| recoded(&chunk?)).boxed())
+    }
+
+    async fn range_stream_spliced(
+        &self,
+        _: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<Messages<spliced::RangeStreamResponse>, Status> {
+        check::range(&request).map_err(of_invalid)?;
+        let range = RangeStream::new(request, CHUNK_BYTES).map_err(of_stream)?;
+        Ok(stream::try_unfold((range, self.clone()), next_chunk).boxed())
+    }
+
+    async fn txn(&self, _: &Caller, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+        check::txn(&request, TXN_OPS_MAX).map_err(of_invalid)?;
+        if !state::is_read_only(&request) {
+            let refusal = self.read_only();
+            let text = format!("{}: a transaction can contain only ranges", refusal.message());
+            return Err(Status::new(refusal.code(), text));
+        }
+        let response = self.read(move |state| read::txn(state, &request)).await?;
+        let mut response = response.ok_or_else(|| {
+            let limit = ANSWER_BYTES_MAX >> 20;
+            Status::resource_exhausted(format!("the answer would be larger than {limit} MiB"))
+        })?;
+        response.header = self.header();
+        recoded(&response)
+    }
+
+    async fn put(&self, _: &Caller, _: pb::PutRequest) -> Result<pb::PutResponse, Status> {
+        Err(self.read_only())
+    }
+
+    async fn delete_range(
+        &self,
+        _: &Caller,
+        _: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, Status> {
+        Err(self.read_only())
+    }
+
+    async fn compact(
+        &self,
+        _: &Caller,
+        _: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, Status> {
+        Err(self.read_only())
+    }
+}
+
+/// The unread part of a long range, and the store that keeps its engine open.
+type Unread = (Option<Box<RangeRest>>, Store);
+
+async fn next_piece((rest, store): Unread) -> Result<Option<(Data, Unread)>, Status> {
+    let Some(rest) = rest else { return Ok(None) };
+    let (piece, rest) = store.read(move |_| rest.read(CHUNK_BYTES).map(Ok)).await?;
+    Ok(Some((Bytes::from(piece.encode_to_vec()).into(), (rest, store))))
+}
+
+async fn next_chunk(
+    (mut range, store): (RangeStream, Store),
+) -> Result<Option<(spliced::RangeStreamResponse, (RangeStream, Store))>, Status> {
+    let read = store.read(move |state| Ok(range.next(state)?.map(|chunk| (chunk, range))));
+    let (chunk, range) = read.await?;
+    let Some(mut chunk) = chunk else { return Ok(None) };
+    // Only the last chunk has a header.
+    chunk.header = chunk.header.and(store.header());
+    Ok(Some((spliced::RangeStreamResponse { range_response: Some(chunk) }, (range, store))))
+}
+
+/// Reads the halves of a range one after the other.
+fn in_turn(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
+    one();
+    other();
+}

@@ -1,0 +1,35 @@
+//! A snapshot file or the directory of a stopped member, as read-only [`services::Services`].
+//!
+//! ```text
+//!   snapshot file ──► checked, loaded ─────┐
+//!   data directory ──► copied, log applied ┴─► engine in $TMPDIR ──► ranges, leases, members, …
+//! ```
+//!
+//! Both may be of etcdd or of etcd. Opening takes time and temporary disk space in proportion to
+//! the data. The calls need a runtime of Tokio.
+//!
+//! # Invariants
+//!
+//! - The source is only read, and only while it is opened.
+//! - Each call that would change data fails with `FailedPrecondition`, and names the source.
+//! - No permissions are checked, because a caller who can read the source has all of its data.
+//! - Only the user of this process can read the copy. It is removed when the services and their
+//!   streams are dropped. If the process ends earlier, the next opening removes it.
+//!
+//! # What it does not know
+//!
+//! The formats of files, which belong to `datadir`, and how `state` answers a range.
+//!
+//! # Where to start
+//!
+//! [`snapshot`] and [`directory`], then `store.rs`.
+
+mod calls;
+mod error;
+mod kv;
+mod open;
+mod scratch;
+mod store;
+
+pub use self::error::Error;
+pub use self::open::{directory, directory_with_log, snapshot};

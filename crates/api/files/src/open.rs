@@ -1,0 +1,52 @@
+//! Opens a source, and puts its services together.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use datadir::{Parts, StateCopy};
+use services::Services;
+
+use crate::error::{Error, of_datadir};
+use crate::scratch::Scratch;
+use crate::store::Store;
+
+/// Opens a snapshot file, with or without its SHA-256, or etcd's `member/snap/db`. This blocks
+/// until all of its data is checked and loaded.
+///
+/// # Errors
+///
+/// The file is missing, damaged or in use, or the temporary directory has no room for its data.
+pub fn snapshot(file: &Path) -> Result<Services, Error> {
+    open(file, |parts, scratch| StateCopy::of_snapshot(parts, file, scratch))
+}
+
+/// Opens the data directory of a stopped member. This blocks until it is copied.
+///
+/// All entries of the log count, because the commit index on the disk lags. So the data can include
+/// a last write that the cluster has not acknowledged.
+///
+/// # Errors
+///
+/// A member uses the directory, it has no data or is damaged, its parts are not compiled in, or the
+/// temporary directory has no room for a copy.
+pub fn directory(root: &Path) -> Result<Services, Error> {
+    open(root, |parts, scratch| StateCopy::of_directory(parts, root, None, scratch))
+}
+
+/// Like [`directory`], for a member that ran with `--wal-dir`.
+///
+/// # Errors
+///
+/// As [`directory`].
+pub fn directory_with_log(root: &Path, wal_dir: &Path) -> Result<Services, Error> {
+    open(root, |parts, scratch| StateCopy::of_directory(parts, root, Some(wal_dir), scratch))
+}
+
+fn open(
+    source: &Path,
+    copy: impl FnOnce(&Parts, &Path) -> Result<StateCopy, datadir::Error>,
+) -> Result<Services, Error> {
+    let scratch = Scratch::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
+    let copy = copy(&Parts::compiled_in(), &scratch.data()).map_err(of_datadir)?;
+    Ok(Services::of(Arc::new(Store::new(source, copy, scratch))))
+}

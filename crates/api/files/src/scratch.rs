@@ -1,0 +1,105 @@
+//! The temporary directory of a copy.
+//!
+//! A copy can be large and contain secrets, and a process that is interrupted cannot remove it. So
+//! each directory has a locked file while it is in use, and abandoned ones are removed later.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use tracing::warn;
+
+/// The beginning of each directory's name.
+const PREFIX: &str = "etcdd-read-only-copy-";
+
+/// The folder of the copy.
+const DATA: &str = "data";
+
+/// The file that is locked while its directory is in use.
+const LOCK: &str = "in-use";
+
+/// A directory that only its owner can read. It is removed when this is dropped.
+pub(crate) struct Scratch {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl Scratch {
+    /// Creates a directory in `parent`, and removes the abandoned ones of the same user there.
+    pub(crate) fn create(parent: &Path) -> io::Result<Self> {
+        let private = Permissions::from_mode(0o700);
+        let folder =
+            tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(parent)?;
+        // The file gets its name when it is locked. Otherwise the directory would look abandoned.
+        let unnamed = folder.path().join("new");
+        let lock = File::create_new(&unnamed)?;
+        // On a file system without locks, the directory never counts as abandoned.
+        if lock.try_lock().is_ok() {
+            fs::rename(&unnamed, folder.path().join(LOCK))?;
+        }
+        if let Err(error) = remove_abandoned(parent, lock.metadata()?.uid()) {
+            warn!("error" = %error, "failed to look for abandoned temporary directories");
+        }
+        Ok(Self { path: folder.keep(), _lock: lock })
+    }
+
+    /// The place for the copy. It does not exist at first.
+    pub(crate) fn data(&self) -> PathBuf {
+        self.path.join(DATA)
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        remove(&self.path);
+    }
+}
+
+fn remove_abandoned(parent: &Path, user: u32) -> io::Result<()> {
+    for entry in fs::read_dir(parent)? {
+        let entry = entry?;
+        // The metadata is that of a link itself, so no link is followed.
+        let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX)
+            && entry.metadata().is_ok_and(|about| about.is_dir() && about.uid() == user);
+        let lock = || File::options().write(true).open(entry.path().join(LOCK));
+        if is_ours && lock().is_ok_and(|lock| lock.try_lock().is_ok()) {
+            remove(&entry.path());
+        }
+    }
+    Ok(())
+}
+
+/// The data goes first, so that an interrupted removal leaves a directory that looks abandoned.
+fn remove(path: &Path) {
+    for path in [path.join(DATA).as_path(), path] {
+        if let Err(error) = fs::remove_dir_all(path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            warn!("path" = %path.display(), "error" = %error, "failed to remove a temporary copy");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_and_abandoned_directories_are_removed_and_no_others() {
+        let parent = tempfile::tempdir().unwrap();
+        let [abandoned, other] = [PREFIX, "other"].map(|name| parent.path().join(name));
+        for folder in [&abandoned, &other] {
+            fs::create_dir_all(folder.join(DATA)).unwrap();
+            fs::write(folder.join(LOCK), "").unwrap();
+        }
+        let first = Scratch::create(parent.path()).unwrap();
+        fs::create_dir(first.data()).unwrap();
+        let second = Scratch::create(parent.path()).unwrap();
+        assert!(!abandoned.exists() && first.data().exists());
+        assert_eq!(second.path.metadata().unwrap().mode() & 0o077, 0);
+        drop((first, second));
+        let left = fs::read_dir(parent.path()).unwrap().map(|entry| entry.unwrap().path());
+        assert_eq!(left.collect::<Vec<_>>(), [other]);
+    }
+}

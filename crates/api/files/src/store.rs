@@ -1,0 +1,73 @@
+//! The opened copy, which all services read.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use datadir::StateCopy;
+use parking_lot::{Mutex, MutexGuard};
+use proto::etcdserverpb::ResponseHeader;
+use services::Status;
+use state::{Fault, Machine, Published, Refusal};
+
+use crate::error::of_refusal;
+use crate::scratch::Scratch;
+
+/// A state that never changes. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Store(Arc<OpenCopy>);
+
+/// The fields are dropped in this order: the view, the engine, and then its files.
+struct OpenCopy {
+    source: PathBuf,
+    header: ResponseHeader,
+    published: Arc<Published>,
+    machine: Mutex<Machine>,
+    _scratch: Scratch,
+}
+
+impl Store {
+    pub(crate) fn new(source: &Path, copy: StateCopy, scratch: Scratch) -> Self {
+        let published = Arc::clone(copy.machine.published());
+        let header = ResponseHeader {
+            cluster_id: copy.identity.map_or(0, |identity| identity.cluster.0),
+            member_id: copy.identity.map_or(0, |identity| identity.node.0),
+            revision: published.snapshot.revision().0,
+            raft_term: published.applied.term.0,
+        };
+        let (source, machine) = (source.to_owned(), Mutex::new(copy.machine));
+        Self(Arc::new(OpenCopy { source, header, published, machine, _scratch: scratch }))
+    }
+
+    /// The header of every answer. The ids are 0 for a snapshot file.
+    pub(crate) fn header(&self) -> Option<ResponseHeader> {
+        Some(self.0.header)
+    }
+
+    pub(crate) fn published(&self) -> &Published {
+        &self.0.published
+    }
+
+    /// The machine, which has the leases.
+    pub(crate) fn machine(&self) -> MutexGuard<'_, Machine> {
+        self.0.machine.lock()
+    }
+
+    /// Reads from the engine, on a thread for blocking calls.
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
+    ) -> Result<T, Status> {
+        let store = self.clone();
+        let answer = tokio::task::spawn_blocking(move || read(store.published())).await;
+        let failed = |why: String| format!("cannot read {}: {why}", self.0.source.display());
+        answer
+            .map_err(|error| Status::internal(failed(error.to_string())))?
+            .map_err(|fault| Status::data_loss(failed(fault.to_string())))?
+            .map_err(of_refusal)
+    }
+
+    /// The status of a call that would change data. Clients do not retry after its code.
+    pub(crate) fn read_only(&self) -> Status {
+        Status::failed_precondition(format!("{} is read-only", self.0.source.display()))
+    }
+}

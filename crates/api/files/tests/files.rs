@@ -1,0 +1,164 @@
+//! Reads the snapshot and the directory of a member, and refuses bad sources.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use datadir::{Conversion, Parts};
+use futures_util::TryStreamExt;
+use harness::{MemberSetup, PATIENCE, eventually, within};
+use proto::{etcdserverpb as pb, inspectpb};
+use server::{Config, Member};
+use services::{Caller, Code, Services, suite};
+
+/// The length of the SHA-256 at the end of a snapshot.
+const DIGEST_BYTES: usize = 32;
+
+async fn start(setup: &MemberSetup) -> Member {
+    let flags = setup.flags(&setup.listing());
+    let config = Config::from_flags(flags.iter().map(String::as_str)).expect("the flags are valid");
+    within("the start", Member::start(config)).await.expect("the member starts")
+}
+
+async fn save(member: &Member) -> Vec<u8> {
+    let (services, caller) = (member.services(), Caller::default());
+    let pieces = services.maintenance.snapshot(&caller, pb::SnapshotRequest::default()).await;
+    let pieces = pieces.expect("a snapshot begins").map_ok(|piece| piece.blob.to_vec());
+    pieces.try_concat().await.expect("the snapshot is complete")
+}
+
+/// Writes a file that has no permission to write.
+fn write(setup: &MemberSetup, name: &str, bytes: &[u8]) -> PathBuf {
+    let path = setup.folder.path().join(name);
+    fs::write(&path, bytes).expect("there is room");
+    fs::set_permissions(&path, Permissions::from_mode(0o400)).expect("the file exists");
+    path
+}
+
+/// The time of the last change and a checksum, for a path and for everything below it.
+fn contents(path: &Path) -> BTreeMap<PathBuf, (SystemTime, u32)> {
+    let modified = path.metadata().and_then(|about| about.modified()).expect("the path exists");
+    let bytes = if path.is_dir() { Vec::new() } else { fs::read(path).expect("it is readable") };
+    let mut all = BTreeMap::from([(path.to_owned(), (modified, crc32c::crc32c(&bytes)))]);
+    if path.is_dir() {
+        for entry in fs::read_dir(path).expect("it is readable") {
+            all.extend(contents(&entry.expect("it is readable").path()));
+        }
+    }
+    all
+}
+
+/// Runs the suite on a source, and checks that the source is unchanged afterwards.
+async fn check(source: &Path, open: fn(&Path) -> Result<Services, files::Error>) {
+    let (before, caller) = (contents(source), Caller::default());
+    let services = open(source).expect("the source is valid");
+    suite::read_only(services.clone()).await;
+    let refusal = services.kv.put(&caller, pb::PutRequest::default()).await.expect_err("a write");
+    assert_eq!(refusal.code(), Code::FailedPrecondition);
+    assert_eq!(refusal.message(), format!("{} is read-only", source.display()));
+    let listed = services.cluster.member_list(&caller, pb::MemberListRequest::default()).await;
+    assert_eq!(listed.expect("there are members").members[0].name, "one");
+    let status = services.maintenance.status(&caller, pb::StatusRequest::default()).await;
+    assert!(status.expect("there is a status").raft_applied_index > 1);
+    drop(services);
+    assert_eq!(contents(source), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshots_and_directories_pass_the_suite_and_stay_unchanged() {
+    let setup = MemberSetup::new("one");
+    let (member, root) = (start(&setup).await, setup.data_dir());
+    suite::fill(&member.services()).await;
+    let bytes = save(&member).await;
+    assert!(matches!(files::directory(&root), Err(files::Error::InUse(_))));
+    within("the stop", member.stop()).await.expect("the member stops");
+
+    check(&write(&setup, "whole", &bytes), files::snapshot).await;
+    check(&write(&setup, "bare", &bytes[..bytes.len() - DIGEST_BYTES]), files::snapshot).await;
+    eventually(PATIENCE, "the files are closed", || files::directory(&root).map(drop));
+    check(&root, files::directory).await;
+
+    let output_dir = setup.folder.path().join("etcd");
+    let conversion = Conversion {
+        data_dir: root,
+        wal_dir: None,
+        output_dir: output_dir.clone(),
+        backend: None,
+        raft_log: None,
+    };
+    conversion.to_etcd(&Parts::compiled_in(), &mut |_| {}).expect("the directory is valid");
+    check(&output_dir, files::directory).await;
+    let db = output_dir.join("member/snap/db");
+    check(&db, files::snapshot).await;
+    // A running etcd has this lock.
+    let running = File::open(&db).expect("the file exists");
+    running.lock().expect("nothing has locked it");
+    assert!(matches!(files::snapshot(&db), Err(files::Error::InUse(_))));
+    assert!(matches!(files::directory(&output_dir), Err(files::Error::InUse(_))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_ranges_are_read_in_pieces() {
+    let (setup, caller) = (MemberSetup::new("one"), Caller::default());
+    let member = start(&setup).await;
+    for nth in 0..16_u8 {
+        let (key, value) = (vec![b'k', nth].into(), vec![nth; 256 << 10].into());
+        let put = pb::PutRequest { key, value, ..pb::PutRequest::default() };
+        member.services().kv.put(&caller, put).await.expect("the put succeeds");
+    }
+    let file = write(&setup, "snapshot", &save(&member).await);
+    within("the stop", member.stop()).await.expect("the member stops");
+
+    let services = files::snapshot(&file).expect("the file is valid");
+    let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    let whole = services.kv.range(&caller, all.clone()).await.expect("a range");
+    assert_eq!(whole.kvs.len(), 16);
+    let usage = inspectpb::UsageRequest { key: "k".into(), range_end: "l".into(), revision: 3 };
+    assert_eq!(services.inspect.usage(&caller, usage).await.expect("a size").keys, 2);
+    let begun = services.kv.range_spliced(&caller, all.clone()).await.expect("a range");
+    let chunks = services.kv.range_stream(&caller, all).await.expect("a stream");
+    // The streams keep the copy.
+    drop(services);
+    assert!(begun.rest.is_some());
+    assert!(begun.decoded().await.expect("the rest is readable") == whole);
+    let chunks: Vec<_> = chunks.try_collect().await.expect("the chunks are readable");
+    assert!(chunks.len() > 1);
+    let chunks = chunks.into_iter().filter_map(|chunk| chunk.range_response);
+    assert!(chunks.flat_map(|chunk| chunk.kvs).eq(whole.kvs));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_sources_get_an_error_that_names_them() {
+    let setup = MemberSetup::new("one");
+    let member = start(&setup).await;
+    let bytes = save(&member).await;
+    within("the stop", member.stop()).await.expect("the member stops");
+    let mut damaged = bytes.clone();
+    *damaged.last_mut().expect("a snapshot has bytes") ^= 1;
+
+    let assert_refused = |opened: Result<Services, files::Error>, path: &Path, why: &str| {
+        let error = opened.expect_err("the source is bad").to_string();
+        assert!(error.contains(&*path.to_string_lossy()) && error.contains(why), "{error}");
+    };
+    let folder = setup.folder.path();
+    for (path, why) in [
+        (write(&setup, "a", b""), "the file is empty"),
+        (write(&setup, "b", &[b'x'; 1 << 16]), "not a bbolt database"),
+        (write(&setup, "c", &bytes[..bytes.len() / 2]), "truncated"),
+        (write(&setup, "d", &bytes[..bytes.len() - 1]), "truncated"),
+        (write(&setup, "e", &damaged), "expected sha256"),
+        (folder.join("missing"), "no such file"),
+        (folder.to_owned(), "not a regular file"),
+    ] {
+        assert_refused(files::snapshot(&path), &path, why);
+    }
+    for (path, why) in [
+        (folder.join("a"), "not a directory"),
+        (folder.join("missing"), "no such file"),
+        (folder.to_owned(), "holds no data"),
+    ] {
+        assert_refused(files::directory(&path), &path, why);
+    }
+}
