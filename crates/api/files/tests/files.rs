@@ -91,12 +91,34 @@ async fn snapshots_and_directories_pass_the_suite_and_stay_unchanged() {
     conversion.to_etcd(&Parts::compiled_in(), &mut |_| {}).expect("the directory is valid");
     check(&output_dir, files::directory).await;
     let db = output_dir.join("member/snap/db");
-    check(&db, files::snapshot).await;
+    files::snapshot(&db).expect("the database is valid");
     // A running etcd has this lock.
     let running = File::open(&db).expect("the file exists");
     running.lock().expect("nothing has locked it");
     assert!(matches!(files::snapshot(&db), Err(files::Error::InUse(_))));
     assert!(matches!(files::directory(&output_dir), Err(files::Error::InUse(_))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_that_are_only_in_the_log_are_visible() {
+    let setup = MemberSetup::new("one");
+    let (member, root) = (start(&setup).await, setup.data_dir());
+    suite::fill(&member.services()).await;
+    // A crash can leave an engine without any of the entries. This copy has only the member's log.
+    let (log, crashed) = (root.join("member/wal"), setup.folder.path().join("crashed"));
+    for folder in ["member/lsm", "member/wal"] {
+        fs::create_dir_all(crashed.join(folder)).expect("there is room");
+    }
+    fs::copy(root.join("member/parts"), crashed.join("member/parts")).expect("there is room");
+    for entry in fs::read_dir(&log).expect("there is a log") {
+        let name = entry.expect("it is readable").file_name();
+        if name.to_string_lossy().ends_with(".wal") {
+            let copy = crashed.join("member/wal").join(&name);
+            fs::copy(log.join(name), copy).expect("there is room");
+        }
+    }
+    within("the stop", member.stop()).await.expect("the member stops");
+    check(&crashed, files::directory).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
