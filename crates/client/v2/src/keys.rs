@@ -1,0 +1,266 @@
+//! Keys and directories: `/v2/keys`.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::message::{Answer, Form, Request};
+
+/// The pause after a long poll without an event. It keeps a server that ends each poll at once from
+/// causing a busy loop. It is short because a watch without an index misses events in this time.
+const POLL_PAUSE: Duration = Duration::from_millis(10);
+
+/// The answer to a request about a key, or an event. It serializes as in etcd's v2 client.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Response {
+    /// What happened, such as `get`, `set`, `compareAndSwap` or `expire`.
+    pub action: String,
+    /// The key or the directory after the action.
+    pub node: Node,
+    /// The key or the directory before the action.
+    pub prev_node: Option<Node>,
+    /// The index of the store. For an event, it is the index when the long poll started.
+    #[serde(skip)]
+    pub index: u64,
+}
+
+/// A key or a directory.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Node {
+    /// The whole path. It is empty for the root.
+    pub key: String,
+    /// Whether this is a directory.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dir: bool,
+    /// The value. It is empty for a directory and for a deleted key.
+    pub value: String,
+    /// The content of a directory, if it has any and the request asked for it.
+    pub nodes: Option<Vec<Node>>,
+    /// The index of the write that created or replaced it.
+    pub created_index: u64,
+    /// The index of its last change.
+    pub modified_index: u64,
+    /// When it expires, in the format of RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expiration: Option<String>,
+    /// The seconds until it expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<i64>,
+}
+
+/// What a key must contain for a write to be executed. The default always holds.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Condition {
+    /// The value of the key. A member rejects an empty one.
+    pub value: Option<Vec<u8>>,
+    /// The index of the key's last change.
+    pub index: Option<NonZeroU64>,
+}
+
+impl Condition {
+    fn add_to(&self, query: &mut Form) {
+        if let Some(index) = self.index {
+            query.add("prevIndex", index.to_string());
+        }
+        if let Some(value) = &self.value {
+            query.add("prevValue", value);
+        }
+    }
+}
+
+/// The settings of [`Keys::get`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct GetOptions {
+    /// Lists all levels of a directory.
+    pub recursive: bool,
+    /// Sorts a listing by key.
+    pub sorted: bool,
+    /// Makes the read linearizable.
+    pub quorum: bool,
+}
+
+/// The settings of [`Keys::set`] and [`Keys::set_directory`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct SetOptions {
+    /// The seconds after which the key expires.
+    pub ttl: Option<NonZeroU64>,
+    /// Whether the key must exist, or must not exist.
+    pub exists: Option<bool>,
+    /// What the key must contain.
+    pub condition: Condition,
+}
+
+/// The settings of [`Keys::delete`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct DeleteOptions {
+    /// Also deletes an empty directory.
+    pub dir: bool,
+    /// Also deletes a directory with its content.
+    pub recursive: bool,
+    /// What the key must contain.
+    pub condition: Condition,
+}
+
+/// The settings of [`Keys::watch`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WatchOptions {
+    /// Also reports the keys below a directory.
+    pub recursive: bool,
+    /// Reports the events after this index, instead of those after the first poll.
+    pub after_index: Option<NonZeroU64>,
+}
+
+/// The keys of a cluster. Each call fails with [`Error::Key`] if a member rejects it.
+#[derive(Clone, Copy)]
+pub struct Keys<'a>(&'a Client);
+
+impl<'a> Keys<'a> {
+    /// The keys of this client's cluster.
+    #[must_use]
+    pub fn new(client: &'a Client) -> Self {
+        Self(client)
+    }
+
+    /// Reads a key, or lists a directory.
+    pub async fn get(self, key: &[u8], options: &GetOptions) -> Result<Response, Error> {
+        let mut query = Form::default();
+        query.add("quorum", options.quorum.to_string());
+        query.add("recursive", options.recursive.to_string());
+        query.add("sorted", options.sorted.to_string());
+        self.call(Request::for_key(Method::GET, key, &query)).await
+    }
+
+    /// Writes a key, and creates the directories above it.
+    pub async fn set(
+        self,
+        key: &[u8],
+        value: &[u8],
+        options: &SetOptions,
+    ) -> Result<Response, Error> {
+        self.put(key, Some(value), options).await
+    }
+
+    /// Creates a directory. If the options require that it exists, this call changes its TTL.
+    pub async fn set_directory(self, key: &[u8], options: &SetOptions) -> Result<Response, Error> {
+        self.put(key, None, options).await
+    }
+
+    /// Creates a key in a directory, with a name that sorts after those of earlier calls.
+    pub async fn append(
+        self,
+        directory: &[u8],
+        value: &[u8],
+        ttl: Option<NonZeroU64>,
+    ) -> Result<Response, Error> {
+        let request = Request::for_key(Method::POST, directory, &Form::default());
+        self.call(request.with_form(content(Some(value), ttl))).await
+    }
+
+    /// Deletes a key or a directory.
+    pub async fn delete(self, key: &[u8], options: &DeleteOptions) -> Result<Response, Error> {
+        let mut query = Form::default();
+        if options.dir {
+            query.add("dir", "true");
+        }
+        options.condition.add_to(&mut query);
+        if options.recursive {
+            query.add("recursive", "true");
+        }
+        self.call(Request::for_key(Method::DELETE, key, &query)).await
+    }
+
+    /// A watcher of a key. It sends nothing before [`Watcher::event`] is called.
+    #[must_use]
+    pub fn watch(self, key: &[u8], options: &WatchOptions) -> Watcher<'a> {
+        Watcher { client: self.0, key: key.to_vec(), options: options.clone() }
+    }
+
+    /// Writes a key, or a directory if there is no value.
+    async fn put(
+        self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        options: &SetOptions,
+    ) -> Result<Response, Error> {
+        let mut query = Form::default();
+        if value.is_none() {
+            query.add("dir", "true");
+        }
+        if let Some(exists) = options.exists {
+            query.add("prevExist", exists.to_string());
+        }
+        options.condition.add_to(&mut query);
+        let request = Request::for_key(Method::PUT, key, &query);
+        self.call(request.with_form(content(value, options.ttl))).await
+    }
+
+    async fn call(self, request: Request) -> Result<Response, Error> {
+        response_of(&self.0.send(&request).await?)
+    }
+}
+
+/// Receives the events of a key, with one long poll for each.
+pub struct Watcher<'a> {
+    client: &'a Client,
+    key: Vec<u8>,
+    options: WatchOptions,
+}
+
+impl Watcher<'_> {
+    /// Waits for the next event. From the first event on, no event is lost between two calls, or if
+    /// a call is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Key`] with the code 401 if the members have discarded the next event.
+    pub async fn event(&mut self) -> Result<Response, Error> {
+        let first = self.options.after_index.map_or(0, |index| index.get().saturating_add(1));
+        let mut query = Form::default();
+        query.add("recursive", self.options.recursive.to_string());
+        query.add("wait", "true");
+        query.add("waitIndex", first.to_string());
+        let request =
+            Request { is_long_poll: true, ..Request::for_key(Method::GET, &self.key, &query) };
+        loop {
+            let answer = self.client.send(&request).await?;
+            // A member ends a poll without a body after five minutes, and when it stops.
+            if answer.status != 200 || !answer.body.is_empty() {
+                let event = response_of(&answer)?;
+                self.options.after_index = NonZeroU64::new(event.node.modified_index);
+                return Ok(event);
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+    }
+}
+
+fn content(value: Option<&[u8]>, ttl: Option<NonZeroU64>) -> Form {
+    let mut form = Form::default();
+    if let Some(ttl) = ttl {
+        form.add("ttl", ttl.to_string());
+    }
+    if let Some(value) = value {
+        form.add("value", value);
+    }
+    form
+}
+
+fn response_of(answer: &Answer) -> Result<Response, Error> {
+    if !matches!(answer.status, 200 | 201) {
+        return Err(Error::Key(answer.json()?));
+    }
+    Ok(Response { index: answer.index, ..answer.json::<Response>()? })
+}

@@ -1,0 +1,93 @@
+//! The members of a cluster and their health: `/v2/members` and `/health`.
+
+use hyper::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use urls::Urls;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::message::{Request, list};
+
+const MEMBERS: &str = "/v2/members";
+
+/// A member, as the v2 API lists it.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Member {
+    /// The ID, in hexadecimal digits.
+    pub id: String,
+    /// The name. It is empty until the member has started.
+    #[serde(default)]
+    pub name: String,
+    /// The URLs for other members.
+    #[serde(default, rename = "peerURLs", deserialize_with = "list")]
+    pub peer_urls: Vec<String>,
+    /// The URLs for clients.
+    #[serde(default, rename = "clientURLs", deserialize_with = "list")]
+    pub client_urls: Vec<String>,
+}
+
+/// The members of a cluster.
+#[derive(Clone, Copy)]
+pub struct Members<'a>(&'a Client);
+
+impl<'a> Members<'a> {
+    /// The members of this client's cluster.
+    #[must_use]
+    pub fn new(client: &'a Client) -> Self {
+        Self(client)
+    }
+
+    /// All members.
+    pub async fn list(self) -> Result<Vec<Member>, Error> {
+        #[derive(Deserialize)]
+        struct Listing {
+            #[serde(deserialize_with = "list")]
+            members: Vec<Member>,
+        }
+        let answer = self.0.send(&Request::new(Method::GET, MEMBERS)).await?;
+        Ok(answer.with_status(&[200])?.json::<Listing>()?.members)
+    }
+
+    /// The client URLs of all members, for [`Client::set_endpoints`].
+    pub async fn client_urls(self) -> Result<Vec<String>, Error> {
+        Ok(self.list().await?.into_iter().flat_map(|member| member.client_urls).collect())
+    }
+
+    /// The leader.
+    pub async fn leader(self) -> Result<Member, Error> {
+        let request = Request::for_item(Method::GET, MEMBERS, "leader")?;
+        self.0.send(&request).await?.with_status(&[200])?.json()
+    }
+
+    /// Adds a voter, and returns it with its ID.
+    pub async fn add(self, peer_urls: &[&str]) -> Result<Member, Error> {
+        let request = Request::new(Method::POST, MEMBERS).with_json(&body_of(peer_urls)?);
+        self.0.send(&request).await?.with_status(&[201, 409])?.successful()?.json()
+    }
+
+    /// Replaces the peer URLs of a member.
+    pub async fn update(self, id: &str, peer_urls: &[&str]) -> Result<(), Error> {
+        let request = Request::for_item(Method::PUT, MEMBERS, id)?.with_json(&body_of(peer_urls)?);
+        self.0.send(&request).await?.with_status(&[204, 404, 409])?.successful().map(drop)
+    }
+
+    /// Removes a member. It is no error if the member has already been removed.
+    pub async fn remove(self, id: &str) -> Result<(), Error> {
+        let request = Request::for_item(Method::DELETE, MEMBERS, id)?;
+        self.0.send(&request).await?.with_status(&[204, 410]).map(drop)
+    }
+
+    /// Whether the member with this client URL reports that it is healthy.
+    pub async fn is_healthy(self, client_url: &str) -> Result<bool, Error> {
+        let page: Value = self.0.page(client_url, "/health").await?.json()?;
+        // Some releases of etcd write a string, and others a boolean.
+        Ok(page["health"].as_str() == Some("true") || page["health"].as_bool() == Some(true))
+    }
+}
+
+fn body_of(peer_urls: &[&str]) -> Result<Value, Error> {
+    let urls = Urls::parse(peer_urls).map_err(|error| Error::Invalid(error.to_string()))?;
+    Ok(json!({ "peerURLs": urls.to_strings() }))
+}
