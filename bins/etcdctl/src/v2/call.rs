@@ -1,0 +1,226 @@
+//! One call of a command: its flags, and the client that the global flags describe.
+
+use std::env;
+use std::io::{self, IsTerminal, stdin};
+
+use srv::{Domain, Service};
+use tokio::runtime::{Builder, Runtime};
+use v2client::{Client, Error, Members, Options};
+
+use super::failure::{Exit, Failure, print};
+use super::flags::Parsed;
+use crate::signals::Signals;
+
+const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
+
+/// The function of a command.
+pub(super) type Run = fn(&Call) -> Result<(), Failure>;
+
+/// What a command needs to run.
+pub(super) struct Call {
+    global: Parsed,
+    /// The flags and the arguments of the command itself.
+    pub(super) flags: Parsed,
+    runtime: Runtime,
+}
+
+impl Call {
+    pub(super) fn new(global: Parsed, flags: Parsed) -> Result<Self, Failure> {
+        let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::plain)?;
+        Ok(Self { global, flags, runtime })
+    }
+
+    pub(super) fn run(self, command: Run) -> Result<(), Failure> {
+        let result = command(&self);
+        // The program does not wait for name lookups, or for the children of `exec-watch`.
+        self.runtime.shutdown_background();
+        result
+    }
+
+    /// Runs a future to its end.
+    pub(super) fn wait<F: Future>(&self, future: F) -> F::Output {
+        self.runtime.block_on(future)
+    }
+
+    /// Runs a future to its end, or until a signal arrives. A signal is no failure.
+    pub(super) fn until_signal(
+        &self,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        self.wait(async {
+            let mut signals = Signals::new().map_err(Failure::plain)?;
+            signals.or(work).await.unwrap_or(Ok(()))
+        })
+    }
+
+    /// The value of `--output`.
+    pub(super) fn format(&self) -> String {
+        self.global.text("output").unwrap_or_else(|| "simple".to_owned())
+    }
+
+    /// The arguments as text, if there are exactly `N`. Otherwise the failure is `complaint`.
+    pub(super) fn exactly<const N: usize>(&self, complaint: &str) -> Result<[String; N], Failure> {
+        let texts = self.flags.arguments.iter().map(|word| String::from_utf8(word.clone()));
+        let texts = texts.collect::<Result<Vec<_>, _>>();
+        let texts = texts.map_err(|_| Failure::plain("an argument is not valid UTF-8"))?;
+        <[String; N]>::try_from(texts).map_err(|_| Failure::plain(complaint))
+    }
+
+    pub(super) fn no_arguments(&self) -> Result<(), Failure> {
+        self.exactly::<0>("No arguments accepted").map(drop)
+    }
+
+    /// A client of the URLs that the members advertise, or with `--no-sync` of the endpoints.
+    pub(super) fn client(&self) -> Result<Client, Failure> {
+        let mut client = self.new_client()?;
+        if !self.global.is_on("no-sync") {
+            self.sync(&mut client)?;
+        }
+        self.debug(&format!("Cluster-Endpoints: {}", client.endpoints().join(", ")));
+        Ok(client)
+    }
+
+    /// A client of the given endpoints.
+    pub(super) fn client_without_sync(&self) -> Result<Client, Failure> {
+        let client = self.new_client()?;
+        self.debug(&format!("Cluster-Endpoints: {}", client.endpoints().join(", ")));
+        Ok(client)
+    }
+
+    fn sync(&self, client: &mut Client) -> Result<(), Failure> {
+        let given = client.endpoints().join(",");
+        self.debug(&format!("start to sync cluster using endpoints({given})"));
+        let urls = self.wait(Members::new(client).client_urls());
+        match urls.and_then(|urls| client.set_endpoints(&urls)) {
+            Ok(()) => {}
+            Err(error @ Error::NoEndpoints) => {
+                eprintln!("etcd cluster has no published client endpoints.");
+                eprintln!(
+                    "Try '--no-sync' if you want to access non-published client endpoints({given})."
+                );
+                return Err(Failure::detailed(Exit::Server, &error));
+            }
+            Err(error) if is_connection_error(&error) => {
+                return Err(Failure::detailed(Exit::BadConnection, &error));
+            }
+            // The endpoints can still serve the command, for example if a proxy only passes keys.
+            Err(error) => self.debug(&format!("failed to sync cluster: {error}")),
+        }
+        self.debug(&format!("got endpoints({}) after sync", client.endpoints().join(",")));
+        Ok(())
+    }
+
+    fn new_client(&self) -> Result<Client, Failure> {
+        let mut options = Options::default();
+        if let Some(timeout) = self.global.duration("timeout") {
+            options.header_timeout = (!timeout.is_zero()).then_some(timeout);
+        }
+        options.total_timeout = self.global.duration("total-timeout").or(options.total_timeout);
+        if self.global.is_on("debug") {
+            options.trace = Some(trace);
+        }
+        options.tls = self.tls()?;
+        if let Some(user) = self.setting("username") {
+            options.user = Some(with_password(&user, "Password: ")?);
+        }
+        Client::new(&self.endpoints()?, options).map_err(Failure::plain)
+    }
+
+    fn endpoints(&self) -> Result<Vec<String>, Failure> {
+        let discovered = self.discovered()?;
+        if !discovered.is_empty() {
+            return Ok(discovered);
+        }
+        let given = ["endpoints", "endpoint", "peers"].iter().find_map(|name| self.setting(name));
+        let list = given.as_deref().unwrap_or(DEFAULT_ENDPOINTS).split(',').map(str::trim);
+        Ok(list.filter(|endpoint| !endpoint.is_empty()).map(str::to_owned).collect())
+    }
+
+    /// The endpoints in the SRV records of `--discovery-srv`.
+    fn discovered(&self) -> Result<Vec<String>, Failure> {
+        let Some(name) = self.setting("discovery-srv") else { return Ok(Vec::new()) };
+        let suffix = self.setting("discovery-srv-name").unwrap_or_default();
+        let [mut endpoints, plain] = match (Domain { name, suffix }).urls(Service::Clients) {
+            [Err(secure), Err(plain)] => {
+                return Err(Failure::plain(format!("dns lookup errors: {secure} and {plain}")));
+            }
+            found => found.map(Result::unwrap_or_default),
+        };
+        for url in plain {
+            if self.accepts_insecure_records() {
+                endpoints.push(url);
+            } else {
+                eprintln!("ignoring discovered insecure endpoint {url:?}");
+            }
+        }
+        Ok(endpoints)
+    }
+
+    fn accepts_insecure_records(&self) -> bool {
+        self.global.is_on("insecure-discovery") || self.setting("insecure-discovery").is_some()
+    }
+
+    fn tls(&self) -> Result<Option<tls::Settings>, Failure> {
+        let [certificate, key] =
+            ["cert-file", "key-file"].map(|name| self.setting(name).unwrap_or_default());
+        let own = tls::Pair::of(&certificate, &key).map_err(Failure::plain)?;
+        let trusted = self.setting("ca-file").map(Into::into);
+        // Only a certificate for the domain proves that the SRV records are not forged.
+        let server_name =
+            self.setting("discovery-srv").filter(|_| !self.accepts_insecure_records());
+        let settings = tls::Settings { own, trusted, server_name, ..tls::Settings::default() };
+        let is_wanted =
+            settings.own.is_some() || settings.trusted.is_some() || settings.server_name.is_some();
+        Ok(is_wanted.then_some(settings))
+    }
+
+    /// The text of a global flag, or else of its variable. An empty text counts as absent.
+    fn setting(&self, name: &str) -> Option<String> {
+        self.global.text(name).or_else(|| {
+            let variable = format!("ETCDCTL_{}", name.to_ascii_uppercase().replace('-', "_"));
+            let value = env::var_os(variable).filter(|value| !value.is_empty())?;
+            Some(value.to_string_lossy().into_owned())
+        })
+    }
+
+    fn debug(&self, line: &str) {
+        if self.global.is_on("debug") {
+            eprintln!("{line}");
+        }
+    }
+}
+
+/// Splits `name:password`. If there is only a name, this function asks for the password.
+pub(super) fn with_password(user: &str, prompt: &str) -> Result<(String, String), Failure> {
+    match user.split_once(':') {
+        Some((name, password)) => Ok((name.to_owned(), password.to_owned())),
+        None => Ok((user.to_owned(), ask_password(prompt)?)),
+    }
+}
+
+/// Reads a password from the terminal or from a pipe. Unlike in the commands for the v3 API, spaces
+/// around it belong to it.
+pub(super) fn ask_password(prompt: &str) -> Result<String, Failure> {
+    let failure = |error: io::Error| Failure::plain(format!("Error reading password: {error}"));
+    if stdin().is_terminal() {
+        return rpassword::prompt_password(prompt).map_err(failure);
+    }
+    print(prompt)?;
+    let line = stdin().lines().next().transpose().map_err(failure)?;
+    print("\n")?;
+    Ok(line.unwrap_or_default())
+}
+
+/// Whether no endpoint accepts a connection in time. A failed TLS handshake does not count.
+fn is_connection_error(error: &Error) -> bool {
+    match error {
+        Error::Unavailable(attempts) => {
+            attempts.iter().all(|attempt| attempt.message.starts_with("dial "))
+        }
+        other => *other == Error::DeadlineExceeded,
+    }
+}
+
+fn trace(command: &str) {
+    eprintln!("cURL Command: {command}");
+}

@@ -1,0 +1,72 @@
+//! Output, failures and exit codes.
+
+use std::fmt::Display;
+use std::process::ExitCode;
+
+use cmdline::failure::write_out;
+use v2client::Error;
+
+/// The exit codes of etcd's commands for the v2 API.
+#[derive(Clone, Copy)]
+pub(super) enum Exit {
+    /// Wrong arguments, and every failure of a command about members, users or roles.
+    Error = 1,
+    /// No endpoint accepts a connection.
+    BadConnection = 2,
+    /// The command does not exist.
+    UnknownCommand = 3,
+    /// A request about keys failed.
+    Server = 4,
+    /// At least one member is not healthy.
+    NotHealthy = 5,
+}
+
+/// What the program prints to standard error before it exits.
+pub(super) struct Failure {
+    exit: Exit,
+    text: Option<String>,
+}
+
+impl Failure {
+    pub(super) fn new(exit: Exit, text: impl Display) -> Self {
+        Self { exit, text: Some(text.to_string()) }
+    }
+
+    pub(super) fn silent(exit: Exit) -> Self {
+        Self { exit, text: None }
+    }
+
+    /// A message without a label, and the exit code 1.
+    pub(super) fn plain(text: impl Display) -> Self {
+        Self::new(Exit::Error, text)
+    }
+
+    /// A message after the label `Error:`. etcd prints two spaces between them.
+    pub(super) fn labeled(exit: Exit, text: impl Display) -> Self {
+        Self::new(exit, format!("Error:  {text}"))
+    }
+
+    /// A labeled error of the client. As in etcd, the attempts are listed a second time.
+    pub(super) fn detailed(exit: Exit, error: &Error) -> Self {
+        let mut text = error.to_string();
+        if let Error::Unavailable(attempts) = error {
+            text.push('\n');
+            for (number, attempt) in attempts.iter().enumerate() {
+                text.push_str(&format!("error #{number}: {}\n", attempt.message));
+            }
+        }
+        Self::labeled(exit, text)
+    }
+
+    pub(super) fn report(self) -> ExitCode {
+        if let Some(text) = self.text {
+            eprintln!("{text}");
+        }
+        ExitCode::from(self.exit as u8)
+    }
+}
+
+/// Writes to standard output. A failure has no message, because the usual reason is a closed pipe.
+pub(super) fn print(text: impl AsRef<str>) -> Result<(), Failure> {
+    write_out(text.as_ref().as_bytes()).map_err(|_| Failure::silent(Exit::Error))
+}

@@ -1,0 +1,62 @@
+//! The help texts, in the layout of etcd 3.4.
+
+use proto::ETCD_VERSION;
+
+use super::flags::{Flag, HELP, Kind};
+use super::table::{Action, Command, ROOT};
+
+/// The help of a command. Its path is the program's name and the words that select the command.
+pub(super) fn text(command: &Command, path: &str) -> String {
+    let mut sections = vec![("NAME", format!("   {path} - {}\n", command.summary))];
+    let mut flags: Vec<_> = command.flags.iter().map(row).collect();
+    let is_root = path == ROOT.name;
+    match command.action {
+        Action::Run(_) => {
+            let options = if flags.is_empty() { "" } else { " [command options]" };
+            sections.push(("USAGE", format!("   {path}{options} {}\n", command.arguments)));
+            if !command.description.is_empty() {
+                sections.push(("DESCRIPTION", command.description.to_owned()));
+            }
+        }
+        Action::Choose(commands) => {
+            let options = if is_root { " [global options]" } else { "" };
+            let usage = format!("   {path}{options} command [command options] [arguments...]\n");
+            sections.push(("USAGE", usage));
+            let mut rows: Vec<_> =
+                commands.iter().map(|one| (one.name.to_owned(), one.summary.to_owned())).collect();
+            if is_root {
+                sections.push(("VERSION", format!("   {ETCD_VERSION}\n")));
+                let summary = "Shows a list of commands or help for one command";
+                rows.push(("help, h".to_owned(), summary.to_owned()));
+            }
+            sections.push(("COMMANDS", columns(&rows)));
+            // Only `--version` follows it.
+            flags.insert(flags.len().saturating_sub(1), row(&HELP));
+        }
+    }
+    if is_root {
+        sections.push(("GLOBAL OPTIONS", columns(&flags)));
+    } else if !flags.is_empty() {
+        sections.push(("OPTIONS", columns(&flags) + "   \n"));
+    }
+    sections.iter().map(|(title, body)| format!("{title}:\n{body}")).collect::<Vec<_>>().join("\n")
+}
+
+fn row(flag: &Flag) -> (String, String) {
+    let value = match flag.kind {
+        Kind::Switch => "",
+        _ if flag.names[0] == "output" => " simple",
+        _ => " value",
+    };
+    let dashes = |name: &str| if name.len() == 1 { "-" } else { "--" };
+    let forms: Vec<_> =
+        flag.names.iter().map(|name| format!("{}{name}{value}", dashes(name))).collect();
+    let default = if flag.kind == Kind::Number { " (default: 0)" } else { "" };
+    (forms.join(", "), format!("{}{default}", flag.help))
+}
+
+fn columns(rows: &[(String, String)]) -> String {
+    let width = rows.iter().map(|(left, _)| left.len()).max().unwrap_or(0);
+    let lines = rows.iter().map(|(left, right)| format!("   {left:width$}  {right}\n"));
+    lines.collect::<Vec<_>>().concat()
+}

@@ -1,0 +1,149 @@
+//! The commands `member`, `cluster-health` and `backup`.
+
+use std::time::Duration;
+
+use go::quote;
+use v2client::{Member, Members};
+
+use super::call::Call;
+use super::failure::{Exit, Failure, print};
+
+/// The pause between the checks of `cluster-health --forever`, as in etcd.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) fn list(call: &Call) -> Result<(), Failure> {
+    call.no_arguments()?;
+    let client = call.client()?;
+    let members = call.wait(Members::new(&client).list()).map_err(Failure::plain)?;
+    let leader = call.wait(Members::new(&client).leader());
+    let leader =
+        leader.map_err(|error| Failure::plain(format!("Failed to get leader:  {error}")))?;
+    for Member { id, name, peer_urls, client_urls, .. } in members {
+        let (peers, clients) = (peer_urls.join(","), client_urls.join(","));
+        let leads = id == leader.id;
+        print(if name.is_empty() {
+            format!("{id}[unstarted]: peerURLs={peers}\n")
+        } else {
+            format!("{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={leads}\n")
+        })?;
+    }
+    Ok(())
+}
+
+pub(super) fn add(call: &Call) -> Result<(), Failure> {
+    let [name, url] = call.exactly::<2>("Provide a name and a single member peerURL")?;
+    let client = call.client()?;
+    let members = Members::new(&client);
+    let added = call.wait(members.add(&[url.as_str()])).map_err(Failure::plain)?;
+    print(format!("Added member named {name} with ID {} to cluster\n", added.id))?;
+    let mut cluster = Vec::new();
+    for member in call.wait(members.list()).map_err(Failure::plain)? {
+        let listed = if member.id == added.id { &name } else { &member.name };
+        cluster.extend(member.peer_urls.iter().map(|url| format!("{listed}={url}")));
+    }
+    print(format!(
+        "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
+        quote(name.as_bytes()),
+        quote(cluster.join(",").as_bytes()),
+    ))
+}
+
+pub(super) fn remove(call: &Call) -> Result<(), Failure> {
+    let [id] = call.exactly::<1>("Provide a single member ID")?;
+    let client = call.client()?;
+    let members = call.wait(Members::new(&client).list()).map_err(|error| {
+        Failure::plain(format!("Error while verifying ID against known members: {error}"))
+    })?;
+    if !members.iter().any(|member| member.id == id) {
+        for named in members.iter().filter(|member| member.name == id) {
+            eprintln!("Found a member named {id}; if this is correct, please use its ID, eg:");
+            eprintln!("\tetcdctl member remove {}", named.id);
+        }
+        let message = format!("Couldn't find a member in the cluster with an ID of {id}.");
+        return Err(Failure::plain(message));
+    }
+    call.wait(Members::new(&client).remove(&id)).map_err(|error| {
+        Failure::plain(format!("Received an error trying to remove member {id}: {error}"))
+    })?;
+    print(format!("Removed member {id} from cluster\n"))
+}
+
+pub(super) fn update(call: &Call) -> Result<(), Failure> {
+    let [id, urls] = call.exactly::<2>(
+        "Provide an ID and a list of comma separated peerURL \
+         (0xabcd http://example.com,http://example1.com)",
+    )?;
+    let urls: Vec<&str> = urls.split(',').collect();
+    let client = call.client()?;
+    call.wait(Members::new(&client).update(&id, &urls)).map_err(Failure::plain)?;
+    print(format!("Updated member with ID {id} in cluster\n"))
+}
+
+pub(super) fn cluster_health(call: &Call) -> Result<(), Failure> {
+    let client = call.client_without_sync()?;
+    let cluster = Members::new(&client);
+    let members = match call.wait(cluster.list()) {
+        Ok(members) => members,
+        Err(error) => {
+            print("cluster may be unhealthy: failed to list members\n")?;
+            return Err(Failure::detailed(Exit::Server, &error));
+        }
+    };
+    if !call.flags.is_on("forever") {
+        let is_healthy = call.wait(check_all(cluster, &members))?;
+        return if is_healthy { Ok(()) } else { Err(Failure::silent(Exit::NotHealthy)) };
+    }
+    call.until_signal(async {
+        loop {
+            check_all(cluster, &members).await?;
+            print(format!("\nnext check after {} second...\n\n", CHECK_INTERVAL.as_secs()))?;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    })
+}
+
+pub(super) fn backup(_: &Call) -> Result<(), Failure> {
+    Err(Failure::labeled(
+        Exit::Error,
+        "backup is not supported, because it rewrites the files of an etcd data directory; \
+         use `ETCDCTL_API=3 etcdctl snapshot save FILE`",
+    ))
+}
+
+/// Prints the health of each member and of the cluster. Returns whether all members are healthy.
+async fn check_all(cluster: Members<'_>, members: &[Member]) -> Result<bool, Failure> {
+    let mut healthy = 0;
+    for member in members {
+        healthy += usize::from(check(cluster, member).await?);
+    }
+    print(match healthy {
+        all if all == members.len() => "cluster is healthy\n",
+        0 => "cluster is unavailable\n",
+        _ => "cluster is degraded\n",
+    })?;
+    Ok(healthy == members.len())
+}
+
+/// Prints the health of a member, from the first of its URLs that answers.
+async fn check(cluster: Members<'_>, member: &Member) -> Result<bool, Failure> {
+    let Member { id, client_urls, .. } = member;
+    for url in client_urls {
+        match cluster.is_healthy(url).await {
+            Ok(is_healthy) => {
+                let state = if is_healthy { "healthy" } else { "unhealthy" };
+                print(format!("member {id} is {state}: got {state} result from {url}\n"))?;
+                return Ok(is_healthy);
+            }
+            Err(error) => {
+                print(format!("failed to check the health of member {id} on {url}: {error}\n"))?;
+            }
+        }
+    }
+    let why = if client_urls.is_empty() {
+        "no available published client urls".to_owned()
+    } else {
+        format!("[{}] are all unreachable", client_urls.join(" "))
+    };
+    print(format!("member {id} is unreachable: {why}\n"))?;
+    Ok(false)
+}
