@@ -27,11 +27,8 @@ const SECONDS: u64 = 20;
 const ROWS: [(&str, &str); 15] = [
     ("a connection and its requests", "listen::serve::Door::serve::{{closure}}::{{closure}}"),
     ("  frames read, parsed, written", "<hyper::proto::h2::server::Server<T,S,B,E> as"),
-    (
-        "  api: a call",
-        "<api::clients::Clients as tower_service::Service<http::request::Request<B>>>::call",
-    ),
-    ("    a message read from its frames", "api/src/unary.rs:"),
+    ("  api: a call", "grpc/src/calls.rs:"),
+    ("    a message read from its frames", "grpc/src/unary.rs:"),
     ("    host: ticket, waiter, work for the node", "host/src/requests.rs:"),
     ("order: node and raft", "pipeline/src/order.rs:"),
     ("keep: the log", "pipeline/src/log.rs:"),

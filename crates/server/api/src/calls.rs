@@ -1,15 +1,17 @@
 //! The table of all methods of etcd's services: which members answer them, what a caller needs, and
-//! how they are answered.
+//! their handlers. It is the member's only implementation of the contract, so no front end and no
+//! embedded client reaches a handler without the checks of its row.
 
-use axum::body::HttpBody;
-use axum::http::{Request, Response};
-use bytes::Bytes;
-use proto::Method;
-use services::Caller;
+use axum::http::HeaderMap;
+use futures_util::StreamExt;
+use prost::Message;
+use proto::{
+    Method, etcdserverpb as pb, health, inspectpb, repairpb, spliced, v3electionpb, v3lockpb,
+};
+use services::{Caller, Messages, SplicedRange, WatchPiece, async_trait, joined, recoded};
 use tonic::Status;
 
-use crate::clients::{Routes, encoded};
-use crate::unary::Body;
+use crate::service::Service;
 
 /// What a caller needs if authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,75 +30,83 @@ pub enum Permission {
     Root,
 }
 
-/// Defines functions that depend on the method. A method that is missing in the table is a compile
-/// error.
+/// The member as an implementation of the contract.
+pub(crate) struct Table {
+    pub(crate) service: Service,
+    pub(crate) origin: Origin,
+}
+
+/// Where the calls of a [`Table`] come from. Permissions are checked for both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A front end or an embedded client.
+    Client,
+    /// A call for a lock or an election, which has passed the gate. Its requests wait for a leader,
+    /// because a refused deletion would leave the caller's key until its lease ends.
+    Locks,
+}
+
+impl Table {
+    fn gate(&self, method: Method, caller: &Caller) -> Result<(), Status> {
+        match self.origin {
+            Origin::Client => self.service.gate(method, caller, &HeaderMap::new()),
+            Origin::Locks => Ok(()),
+        }
+    }
+}
+
+/// Implements the traits of the contract, and defines functions that depend on the method. A method
+/// that is missing in the table is a compile error.
 macro_rules! calls {
-    ($($method:ident $learner:ident $permission:ident $how:ident($handler:ident);)*) => {
+    ($(
+        $service:ident {
+            $(
+                $method:ident $learner:ident $permission:ident $handler:ident:
+                    $function:ident($request:ty) -> $answer:ty;
+            )*
+        }
+        $(plain {
+            $($plain:ident($asked:ty) -> $decoded:ty = $decode:ident($spliced:ident);)*
+        })?
+        ;
+    )*) => {
         /// What a caller of the method needs.
         #[must_use]
         pub fn needed(method: Method) -> Permission {
             match method {
-                $(Method::$method => Permission::$permission,)*
-            }
-        }
-
-        /// In which directions the method sends streams.
-        pub(crate) fn streams(method: Method) -> Streams {
-            match method {
-                $(Method::$method => streams!($how),)*
+                $($(Method::$method => Permission::$permission,)*)*
             }
         }
 
         /// Whether a learner answers the method.
         pub(crate) fn is_for_learners(method: Method) -> bool {
             match method {
-                $(Method::$method => learner!($learner),)*
+                $($(Method::$method => learner!($learner),)*)*
             }
         }
 
-        impl Routes {
-            /// Answers a call, in the way that the table names.
-            pub(crate) async fn serve<B>(
-                &self,
-                method: Method,
-                caller: &Caller,
-                request: Box<Request<B>>,
-            ) -> Result<Response<Body>, Status>
-            where
-                B: HttpBody<Data = Bytes> + Send + 'static,
-                B::Error: Into<axum::BoxError>,
-            {
-                match method {
-                    $(Method::$method => $how!(self, method, caller, request, $handler),)*
-                }
+        $(
+            #[async_trait]
+            impl services::$service for Table {
+                $(
+                    async fn $function(&self, caller: &Caller, request: $request)
+                        -> Result<$answer, Status>
+                    {
+                        self.gate(Method::$method, caller)?;
+                        self.service.admit(Method::$method, caller).await?;
+                        self.service.$handler(caller, request).await
+                    }
+                )*
+
+                $($(
+                    async fn $plain(&self, caller: &Caller, request: $asked)
+                        -> Result<$decoded, Status>
+                    {
+                        $decode(self.$spliced(caller, request).await?).await
+                    }
+                )*)?
             }
-        }
-    };
-}
-
-/// In which directions a method sends streams of messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Streams {
-    /// Each side sends one message.
-    None,
-    /// The client sends one message, and the server a stream.
-    FromServer,
-    /// Both sides send a stream.
-    Both,
-}
-
-macro_rules! streams {
-    (stream) => {
-        Streams::FromServer
-    };
-    (talk) => {
-        Streams::Both
-    };
-    (framed) => {
-        Streams::Both
-    };
-    ($how:ident) => {
-        Streams::None
+        )*
     };
 }
 
@@ -109,137 +119,170 @@ macro_rules! learner {
     };
 }
 
-/// One message in each direction, for methods that are called often.
-macro_rules! often {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {{
-        let request = $routes.message($method, $caller, $request).await?;
-        encoded($routes.service.$handler($caller, request).await?, &$caller.connection).await
-    }};
-}
-
-/// The same for a range, whose handler frames the answer itself.
-macro_rules! range {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {{
-        let request = $routes.message($method, $caller, $request).await?;
-        $routes.service.$handler($caller, request).await
-    }};
-}
-
-/// One message in each direction, for methods that are called seldom. The future is boxed, so that
-/// it does not enlarge the future of frequent calls.
-macro_rules! seldom {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {
-        Box::pin(async {
-            let request = $routes.message($method, $caller, $request).await?;
-            encoded($routes.service.$handler($caller, request).await?, &$caller.connection).await
-        })
-        .await
-    };
-}
-
-/// One message from the client, and a stream of messages to it.
-macro_rules! stream {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {{
-        let (service, caller) = ($routes.service.clone(), $caller.clone());
-        let answer = move |request| async move {
-            service.admit($method, &caller).await?;
-            service.$handler(&caller, request).await
-        };
-        $routes.stream($method, $caller, *$request, answer).await
-    }};
-}
-
-/// A stream of messages in each direction.
-macro_rules! talk {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {{
-        let (service, caller) = ($routes.service.clone(), $caller.clone());
-        let answer = move |requests| async move {
-            service.admit($method, &caller).await?;
-            service.$handler(&caller, requests).await
-        };
-        $routes.talk($method, $caller, *$request, answer).await
-    }};
-}
-
-/// A stream of messages in each direction, whose handler frames the answers itself.
-macro_rules! framed {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $handler:ident) => {
-        Box::pin($routes.service.$handler($method, $caller, $request.map(axum::body::Body::new)))
-            .await
-    };
-}
-
 calls! {
-    // method, members that answer it, permission that it needs, how it is answered
-    KvRange any Keys range(send_range);
-    KvRangeStream voter Keys stream(range_stream);
-    KvPut voter Keys often(put);
-    KvDeleteRange voter Keys often(delete_range);
-    KvTxn voter Keys often(txn);
-    KvCompact voter Root seldom(compact);
+    // method, members that answer it, permission that it needs, handler: function of the contract
+    // The functions after `plain` decode the answers of those with encoded records.
 
-    WatchWatch voter Keys framed(watch);
+    Kv {
+        KvRange any Keys send_range: range_spliced(pb::RangeRequest) -> SplicedRange;
+        KvRangeStream voter Keys range_stream:
+            range_stream_spliced(pb::RangeRequest) -> Messages<spliced::RangeStreamResponse>;
+        KvPut voter Keys put: put_spliced(pb::PutRequest) -> spliced::PutResponse;
+        KvDeleteRange voter Keys delete_range:
+            delete_range_spliced(pb::DeleteRangeRequest) -> spliced::DeleteRangeResponse;
+        KvTxn voter Keys txn: txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
+        KvCompact voter Root compact: compact(pb::CompactionRequest) -> pb::CompactionResponse;
+    } plain {
+        range(pb::RangeRequest) -> pb::RangeResponse = whole_range(range_spliced);
+        range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>
+            = chunks(range_stream_spliced);
+        put(pb::PutRequest) -> pb::PutResponse = decoded(put_spliced);
+        delete_range(pb::DeleteRangeRequest) -> pb::DeleteRangeResponse
+            = decoded(delete_range_spliced);
+        txn(pb::TxnRequest) -> pb::TxnResponse = decoded(txn_spliced);
+    };
 
-    LeaseLeaseGrant voter Identity seldom(lease_grant);
-    LeaseLeaseRevoke voter Identity seldom(lease_revoke);
-    LeaseLeaseKeepAlive voter Keys talk(lease_keep_alive);
-    LeaseLeaseTimeToLive voter Identity seldom(lease_time_to_live);
-    LeaseLeaseLeases voter Identity seldom(lease_leases);
+    Watch {
+        WatchWatch voter Keys watch:
+            watch_spliced(Messages<pb::WatchRequest>) -> Messages<WatchPiece>;
+    } plain {
+        watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse> = responses(watch_spliced);
+    };
 
-    ClusterMemberAdd voter Root seldom(member_add);
-    ClusterMemberRemove voter Root seldom(member_remove);
-    ClusterMemberUpdate voter Root seldom(member_update);
-    ClusterMemberList voter Identity seldom(member_list);
-    ClusterMemberPromote voter Root seldom(member_promote);
+    Lease {
+        LeaseLeaseGrant voter Identity lease_grant:
+            lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
+        LeaseLeaseRevoke voter Identity lease_revoke:
+            lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
+        LeaseLeaseKeepAlive voter Keys lease_keep_alive:
+            lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
+            -> Messages<pb::LeaseKeepAliveResponse>;
+        LeaseLeaseTimeToLive voter Identity lease_time_to_live:
+            lease_time_to_live(pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse;
+        LeaseLeaseLeases voter Identity lease_leases:
+            lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
+    };
 
-    RepairMember voter Root seldom(member_repair);
+    Cluster {
+        ClusterMemberAdd voter Root member_add:
+            member_add(pb::MemberAddRequest) -> pb::MemberAddResponse;
+        ClusterMemberRemove voter Root member_remove:
+            member_remove(pb::MemberRemoveRequest) -> pb::MemberRemoveResponse;
+        ClusterMemberUpdate voter Root member_update:
+            member_update(pb::MemberUpdateRequest) -> pb::MemberUpdateResponse;
+        ClusterMemberList voter Identity member_list:
+            member_list(pb::MemberListRequest) -> pb::MemberListResponse;
+        ClusterMemberPromote voter Root member_promote:
+            member_promote(pb::MemberPromoteRequest) -> pb::MemberPromoteResponse;
+    };
 
-    MaintenanceAlarm voter Identity seldom(alarm);
-    MaintenanceStatus any Identity seldom(status);
-    MaintenanceDefragment voter Root seldom(defragment);
-    MaintenanceHash voter Root seldom(hash);
-    MaintenanceHashKV voter Root seldom(hash_kv);
-    MaintenanceSnapshot any Root stream(snapshot);
-    MaintenanceMoveLeader voter Root seldom(move_leader);
-    MaintenanceDowngrade voter Root seldom(downgrade);
+    Repair {
+        RepairMember voter Root member_repair:
+            member_repair(repairpb::MemberRepairRequest) -> repairpb::MemberRepairResponse;
+    };
 
-    HealthCheck voter Nothing seldom(health_check);
-    HealthList voter Nothing seldom(health_list);
-    HealthWatch voter Nothing stream(health_watch);
+    Maintenance {
+        MaintenanceAlarm voter Identity alarm: alarm(pb::AlarmRequest) -> pb::AlarmResponse;
+        MaintenanceStatus any Identity status: status(pb::StatusRequest) -> pb::StatusResponse;
+        MaintenanceDefragment voter Root defragment:
+            defragment(pb::DefragmentRequest) -> pb::DefragmentResponse;
+        MaintenanceHash voter Root hash: hash(pb::HashRequest) -> pb::HashResponse;
+        MaintenanceHashKV voter Root hash_kv: hash_kv(pb::HashKvRequest) -> pb::HashKvResponse;
+        MaintenanceSnapshot any Root snapshot:
+            snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
+        MaintenanceMoveLeader voter Root move_leader:
+            move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
+        MaintenanceDowngrade voter Root downgrade:
+            downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
+    };
 
-    AuthAuthEnable voter Applied seldom(auth_enable);
-    AuthAuthDisable voter Applied seldom(auth_disable);
-    AuthAuthStatus voter Nothing seldom(auth_status);
-    AuthAuthenticate voter Nothing seldom(authenticate);
-    AuthUserAdd voter Applied seldom(user_add);
-    AuthUserGet voter Applied seldom(user_get);
-    AuthUserList voter Applied seldom(user_list);
-    AuthUserDelete voter Applied seldom(user_delete);
-    AuthUserChangePassword voter Applied seldom(user_change_password);
-    AuthUserGrantRole voter Applied seldom(user_grant_role);
-    AuthUserRevokeRole voter Applied seldom(user_revoke_role);
-    AuthRoleAdd voter Applied seldom(role_add);
-    AuthRoleGet voter Applied seldom(role_get);
-    AuthRoleList voter Applied seldom(role_list);
-    AuthRoleDelete voter Applied seldom(role_delete);
-    AuthRoleGrantPermission voter Applied seldom(role_grant_permission);
-    AuthRoleRevokePermission voter Applied seldom(role_revoke_permission);
+    Health {
+        HealthCheck voter Nothing health_check:
+            health_check(health::HealthCheckRequest) -> health::HealthCheckResponse;
+        HealthList voter Nothing health_list:
+            health_list(health::HealthListRequest) -> health::HealthListResponse;
+        HealthWatch voter Nothing health_watch:
+            health_watch(health::HealthCheckRequest) -> Messages<health::HealthCheckResponse>;
+    };
 
-    ElectionCampaign voter Keys seldom(campaign);
-    ElectionProclaim voter Keys seldom(proclaim);
-    ElectionLeader voter Keys seldom(leader_of);
-    ElectionObserve voter Keys stream(observe);
-    ElectionResign voter Keys seldom(resign);
+    Auth {
+        AuthAuthEnable voter Applied auth_enable:
+            auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse;
+        AuthAuthDisable voter Applied auth_disable:
+            auth_disable(pb::AuthDisableRequest) -> pb::AuthDisableResponse;
+        AuthAuthStatus voter Nothing auth_status:
+            auth_status(pb::AuthStatusRequest) -> pb::AuthStatusResponse;
+        AuthAuthenticate voter Nothing authenticate:
+            authenticate(pb::AuthenticateRequest) -> pb::AuthenticateResponse;
+        AuthUserAdd voter Applied user_add:
+            user_add(pb::AuthUserAddRequest) -> pb::AuthUserAddResponse;
+        AuthUserGet voter Applied user_get:
+            user_get(pb::AuthUserGetRequest) -> pb::AuthUserGetResponse;
+        AuthUserList voter Applied user_list:
+            user_list(pb::AuthUserListRequest) -> pb::AuthUserListResponse;
+        AuthUserDelete voter Applied user_delete:
+            user_delete(pb::AuthUserDeleteRequest) -> pb::AuthUserDeleteResponse;
+        AuthUserChangePassword voter Applied user_change_password:
+            user_change_password(pb::AuthUserChangePasswordRequest)
+            -> pb::AuthUserChangePasswordResponse;
+        AuthUserGrantRole voter Applied user_grant_role:
+            user_grant_role(pb::AuthUserGrantRoleRequest) -> pb::AuthUserGrantRoleResponse;
+        AuthUserRevokeRole voter Applied user_revoke_role:
+            user_revoke_role(pb::AuthUserRevokeRoleRequest) -> pb::AuthUserRevokeRoleResponse;
+        AuthRoleAdd voter Applied role_add:
+            role_add(pb::AuthRoleAddRequest) -> pb::AuthRoleAddResponse;
+        AuthRoleGet voter Applied role_get:
+            role_get(pb::AuthRoleGetRequest) -> pb::AuthRoleGetResponse;
+        AuthRoleList voter Applied role_list:
+            role_list(pb::AuthRoleListRequest) -> pb::AuthRoleListResponse;
+        AuthRoleDelete voter Applied role_delete:
+            role_delete(pb::AuthRoleDeleteRequest) -> pb::AuthRoleDeleteResponse;
+        AuthRoleGrantPermission voter Applied role_grant_permission:
+            role_grant_permission(pb::AuthRoleGrantPermissionRequest)
+            -> pb::AuthRoleGrantPermissionResponse;
+        AuthRoleRevokePermission voter Applied role_revoke_permission:
+            role_revoke_permission(pb::AuthRoleRevokePermissionRequest)
+            -> pb::AuthRoleRevokePermissionResponse;
+    };
 
-    LockLock voter Keys seldom(lock);
-    LockUnlock voter Keys seldom(unlock);
+    Election {
+        ElectionCampaign voter Keys campaign:
+            campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
+        ElectionProclaim voter Keys proclaim:
+            proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
+        ElectionLeader voter Keys leader_of:
+            leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
+        ElectionObserve voter Keys observe:
+            observe(v3electionpb::LeaderRequest) -> Messages<v3electionpb::LeaderResponse>;
+        ElectionResign voter Keys resign:
+            resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
+    };
 
-    InspectUsage voter Keys seldom(usage);
-    InspectTop any Root stream(top);
+    Lock {
+        LockLock voter Keys lock: lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
+        LockUnlock voter Keys unlock: unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
+    };
+
+    Inspect {
+        InspectUsage voter Keys usage: usage(inspectpb::UsageRequest) -> inspectpb::UsageResponse;
+        InspectTop any Root top: top(inspectpb::TopRequest) -> Messages<inspectpb::TopResponse>;
+    };
 }
 
-/// Whether this is one of etcd's services.
-pub(crate) fn is_known(service: &str) -> bool {
-    let mut known = Method::all().filter_map(|method| method.path()[1..].split_once('/'));
-    known.any(|(known, _)| known == service)
+async fn decoded<M: Message + Default>(answer: impl Message) -> Result<M, Status> {
+    recoded(&answer)
+}
+
+async fn whole_range(answer: SplicedRange) -> Result<pb::RangeResponse, Status> {
+    answer.decoded().await
+}
+
+async fn chunks(
+    answers: Messages<spliced::RangeStreamResponse>,
+) -> Result<Messages<pb::RangeStreamResponse>, Status> {
+    Ok(answers.map(|chunk| recoded(&chunk?)).boxed())
+}
+
+async fn responses(pieces: Messages<WatchPiece>) -> Result<Messages<pb::WatchResponse>, Status> {
+    Ok(joined(pieces))
 }

@@ -1,8 +1,7 @@
-//! Checks every gRPC call before its message is read, and refuses calls that this member cannot
-//! answer at present.
+//! Refuses calls that this member cannot answer at present. The table checks every call here. A
+//! front end does so in addition before it reads a message, with the headers of the call.
 
-use axum::http::{HeaderMap, HeaderValue, header};
-use axum::response::Response;
+use axum::http::HeaderMap;
 use proto::Method;
 use services::{Caller, metadata};
 use tonic::Status;
@@ -16,19 +15,6 @@ pub(crate) struct Standing {
     pub(crate) has_leader: bool,
     /// Whether it is a learner, which answers only some calls.
     pub(crate) is_learner: bool,
-}
-
-const GRPC: &str = "application/grpc";
-
-/// Whether a request is a gRPC call.
-pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
-    kind.is_some_and(|kind| kind.starts_with(GRPC.as_bytes()))
-}
-
-/// A status as an answer without a body.
-pub(crate) fn refusal(status: Status) -> Response {
-    status.into_http::<axum::body::Body>()
 }
 
 /// Refuses a call that this member cannot answer at present.

@@ -8,10 +8,10 @@ use proto::health::health_check_response::ServingStatus;
 use proto::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
 };
-use services::Caller;
+use services::{Caller, Messages};
 use tonic::Status;
 
-use crate::service::{Answers, Service};
+use crate::service::Service;
 
 /// The name that stands for the whole server, the only one that etcd has.
 const OVERALL: &str = "";
@@ -42,7 +42,7 @@ impl Service {
         &self,
         caller: &Caller,
         request: HealthCheckRequest,
-    ) -> Result<Answers<HealthCheckResponse>, Status> {
+    ) -> Result<Messages<HealthCheckResponse>, Status> {
         let mut end = self.ends.of(caller);
         let is_known = request.service == OVERALL;
         let status = if is_known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };

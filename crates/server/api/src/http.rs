@@ -6,65 +6,22 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::to_bytes;
 use axum::extract::{Path, RawQuery, Request, State};
-use axum::handler::Handler;
-use axum::http::{HeaderValue, Method, StatusCode, Version, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, any, get};
+use axum::routing::any;
+use port::{JSON, Query, TEXT, failure, not_found, page};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
-use services::Connection;
 use state::read;
 
-use crate::access::Gateway;
-use crate::clients::Routes;
 use crate::metrics_page::metrics;
 use crate::peer_pages::{downgrade_enabled, hash_kv, members};
-use crate::redirect::{cleaned, redirect};
 use crate::service::Service;
-use crate::{VERSION, debug, error, gate, gateway, words};
-
-const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
-pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json");
-const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
-
-/// The most bytes that are read of a body that no page needs, as in Go.
-const SKIPPED_BYTES_MAX: usize = 256 << 10;
-
-impl Routes {
-    /// Answers a client's request that is not a gRPC call.
-    pub(crate) async fn page(
-        self: &Arc<Self>,
-        connection: &Arc<Connection>,
-        request: Request,
-    ) -> Response {
-        if let Some(refusal) = self.access.refusal(connection, &request) {
-            return refusal;
-        }
-        let cors = self.access.cors(request.headers());
-        let mut response = if request.method() == Method::OPTIONS {
-            // Browsers send this request first, to learn the headers below. As in etcd, its path
-            // does not matter.
-            StatusCode::OK.into_response()
-        } else if let Some(path) = cleaned(request.uri().path()) {
-            redirect(request, &path).await
-        } else if self.access.gateway == Gateway::Served && gateway::has(request.uri().path()) {
-            self.gateway(connection, request).await
-        } else {
-            self.other(request).await
-        };
-        response.headers_mut().extend(cors);
-        response
-    }
-}
+use crate::{VERSION, error};
 
 /// The pages for clients.
 pub(crate) fn pages(service: Service) -> Router {
-    checks()
-        .route("/debug/vars", page(debug::vars))
-        .route("/version", page(version))
-        .fallback(no_call)
-        .with_state(service)
+    checks().route("/version", page(version)).with_state(service)
 }
 
 /// The pages for monitoring: the health checks and the metrics.
@@ -92,56 +49,6 @@ pub(crate) fn peer_pages(service: Service) -> Router {
         .route("/version", page(version))
         .fallback(not_found)
         .with_state(service)
-}
-
-/// A page that accepts only the method GET.
-fn page<T: 'static>(handler: impl Handler<T, Service>) -> MethodRouter<Service> {
-    // `get` alone would also answer HEAD, but etcd refuses it.
-    get(handler).head(not_allowed).fallback(not_allowed)
-}
-
-/// Reads the body of a request that is refused. Otherwise `hyper` would close the connection after
-/// the answer, while the client may already send its next request.
-pub(crate) async fn skip_body(request: Request) {
-    if request.version() == Version::HTTP_11
-        && let Err(error) = to_bytes(request.into_body(), SKIPPED_BYTES_MAX).await
-    {
-        tracing::debug!("error" = %error, "failed to skip the body of a refused request");
-    }
-}
-
-async fn not_allowed(request: Request) -> Response {
-    skip_body(request).await;
-    let mut refused = failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
-    refused.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
-    refused
-}
-
-/// Answers a request for an unknown path on a port with the API: a gRPC call with a status, and any
-/// other request with a page.
-async fn no_call(request: Request) -> Response {
-    if gate::is_grpc(request.headers()) {
-        return gate::refusal(words::unknown(request.uri().path(), true));
-    }
-    not_found(request).await
-}
-
-/// The same on a port that has only pages.
-pub(crate) async fn not_found(request: Request) -> Response {
-    if gate::is_grpc(request.headers()) {
-        return gate::refusal(words::unknown(request.uri().path(), false));
-    }
-    if let Some(path) = cleaned(request.uri().path()) {
-        return redirect(request, &path).await;
-    }
-    skip_body(request).await;
-    failure(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())
-}
-
-/// A text page with the headers of Go's `http.Error`.
-pub(crate) fn failure(code: StatusCode, text: String) -> Response {
-    let headers = [(header::CONTENT_TYPE, TEXT), (header::X_CONTENT_TYPE_OPTIONS, NOSNIFF)];
-    (code, headers, text).into_response()
 }
 
 async fn version(State(service): State<Service>) -> Response {
@@ -242,7 +149,7 @@ impl Service {
         let query = Query(query.unwrap_or_default());
         let mut lines = String::new();
         let mut is_well = true;
-        for check in checks.iter().filter(|check| !query.excludes(check.name())) {
+        for check in checks.iter().filter(|check| !excludes(&query, check.name())) {
             let held = self.holds(*check).await;
             self.monitor.checked(page, check.name(), held.is_ok());
             match held {
@@ -270,7 +177,7 @@ impl Service {
             }
             Check::LinearizableRead => self.read_one(Freshness::Linearizable).await,
             Check::NonLearner => {
-                let is_learner = self.standing().is_learner;
+                let is_learner = self.is_learner();
                 if is_learner { Err("not supported for learner".to_owned()) } else { Ok(()) }
             }
             Check::SerializableRead => self.read_one(Freshness::Serializable).await,
@@ -283,7 +190,7 @@ impl Service {
         for alarm in alarms.of(AlarmType::None) {
             let name =
                 AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
-            if !query.excludes(name) {
+            if !excludes(query, name) {
                 return Some(format!("ALARM {name}"));
             }
         }
@@ -323,37 +230,7 @@ enum Freshness {
     Serializable,
 }
 
-/// The query of a URL. The names and values that are used here need no decoding.
-pub(crate) struct Query(pub(crate) String);
-
-impl Query {
-    fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-    }
-
-    pub(crate) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.pairs().filter(move |(key, _)| *key == name).map(|(_, value)| value)
-    }
-
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.values(name).next().is_some()
-    }
-
-    fn excludes(&self, name: &str) -> bool {
-        self.values("exclude").any(|value| value == name)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Query;
-
-    #[test]
-    fn queries_are_taken_apart() {
-        let query = Query("verbose&exclude=a&exclude=b&serializable=true".to_owned());
-        assert!(query.has("verbose") && !query.has("a"));
-        assert!(query.excludes("a") && query.excludes("b") && !query.excludes("c"));
-        assert_eq!(query.values("serializable").next(), Some("true"));
-        assert!(!Query(String::new()).has("verbose"));
-    }
+/// Whether a query leaves out the check or the alarm with this name.
+fn excludes(query: &Query, name: &str) -> bool {
+    query.values("exclude").any(|value| value == name)
 }

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use port::on_suitable_thread;
 use proto::inspectpb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
-use services::Caller;
+use services::{Caller, Messages};
 use state::auth::Access;
 use state::read;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use crate::activity::{Grouping, Recording};
-use crate::clients::on_suitable_thread;
 use crate::ends::StreamEnd;
 use crate::error;
 use crate::identify::Identity;
-use crate::service::{Answers, Service};
+use crate::service::Service;
 
 /// The time between reports. Each report visits all watchers, so it must not be too frequent.
 const INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;
@@ -50,7 +50,7 @@ impl Service {
         &self,
         caller: &Caller,
         request: TopRequest,
-    ) -> Result<Answers<TopResponse>, Status> {
+    ) -> Result<Messages<TopResponse>, Status> {
         let TopRequest { interval_ms, separator, depth, by_host } = request;
         if !INTERVALS_MS.contains(&interval_ms) {
             return Err(Status::invalid_argument("the interval must be 100ms to 1h"));

@@ -5,13 +5,14 @@ use std::time::Instant;
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
+use proto::NESTING_MAX;
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest,
 };
 use proto::spliced::{DeleteRangeResponse, PutResponse, RangeStreamResponse, TxnResponse};
-use services::{Caller, PayloadKind, Unsent};
+use services::{Caller, Messages, PayloadKind, Unsent};
 use state::{
     Command, Published, RangePiece, RangeRest, RangeStream, Refusal, StreamRefusal, check, permit,
     read,
@@ -23,7 +24,7 @@ use crate::activity::{received, sent};
 use crate::attributes::Described;
 use crate::error;
 use crate::identify::Identity;
-use crate::service::{Answers, Service, expect_outcome};
+use crate::service::{Service, expect_outcome};
 use crate::slow::Reading;
 
 impl Service {
@@ -56,7 +57,7 @@ impl Service {
         &self,
         caller: &Caller,
         request: RangeRequest,
-    ) -> Result<Answers<RangeStreamResponse>, Status> {
+    ) -> Result<Messages<RangeStreamResponse>, Status> {
         check::range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("range_streaming", || request.attributes());
         let range = RangeStream::new(request.clone(), self.options.request_bytes_max);
@@ -141,6 +142,10 @@ impl Service {
         caller: &Caller,
         request: TxnRequest,
     ) -> Result<TxnResponse, Status> {
+        // An embedded client's request is not decoded, and no member could decode its command.
+        if is_nested_deeper(&request, NESTING_MAX) {
+            return Err(error::too_many_operations());
+        }
         check::txn(&request, self.options.txn_ops_max).map_err(error::of_invalid)?;
         let _step = caller.traces.step("txn", || request.attributes());
         let kept = self.activity.keep(&request);
@@ -292,6 +297,14 @@ impl Service {
         let answer = RangeStreamResponse { range_response: Some(chunk) };
         Ok(Some((answer, (!is_last).then_some(range))))
     }
+}
+
+/// Whether a transaction contains more levels of transactions than this.
+fn is_nested_deeper(txn: &TxnRequest, levels: usize) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
+        Some(Operation::RequestTxn(inner)) => levels == 0 || is_nested_deeper(inner, levels - 1),
+        _ => false,
+    })
 }
 
 fn permit_range(

@@ -11,19 +11,19 @@ use proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use services::Caller;
+use services::{Caller, Messages};
 use state::auth::Access;
 use state::permit::{self, LeasePermit};
 use state::{Command, Published};
-use tonic::{Status, Streaming};
+use tonic::Status;
 use units::LeaseId;
 
 use crate::attributes::Described;
 use crate::ends::StreamEnd;
+use crate::error;
 use crate::identify::Identity;
 use crate::monitor::{Monitor, note_broken};
-use crate::service::{Answers, Service, expect_outcome};
-use crate::{error, words};
+use crate::service::{Service, expect_outcome};
 
 /// The TTL that `LeaseTimeToLive` reports for a lease that does not exist. A keep-alive reports 0.
 const NO_TTL: i64 = -1;
@@ -65,8 +65,8 @@ impl Service {
     pub(crate) async fn lease_keep_alive(
         &self,
         caller: &Caller,
-        requests: Streaming<LeaseKeepAliveRequest>,
-    ) -> Result<Answers<LeaseKeepAliveResponse>, Status> {
+        requests: Messages<LeaseKeepAliveRequest>,
+    ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
         let (end, monitor) = (self.ends.of(caller), Arc::clone(&self.monitor));
         let asked = KeepAlives { end, requests, monitor };
         let asked = stream::try_unfold(asked, |mut asked| async move {
@@ -78,7 +78,13 @@ impl Service {
                 let (service, caller) = (service.clone(), caller.clone());
                 async move { service.kept_alive(&caller, id).await }
             })
-            .try_buffered(RENEWALS_MAX);
+            .try_buffered(RENEWALS_MAX)
+            .boxed();
+        // The stream ends after the first renewal that fails.
+        let answers = stream::try_unfold(answers, |mut answers| async move {
+            let answer = answers.try_next().await?;
+            Ok(answer.map(|answer| (answer, answers)))
+        });
         Ok(answers.boxed())
     }
 
@@ -148,7 +154,7 @@ impl Service {
 
 /// The requests of a stream of keep-alives.
 struct KeepAlives {
-    requests: Streaming<LeaseKeepAliveRequest>,
+    requests: Messages<LeaseKeepAliveRequest>,
     end: StreamEnd,
     monitor: Arc<Monitor>,
 }
@@ -157,11 +163,11 @@ impl KeepAlives {
     /// The lease of the next request; `None` when the client sends no more.
     async fn next(&mut self) -> Result<Option<LeaseId>, Status> {
         let request = tokio::select! {
-            request = self.requests.message() => request,
+            request = self.requests.try_next() => request,
             status = self.end.wait() => return Err(status),
         };
         let broken = &self.monitor.renewals_broken;
-        let request = request.map_err(|status| note_broken(words::of_etcd(status), broken))?;
+        let request = request.map_err(|status| note_broken(status, broken))?;
         Ok(request.map(|request| LeaseId(request.id)))
     }
 }

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::Response;
 use bytes::{Buf, BytesMut};
+use futures_util::{StreamExt, stream};
 use proto::etcdserverpb::RangeRequest;
-use services::{Caller, Connection, Data, PayloadKind, Unsent};
+use services::{Caller, Connection, Data, Messages, PayloadKind, SplicedRange, Unsent};
 use state::RangeRest;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;
 use tracing::warn;
 
 use crate::error;
 use crate::service::Service;
-use crate::unary::{self, Body};
 
 /// The most bytes of records that are collected before an answer begins. The heads of further keys
 /// are read twice. A connection may have as many unsent bytes.
@@ -28,15 +28,26 @@ const PIECE_BYTES: usize = 4 << 20;
 /// the engine on the disk.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(600);
 
+/// The messages that a task sends, followed by its error if it fails.
+pub(crate) fn sent_by<T: Send + 'static>(
+    task: JoinHandle<Result<(), Status>>,
+    mut messages: mpsc::Receiver<T>,
+) -> Messages<T> {
+    let failure = stream::once(task)
+        .filter_map(async |sent| sent.unwrap_or_else(|_| Err(error::stopped())).err().map(Err));
+    let messages = stream::poll_fn(move |context| messages.poll_recv(context));
+    messages.map(Ok).chain(failure).boxed()
+}
+
 impl Service {
     /// Answers a range.
     pub(crate) async fn send_range(
         &self,
         caller: &Caller,
         request: RangeRequest,
-    ) -> Result<Response<Body>, Status> {
+    ) -> Result<SplicedRange, Status> {
         let (first, rest) = self.begin_range(caller, &request, COLLECTED_BYTES_MAX).await?;
-        let Some(rest) = rest else { return unary::range(first) };
+        let Some(rest) = rest else { return Ok(first.into()) };
         let (sender, pieces) = mpsc::channel(1);
         let bytes = rest.bytes();
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
@@ -47,7 +58,7 @@ impl Service {
                 warn!("error" = status.message(), "failed to send range to client");
             })
         });
-        unary::long_range(first, unary::Rest { bytes, pieces, task })
+        Ok(SplicedRange::begun(first, bytes, sent_by(task, pieces)))
     }
 
     async fn send_rest(

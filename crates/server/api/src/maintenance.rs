@@ -54,7 +54,7 @@ impl Service {
             raft_applied_index: published.applied.index.0,
             errors: errors(status.leader, &published),
             db_size_in_use: bytes(in_use),
-            is_learner: self.standing().is_learner,
+            is_learner: self.is_learner(),
             storage_version: published
                 .cluster_version
                 .map_or_else(String::new, |version| version.to_string()),

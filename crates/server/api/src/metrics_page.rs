@@ -8,10 +8,10 @@ use axum::response::{IntoResponse, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use metrics::{Page, add_process};
+use port::failure;
 use tokio::task::spawn_blocking;
 
 use crate::error;
-use crate::http::failure;
 use crate::service::Service;
 
 /// The content type of Prometheus' text format, as etcd sends it.
@@ -69,10 +69,10 @@ pub(crate) async fn metrics(State(service): State<Service>, headers: HeaderMap) 
         let labels = [("Reason", reason.message())];
         page.add("etcd_server_learner_promote_failures", &labels, count);
     }
+    service.more_metrics.iter().for_each(|show| show(&mut page));
     service.monitor.show(&mut page);
     service.facts.show(&mut page);
     add_process(&mut page);
-    add_allocations(&mut page);
     drop(scrape);
     service.monitor.scrapes.add(1);
     let (format, text) = ([(header::CONTENT_TYPE, FORMAT)], page.finish());
@@ -105,16 +105,4 @@ fn gzip(text: &str) -> io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(text.as_bytes())?;
     encoder.finish()
-}
-
-/// Adds the metrics of the allocator, if the program has one that counts.
-fn add_allocations(page: &mut Page) {
-    let Some(totals) = profile::heap_totals() else { return };
-    page.add("go_memstats_alloc_bytes", &[], totals.live_bytes);
-    page.add("go_memstats_alloc_bytes_total", &[], totals.allocated_bytes);
-    page.add("go_memstats_buck_hash_sys_bytes", &[], profile::heap_profile_bytes());
-    page.add("go_memstats_frees_total", &[], totals.frees);
-    page.add("go_memstats_heap_alloc_bytes", &[], totals.live_bytes);
-    page.add("go_memstats_heap_objects", &[], totals.live_objects);
-    page.add("go_memstats_mallocs_total", &[], totals.allocations);
 }

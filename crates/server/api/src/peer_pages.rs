@@ -4,11 +4,11 @@ use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use port::{JSON, failure};
 use serde_json::Value;
 use units::Revision;
 
 use crate::error;
-use crate::http::{JSON, failure};
 use crate::service::Service;
 
 const CLUSTER_ID: &str = "x-etcd-cluster-id";

@@ -18,6 +18,13 @@ pub fn without_secrets(arguments: &[String]) -> Vec<String> {
     arguments.iter().enumerate().map(shown).collect()
 }
 
+/// The arguments of this process, without such values.
+#[must_use]
+pub fn command_line() -> Vec<String> {
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    without_secrets(&words.collect::<Vec<_>>())
+}
+
 #[cfg(test)]
 mod tests {
     use super::without_secrets;

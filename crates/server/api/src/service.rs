@@ -1,15 +1,15 @@
 //! The state and the functions that all services share.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use futures_util::Stream;
+use axum::http::HeaderMap;
 use host::Handle;
+use metrics::Page;
+use proto::Method;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
-use services::Tracer;
+use services::{Caller, Services};
 use state::{Command, Fault, Outcome, Published, Quota, Refusal};
 use tokio::sync::{Semaphore, watch};
 use tonic::Status;
@@ -17,17 +17,14 @@ use tracing::warn;
 use units::NodeId;
 use urls::Scheme;
 
-use crate::access::Access;
 use crate::activity::Activity;
-use crate::clients::Clients;
 use crate::ends::Ends;
 use crate::identify::Logins;
 use crate::lease::Renewable;
-use crate::locks::Locks;
 use crate::metrics_page::ProgramInfo;
-use crate::monitor::{MetricsLevel, Monitor};
+use crate::monitor::Monitor;
 use crate::snapshot::DOWNLOADS_MAX;
-use crate::{error, gate, http};
+use crate::{error, gate};
 
 /// The limits and timeouts of the API.
 #[derive(Clone, Copy, Debug)]
@@ -43,12 +40,8 @@ pub struct Options {
     /// Reads that take longer are logged: `--warning-apply-duration`, because etcd counts reads as
     /// applied requests.
     pub slow_read: Duration,
-    /// Requests that take longer are logged: `--warning-unary-request-duration`.
-    pub slow_request: Duration,
     /// The schemes of URLs that the members' transport can connect to.
     pub peer_schemes: &'static [Scheme],
-    /// Which figures `/metrics` shows: `--metrics`.
-    pub metrics: MetricsLevel,
 }
 
 /// The bytes that a message may have in addition to its command. etcd's value.
@@ -70,18 +63,20 @@ pub(crate) struct Service {
     pub(crate) options: Options,
     pub(crate) ends: Ends,
     pub(crate) logins: Arc<Logins>,
-    pub(crate) locks: Locks,
+    /// Answers the calls for locks and elections.
+    pub(crate) locks: Arc<Services>,
     /// Permits for downloads of snapshots.
     pub(crate) downloads: Arc<Semaphore>,
     pub(crate) renewable: Renewable,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) facts: Arc<ProgramInfo>,
-    pub(crate) tracers: Arc<[Arc<dyn Tracer>]>,
+    /// The figures of front ends, and others that the member does not know.
+    pub(crate) more_metrics: Arc<Vec<ShowMetrics>>,
 }
 
-/// A stream of answers.
-pub(crate) type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+/// Adds figures to the page of metrics.
+pub(crate) type ShowMetrics = Arc<dyn Fn(&mut Page) + Send + Sync>;
 
 impl Service {
     pub(crate) fn new(
@@ -91,10 +86,9 @@ impl Service {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let ends = Ends::new(handle.clone(), options.election_timeout, stopping);
-        let (logins, monitor) = (Arc::new(logins), Arc::new(Monitor::new(options.metrics)));
-        let (locks, renewable) = (Locks::new(), Renewable::default());
+        let (logins, monitor) = (Arc::new(logins), Arc::new(Monitor::new()));
         let downloads = Arc::new(Semaphore::new(DOWNLOADS_MAX));
-        let (activity, facts, tracers) = Default::default();
+        let (locks, renewable, activity, facts, more_metrics) = Default::default();
         Self {
             handle,
             options,
@@ -106,17 +100,27 @@ impl Service {
             monitor,
             activity,
             facts,
-            tracers,
+            more_metrics,
         }
     }
 
-    /// The member's state for the checks in `gate.rs`.
-    pub(crate) fn standing(&self) -> gate::Standing {
+    /// Refuses a call that this member cannot answer at present.
+    pub(crate) fn gate(
+        &self,
+        method: Method,
+        caller: &Caller,
+        headers: &HeaderMap,
+    ) -> Result<(), Status> {
+        // The leader is read only for a caller that requires one, because that takes a lock.
+        let has_leader = !caller.requires_leader || self.leader().is_some();
+        let standing = gate::Standing { has_leader, is_learner: self.is_learner() };
+        gate::admit(method, caller, headers, standing)
+    }
+
+    /// Whether this member is a learner.
+    pub(crate) fn is_learner(&self) -> bool {
         let id = self.handle.identity().node;
-        gate::Standing {
-            has_leader: self.leader().is_some(),
-            is_learner: self.handle.peek(|state| state.conf_state.learners.contains(&id)),
-        }
+        self.handle.peek(|state| state.conf_state.learners.contains(&id))
     }
 
     /// The leader, if this member knows one.
@@ -213,8 +217,7 @@ impl Service {
 
     /// Refuses a linearizable read on a learner.
     pub(crate) fn refuse_learner(&self) -> Result<(), Status> {
-        let is_learner = self.standing().is_learner;
-        if is_learner { Err(error::not_supported_for_learner()) } else { Ok(()) }
+        if self.is_learner() { Err(error::not_supported_for_learner()) } else { Ok(()) }
     }
 }
 
@@ -230,54 +233,3 @@ macro_rules! expect_outcome {
     };
 }
 pub(crate) use expect_outcome;
-
-/// The API of a member.
-pub struct Api(Service);
-
-impl Api {
-    /// The API of this member. All streams end when `stopping` becomes true, because they would not
-    /// end by themselves. This must be called on a runtime.
-    #[must_use]
-    pub fn new(
-        handle: Handle,
-        options: Options,
-        logins: Logins,
-        stopping: watch::Receiver<bool>,
-    ) -> Self {
-        Self(Service::new(handle, options, logins, stopping))
-    }
-
-    /// The same API, whose metrics show these facts.
-    #[must_use]
-    pub fn with_facts(self, facts: ProgramInfo) -> Self {
-        let Self(service) = self;
-        Self(Service { facts: Arc::new(facts), ..service })
-    }
-
-    /// The same API, which reports each call to these tracers.
-    #[must_use]
-    pub fn with_tracers(self, tracers: &[Arc<dyn Tracer>]) -> Self {
-        Self(Service { tracers: tracers.into(), ..self.0 })
-    }
-
-    /// The service for clients. It answers calls of etcd's services, the JSON gateway and the API's
-    /// pages, and passes all other requests to `others`.
-    ///
-    /// # Panics
-    ///
-    /// When `others` has a page with the same path as a page of the API.
-    pub fn clients(&self, access: Access, others: Router) -> Clients {
-        let Self(service) = self;
-        Clients::new(service.clone(), access, http::pages(service.clone()).merge(others))
-    }
-
-    /// The pages for monitoring: the health checks and the metrics.
-    pub fn checks(&self) -> Router {
-        http::check_pages(self.0.clone())
-    }
-
-    /// The pages for other members. The transport's own services are separate.
-    pub fn peers(&self) -> Router {
-        http::peer_pages(self.0.clone())
-    }
-}

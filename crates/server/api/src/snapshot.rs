@@ -2,17 +2,16 @@
 
 use std::time::Instant;
 
-use futures_util::{StreamExt, stream};
 use host::{SnapshotChunk, send_snapshot_file};
 use proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
-use services::Caller;
+use services::{Caller, Messages};
 use tokio::sync::mpsc;
 use tonic::Status;
 use tracing::warn;
 
 use crate::error;
-use crate::long_range::STALL_MAX;
-use crate::service::{Answers, Service};
+use crate::long_range::{STALL_MAX, sent_by};
+use crate::service::Service;
 
 /// Downloads that run at once; others wait. Each occupies one of the threads for long reads.
 pub(crate) const DOWNLOADS_MAX: usize = 4;
@@ -25,8 +24,8 @@ impl Service {
         &self,
         caller: &Caller,
         _: SnapshotRequest,
-    ) -> Result<Answers<SnapshotResponse>, Status> {
-        let (to_client, mut messages) = mpsc::channel(QUEUED_MAX);
+    ) -> Result<Messages<SnapshotResponse>, Status> {
+        let (to_client, messages) = mpsc::channel(QUEUED_MAX);
         let (service, mut end) = (self.clone(), self.ends.of(caller));
         // A stream is not polled while its client does not read. The download must end then too,
         // because a member that stops waits for its reads.
@@ -41,10 +40,7 @@ impl Service {
                 warn!("error" = status.message(), "failed to send database snapshot to client");
             })
         });
-        let failure = stream::once(task)
-            .filter_map(async |sent| sent.unwrap_or_else(|_| Err(error::stopped())).err().map(Err));
-        let messages = stream::poll_fn(move |context| messages.poll_recv(context));
-        Ok(messages.map(Ok).chain(failure).boxed())
+        Ok(sent_by(task, messages))
     }
 
     /// Sends the file. Dropping the future ends the read.

@@ -1,40 +1,30 @@
 //! `etcdserverpb.Watch`: streams of changes.
 
 mod encode;
-mod frames;
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::http::{Request, Response, header};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use host::WatchStream;
 use prost::Message;
-use proto::Method;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::spliced::WatchResponse;
-use services::{Caller, PayloadKind, Unsent};
+use services::{Caller, Messages, PayloadKind, Unsent, WatchPiece};
 use state::Published;
 use state::auth::Access;
-use tonic::codec::Codec;
-use tonic::{Status, Streaming};
-use tonic_prost::ProstCodec;
+use tonic::Status;
 use units::Revision;
 use watch::{Create, Filters, WatchId};
 
-use self::encode::{Encoding, Limits, Piece};
-use self::frames::Frames;
-use crate::activity::{Watchers, received, sent};
+use self::encode::{Encoding, Limits};
+use crate::activity::{Watchers, received};
 use crate::attributes::Described;
-use crate::codec::Counted;
 use crate::ends::StreamEnd;
-use crate::messages::Messages;
+use crate::error;
 use crate::monitor::{Sent, note_broken};
-use crate::service::{Answers, Service};
-use crate::unary::{self, Body};
-use crate::{error, words};
+use crate::service::Service;
 
 /// Up to this many previous values are read on the connection's thread. Each is one access.
 const READS_INLINE_MAX: usize = 32;
@@ -51,59 +41,45 @@ const CREATING_MAX: usize = 1_024;
 impl Service {
     pub(crate) async fn watch(
         &self,
-        method: Method,
         caller: &Caller,
-        request: Request<axum::body::Body>,
-    ) -> Result<Response<Body>, Status> {
-        unary::check_encoding(request.headers())?;
-        self.admit(method, caller).await?;
-        let codec = ProstCodec::<WatchResponse, WatchRequest>::default();
-        let decoder = Counted::new(codec, self, method, caller).decoder();
-        let body = Messages::new(request.into_body(), &caller.connection);
-        let bytes_max = Some(self.options.message_bytes_max());
-        let requests = Streaming::new_request(decoder, body, None, bytes_max);
-        let (monitor, activity) = (Arc::clone(&self.monitor), Arc::clone(&self.activity));
-        let connection = Arc::clone(&caller.connection);
-        let pieces = self.watching(caller, Some(requests))?.pieces(PIECE_BYTES);
-        let counted = pieces.inspect_ok(move |piece| {
-            if let Some(bytes) = piece.begins {
-                monitor.streamed_out(method, bytes);
-                activity.count_client(&connection, || sent(bytes));
-            }
-        });
-        let body = axum::body::Body::new(Frames::new(counted.boxed()));
-        Ok(Body::other(([(header::CONTENT_TYPE, unary::GRPC)], body)))
-    }
-
-    /// Creates a single watcher.
-    pub(crate) async fn watch_one(
-        &self,
-        caller: &Caller,
-        request: WatchCreateRequest,
-    ) -> Result<Answers<WatchResponse>, Status> {
-        let mut watching = self.watching(caller, None)?;
-        let request_union = Some(RequestUnion::CreateRequest(request));
-        watching.take(WatchRequest { request_union }).await?;
-        // A stream of single messages needs no pieces.
-        Ok(watching.pieces(usize::MAX).map_ok(|piece| piece.fields).boxed())
-    }
-
-    fn watching(
-        &self,
-        caller: &Caller,
-        requests: Option<Streaming<WatchRequest>>,
-    ) -> Result<Watching, Status> {
-        Ok(Watching {
+        requests: Messages<WatchRequest>,
+    ) -> Result<Messages<WatchPiece>, Status> {
+        let watching = Watching {
             service: self.clone(),
             caller: caller.clone(),
             end: self.ends.of(caller),
-            requests,
+            requests: Some(requests),
             changes: self.handle.watch().map_err(error::of_host)?,
             watchers: Watchers::new(&self.activity, &caller.connection),
             denied: None,
             encoding: None,
             unsent: None,
-        })
+        };
+        let fragment_bytes_max = self.options.message_bytes_max();
+        let limits = Limits { fragment_bytes_max, piece_bytes: PIECE_BYTES };
+        let pieces = stream::try_unfold(watching, move |mut watching| async move {
+            Ok(Some((watching.next(limits).await?, watching)))
+        });
+        Ok(pieces.boxed())
+    }
+
+    /// Checks that the caller can read the keys that it wants to watch. As in etcd, a watcher
+    /// remains when the permission is revoked later.
+    async fn permit_watcher(
+        &self,
+        caller: &Caller,
+        request: &WatchCreateRequest,
+    ) -> Result<(), Status> {
+        // Such a request is refused in any case, with another reason.
+        if request.start_revision < 0 || !self.handle.published().auth.is_enabled() {
+            return Ok(());
+        }
+        let identity = self.identify(caller).await?;
+        // An empty key stands for the lowest one.
+        let key = if request.key.is_empty() { &[0][..] } else { &request.key };
+        let auth = &self.handle.published().auth;
+        let permitted = auth.check(identity.caller(), Access::Read, key, &request.range_end);
+        permitted.map_err(|refusal| error::of_refusal(refusal.into()))
     }
 }
 
@@ -112,7 +88,7 @@ struct Watching {
     service: Service,
     caller: Caller,
     /// `None` when the client sends no more, which does not end the stream.
-    requests: Option<Streaming<WatchRequest>>,
+    requests: Option<Messages<WatchRequest>>,
     changes: WatchStream,
     end: StreamEnd,
     watchers: Watchers,
@@ -126,19 +102,10 @@ struct Watching {
 }
 
 impl Watching {
-    fn pieces(self, piece_bytes: usize) -> Answers<Piece> {
-        let fragment_bytes_max = self.service.options.message_bytes_max();
-        let limits = Limits { fragment_bytes_max, piece_bytes };
-        let pieces = stream::try_unfold(self, move |mut watching| async move {
-            Ok(Some((watching.next(limits).await?, watching)))
-        });
-        pieces.boxed()
-    }
-
     /// The next piece, or the error that ends the stream. A stream never ends without an error,
     /// because Go's client would end all its watches; it resumes them after
     /// [`Code::Unavailable`](tonic::Code).
-    async fn next(&mut self, limits: Limits) -> Result<Piece, Status> {
+    async fn next(&mut self, limits: Limits) -> Result<WatchPiece, Status> {
         // The client has room for the next piece, so it has received most of the former one.
         self.unsent = None;
         loop {
@@ -156,7 +123,7 @@ impl Watching {
             tokio::select! {
                 request = said(&mut self.requests), if accepts => {
                     let broken = &self.service.monitor.watches_broken;
-                    match request.map_err(|status| note_broken(words::of_etcd(status), broken))? {
+                    match request.map_err(|status| note_broken(status, broken))? {
                         Some(request) => self.take(request).await?,
                         None => self.requests = None,
                     }
@@ -175,27 +142,12 @@ impl Watching {
 
     async fn take(&mut self, request: WatchRequest) -> Result<(), Status> {
         if let Some(RequestUnion::CreateRequest(request)) = &request.request_union
-            && let Err(status) = self.permit(request).await
+            && let Err(status) = self.service.permit_watcher(&self.caller, request).await
         {
             self.denied = Some(encode::denied(&status, self.service.header()));
             return Ok(());
         }
         self.pass_on(request).map_err(error::of_host)
-    }
-
-    /// Checks that the caller can read the keys that it wants to watch. As in etcd, a watcher
-    /// remains when the permission is revoked later.
-    async fn permit(&self, request: &WatchCreateRequest) -> Result<(), Status> {
-        // Such a request is refused in any case, with another reason.
-        if request.start_revision < 0 || !self.service.handle.published().auth.is_enabled() {
-            return Ok(());
-        }
-        let identity = self.service.identify(&self.caller).await?;
-        // An empty key stands for the lowest one.
-        let key = if request.key.is_empty() { &[0][..] } else { &request.key };
-        let auth = &self.service.handle.published().auth;
-        let permitted = auth.check(identity.caller(), Access::Read, key, &request.range_end);
-        permitted.map_err(|refusal| error::of_refusal(refusal.into()))
     }
 
     fn pass_on(&mut self, request: WatchRequest) -> Result<(), host::Error> {
@@ -233,7 +185,7 @@ impl Watching {
         &mut self,
         (encoding, sent, took): (Encoding, Sent, Duration),
         limits: Limits,
-    ) -> Result<Piece, Status> {
+    ) -> Result<WatchPiece, Status> {
         let (handle, connection) = (&self.service.handle, &self.caller.connection);
         connection.budget.to_send(PayloadKind::Changes).await;
         let (began, id) = (Instant::now(), WatchId(encoding.watch_id()));
@@ -265,10 +217,10 @@ impl Watching {
 /// The client's next request, or `None` if it sends no more. The caller then sets `requests` to
 /// `None`, and with that, this function waits forever.
 async fn said(
-    requests: &mut Option<Streaming<WatchRequest>>,
+    requests: &mut Option<Messages<WatchRequest>>,
 ) -> Result<Option<WatchRequest>, Status> {
     match requests {
-        Some(requests) => requests.message().await,
+        Some(requests) => requests.try_next().await,
         None => std::future::pending().await,
     }
 }

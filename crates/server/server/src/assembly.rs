@@ -57,9 +57,28 @@ impl Assembly {
 
     /// Chooses the parts, and adapts the configuration to them.
     pub(crate) fn settle(self, config: Config) -> Result<Settled, BadConfig> {
+        check_front_ends(&config)?;
         let (config, chosen) = self.parts.settle(config)?;
         Ok(Settled { config, chosen, routes: self.routes, restart: Restart::default() })
     }
+}
+
+/// Refuses a setting that asks for a front end that is not compiled in.
+fn check_front_ends(Config { http, diagnostics, .. }: &Config) -> Result<(), BadConfig> {
+    let lacks_gateway = http.enable_grpc_gateway && !cfg!(feature = "front-gateway");
+    let lacks_profiles = diagnostics.profiles && !cfg!(feature = "profile");
+    let lacks_call_log = diagnostics.call_log && !cfg!(feature = "front-debug");
+    for (is_lacking, what, feature) in [
+        (lacks_gateway, "--enable-grpc-gateway: the JSON gateway", "front-gateway"),
+        (lacks_profiles, "--enable-pprof: /debug/pprof/", "profile"),
+        (lacks_call_log, "/debug/requests", "front-debug"),
+    ] {
+        if is_lacking {
+            let text = format!("{what} is not compiled in: build with the feature {feature}");
+            return Err(BadConfig::Part(text));
+        }
+    }
+    Ok(())
 }
 
 /// The configuration, the chosen parts and the routes of a member, after all checks.

@@ -5,9 +5,9 @@ mod spans;
 
 use std::sync::Arc;
 
-use api::{CallLog, Tracer, profile_pages};
 use axum::Router;
 use futures_util::future::BoxFuture;
+use services::Tracer;
 use tracing::info;
 
 use crate::{BadConfig, DiagnosticsConfig, TracingConfig};
@@ -27,13 +27,15 @@ impl Diagnostics {
     /// Must be called before the engine is opened, so that heap profiles contain its memory.
     pub(crate) fn start(config: &DiagnosticsConfig) -> Result<Self, BadConfig> {
         let mut started = Self::default();
+        #[cfg(feature = "profile")]
         if config.profiles {
             profile::sample_heap();
-            started.pages = profile_pages();
+            started.pages = debug::profile_pages(&api::secrets::command_line());
             info!("path" = "/debug/pprof", "pprof is enabled");
         }
+        #[cfg(feature = "front-debug")]
         if config.call_log {
-            let log = CallLog::default();
+            let log = debug::CallLog::default();
             started.pages = started.pages.merge(log.pages());
             started.tracers.push(Arc::new(log));
         }

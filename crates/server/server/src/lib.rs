@@ -3,7 +3,7 @@
 //! ```text
 //!   arguments, environment ──► Config ──► parts, DataDir, origin ──► assemble ──► Member
 //!                                       peer port: transport, pages ◄──┤
-//!                          client port: api, once it has joined     ◄──┘
+//!                          client port: front ends, once joined     ◄──┘
 //! ```
 //!
 //! The input is what etcd's flags say. The output is a running member, or an error of one line.
@@ -23,8 +23,8 @@
 //!
 //! # Where to start
 //!
-//! [`run()`], the program's entry point, then [`Member`] and `parts.rs`. The [`guide`] explains how
-//! to build on this crate.
+//! [`run()`], the program's entry point, then [`Member`] and `parts.rs`. `front_ends.rs` has the
+//! front ends that features choose. The crate `server` offers this crate with all of them.
 
 mod adoption;
 mod ask;
@@ -37,7 +37,7 @@ mod corruption;
 mod diagnostics;
 mod discovery;
 mod error;
-pub mod guide;
+mod front_ends;
 mod log;
 mod member;
 mod notify;
@@ -47,6 +47,7 @@ mod run;
 mod security;
 mod start;
 
+pub use self::member::Member;
 pub use assembly::Assembly;
 pub use config::{
     AutoCompaction, BadConfig, ClusterConfig, ClusterState, CompactionSteps, Config,
@@ -59,11 +60,11 @@ pub use datadir::{
 pub use error::Error;
 pub use host::{Handle, Unrepaired};
 pub use listen::Keepalive;
-pub use member::Member;
 pub use parts::{
     Carrier, ConsensusPart, IncomingTunnels, OpeningTunnel, Parts, TransportOptions, TransportPart,
     TransportSite, Tunnel,
 };
+#[cfg(feature = "profile")]
 pub use profile::ProfiledAllocator;
 pub use run::{run, run_of};
 /// The TLS settings in [`Config`] and [`TransportSite`].

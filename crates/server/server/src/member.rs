@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{
-    Access, Api, Clients, Connection, ConnectionBudget, Gateway, Logins, MetricsLevel, ProgramInfo,
-    ServedRequests,
-};
+use api::{Api, Logins, ProgramInfo};
 use datadir::DataDir;
 use host::{Ending, Handle};
 use identity::{AuthToken, Passwords};
 use listen::{Bound, Client, Listening, Options, Ports, Workers, for_all_clients};
+use port::{Access, MetricsLevel, ServedRequests};
+use services::{Connection, ConnectionBudget, Services};
 use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -22,11 +21,12 @@ use urls::Urls;
 use crate::assemble::{AmongPeers, Carried, Plan};
 use crate::assembly::Settled;
 use crate::diagnostics::Diagnostics;
+use crate::front_ends::{ClientPort, FrontEnds};
 use crate::parts::ChosenParts;
 use crate::run::GO_VERSION;
 use crate::security::Security;
 use crate::start::{begin, blocking};
-use crate::{Assembly, Config, Error, HttpConfig, adoption, corruption, repair};
+use crate::{Assembly, Config, Error, adoption, corruption, repair};
 
 /// etcd warns of higher limits than these, and operators search their logs for its lines.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
@@ -42,6 +42,7 @@ const JOIN_PAUSE: Duration = Duration::from_millis(100);
 pub struct Member {
     plan: Arc<Plan>,
     handle: Handle,
+    api: Api,
     clients: Serving,
     /// The server for `--listen-client-http-urls`, if there are any.
     pages: Option<Serving>,
@@ -119,10 +120,8 @@ impl Member {
             corruption::check(&handle).await.inspect_err(note)?;
         }
         let stop = watch::Sender::new(false);
-        let api = api_of(&handle, &plan, logins, stop.subscribe());
-        let api = api.with_tracers(&diagnostics.tracers);
-        let routes = routes(&handle).merge(diagnostics.pages.clone());
-        let client_routes = api.clients(access(&config.http), routes);
+        let (api, port) = api_of(&handle, &plan, logins, &diagnostics, stop.subscribe());
+        let port = port.with_router(routes(&handle));
         carried.served = carried.served.merge(api.peers());
         let peers = serve_peers(peers, carried, workers, &plan)?;
         let checks = checks.map(|bound| serve_checks(bound, &api, &plan)).transpose()?;
@@ -132,20 +131,29 @@ impl Member {
         let _placeholder = adoption::keep_etcd_out(&plan, &handle).await;
         announce_membership(&plan, &handle);
         let offer = if pages.is_some() { ServedRequests::Calls } else { ServedRequests::All };
-        let clients = serve_clients(clients, client_routes.offering(offer), &plan, stop);
+        let clients = serve_clients(clients, port.offering(offer), &plan, stop);
         let pages = pages.map(|pages| {
             let stop = watch::Sender::new(false);
-            serve_clients(pages, client_routes.offering(ServedRequests::Pages), &plan, stop)
+            serve_clients(pages, port.offering(ServedRequests::Pages), &plan, stop)
         });
         info!("ready to serve client requests");
         announce(config);
-        Ok(Self { plan, handle, clients, pages, checks, peers, diagnostics, _placeholder })
+        Ok(Self { plan, handle, api, clients, pages, checks, peers, diagnostics, _placeholder })
     }
 
     /// The interface for programs that embed the member: propose, read, watch, and query its state.
     #[must_use]
     pub fn handle(&self) -> &Handle {
         &self.handle
+    }
+
+    /// etcd's API of this member, without a socket. `client::Client::over` makes a client of it.
+    /// Calls are checked like those of other clients, so they need a token if authentication is
+    /// enabled. Like a clone of the [handle](Self::handle), the result keeps the member's threads
+    /// running if the member is dropped without [`stop`](Self::stop).
+    #[must_use]
+    pub fn services(&self) -> Services {
+        self.api.services()
     }
 
     /// Waits until the member has ended by itself: it was removed from its cluster, or it failed.
@@ -288,7 +296,7 @@ pub(crate) fn serve_peers(
 /// Serves clients at these addresses until `stop` is true.
 fn serve_clients(
     listening: Listening,
-    routes: Clients,
+    routes: ClientPort,
     plan: &Plan,
     stop: watch::Sender<bool>,
 ) -> Serving {
@@ -423,19 +431,29 @@ fn logins(config: &Config) -> Result<Logins, Error> {
     })
 }
 
-/// Who may send HTTP requests.
-fn access(config: &HttpConfig) -> Access {
-    Access {
-        origins: config.cors.iter().collect(),
-        hosts: config.host_whitelist.iter().collect(),
-        gateway: if config.enable_grpc_gateway { Gateway::Served } else { Gateway::Missing },
-    }
-}
-
-/// The API of a member. Its metrics show facts about the program.
-fn api_of(handle: &Handle, plan: &Plan, logins: Logins, stopping: watch::Receiver<bool>) -> Api {
-    let facts = ProgramInfo { features: plan.config.features(), runtime: GO_VERSION };
-    Api::new(handle.clone(), api_options(plan), logins, stopping).with_facts(facts)
+/// The API of a member, and the service of its client URLs. Its metrics show facts about the
+/// program.
+fn api_of(
+    handle: &Handle,
+    plan: &Plan,
+    logins: Logins,
+    diagnostics: &Diagnostics,
+    stopping: watch::Receiver<bool>,
+) -> (Api, ClientPort) {
+    let (config, limits) = (&plan.config, api_options(plan));
+    let facts = ProgramInfo { features: config.features(), runtime: GO_VERSION };
+    let api = Api::new(handle.clone(), limits, logins, stopping.clone()).with_facts(facts);
+    let mut options = port::Options::new(limits.message_bytes_max(), stopping);
+    options.slow_request = config.warning_request_duration;
+    options.metrics =
+        if config.extensive_metrics { MetricsLevel::Extensive } else { MetricsLevel::Basic };
+    options.tracers.clone_from(&diagnostics.tracers);
+    options.hooks = api.hooks();
+    let http = &config.http;
+    let access = Access::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
+    let front_ends = FrontEnds { access, options, has_gateway: http.enable_grpc_gateway };
+    let (api, port) = front_ends.serve(api);
+    (api, port.with_router(diagnostics.pages.clone()))
 }
 
 fn api_options(Plan { config, chosen, .. }: &Plan) -> api::Options {
@@ -445,12 +463,6 @@ fn api_options(Plan { config, chosen, .. }: &Plan) -> api::Options {
         quota: state::Quota { bytes_max: config.quota_bytes },
         election_timeout: config.election_timeout,
         slow_read: config.warning_apply_duration,
-        slow_request: config.warning_request_duration,
         peer_schemes: chosen.transport.schemes(),
-        metrics: if config.extensive_metrics {
-            MetricsLevel::Extensive
-        } else {
-            MetricsLevel::Basic
-        },
     }
 }

@@ -13,6 +13,7 @@ use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use proto::etcdserverpb::ResponseHeader;
 use proto::spliced::WatchResponse;
+use services::WatchPiece;
 use state::{Fault, Published, Snapshot};
 use tonic::Status;
 use units::Revision;
@@ -23,14 +24,6 @@ const PREV_KV: u8 = 0x1a;
 
 /// The watcher's id in a response that belongs to no watcher.
 const NO_WATCHER: i64 = -1;
-
-/// A message, or a part of one. The encodings of its pieces together are that of the message.
-#[derive(Debug)]
-pub(super) struct Piece {
-    pub(super) fields: WatchResponse,
-    /// The length of the whole message, if this piece begins it.
-    pub(super) begins: Option<usize>,
-}
 
 /// The sizes at which responses are split.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +48,7 @@ pub(super) struct Encoding {
 
 /// A piece, and the rest of its response. `None` if the message cannot be completed, because a
 /// compaction has removed its events, or previous values since it was measured.
-pub(super) type Encoded = Option<(Piece, Option<Encoding>)>;
+pub(super) type Encoded = Option<(WatchPiece, Option<Encoding>)>;
 
 /// An event that is not encoded yet, after the position that follows it and its revision.
 type Pending<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
@@ -148,10 +141,11 @@ impl Encoding {
         }
         (self.next, self.missing) = (next, (lacking, lacking_bytes));
         let piece = if is_begun {
-            Piece { fields: WatchResponse { events, ..WatchResponse::default() }, begins: None }
+            WatchPiece::new(WatchResponse { events, ..WatchResponse::default() }, None)
         } else {
             let fields = WatchResponse { events, fragment, ..self.envelope.clone() };
-            Piece { begins: Some(fields.encoded_len() + lacking_bytes), fields }
+            let bytes = fields.encoded_len() + lacking_bytes;
+            WatchPiece::new(fields, Some(bytes))
         };
         Ok(Some((piece, self.has_rest().then_some(self))))
     }

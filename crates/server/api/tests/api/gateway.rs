@@ -1,6 +1,5 @@
 //! The JSON gateway: the calls of a member as HTTP requests.
 
-use api::Clients;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request};
 use bytes::Buf;
@@ -9,7 +8,7 @@ use proto::Method;
 use state::Level;
 use tonic::codegen::Service as _;
 
-use crate::world::{APPLYING, World, within};
+use crate::world::{APPLYING, Clients, World, within};
 
 /// What `every_path_is_answered` sends, and the answers that it expects.
 const EXCHANGES: &str = include_str!("gateway.txt");
@@ -22,7 +21,7 @@ fn post(path: &str, text: impl Into<Body>) -> Request<Body> {
 struct Answer {
     code: u16,
     headers: HeaderMap,
-    body: api::Body,
+    body: grpc::Body,
 }
 
 impl Answer {
@@ -213,7 +212,8 @@ async fn users_send_their_token() {
     }
     // The certificate does not count, and the answer says so.
     let certificate = Some("root".to_owned());
-    let connection = api::Connection { certificate, is_secure: true, ..api::Connection::default() };
+    let connection =
+        services::Connection { certificate, is_secure: true, ..services::Connection::default() };
     let mut answer = Answer::to(&world.clients.on(connection), post("/v3/kv/put", put)).await;
     assert_eq!(answer.code, 400);
     assert!(answer.part().await.starts_with("CommonName of client sending a request"));

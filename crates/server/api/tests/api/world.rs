@@ -7,16 +7,19 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use api::{Access, Api, Clients, Logins, MetricsLevel, Options};
+use api::{Api, Logins, Options};
 use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use backend::{MemBackend, MemDisk};
 use bytes::Buf;
+use gateway::Gateway;
+use grpc::Grpc;
 use host::testing::ELECTION_TIMEOUT;
 use host::{Config, Handle, Inbox, Parts, Space, found, start};
 use http_body_util::BodyExt;
 use identity::{AuthToken, Passwords};
+use port::{Access, MetricsLevel, Port};
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -56,6 +59,9 @@ pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been
 pub(crate) const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 /// The lowest cost, so that tests are fast.
 const BCRYPT_COST: u64 = 4;
+
+/// The client port with its front ends.
+pub(crate) type Clients = Port<Grpc>;
 
 /// The only member of a cluster.
 pub(crate) struct World {
@@ -101,9 +107,7 @@ impl World {
             quota: Quota { bytes_max: Some(QUOTA_BYTES) },
             election_timeout: ELECTION_TIMEOUT,
             slow_read: Duration::from_millis(100),
-            slow_request: Duration::from_millis(300),
             peer_schemes: &[Scheme::Http, Scheme::Https],
-            metrics: MetricsLevel::Extensive,
         };
         let logins = Logins {
             tokens: AuthToken::Simple,
@@ -111,10 +115,16 @@ impl World {
             by_certificate: true,
         };
         let api = Api::new(handle.clone(), options, logins, stopping.subscribe());
+        let api = api.with_locks(concurrency::over);
+        let mut front = port::Options::new(options.message_bytes_max(), stopping.subscribe());
+        (front.metrics, front.hooks) = (MetricsLevel::Extensive, api.hooks());
+        let calls = Grpc::new(api.services(), front);
+        let port = Port::new(calls.clone(), Access::default()).with(Gateway::new(calls.clone()));
+        let api = api.with_metrics(move |page| calls.show(page));
         Self {
             handle,
             stopping,
-            clients: api.clients(Access::default(), Router::new()),
+            clients: port.with_router(api.pages()),
             peers: api.peers(),
             _folder: folder,
         }
@@ -186,7 +196,7 @@ pub(crate) struct Plain(Clients);
 
 impl<B> Service<Request<B>> for Plain
 where
-    Clients: Service<Request<B>, Response = Response<api::Body>, Error = Infallible>,
+    Clients: Service<Request<B>, Response = Response<grpc::Body>, Error = Infallible>,
     <Clients as Service<Request<B>>>::Future: Send + 'static,
 {
     type Response = Response<Body>;
@@ -199,10 +209,10 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let response = self.0.call(request);
-        let plain = |mut data: api::Data| data.copy_to_bytes(data.remaining());
+        let plain = |mut data: services::Data| data.copy_to_bytes(data.remaining());
         Box::pin(async move {
             let body =
-                |body: api::Body| Body::new(body.map_frame(move |frame| frame.map_data(plain)));
+                |body: grpc::Body| Body::new(body.map_frame(move |frame| frame.map_data(plain)));
             Ok(response.await?.map(body))
         })
     }

@@ -41,8 +41,9 @@ impl DiagnosticsConfig {
         let is_traced = settings.bool("enable-distributed-tracing");
         let tracing = is_traced.then(|| TracingConfig::from_settings(settings));
         Ok(Self {
-            profiles: is_debug || settings.bool("enable-pprof"),
-            call_log: is_debug,
+            // The level of the log alone does not ask for pages that are not compiled in.
+            profiles: (is_debug && cfg!(feature = "profile")) || settings.bool("enable-pprof"),
+            call_log: is_debug && cfg!(feature = "front-debug"),
             tracing: tracing.transpose().map_err(BadConfig::Tracing)?,
         })
     }

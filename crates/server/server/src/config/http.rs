@@ -29,7 +29,9 @@ impl HttpConfig {
                 _ => list("*"),
             },
             host_whitelist: list(settings.text("host-whitelist")),
-            enable_grpc_gateway: settings.bool("enable-grpc-gateway"),
+            // The default does not ask for a gateway that is not compiled in.
+            enable_grpc_gateway: settings.bool("enable-grpc-gateway")
+                && (cfg!(feature = "front-gateway") || settings.is_given("enable-grpc-gateway")),
         }
     }
 }

@@ -3,7 +3,6 @@
 //! The library sends batches from its own thread. If its queue is full, it drops spans, so a slow
 //! collector delays no call.
 
-use api::{Attribute, Code, Connection, Step, Trace, Tracer};
 use axum::http::{HeaderMap, HeaderName};
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
 use opentelemetry::trace::{Span, SpanBuilder, SpanKind, Status, TraceContextExt, TracerProvider};
@@ -13,6 +12,7 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, SpanData, SpanExporter};
+use services::{Attribute, Code, Connection, Step, Trace, Tracer};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 

@@ -7,11 +7,12 @@ use mvcc::{Changes, Event, EventKind, Previous};
 use prost::Message;
 use proto::etcdserverpb::{CompactionRequest, PutRequest, ResponseHeader, WatchResponse};
 use proto::mvccpb;
+use services::WatchPiece;
 use state::{Command, Machine, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 use watch::{Body, Delivery, LazyResponse, Refusal, Response, RevisionEvents, WatchId};
 
-use super::{Encoding, Limits, Piece};
+use super::{Encoding, Limits};
 
 mod stored;
 
@@ -66,7 +67,7 @@ fn read_in(
         while let Some(encoding) = rest {
             let encoded = encoding.piece(limits, published).expect("memory has no faults");
             let (fields, begins);
-            (Piece { fields, begins }, rest) = encoded.expect("nothing is compacted");
+            (WatchPiece { fields, begins, .. }, rest) = encoded.expect("nothing is compacted");
             assert!(fields.events.len() <= piece_bytes);
             messages.extend(begins.map(|length| (length, Vec::new())));
             messages.last_mut().expect("a message has begun").1.extend(fields.encode_to_vec());

@@ -1,0 +1,210 @@
+//! The calls for locks and elections, and the requests that they make.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use locks::{Keyspace, Ownership, Unfinished};
+use proto::Reason;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{
+    DeleteRangeRequest, LeaseGrantRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+    WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use proto::v3electionpb::{
+    CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
+    ProclaimResponse, ResignRequest, ResignResponse,
+};
+use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use services::{Caller, Election, Lock, Messages, Services, Status, async_trait, status};
+use tokio::runtime::Handle as Runtime;
+
+/// The TTL of a lease for a caller that has none, in seconds. The lease is not renewed. etcd's
+/// value.
+const LEASE_TTL_S: i64 = 60;
+
+/// The same services, whose locks and elections use their keys, watchers and leases.
+///
+/// # Panics
+///
+/// When it is not called on a runtime.
+#[must_use]
+pub fn over(mut services: Services) -> Services {
+    let locks = Arc::new(Locks {
+        services: Arc::new(services.clone()),
+        unfinished: Unfinished::default(),
+        runtime: Runtime::current(),
+    });
+    services.lock = locks.clone();
+    services.election = locks;
+    services
+}
+
+/// What the calls for locks and elections share.
+#[derive(Clone)]
+struct Locks {
+    services: Arc<Services>,
+    unfinished: Unfinished,
+    runtime: Runtime,
+}
+
+#[async_trait]
+impl Lock for Locks {
+    async fn lock(&self, caller: &Caller, request: LockRequest) -> Result<LockResponse, Status> {
+        let lease = self.lease_or_new(caller, request.lease).await?;
+        let locked = locks::lock(&self.keys_of(caller), &request.name, lease).await;
+        let (lock, header) = locked.map_err(failed)?;
+        Ok(LockResponse { header: Some(header), key: lock.key })
+    }
+
+    async fn unlock(
+        &self,
+        caller: &Caller,
+        request: UnlockRequest,
+    ) -> Result<UnlockResponse, Status> {
+        // As in etcd, any key can be given, and it need not exist.
+        let request = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
+        let deleted = self.services.kv.delete_range(caller, request).await.map_err(relayed)?;
+        Ok(UnlockResponse { header: deleted.header })
+    }
+}
+
+#[async_trait]
+impl Election for Locks {
+    async fn campaign(
+        &self,
+        caller: &Caller,
+        request: CampaignRequest,
+    ) -> Result<CampaignResponse, Status> {
+        let CampaignRequest { name, lease, value } = request;
+        let lease = self.lease_or_new(caller, lease).await?;
+        let won = locks::campaign(&self.keys_of(caller), &name, lease, value).await;
+        let (Ownership { key, revision, lease }, header) = won.map_err(failed)?;
+        let leader = Some(LeaderKey { name, key, rev: revision, lease });
+        Ok(CampaignResponse { header: Some(header), leader })
+    }
+
+    async fn proclaim(
+        &self,
+        caller: &Caller,
+        request: ProclaimRequest,
+    ) -> Result<ProclaimResponse, Status> {
+        let leader = ownership(request.leader)?;
+        let proclaimed = locks::proclaim(&self.keys_of(caller), &leader, request.value).await;
+        Ok(ProclaimResponse { header: Some(proclaimed.map_err(failed)?) })
+    }
+
+    async fn leader(
+        &self,
+        caller: &Caller,
+        request: LeaderRequest,
+    ) -> Result<LeaderResponse, Status> {
+        locks::leader(&self.keys_of(caller), &request.name).await.map_err(failed)
+    }
+
+    async fn observe(
+        &self,
+        caller: &Caller,
+        request: LeaderRequest,
+    ) -> Result<Messages<LeaderResponse>, Status> {
+        let observer = locks::observe(&self.keys_of(caller), &request.name);
+        let leaders = stream::try_unfold(observer, |mut observer| async move {
+            let leader = observer.next().await.map_err(failed)?;
+            Ok(Some((leader, observer)))
+        });
+        Ok(leaders.boxed())
+    }
+
+    async fn resign(
+        &self,
+        caller: &Caller,
+        request: ResignRequest,
+    ) -> Result<ResignResponse, Status> {
+        let resigned = locks::resign(&self.keys_of(caller), &ownership(request.leader)?).await;
+        Ok(ResignResponse { header: Some(resigned.map_err(failed)?) })
+    }
+}
+
+impl Locks {
+    fn keys_of(&self, caller: &Caller) -> Keys {
+        Keys(Arc::new((self.clone(), caller.clone())))
+    }
+
+    /// The lease of a request, or a new one if the request has none.
+    async fn lease_or_new(&self, caller: &Caller, lease: i64) -> Result<i64, Status> {
+        if lease != 0 {
+            return Ok(lease);
+        }
+        let request = LeaseGrantRequest { ttl: LEASE_TTL_S, id: 0 };
+        Ok(self.services.lease.lease_grant(caller, request).await.map_err(relayed)?.id)
+    }
+}
+
+/// The keys of the services, for a caller.
+#[derive(Clone)]
+struct Keys(Arc<(Locks, Caller)>);
+
+impl Keyspace for Keys {
+    type Error = Status;
+    type Watcher = Messages<WatchResponse>;
+
+    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+        let (Locks { services, .. }, caller) = &*self.0;
+        services.kv.range(caller, request).await
+    }
+
+    async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
+        let (Locks { services, .. }, caller) = &*self.0;
+        services.kv.txn(caller, request).await
+    }
+
+    async fn watch(&self, request: WatchCreateRequest) -> Result<Self::Watcher, Status> {
+        let (Locks { services, .. }, caller) = &*self.0;
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
+        let requests: Messages<WatchRequest> = Box::pin(stream::iter([Ok(request)]));
+        services.watch.watch(caller, requests).await
+    }
+
+    async fn next(watcher: &mut Self::Watcher) -> Result<WatchResponse, Status> {
+        let response = watcher.next().await.unwrap_or_else(|| Err(status(Reason::Stopped)))?;
+        match response {
+            WatchResponse { canceled: true, compact_revision: 1.., .. } => {
+                Err(status(Reason::Compacted))
+            }
+            WatchResponse { canceled: true, cancel_reason, .. } => {
+                Err(Status::unknown(cancel_reason))
+            }
+            response => Ok(response),
+        }
+    }
+
+    fn is_compacted(error: &Status) -> bool {
+        Reason::of(error.message()) == Reason::Compacted
+    }
+
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        drop(self.0.0.runtime.spawn(work));
+    }
+
+    fn unfinished(&self) -> &Unfinished {
+        &self.0.0.unfinished
+    }
+}
+
+fn ownership(leader: Option<LeaderKey>) -> Result<Ownership, Status> {
+    let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
+    let LeaderKey { key, rev, lease, .. } = leader;
+    Ok(Ownership { key, revision: rev, lease })
+}
+
+fn failed(error: locks::Error<Status>) -> Status {
+    match error {
+        locks::Error::Keyspace(status) => relayed(status),
+        error => Status::unknown(error.to_string()),
+    }
+}
+
+/// The status of a request that was made for a caller. In etcd, these requests go through a client
+/// in the server's process, which keeps only the text.
+fn relayed(status: Status) -> Status {
+    Status::unknown(status.message())
+}

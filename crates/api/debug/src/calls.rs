@@ -1,0 +1,125 @@
+//! `/debug/requests` shows active and recent calls, and `/debug/events` the recent failures.
+//!
+//! The pages need no authentication, so they contain no key and no other text of a client.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::Html;
+use axum::routing::any;
+use parking_lot::{Mutex, MutexGuard};
+use port::CODES;
+use services::{Code, Connection, Step, Trace, Tracer};
+
+/// The finished calls that are kept for each method, as in etcd.
+const RECENT_MAX: usize = 10;
+
+/// The rows in the tables of active and of failed calls. A person does not read more.
+const ROWS_MAX: usize = 100;
+
+/// A [`Tracer`] that remembers calls for two pages. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct CallLog(Arc<Mutex<Calls>>);
+
+#[derive(Debug, Default)]
+struct Calls {
+    /// The number of calls so far.
+    count: u64,
+    /// By their numbers. The limit of requests in progress also limits this map.
+    active: BTreeMap<u64, Call>,
+    /// By their methods, the newest first.
+    recent: BTreeMap<&'static str, VecDeque<Call>>,
+    failed: VecDeque<Call>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    method: &'static str,
+    client: Option<SocketAddr>,
+    began: Instant,
+    steps: u64,
+    end: Option<(Duration, Code)>,
+}
+
+impl CallLog {
+    /// The pages `/debug/requests` and `/debug/events`.
+    pub fn pages(&self) -> Router {
+        let pages = Router::new().route("/debug/requests", any(requests));
+        pages.route("/debug/events", any(events)).with_state(self.clone())
+    }
+
+    fn calls(&self) -> MutexGuard<'_, Calls> {
+        self.0.lock()
+    }
+}
+
+impl Tracer for CallLog {
+    fn begin(
+        &self,
+        method: &'static str,
+        _: &HeaderMap,
+        connection: &Connection,
+    ) -> Option<Box<dyn Trace>> {
+        let (client, mut calls) = (connection.address, self.calls());
+        calls.count += 1;
+        let number = calls.count;
+        let call = Call { method, client, began: Instant::now(), steps: 0, end: None };
+        calls.active.insert(number, call);
+        Some(Box::new(Logged { log: self.clone(), number }))
+    }
+}
+
+struct Logged {
+    log: CallLog,
+    number: u64,
+}
+
+impl Trace for Logged {
+    fn step(&self, _: &Step) {
+        self.log.calls().active.entry(self.number).and_modify(|call| call.steps += 1);
+    }
+
+    fn end(&self, code: Code) {
+        let mut calls = self.log.calls();
+        let mut call = calls.active.remove(&self.number).expect("a call ends once");
+        call.end = Some((call.began.elapsed(), code));
+        let recent = calls.recent.entry(call.method).or_default();
+        recent.push_front(call);
+        recent.truncate(RECENT_MAX);
+        if code != Code::Ok {
+            calls.failed.push_front(call);
+            calls.failed.truncate(ROWS_MAX);
+        }
+    }
+}
+
+async fn requests(State(log): State<CallLog>) -> Html<String> {
+    let calls = log.calls();
+    let title = format!("Active calls: {}", calls.active.len());
+    let active = table(&title, calls.active.values().take(ROWS_MAX));
+    let recent = table("Recent calls of each method", calls.recent.values().flatten());
+    Html(format!("<!DOCTYPE html>\n<title>/debug/requests</title>\n{active}{recent}"))
+}
+
+async fn events(State(log): State<CallLog>) -> Html<String> {
+    let failed = table("Recent failures", log.calls().failed.iter());
+    Html(format!("<!DOCTYPE html>\n<title>/debug/events</title>\n{failed}"))
+}
+
+fn table<'a>(title: &str, calls: impl Iterator<Item = &'a Call>) -> String {
+    let rows = calls.map(|Call { method, client, began, steps, end }| {
+        let client = client.map_or("Unix socket".to_owned(), |address| address.to_string());
+        let age = began.elapsed();
+        let (took, code) = end.map_or((age, "active"), |(took, code)| (took, CODES[code as usize]));
+        format!(
+            "<tr><td>{method}<td>{code}<td>{steps}<td>{client}<td>{age:.1?} ago<td>{took:.1?}\n"
+        )
+    });
+    let head = "<tr><th>method<th>status<th>steps<th>client<th>began<th>duration";
+    format!("<h2>{title}</h2>\n<table border=1>\n{head}\n{}</table>\n", rows.collect::<String>())
+}

@@ -1,0 +1,51 @@
+//! `/debug/vars`: the variables that etcd publishes. An unknown value is `null`.
+
+use axum::Router;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+
+/// The page `/debug/vars`. It shows `command_line`, which must not contain passwords, figures of
+/// the process, and the names and values that `own` returns for each request.
+pub fn vars_page<F>(
+    command_line: Vec<String>,
+    own: impl Fn() -> F + Clone + Send + Sync + 'static,
+) -> Router
+where
+    F: Future<Output = Vec<(&'static str, Value)>> + Send + 'static,
+{
+    let vars = move || async move { answer(&command_line, own().await) };
+    Router::new().route("/debug/vars", port::page(vars))
+}
+
+fn answer(command_line: &[String], own: Vec<(&'static str, Value)>) -> Response {
+    let mut vars = json!({
+        "cmdline": command_line,
+        "file_descriptor_limit": metrics::descriptors_max(),
+        "memstats": memory(),
+    });
+    for (name, value) in own {
+        vars[name] = value;
+    }
+    let content_type = [(header::CONTENT_TYPE, "application/json; charset=utf-8")];
+    (content_type, format!("{vars:#}\n")).into_response()
+}
+
+#[cfg(feature = "profile")]
+fn memory() -> Value {
+    let totals = profile::heap_totals();
+    json!({
+        "Alloc": totals.map(|totals| totals.live_bytes),
+        "Frees": totals.map(|totals| totals.frees),
+        "HeapAlloc": totals.map(|totals| totals.live_bytes),
+        "HeapInuse": metrics::heap_bytes(),
+        "HeapObjects": totals.map(|totals| totals.live_objects),
+        "Mallocs": totals.map(|totals| totals.allocations),
+        "TotalAlloc": totals.map(|totals| totals.allocated_bytes),
+    })
+}
+
+#[cfg(not(feature = "profile"))]
+fn memory() -> Value {
+    json!({ "HeapInuse": metrics::heap_bytes() })
+}

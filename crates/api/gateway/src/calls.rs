@@ -1,0 +1,148 @@
+//! Makes the gRPC call for a request, and converts its answers.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use grpc::Grpc;
+use port::{Calls, on_suitable_thread};
+use prost_reflect::MessageDescriptor;
+use proto::Method;
+use services::{Connection, PayloadKind, Unsent};
+use tonic::Status;
+
+use crate::deadline::Deadline;
+use crate::json;
+use crate::messages::{Messages, Objects, framed};
+
+/// The paths of the gateway begin with the first one. The second one is its name in an early
+/// release, and still works.
+pub(crate) const PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
+
+/// How much longer the JSON text of a message can be than the message. Base64 needs a third more.
+/// The rest is for names and white space.
+const TEXT_RATIO: usize = 2;
+
+/// Makes the gRPC call for a request with these HTTP headers.
+pub(crate) async fn call(
+    calls: &Grpc,
+    connection: &Arc<Connection>,
+    method: Method,
+    headers: &HeaderMap,
+    body: Body,
+) -> Answers {
+    let mut call = Request::new(body);
+    *call.headers_mut() = metadata(headers);
+    let Ok(answer) = calls.answer(method, connection, call).await;
+    let collected = Unsent::new(connection, PayloadKind::Answer, answer.body().message_bytes());
+    let (messages, kind) = (Messages::of(method, answer), json::described(method).output());
+    let (connection, deadline) = (Arc::clone(connection), Deadline::default());
+    Answers { messages, collected, kind, connection, deadline }
+}
+
+/// The longest text of a request.
+pub(crate) fn text_bytes_max(calls: &Grpc) -> usize {
+    calls.options().message_bytes_max.saturating_mul(TEXT_RATIO)
+}
+
+pub(crate) fn method_of(path: &str) -> Result<Method, Status> {
+    let [prefix, earlier] = PREFIXES;
+    let method = Method::of_gateway(&path.replacen(earlier, prefix, 1));
+    method.ok_or_else(|| Status::not_found("Not Found"))
+}
+
+/// The gRPC metadata of a request, as far as etcd's API uses it.
+fn metadata(headers: &HeaderMap) -> HeaderMap {
+    const FORWARDED: [(&str, &str); 7] = [
+        ("authorization", "authorization"),
+        ("grpc-metadata-authorization", "authorization"),
+        ("grpc-metadata-client-api-version", "client-api-version"),
+        ("grpc-metadata-hasleader", "hasleader"),
+        ("grpc-metadata-token", "token"),
+        ("grpc-metadata-traceparent", "traceparent"),
+        ("grpc-metadata-tracestate", "tracestate"),
+    ];
+    let forwarded = FORWARDED.into_iter().filter_map(|(name, metadata)| {
+        Some((HeaderName::from_static(metadata), headers.get(name)?.clone()))
+    });
+    // With etcd, the gateway has a connection of its own, so a client's certificate never tells its
+    // user. This header says that the gateway forwards the call.
+    let accept = (HeaderName::from_static("grpcgateway-accept"), HeaderValue::from_static("*/*"));
+    forwarded.chain([accept]).collect()
+}
+
+/// The body of a gRPC request with a stream of messages. Waits for the first one, so that a
+/// malformed request is refused. As in etcd, a malformed object after it ends the stream.
+pub(crate) async fn stream_of(
+    kind: MessageDescriptor,
+    mut objects: Objects,
+) -> Result<Body, Status> {
+    let Some(first) = objects.next().await? else { return Ok(Body::empty()) };
+    let first = framed(&json::read(kind.clone(), &first)?);
+    let rest = stream::unfold(objects, move |mut objects| {
+        let kind = kind.clone();
+        async move {
+            let text = objects.next().await.ok()??;
+            Some((framed(&json::read(kind, &text).ok()?), objects))
+        }
+    });
+    let messages = stream::iter([first]).chain(rest);
+    Ok(Body::from_stream(messages.map(Ok::<Bytes, Infallible>)))
+}
+
+/// The answers to a call.
+pub(crate) struct Answers {
+    pub(crate) messages: Messages,
+    /// Counts a single message while its pieces are collected.
+    collected: Option<Unsent>,
+    kind: MessageDescriptor,
+    connection: Arc<Connection>,
+    pub(crate) deadline: Deadline,
+}
+
+/// An answer as JSON.
+pub(crate) struct Text {
+    pub(crate) text: String,
+    /// Counts the bytes of the message until this is dropped.
+    _unsent: Option<Unsent>,
+}
+
+impl AsRef<[u8]> for Text {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+impl Answers {
+    /// The next answer as JSON, or the error that ends the call; `None` after the last one.
+    pub(crate) async fn next(&mut self) -> Option<Result<Text, Status>> {
+        let message = match self.deadline.limit(self.messages.next()).await {
+            Ok(Some(Ok(message))) => message,
+            Ok(Some(Err(status))) => return Some(Err(status)),
+            Ok(None) => return None,
+            Err(exceeded) => {
+                // This drops the call, so the error is the last answer.
+                self.messages = Messages::new(Response::new(grpc::Body::default()));
+                self.deadline = Deadline::default();
+                return Some(Err(exceeded));
+            }
+        };
+        let (kind, bytes) = (self.kind.clone(), message.len());
+        let count = || Unsent::new(&self.connection, PayloadKind::Answer, bytes);
+        let _unsent = self.collected.take().or_else(count);
+        let text = on_suitable_thread(bytes, move || json::write(&kind, &message)).await;
+        Some(text.map(|text| Text { text, _unsent }))
+    }
+}
+
+/// An answer or the error of a stream, in an object that says which it is.
+pub(crate) fn enveloped(answer: Result<Text, Status>) -> String {
+    match answer {
+        // The call counts what its client has not received.
+        Ok(Text { text, .. }) => format!("{{\"result\":{text}}}"),
+        Err(status) => format!("{{\"error\":{}}}", json::write_status(&status)),
+    }
+}

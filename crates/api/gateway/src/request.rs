@@ -1,0 +1,229 @@
+//! Encodes the JSON text of a request as a message, by the rules of etcd's gateway.
+//!
+//! `serde_json` checks names and single values. This module follows objects and lists itself,
+//! because the library converts a number such as `7587862072907194625.0` to floating point, which
+//! makes it the id of another lease. The library also allows less nesting than transactions can
+//! have.
+
+use base64::Engine as _;
+use base64::alphabet::{STANDARD, URL_SAFE};
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use proto::NESTING_MAX;
+use serde::de::IgnoredAny;
+use serde_json::Deserializer;
+
+/// The deepest nesting of messages, which protects the stack. Each level of transactions has two
+/// messages: the transaction and its operation.
+const DEPTH_MAX: usize = 2 * (NESTING_MAX + 1) + 1;
+
+/// Padding is optional, and the unused bits of the last character can have any value.
+const BASE64: GeneralPurposeConfig = GeneralPurposeConfig::new()
+    .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+    .with_decode_allow_trailing_bits(true);
+const BASE64_STANDARD: GeneralPurpose = GeneralPurpose::new(&STANDARD, BASE64);
+const BASE64_FOR_URLS: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, BASE64);
+
+/// Encodes the object with which a text begins. Unknown fields and the rest are ignored.
+///
+/// # Errors
+///
+/// When the object is not valid JSON, or a field has the wrong type or is given twice.
+pub(crate) fn encode(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, String> {
+    let mut encoder = Encoder { rest: text, ..Encoder::default() };
+    match encoder.message(kind, 1) {
+        Ok(()) => Ok(encoder.finish()),
+        Err(why) => Err(format!("{why} near byte {}", text.len() - encoder.rest.len())),
+    }
+}
+
+#[derive(Default)]
+struct Encoder<'a> {
+    /// The text that has not been read.
+    rest: &'a [u8],
+    /// The encoding without the lengths of embedded messages. A length is known only after its
+    /// message, and inserting it then would move a long value once for each level of nesting.
+    bytes: Vec<u8>,
+    /// These lengths, each with its position in `bytes`.
+    lengths: Vec<(usize, u64)>,
+    /// The encoded size of the lengths that are known.
+    lengths_bytes: usize,
+}
+
+impl<'a> Encoder<'a> {
+    fn message(&mut self, kind: &MessageDescriptor, depth: usize) -> Result<(), String> {
+        if depth > DEPTH_MAX {
+            return Err("transactions are nested too deep".to_owned());
+        }
+        let (mut given, mut chosen) = (Vec::new(), Vec::new());
+        let mut has_more = self.open("{", "}")?;
+        while has_more {
+            let name = string(self.value()?).ok_or("expected the name of a field")?;
+            self.expect(":")?;
+            match kind.get_field_by_json_name(&name).or_else(|| kind.get_field_by_name(&name)) {
+                None => drop(self.value()?),
+                Some(field) if given.contains(&field.number()) => {
+                    return Err(format!("duplicate field {name:?}"));
+                }
+                Some(field) => {
+                    given.push(field.number());
+                    if !self.take("null") {
+                        match field.containing_oneof() {
+                            Some(choice) if chosen.contains(&choice) => {
+                                return Err(format!("oneof {} is already set", choice.name()));
+                            }
+                            choice => chosen.extend(choice),
+                        }
+                        self.field(&field, depth)?;
+                    }
+                }
+            }
+            has_more = self.separator("}")?;
+        }
+        Ok(())
+    }
+
+    fn field(&mut self, field: &FieldDescriptor, depth: usize) -> Result<(), String> {
+        let mut has_more = !field.is_list() || self.open("[", "]")?;
+        while has_more {
+            if let Kind::Message(kind) = field.kind() {
+                encode_key(field.number(), WireType::LengthDelimited, &mut self.bytes);
+                let (index, start) = (self.lengths.len(), self.bytes.len() + self.lengths_bytes);
+                self.lengths.push((self.bytes.len(), 0));
+                self.message(&kind, depth + 1)?;
+                let length = (self.bytes.len() + self.lengths_bytes - start) as u64;
+                self.lengths[index].1 = length;
+                self.lengths_bytes += encoded_len_varint(length);
+            } else {
+                let value = scalar(&field.kind(), self.value()?);
+                let invalid = || format!("invalid value for field {}", field.name());
+                self.write(field, value.ok_or_else(invalid)?);
+            }
+            has_more = field.is_list() && self.separator("]")?;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, field: &FieldDescriptor, value: Scalar) {
+        let keeps_default = field.is_list() || field.supports_presence();
+        match value {
+            Scalar::Number(number) if keeps_default || number != 0 => {
+                encode_key(field.number(), WireType::Varint, &mut self.bytes);
+                encode_varint(number, &mut self.bytes);
+            }
+            Scalar::Bytes(bytes) if keeps_default || !bytes.is_empty() => {
+                encode_key(field.number(), WireType::LengthDelimited, &mut self.bytes);
+                encode_varint(bytes.len() as u64, &mut self.bytes);
+                self.bytes.extend_from_slice(&bytes);
+            }
+            Scalar::Number(_) | Scalar::Bytes(_) | Scalar::UnknownName => {}
+        }
+    }
+
+    fn finish(self) -> Vec<u8> {
+        let mut message = Vec::with_capacity(self.bytes.len() + self.lengths_bytes);
+        let mut copied = 0;
+        for (position, length) in self.lengths {
+            message.extend_from_slice(&self.bytes[copied..position]);
+            encode_varint(length, &mut message);
+            copied = position;
+        }
+        message.extend_from_slice(&self.bytes[copied..]);
+        message
+    }
+
+    /// Reads the beginning of an object or a list. Returns whether an element follows.
+    fn open(&mut self, beginning: &str, end: &str) -> Result<bool, String> {
+        self.expect(beginning)?;
+        Ok(!self.take(end))
+    }
+
+    /// Reads what follows an element. Returns whether there is another one.
+    fn separator(&mut self, end: &str) -> Result<bool, String> {
+        if self.take(",") { Ok(true) } else { self.expect(end).map(|()| false) }
+    }
+
+    fn expect(&mut self, token: &str) -> Result<(), String> {
+        if self.take(token) { Ok(()) } else { Err(format!("expected `{token}`")) }
+    }
+
+    /// Skips white space, and this token if it is the next one.
+    fn take(&mut self, token: &str) -> bool {
+        self.rest = self.rest.trim_ascii_start();
+        self.rest.strip_prefix(token.as_bytes()).inspect(|rest| self.rest = rest).is_some()
+    }
+
+    /// The text of the next value. The library skips a value of any depth without recursion.
+    fn value(&mut self) -> Result<&'a [u8], &'static str> {
+        let mut values = Deserializer::from_slice(self.rest).into_iter::<IgnoredAny>();
+        let Some(Ok(IgnoredAny)) = values.next() else { return Err("expected a JSON value") };
+        let (value, rest) = self.rest.split_at(values.byte_offset());
+        self.rest = rest;
+        Ok(value.trim_ascii_start())
+    }
+}
+
+/// A value that is not a message.
+enum Scalar {
+    Number(u64),
+    Bytes(Vec<u8>),
+    /// A name that its enum does not have. It is ignored, like an unknown field.
+    UnknownName,
+}
+
+/// Reads a valid JSON value. Returns `None` if it does not fit the field.
+fn scalar(kind: &Kind, value: &[u8]) -> Option<Scalar> {
+    let signed = |number: i64| Scalar::Number(number.cast_unsigned());
+    let number = || match string(value) {
+        Some(quoted) => quoted.parse().ok().or_else(|| integer(&quoted)),
+        None => integer(str::from_utf8(value).ok()?),
+    };
+    Some(match kind {
+        Kind::Bool => Scalar::Number(serde_json::from_slice::<bool>(value).ok()?.into()),
+        Kind::Bytes => Scalar::Bytes(base64(string(value)?)?),
+        Kind::Enum(names) => match string(value).map(|name| names.get_value_by_name(&name)) {
+            Some(Some(named)) => signed(named.number().into()),
+            Some(None) => Scalar::UnknownName,
+            None => signed(i32::try_from(number()?).ok()?.into()),
+        },
+        Kind::Int64 => signed(number()?.try_into().ok()?),
+        Kind::String => Scalar::Bytes(string(value)?.into_bytes()),
+        Kind::Uint64 => Scalar::Number(number()?.try_into().ok()?),
+        // No request of etcd has a field of another type.
+        _ => return None,
+    })
+}
+
+fn string(value: &[u8]) -> Option<String> {
+    value.starts_with(b"\"").then(|| serde_json::from_slice(value).ok())?
+}
+
+/// Decodes either alphabet. Line breaks are skipped, because tools such as `base64` insert them.
+fn base64(text: String) -> Option<Vec<u8>> {
+    let mut text = text.into_bytes();
+    if text.contains(&b'\n') || text.contains(&b'\r') {
+        text.retain(|byte| !b"\r\n".contains(byte));
+    }
+    let is_for_urls = text.contains(&b'-') || text.contains(&b'_');
+    if is_for_urls { BASE64_FOR_URLS } else { BASE64_STANDARD }.decode(text).ok()
+}
+
+/// The exact value of a JSON number, if it is an integer.
+fn integer(text: &str) -> Option<i128> {
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
+    serde_json::from_str::<IgnoredAny>(text).ok().filter(|_| is_number)?;
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole, fraction].concat();
+    let significant = digits.trim_end_matches('0');
+    if ["", "-"].contains(&significant) {
+        return Some(0);
+    }
+    let shift = i64::try_from(significant.len()).ok()? - i64::try_from(whole.len()).ok()?;
+    let zeros = u32::try_from(exponent.parse::<i64>().ok()?.checked_sub(shift)?).ok()?;
+    significant.parse::<i128>().ok()?.checked_mul(10_i128.checked_pow(zeros)?)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,240 @@
+//! Calls of the JSON gateway over websockets.
+//!
+//! A websocket carries one call. The client's messages are the body of the request, and each answer
+//! is a text message. The call ends when the client closes the websocket, and the reverse.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, Request, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures_util::{Sink, SinkExt, Stream, StreamExt, stream};
+use grpc::Grpc;
+use hyper::upgrade::{self, OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+use port::failure;
+use proto::{Method, Reason};
+use services::{Connection, status};
+use sha1::{Digest, Sha1};
+use tokio::io::{self, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error, Message};
+use tonic::Status;
+
+use crate::calls::{call, enveloped, method_of, stream_of, text_bytes_max};
+use crate::json;
+use crate::messages::{Objects, framed};
+
+/// The version of the protocol, the length of a client's key, and the text that is hashed with the
+/// key. RFC 6455 defines them in section 4.2.
+const VERSION: &str = "13";
+const KEY_BYTES: usize = 16;
+const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+/// Browsers cannot set headers for a websocket. They offer this protocol, followed by the token.
+const BEARER: &str = "Bearer";
+
+/// The buffer for reads, which every idle websocket keeps. The library's default is 128 KiB.
+const READ_BYTES: usize = 4 << 10;
+
+/// How long a client has to close its side. A member that stops waits for this, too.
+const CLOSING_MAX: Duration = Duration::from_secs(1);
+
+type Socket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Whether a request asks for a websocket.
+pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
+    lists(headers, header::UPGRADE, "websocket") && lists(headers, header::CONNECTION, "upgrade")
+}
+
+/// Answers the handshake, and starts a task for the call. As in etcd, an unknown path or a
+/// wrong token is reported in a message.
+pub(crate) fn answer(
+    calls: &Grpc,
+    connection: &Arc<Connection>,
+    mut request: Request<Body>,
+) -> Response {
+    let accepted = match handshake(&request) {
+        Ok(accepted) => accepted,
+        Err(code) => {
+            let text = format!("{}\n", code.canonical_reason().unwrap_or_default());
+            let version = [(header::SEC_WEBSOCKET_VERSION, VERSION)];
+            return (version, failure(code, text)).into_response();
+        }
+    };
+    let token = token(request.headers()).map(|token| (header::AUTHORIZATION, token));
+    let call = Call {
+        calls: calls.clone(),
+        connection: Arc::clone(connection),
+        path: request.uri().path().to_owned(),
+        headers: token.into_iter().collect(),
+    };
+    let upgrade = upgrade::on(&mut request);
+    tokio::spawn(async move {
+        if let Err(error) = call.serve(upgrade).await {
+            tracing::debug!("error" = %error, "a websocket ended");
+        }
+    });
+    (StatusCode::SWITCHING_PROTOCOLS, accepted).into_response()
+}
+
+/// The headers that accept a handshake, or the code that refuses it.
+fn handshake(request: &Request<Body>) -> Result<HeaderMap, StatusCode> {
+    let headers = request.headers();
+    if request.method() != Verb::GET {
+        return Err(StatusCode::METHOD_NOT_ALLOWED);
+    }
+    let key = headers.get(header::SEC_WEBSOCKET_KEY).ok_or(StatusCode::BAD_REQUEST)?;
+    let is_valid = STANDARD.decode(key).is_ok_and(|key| key.len() == KEY_BYTES)
+        && lists(headers, header::SEC_WEBSOCKET_VERSION, VERSION)
+        // HTTP/1.0 has no upgrades.
+        && request.extensions().get::<OnUpgrade>().is_some();
+    if !is_valid {
+        return Err(StatusCode::BAD_REQUEST);
+    }
+    let hash = STANDARD.encode(Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize());
+    let mut accepted = HeaderMap::from_iter([
+        (header::UPGRADE, HeaderValue::from_static("websocket")),
+        (header::CONNECTION, HeaderValue::from_static("Upgrade")),
+        (header::SEC_WEBSOCKET_ACCEPT, hash.parse().expect("base64 is valid in a header")),
+    ]);
+    if items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',').next() == Some(BEARER.as_bytes()) {
+        accepted.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
+    }
+    Ok(accepted)
+}
+
+/// The token, from the places where etcd expects it: a cookie, or else the list of protocols.
+fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+    let cookie = items(headers, header::COOKIE, b';').find_map(|item| item.strip_prefix(b"token="));
+    let protocols = items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',');
+    let token =
+        cookie.or_else(|| protocols.skip_while(|item| *item != BEARER.as_bytes()).nth(1))?;
+    let unquoted = token.strip_prefix(b"\"").and_then(|token| token.strip_suffix(b"\""));
+    Some(HeaderValue::from_bytes(unquoted.unwrap_or(token)).expect("it is a part of a header"))
+}
+
+/// The items in all headers of a name.
+fn items(headers: &HeaderMap, name: HeaderName, separator: u8) -> impl Iterator<Item = &[u8]> {
+    let values = headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
+    values.flat_map(move |list| list.split(move |byte| *byte == separator)).map(<[u8]>::trim_ascii)
+}
+
+fn lists(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
+    items(headers, name, b',').any(|item| item.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// The call of a websocket.
+struct Call {
+    calls: Grpc,
+    connection: Arc<Connection>,
+    path: String,
+    headers: HeaderMap,
+}
+
+impl Call {
+    async fn serve(self, upgrade: OnUpgrade) -> Result<(), Error> {
+        let upgraded = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
+        let bytes_max = text_bytes_max(&self.calls);
+        let config = WebSocketConfig::default()
+            .read_buffer_size(READ_BYTES)
+            .max_frame_size(Some(bytes_max))
+            .max_message_size(Some(bytes_max));
+        let mut socket = Socket::from_raw_socket(upgraded, Role::Server, Some(config)).await;
+        // The answer to the handshake may still be in a buffer.
+        socket.flush().await?;
+        // The socket is read only as fast as the call takes its messages.
+        let (requests, mut received) = mpsc::channel(1);
+        let body = stream::poll_fn(move |context| received.poll_recv(context));
+        let body = Body::from_stream(body.map(Ok::<Bytes, Infallible>));
+        let (outgoing, incoming) = (&mut socket).split();
+        let ended = tokio::select! {
+            ended = receive(incoming, &requests) => ended,
+            ended = self.answer(Objects::new(body, bytes_max, &self.connection), outgoing) => ended,
+        };
+        let code = match ended {
+            Ok(()) => CloseCode::Normal,
+            Err(Error::Capacity(_)) => CloseCode::Size,
+            Err(_) => CloseCode::Protocol,
+        };
+        let closed = timeout(CLOSING_MAX, close(socket, code)).await;
+        ended?;
+        closed.map_err(io::Error::from)?
+    }
+
+    /// Makes the call and sends its answers. Takes the next answer only when the last one is sent.
+    async fn answer(
+        &self,
+        objects: Objects,
+        mut outgoing: impl Sink<Message, Error = Error> + Unpin,
+    ) -> Result<(), Error> {
+        let mut stopping = self.calls.options().stopping.clone();
+        let request = tokio::select! {
+            request = self.request(objects) => request,
+            true = async { stopping.wait_for(|stopping| *stopping).await.is_ok() } => {
+                Err(status(Reason::Stopped))
+            }
+        };
+        let (method, body) = match request {
+            Ok(request) => request,
+            Err(status) => return outgoing.send(Message::text(json::write_status(&status))).await,
+        };
+        let is_stream = json::described(method).is_server_streaming();
+        let mut answers = call(&self.calls, &self.connection, method, &self.headers, body).await;
+        while let Some(answer) = answers.next().await {
+            let text = match answer {
+                answer if is_stream => enveloped(answer),
+                Ok(answer) => answer.text,
+                Err(status) => json::write_status(&status),
+            };
+            outgoing.send(Message::text(text)).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the first object. It is the whole request, unless the call takes a stream.
+    async fn request(&self, mut objects: Objects) -> Result<(Method, Body), Status> {
+        let method = method_of(&self.path)?;
+        let described = json::described(method);
+        if described.is_client_streaming() {
+            return Ok((method, stream_of(described.input(), objects).await?));
+        }
+        let text = objects.next().await?.unwrap_or_default();
+        Ok((method, framed(&json::read(described.input(), &text)?).into()))
+    }
+}
+
+/// Passes messages on until the client closes the websocket. The library answers pings.
+async fn receive(
+    mut incoming: impl Stream<Item = Result<Message, Error>> + Unpin,
+    requests: &mpsc::Sender<Bytes>,
+) -> Result<(), Error> {
+    while let Some(message) = incoming.next().await {
+        let message = message?;
+        // A call that takes no further messages still needs to notice the end.
+        if (message.is_text() || message.is_binary())
+            && let Ok(place) = requests.reserve().await
+        {
+            place.send(message.into_data());
+        }
+    }
+    Ok(())
+}
+
+/// Reads until the client has closed its side, too. Unread bytes would make the kernel reset the
+/// connection, and the client could lose the last answers.
+async fn close(mut socket: Socket, code: CloseCode) -> Result<(), Error> {
+    socket.close(Some(CloseFrame { code, reason: "".into() })).await?;
+    socket.get_mut().shutdown().await?;
+    io::copy(socket.get_mut(), &mut io::sink()).await?;
+    Ok(())
+}

@@ -1,0 +1,343 @@
+//! Counts, limits and decodes calls.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::body::HttpBody;
+use axum::http::{Request, Response, header};
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use metrics::Page;
+use port::{Calls, Options, on_suitable_thread};
+use prost::Message;
+use proto::etcdserverpb::WatchRequest;
+use proto::{Method, spliced};
+use services::{Caller, Connection, Messages, PayloadKind, Services, Traces, Unsent, WatchPiece};
+use tonic::codec::Codec;
+use tonic::server::Grpc as Library;
+use tonic::{Code, Status, Streaming};
+use tonic_prost::ProstCodec;
+use tower_service::Service as Tower;
+use tracing::warn;
+
+use crate::codec::{Counted, StreamCounts};
+use crate::frames::Frames;
+use crate::messages::RequestBody;
+use crate::monitor::Monitor;
+use crate::table::{Streams, streams};
+use crate::unary::{self, Body};
+use crate::words;
+
+/// Answers the gRPC calls of etcd's services. Cheap to clone.
+///
+/// Each call is looked up in the table in `table.rs`. A call with one message in each direction is
+/// framed by `unary.rs`, a stream of watchers by `frames.rs`, and others by the gRPC library.
+#[derive(Clone)]
+pub struct Grpc(Arc<Routes>);
+
+/// The future answer of a call.
+type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Status>> + Send>>;
+
+/// What all calls share.
+pub(crate) struct Routes {
+    pub(crate) services: Services,
+    options: Options,
+    monitor: Arc<Monitor>,
+}
+
+impl Grpc {
+    /// The front end for these services.
+    #[must_use]
+    pub fn new(services: Services, options: Options) -> Self {
+        let monitor = Arc::new(Monitor::new(options.metrics));
+        Self(Arc::new(Routes { services, options, monitor }))
+    }
+
+    /// The options with which it was created.
+    #[must_use]
+    pub fn options(&self) -> &Options {
+        &self.0.options
+    }
+
+    /// Adds the figures about calls to a page of metrics.
+    pub fn show(&self, page: &mut Page) {
+        self.0.monitor.show(page);
+    }
+}
+
+impl Calls for Grpc {
+    type Body = Body;
+
+    fn answer<B>(
+        &self,
+        method: Method,
+        connection: &Arc<Connection>,
+        request: Request<B>,
+    ) -> port::Answering<Body>
+    where
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<axum::BoxError>,
+    {
+        let routes = Arc::clone(&self.0);
+        let mut caller = Caller::new(connection, request.headers());
+        // Each nested future would otherwise have room for the request until the call ends.
+        let request = Box::new(request);
+        Box::pin(async move { Ok(routes.answer(method, &mut caller, request).await) })
+    }
+}
+
+/// Encodes an answer, on a thread for blocking calls if it is long.
+pub(crate) async fn encoded(
+    answer: impl Message + 'static,
+    connection: &Arc<Connection>,
+) -> Result<Response<Body>, Status> {
+    let bytes = answer.encoded_len();
+    // The answer counts while it waits for a thread. Otherwise reads that are faster than the
+    // encoding would find room for any number of answers.
+    let _unsent = Unsent::new(connection, PayloadKind::Answer, bytes);
+    on_suitable_thread(bytes, move || unary::response(&answer)).await
+}
+
+impl Routes {
+    /// Answers a call, and logs a warning if that takes long. For a stream, only the time until it
+    /// begins counts.
+    async fn answer<B>(
+        &self,
+        method: Method,
+        caller: &mut Caller,
+        request: Box<Request<B>>,
+    ) -> Response<Body>
+    where
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<axum::BoxError>,
+    {
+        let Self { options: Options { tracers, hooks, slow_request, .. }, monitor, .. } = self;
+        caller.traces = Traces::begin(tracers, method, request.headers(), &caller.connection);
+        let mut call = monitor.begin(method, request.headers(), caller.traces.clone());
+        let admitted = hooks.precheck(method, caller, request.headers());
+        let answer = match admitted {
+            Ok(()) => {
+                caller.connection.budget.to_send(PayloadKind::Answer).await;
+                self.serve(method, caller, request).await
+            }
+            Err(status) => Err(status),
+        };
+        let took = call.began().elapsed();
+        if took > *slow_request {
+            warn!(
+                "time spent" = ?took,
+                "remote" = caller.connection.address.map(tracing::field::display),
+                "response type" = method.path(),
+                "request stats"
+            );
+        }
+        match answer {
+            Ok(answer) if streams(method) == Streams::None => {
+                let bytes = answer.body().message_bytes();
+                monitor.sent(method, bytes);
+                hooks.sent(&caller.connection, bytes);
+                let answer = answer.map(|body| body.counted(&caller.connection));
+                if !answer.body().is_whole() {
+                    return answer.map(|body| body.monitored(call.kept(monitor)));
+                }
+                call.end(Code::Ok);
+                answer
+            }
+            Ok(answer) => answer.map(|body| body.monitored(call.kept(monitor))),
+            Err(status) => {
+                call.end(status.code());
+                Body::other(status.into_http::<axum::body::Body>())
+            }
+        }
+    }
+
+    /// Reads the message of a request.
+    pub(crate) async fn message<M, B>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        request: Box<Request<B>>,
+    ) -> Result<M, Status>
+    where
+        M: Message + Default,
+        B: HttpBody<Data = Bytes>,
+    {
+        unary::check_encoding(request.headers())?;
+        let bytes_max = self.options.message_bytes_max;
+        let (message, bytes) =
+            unary::request(request.into_body(), bytes_max, &caller.connection.budget).await?;
+        self.monitor.received(method, bytes);
+        self.options.hooks.received(&caller.connection, bytes);
+        Ok(message)
+    }
+
+    /// Answers one message with a stream.
+    pub(crate) fn stream<M, A, B, F>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        request: Request<B>,
+        answer: impl FnOnce(M) -> F + Send + 'static,
+    ) -> Answering
+    where
+        M: Message + Default + 'static,
+        A: Message + 'static,
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<axum::BoxError>,
+        F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
+    {
+        let mut grpc = self.grpc(method, caller);
+        let (answer, request) = (Handler(Some(answer)), boxed(request));
+        Box::pin(async move { begun(grpc.server_streaming(answer, request).await) })
+    }
+
+    /// Answers a stream of messages with a stream.
+    pub(crate) fn talk<M, A, B, F>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        request: Request<B>,
+        answer: impl FnOnce(Messages<M>) -> F + Send + 'static,
+    ) -> Answering
+    where
+        M: Message + Default + 'static,
+        A: Message + 'static,
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<axum::BoxError>,
+        F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
+    {
+        let mut grpc = self.grpc(method, caller);
+        let request = boxed(request).map(|body| RequestBody::new(body, &caller.connection));
+        let answer = Handler(Some(move |requests: Streaming<M>| answer(in_etcds_words(requests))));
+        Box::pin(async move { begun(grpc.streaming(answer, request).await) })
+    }
+
+    /// The requests of a stream of watchers.
+    pub(crate) fn watch_requests<B>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        request: Request<B>,
+    ) -> Result<Messages<WatchRequest>, Status>
+    where
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<axum::BoxError>,
+    {
+        unary::check_encoding(request.headers())?;
+        let codec = ProstCodec::<spliced::WatchResponse, WatchRequest>::default();
+        let decoder = Counted::new(codec, self.counts(method, caller)).decoder();
+        let body = RequestBody::new(boxed(request).into_body(), &caller.connection);
+        let bytes_max = Some(self.options.message_bytes_max);
+        Ok(in_etcds_words(Streaming::new_request(decoder, body, None, bytes_max)))
+    }
+
+    /// The response that sends these pieces.
+    pub(crate) fn watch_response(
+        &self,
+        method: Method,
+        caller: &Caller,
+        pieces: Messages<WatchPiece>,
+    ) -> Response<Body> {
+        let counts = self.counts(method, caller);
+        let counted = pieces.inspect_ok(move |piece| {
+            if let Some(bytes) = piece.begins {
+                counts.sent(bytes);
+            }
+        });
+        let body = axum::body::Body::new(Frames::new(counted.boxed()));
+        Body::other(([(header::CONTENT_TYPE, unary::GRPC)], body))
+    }
+
+    fn counts(&self, method: Method, caller: &Caller) -> StreamCounts {
+        StreamCounts {
+            monitor: Arc::clone(&self.monitor),
+            hooks: Arc::clone(&self.options.hooks),
+            connection: Arc::clone(&caller.connection),
+            method,
+        }
+    }
+
+    fn grpc<A, M>(&self, method: Method, caller: &Caller) -> Library<Counted<ProstCodec<A, M>>>
+    where
+        A: Message + 'static,
+        M: Message + Default + 'static,
+    {
+        let bytes_max = self.options.message_bytes_max;
+        let codec = Counted::new(ProstCodec::default(), self.counts(method, caller));
+        Library::new(codec).apply_max_message_size_config(Some(bytes_max), None)
+    }
+}
+
+/// The same requests, with etcd's texts for those that the gRPC library cannot read.
+fn in_etcds_words<M: Message + 'static>(requests: Streaming<M>) -> Messages<M> {
+    requests.map_err(words::of_etcd).boxed()
+}
+
+fn boxed<B>(request: Request<B>) -> Request<axum::body::Body>
+where
+    B: HttpBody<Data = Bytes> + Send + 'static,
+    B::Error: Into<axum::BoxError>,
+{
+    request.map(axum::body::Body::new)
+}
+
+/// The response of a stream that the gRPC library has begun. If the library has refused the
+/// request, the headers contain the status.
+fn begun(response: Response<tonic::body::Body>) -> Result<Response<Body>, Status> {
+    match Status::from_header_map(response.headers()) {
+        Some(status) if status.code() != Code::Ok => Err(words::of_etcd(status)),
+        _ => Ok(Body::other(response)),
+    }
+}
+
+/// A handler that the gRPC library calls once.
+struct Handler<F>(Option<F>);
+
+impl<F, M, A, Fut> Tower<tonic::Request<M>> for Handler<F>
+where
+    F: FnOnce(M) -> Fut,
+    Fut: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
+{
+    type Response = tonic::Response<Messages<A>>;
+    type Error = Status;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Status>> + Send>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: tonic::Request<M>) -> Self::Future {
+        let answer = self.0.take().expect("the library calls a handler once")(request.into_inner());
+        Box::pin(async move { answer.await.map(tonic::Response::new) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures_util::FutureExt;
+    use proto::mvccpb::KeyValue;
+    use tokio::task::spawn_blocking;
+
+    use super::*;
+
+    #[test]
+    fn answers_that_wait_for_their_encoding_take_room() {
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build();
+        runtime.expect("a runtime starts").block_on(async {
+            let (release, released) = mpsc::channel::<()>();
+            let busy = spawn_blocking(move || released.recv().is_err());
+            let connection = Arc::<Connection>::default();
+            let has_room =
+                || connection.budget.to_send(PayloadKind::Answer).now_or_never().is_some();
+            let answer = KeyValue { value: vec![0; 32 << 20].into(), ..KeyValue::default() };
+            let mut encoding = Box::pin(encoded(answer, &connection));
+            assert!((&mut encoding).now_or_never().is_none() && !has_room());
+            drop(release);
+            assert!(encoding.await.is_ok() && has_room());
+            assert!(busy.await.is_ok_and(|was_released| was_released));
+        });
+    }
+}

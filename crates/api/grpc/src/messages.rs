@@ -1,0 +1,143 @@
+//! Counts the unfinished messages in streams of requests.
+//!
+//! The gRPC library puts the messages of a stream together. A client could open many streams and
+//! leave a large message unfinished on each. So this module follows the messages on their way to
+//! the library, and takes room for each that is large and incomplete, in the connection's budget.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::{Body, HttpBody};
+use bytes::Bytes;
+use http_body::Frame;
+use services::{Connection, Taken};
+use tonic::Status;
+
+use crate::unary::PREFIX_BYTES;
+
+/// Shorter messages are not counted: requests for watchers and leases are shorter, and must not
+/// fail because of other requests.
+pub const COUNTED_BYTES_MIN: usize = 4 << 10;
+
+/// The body of a stream of requests.
+pub(crate) struct RequestBody {
+    body: Body,
+    connection: Arc<Connection>,
+    message: Message,
+}
+
+/// The message of a stream that is arriving.
+#[derive(Default)]
+struct Message {
+    /// Whether the message is compressed, and its length in four bytes.
+    prefix: [u8; PREFIX_BYTES],
+    /// How many bytes of the prefix have arrived.
+    present: usize,
+    /// How many bytes follow the prefix and have not arrived.
+    missing: usize,
+    taken: Option<Taken>,
+}
+
+impl RequestBody {
+    pub(crate) fn new(body: Body, connection: &Arc<Connection>) -> Self {
+        Self { body, connection: Arc::clone(connection), message: Message::default() }
+    }
+}
+
+impl HttpBody for RequestBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Self { body, connection, message } = &mut *self;
+        let frame = ready!(Pin::new(body).poll_frame(context));
+        if let Some(Ok(frame)) = &frame
+            && let Some(data) = frame.data_ref()
+            && let Err(status) = message.follow(data, connection)
+        {
+            return Poll::Ready(Some(Err(axum::Error::new(status))));
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
+
+impl Message {
+    /// Goes on with the next bytes of the stream.
+    fn follow(&mut self, mut data: &[u8], connection: &Arc<Connection>) -> Result<(), Status> {
+        while !data.is_empty() {
+            let absent = &mut self.prefix[self.present..];
+            if !absent.is_empty() {
+                let size = absent.len().min(data.len());
+                absent[..size].copy_from_slice(&data[..size]);
+                (self.present, data) = (self.present + size, &data[size..]);
+                if self.present < PREFIX_BYTES {
+                    break;
+                }
+                let [_, length @ ..] = self.prefix;
+                self.missing = u32::from_be_bytes(length) as usize;
+            }
+            let size = self.missing.min(data.len());
+            (self.missing, data) = (self.missing - size, &data[size..]);
+            if self.missing == 0 {
+                *self = Self::default();
+            }
+        }
+        if self.missing >= COUNTED_BYTES_MIN && self.taken.is_none() {
+            self.taken = Some(Taken::new(connection, self.missing)?);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn prefix(length: u32) -> Vec<u8> {
+        [&[0][..], &length.to_be_bytes()].concat()
+    }
+
+    #[test]
+    fn only_large_messages_take_room_and_only_while_they_are_incomplete() {
+        let connection = Arc::default();
+        let stream = [prefix(3), vec![1; 3], prefix(0), prefix(9_000), vec![2; 9_000]].concat();
+        for size in [1, 4, 7, 4_096, stream.len()] {
+            let (mut message, mut took) = (Message::default(), false);
+            for frame in stream.chunks(size) {
+                message.follow(frame, &connection).expect("there is room");
+                took |= message.taken.is_some();
+            }
+            assert_eq!(took, size < stream.len(), "frames of {size} bytes");
+            assert!(message.taken.is_none() && message.present == 0);
+        }
+    }
+
+    #[test]
+    fn too_many_incomplete_messages_are_refused() {
+        let connection = Arc::default();
+        let begin = || {
+            let mut message = Message::default();
+            message.follow(&prefix(2 << 20), &connection).map(|()| message)
+        };
+        let mut streams: Vec<Message> = Vec::new();
+        let refused = loop {
+            match begin() {
+                Ok(message) => streams.push(message),
+                Err(status) => break status,
+            }
+        };
+        assert_eq!((streams.len(), refused.message()), (16, "etcdserver: too many requests"));
+        let mut small = Message::default();
+        small.follow(&prefix(100), &connection).expect("small messages need no room");
+        streams.pop();
+        assert!(begin().is_ok());
+    }
+}

@@ -1,0 +1,118 @@
+//! The table of all methods: how each is framed, and which function of the contract answers it.
+
+use proto::Method;
+
+/// Passes the table to a macro. Each row has the method, the macro in `dispatch.rs` that frames it,
+/// and the field and the function of `Services`.
+macro_rules! with_methods {
+    ($define:ident) => {
+        $define! {
+            KvRange range kv range_spliced;
+            KvRangeStream stream kv range_stream_spliced;
+            KvPut often kv put_spliced;
+            KvDeleteRange often kv delete_range_spliced;
+            KvTxn often kv txn_spliced;
+            KvCompact seldom kv compact;
+
+            WatchWatch framed watch watch_spliced;
+
+            LeaseLeaseGrant seldom lease lease_grant;
+            LeaseLeaseRevoke seldom lease lease_revoke;
+            LeaseLeaseKeepAlive talk lease lease_keep_alive;
+            LeaseLeaseTimeToLive seldom lease lease_time_to_live;
+            LeaseLeaseLeases seldom lease lease_leases;
+
+            ClusterMemberAdd seldom cluster member_add;
+            ClusterMemberRemove seldom cluster member_remove;
+            ClusterMemberUpdate seldom cluster member_update;
+            ClusterMemberList seldom cluster member_list;
+            ClusterMemberPromote seldom cluster member_promote;
+
+            RepairMember seldom repair member_repair;
+
+            MaintenanceAlarm seldom maintenance alarm;
+            MaintenanceStatus seldom maintenance status;
+            MaintenanceDefragment seldom maintenance defragment;
+            MaintenanceHash seldom maintenance hash;
+            MaintenanceHashKV seldom maintenance hash_kv;
+            MaintenanceSnapshot stream maintenance snapshot;
+            MaintenanceMoveLeader seldom maintenance move_leader;
+            MaintenanceDowngrade seldom maintenance downgrade;
+
+            HealthCheck seldom health health_check;
+            HealthList seldom health health_list;
+            HealthWatch stream health health_watch;
+
+            AuthAuthEnable seldom auth auth_enable;
+            AuthAuthDisable seldom auth auth_disable;
+            AuthAuthStatus seldom auth auth_status;
+            AuthAuthenticate seldom auth authenticate;
+            AuthUserAdd seldom auth user_add;
+            AuthUserGet seldom auth user_get;
+            AuthUserList seldom auth user_list;
+            AuthUserDelete seldom auth user_delete;
+            AuthUserChangePassword seldom auth user_change_password;
+            AuthUserGrantRole seldom auth user_grant_role;
+            AuthUserRevokeRole seldom auth user_revoke_role;
+            AuthRoleAdd seldom auth role_add;
+            AuthRoleGet seldom auth role_get;
+            AuthRoleList seldom auth role_list;
+            AuthRoleDelete seldom auth role_delete;
+            AuthRoleGrantPermission seldom auth role_grant_permission;
+            AuthRoleRevokePermission seldom auth role_revoke_permission;
+
+            ElectionCampaign seldom election campaign;
+            ElectionProclaim seldom election proclaim;
+            ElectionLeader seldom election leader;
+            ElectionObserve stream election observe;
+            ElectionResign seldom election resign;
+
+            LockLock seldom lock lock;
+            LockUnlock seldom lock unlock;
+
+            InspectUsage seldom inspect usage;
+            InspectTop stream inspect top;
+        }
+    };
+}
+pub(crate) use with_methods;
+
+/// In which directions a method sends streams of messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Streams {
+    /// Each side sends one message.
+    None,
+    /// The client sends one message, and the server a stream.
+    FromServer,
+    /// Both sides send a stream.
+    Both,
+}
+
+macro_rules! streams_of {
+    (stream) => {
+        Streams::FromServer
+    };
+    (talk) => {
+        Streams::Both
+    };
+    (framed) => {
+        Streams::Both
+    };
+    ($how:ident) => {
+        Streams::None
+    };
+}
+
+/// A method that is missing in the table is a compile error.
+macro_rules! define_streams {
+    ($($method:ident $how:ident $service:ident $function:ident;)*) => {
+        /// In which directions the method sends streams.
+        pub(crate) fn streams(method: Method) -> Streams {
+            match method {
+                $(Method::$method => streams_of!($how),)*
+            }
+        }
+    };
+}
+
+with_methods!(define_streams);

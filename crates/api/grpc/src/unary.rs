@@ -1,0 +1,380 @@
+//! Frames calls with one message in each direction.
+//!
+//! The gRPC library can frame every kind of call. For the most frequent calls, that costs more than
+//! the call itself: two buffers of 8 KiB, a stream around one message, and four boxes. This module
+//! reads the message from the frames in which it arrives, and encodes the answer once, into a
+//! buffer of its size. A long range is sent in the pieces in which it was collected, without a
+//! copy.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::HttpBody;
+use axum::http::{HeaderMap, HeaderValue, Response, header};
+use axum::response::IntoResponse;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use http_body::{Frame, SizeHint};
+use prost::Message;
+use proto::spliced::RangeResponse;
+use services::{
+    Connection, ConnectionBudget, Data, PayloadKind, RestOfRange, SplicedRange, Unsent, metadata,
+};
+use tonic::{Code, Status};
+
+use crate::monitor::{Call, Monitor};
+
+/// The bytes before a message: whether it is compressed, and its length in four bytes.
+pub const PREFIX_BYTES: usize = 5;
+
+/// The longest answer. etcd's servers have the same limit.
+const ANSWER_BYTES_MAX: u32 = i32::MAX.unsigned_abs();
+
+/// A range up to this size is copied into one buffer. It fits into about one frame, so that costs
+/// less than to send the pieces.
+const WHOLE_BYTES_MAX: usize = 16 << 10;
+
+/// Room for a range's header: four numbers.
+const HEADER_BYTES: usize = 48;
+
+/// The body of an answer.
+pub struct Body(Payload);
+
+enum Payload {
+    /// A message with its prefix, followed by the status OK.
+    Message(Data),
+    /// The same for a message whose rest is still being read.
+    Begun(Box<Begun>),
+    /// The status OK is still to be sent.
+    WentWell,
+    Done,
+    /// The body of a stream, whose end is counted.
+    Stream(axum::body::Body, Call<Arc<Monitor>>),
+    /// The body of any other response.
+    Other(axum::body::Body),
+}
+
+/// The beginning of a message, its rest, and the call that ends with the rest.
+struct Begun {
+    first: Data,
+    rest: Box<RestOfRange>,
+    call: Option<Call<Arc<Monitor>>>,
+}
+
+/// A body that this module has not framed.
+impl From<axum::body::Body> for Body {
+    fn from(body: axum::body::Body) -> Self {
+        Self(Payload::Other(body))
+    }
+}
+
+/// An empty body.
+impl Default for Body {
+    fn default() -> Self {
+        Self(Payload::Done)
+    }
+}
+
+impl Body {
+    /// Counts a message as unsent until the client has received it.
+    pub(crate) fn counted(mut self, connection: &Arc<Connection>) -> Self {
+        let data = match &mut self.0 {
+            Payload::Message(data) => data,
+            Payload::Begun(begun) => &mut begun.first,
+            _ => return self,
+        };
+        data.count(Unsent::new(connection, PayloadKind::Answer, data.remaining()));
+        self
+    }
+
+    /// A response that this module has not framed.
+    pub(crate) fn other(response: impl IntoResponse) -> Response<Self> {
+        response.into_response().map(Self::from)
+    }
+
+    /// Whether the body is a message that is complete, so that its call cannot fail any more.
+    pub(crate) fn is_whole(&self) -> bool {
+        matches!(self.0, Payload::Message(_))
+    }
+
+    /// The same body, if it is a stream or a message that is still being read. The call ends when
+    /// the body does.
+    pub(crate) fn monitored(self, call: Call<Arc<Monitor>>) -> Self {
+        match self.0 {
+            Payload::Other(body) => Self(Payload::Stream(body, call)),
+            Payload::Begun(mut begun) => {
+                begun.call = Some(call);
+                Self(Payload::Begun(begun))
+            }
+            content => Self(content),
+        }
+    }
+
+    /// The length of the message, if the body consists of one.
+    #[must_use]
+    pub fn message_bytes(&self) -> usize {
+        match &self.0 {
+            Payload::Message(message) => message.remaining() - PREFIX_BYTES,
+            Payload::Begun(begun) => begun.first.remaining() + begun.rest.bytes - PREFIX_BYTES,
+            _ => 0,
+        }
+    }
+}
+
+impl HttpBody for Body {
+    type Data = Data;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Data>, axum::Error>>> {
+        let Self(content) = &mut *self;
+        if let Payload::Other(body) | Payload::Stream(body, _) = content {
+            let frame = ready!(Pin::new(body).poll_frame(context));
+            if let (Some(Ok(frame)), Payload::Stream(_, call)) = (&frame, content)
+                && let Some(trailers) = frame.trailers_ref()
+            {
+                let status = trailers.get("grpc-status").map(HeaderValue::as_bytes);
+                call.end(Code::from_bytes(status.unwrap_or_default()));
+            }
+            return Poll::Ready(frame.map(|frame| Ok(frame?.map_data(Data::from))));
+        }
+        if let Payload::Begun(begun) = content {
+            let Begun { first, rest, call } = &mut **begun;
+            if first.has_remaining() {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(first)))));
+            }
+            let sent = match ready!(rest.pieces.as_mut().poll_next(context)) {
+                Some(Ok(piece)) => return Poll::Ready(Some(Ok(Frame::data(piece)))),
+                Some(Err(status)) => Err(status),
+                None => Ok(()),
+            };
+            if let Some(call) = call {
+                call.end(sent.as_ref().map_or_else(Status::code, |()| Code::Ok));
+            }
+            if let Err(status) = sent {
+                *content = Payload::Done;
+                let mut trailers = HeaderMap::new();
+                let added = status.add_header(&mut trailers).map_err(axum::Error::new);
+                return Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))));
+            }
+            *content = Payload::WentWell;
+        }
+        let frame = match std::mem::replace(content, Payload::Done) {
+            Payload::Message(message) => {
+                *content = Payload::WentWell;
+                Some(Frame::data(message))
+            }
+            Payload::WentWell => {
+                let status = (header::HeaderName::from_static("grpc-status"), WELL);
+                Some(Frame::trailers(HeaderMap::from_iter([status])))
+            }
+            Payload::Done | Payload::Begun(..) | Payload::Other(_) | Payload::Stream(..) => None,
+        };
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.0 {
+            Payload::Message(_) | Payload::Begun(..) | Payload::WentWell => false,
+            Payload::Done => true,
+            Payload::Other(body) | Payload::Stream(body, _) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.0 {
+            Payload::Other(body) | Payload::Stream(body, _) => body.size_hint(),
+            // If the length were known, the server would send it in a header that etcd does not
+            // send.
+            Payload::Message(_) | Payload::Begun(..) | Payload::WentWell | Payload::Done => {
+                SizeHint::default()
+            }
+        }
+    }
+}
+
+const WELL: HeaderValue = HeaderValue::from_static("0");
+pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+
+/// Refuses a request whose message [`request`] cannot read, because it is compressed.
+///
+/// # Errors
+///
+/// When the message is compressed.
+pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
+    match metadata(headers, "grpc-encoding").filter(|encoding| *encoding != "identity") {
+        None => Ok(()),
+        Some(encoding) => Err(Status::unimplemented(format!(
+            "grpc: Decompressor is not installed for grpc-encoding {encoding:?}"
+        ))),
+    }
+}
+
+/// Reads the message of a request, and returns it with its length. It may have at most `bytes_max`
+/// bytes. If it arrives in several pieces, waits for room in the connection.
+///
+/// # Errors
+///
+/// etcd's status for a message that is too large, incomplete or malformed, or if too many wait.
+pub(crate) async fn request<M: Message + Default>(
+    body: impl HttpBody<Data = Bytes>,
+    bytes_max: usize,
+    budget: &ConnectionBudget,
+) -> Result<(M, usize), Status> {
+    let mut body = pin!(body);
+    let mut message = Arriving::default();
+    let mut taken = None;
+    // Some clients end a request with an empty frame of its own. This waits for that frame, because
+    // it would otherwise arrive for a stream that is closed.
+    while !body.is_end_stream() {
+        let data = match std::future::poll_fn(|context| body.as_mut().poll_frame(context)).await {
+            Some(Ok(frame)) => frame.into_data(),
+            Some(Err(_)) => return Err(Status::cancelled("context canceled")),
+            None => break,
+        };
+        if let Ok(data) = data {
+            message.add(data, bytes_max)?;
+        }
+        if taken.is_none()
+            && let Some(length) = message.length_if_unfinished()
+        {
+            taken = Some(budget.for_a_message(length).await?);
+        }
+    }
+    let message = message.whole()?;
+    let bytes = message.len();
+    match M::decode(message) {
+        Ok(message) => Ok((message, bytes)),
+        Err(why) => Err(Status::internal(format!("grpc: error unmarshalling request: {why}"))),
+    }
+}
+
+/// The answer of a successful call.
+///
+/// # Errors
+///
+/// etcd's status for a message that is too long.
+pub(crate) fn response(message: &impl Message) -> Result<Response<Body>, Status> {
+    let bytes = message.encoded_len();
+    let mut buffer = prefixed(bytes, bytes)?;
+    message.encode(&mut buffer).expect("the buffer has room for it");
+    Ok(sent(Payload::Message(buffer.freeze().into())))
+}
+
+/// The same for a range. The records of a long range are not copied.
+///
+/// # Errors
+///
+/// As [`response`].
+pub(crate) fn range(range: RangeResponse) -> Result<Response<Body>, Status> {
+    let bytes = range.encoded_len();
+    if bytes <= WHOLE_BYTES_MAX {
+        return response(&range);
+    }
+    let buffer = prefixed(bytes, HEADER_BYTES)?;
+    Ok(sent(Payload::Message(range.into_pieces(buffer).into())))
+}
+
+/// The same for a range of which only the beginning may be read.
+///
+/// # Errors
+///
+/// As [`response`].
+pub(crate) fn spliced_range(answer: SplicedRange) -> Result<Response<Body>, Status> {
+    let SplicedRange { first, rest, .. } = answer;
+    let Some(rest) = rest else { return range(first) };
+    let buffer = prefixed(first.encoded_len() + rest.bytes, HEADER_BYTES)?;
+    let first = first.into_pieces(buffer).into();
+    Ok(sent(Payload::Begun(Box::new(Begun { first, rest, call: None }))))
+}
+
+/// A buffer that begins with the prefix of a message of this length, and has `room` for more bytes.
+///
+/// # Errors
+///
+/// etcd's status for a message that is too long.
+pub fn prefixed(length: usize, room: usize) -> Result<BytesMut, Status> {
+    let Some(length) = u32::try_from(length).ok().filter(|length| *length <= ANSWER_BYTES_MAX)
+    else {
+        return Err(Status::resource_exhausted(format!(
+            "grpc: trying to send message larger than max ({length} vs. {ANSWER_BYTES_MAX})"
+        )));
+    };
+    let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + room);
+    buffer.put_u8(0);
+    buffer.put_u32(length);
+    Ok(buffer)
+}
+
+fn sent(message: Payload) -> Response<Body> {
+    let mut response = Response::new(Body(message));
+    response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
+    response
+}
+
+/// The bytes of a message that have arrived.
+#[derive(Default)]
+struct Arriving {
+    /// They include the prefix. Usually this is a single frame, which is not copied.
+    bytes: Bytes,
+}
+
+impl Arriving {
+    fn add(&mut self, data: Bytes, bytes_max: usize) -> Result<(), Status> {
+        // What follows the message is not stored. Otherwise a client could fill the memory with it.
+        if self.length().is_some_and(|length| self.bytes.len() >= PREFIX_BYTES + length) {
+            return Ok(());
+        }
+        if self.bytes.is_empty() {
+            self.bytes = data;
+        } else {
+            // This copies the first frame at most. Later calls take over the joined buffer, because
+            // nothing else refers to it.
+            let mut joined = BytesMut::from(std::mem::take(&mut self.bytes));
+            joined.put(data);
+            self.bytes = joined.freeze();
+        }
+        let Some(found) = self.length() else { return Ok(()) };
+        if found > bytes_max {
+            return Err(Status::resource_exhausted(format!(
+                "grpc: received message larger than max ({found} vs. {bytes_max})"
+            )));
+        }
+        Ok(())
+    }
+
+    /// How long the message is, once that is known.
+    fn length(&self) -> Option<usize> {
+        let length = self.bytes.get(1..PREFIX_BYTES)?;
+        let length: [u8; 4] = length.try_into().expect("four bytes were taken");
+        Some(u32::from_be_bytes(length) as usize)
+    }
+
+    /// How long the message is, if a part of it is still missing.
+    fn length_if_unfinished(&self) -> Option<usize> {
+        self.length().filter(|length| self.bytes.len() < PREFIX_BYTES + length)
+    }
+
+    fn whole(self) -> Result<Bytes, Status> {
+        let Some(length) = self.length() else {
+            return Err(Status::internal("Missing request message."));
+        };
+        let mut bytes = self.bytes;
+        if bytes[0] != 0 {
+            return Err(Status::internal(
+                "grpc: compressed flag set with identity or empty encoding",
+            ));
+        }
+        bytes.advance(PREFIX_BYTES);
+        if bytes.len() < length {
+            return Err(Status::internal("unexpected EOF"));
+        }
+        bytes.truncate(length);
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,171 @@
+//! Who may use HTTP pages and the JSON gateway. These rules do not apply to gRPC calls.
+
+use std::collections::BTreeSet;
+
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
+use axum::response::Response;
+use services::Connection;
+
+use crate::pages::failure;
+
+/// Restricts HTTP requests of clients. The default allows all.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Access {
+    /// The origins whose web pages can read the answers: `--cors`.
+    pub origins: Allowed,
+    /// The host names with which clients can address this member, if they do not use TLS:
+    /// `--host-whitelist`.
+    pub hosts: Allowed,
+}
+
+/// A list of allowed values. An empty list, and one with `*`, allows all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Allowed(BTreeSet<String>);
+
+impl<T: Into<String>> FromIterator<T> for Allowed {
+    fn from_iter<I: IntoIterator<Item = T>>(values: I) -> Self {
+        Self(values.into_iter().map(Into::into).collect())
+    }
+}
+
+impl Allowed {
+    fn is_everything(&self) -> bool {
+        self.0.is_empty() || self.0.contains("*")
+    }
+
+    fn has(&self, value: &str) -> bool {
+        self.is_everything() || self.0.contains(value)
+    }
+}
+
+/// The headers that let the web pages of an origin use an answer, beside the one that names it.
+const CORS: [(HeaderName, HeaderValue); 2] = [
+    (
+        header::ACCESS_CONTROL_ALLOW_METHODS,
+        HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE"),
+    ),
+    (
+        header::ACCESS_CONTROL_ALLOW_HEADERS,
+        HeaderValue::from_static("accept, content-type, authorization"),
+    ),
+];
+
+impl Access {
+    /// Allows these origins and host names.
+    #[must_use]
+    pub fn new(origins: Allowed, hosts: Allowed) -> Self {
+        Self { origins, hosts }
+    }
+
+    /// The refusal of a request without TLS that addresses the member with a host name that is not
+    /// allowed. Otherwise a web page could make its own name refer to the member's address, and the
+    /// browser would let the page read the answers.
+    pub(crate) fn refusal(
+        &self,
+        connection: &Connection,
+        request: &Request<Body>,
+    ) -> Option<Response> {
+        let host = host(request);
+        if connection.is_secure || self.hosts.has(host) {
+            return None;
+        }
+        tracing::warn!("host" = host, "rejecting HTTP request to prevent DNS rebinding attacks");
+        // The text is etcd's.
+        let text = format!(
+            "\netcd received your request, but the Host header was unrecognized.\n\n\
+             To fix this, choose one of the following options:\n\
+             - Enable TLS, then any HTTPS request will be allowed.\n\
+             - Add the hostname you want to use to the whitelist in settings.\n\
+             \x20 - e.g. etcd --host-whitelist {host:?}\n\n\
+             This requirement has been added to help prevent \"DNS Rebinding\" attacks \
+             (CVE-2018-5702).\n\n"
+        );
+        Some(failure(StatusCode::MISDIRECTED_REQUEST, text))
+    }
+
+    /// The headers of each answer to a request with these headers.
+    pub(crate) fn cors(&self, headers: &HeaderMap) -> HeaderMap {
+        let origin = if self.origins.is_everything() {
+            Some(HeaderValue::from_static("*"))
+        } else {
+            let allowed = |origin: &&HeaderValue| {
+                origin.to_str().is_ok_and(|origin| self.origins.has(origin))
+            };
+            headers.get(header::ORIGIN).filter(allowed).cloned()
+        };
+        let origin = origin.map(|origin| (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin));
+        origin.into_iter().flat_map(|origin| CORS.into_iter().chain([origin])).collect()
+    }
+}
+
+/// The host name with which a request addresses the member, without the port.
+fn host(request: &Request<Body>) -> &str {
+    let authority = request.uri().authority().map(|authority| authority.as_str());
+    let named = || request.headers().get(header::HOST)?.to_str().ok();
+    let host = authority.or_else(named).unwrap_or_default();
+    match host.rsplit_once(':') {
+        Some((name, _)) if !name.contains(':') => name,
+        // An IPv6 address with a port has brackets.
+        Some((name, _)) => {
+            name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(host)
+        }
+        None => host,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(host: &str) -> Request<Body> {
+        let request = Request::get("/health").header(header::HOST, host);
+        request.body(Body::empty()).expect("it is a request")
+    }
+
+    #[test]
+    fn hosts_have_no_port() {
+        for (given, name) in [
+            ("a.example:2379", "a.example"),
+            ("a.example", "a.example"),
+            ("[::1]:2379", "::1"),
+            ("[::1]", "[::1]"),
+            ("", ""),
+        ] {
+            assert_eq!(host(&request(given)), name);
+        }
+        let request = Request::get("http://b.example:1/").body(Body::empty());
+        assert_eq!(host(&request.expect("it is a request")), "b.example");
+    }
+
+    #[test]
+    fn hosts_are_checked_without_tls() {
+        let access = Access { hosts: ["a.example"].into_iter().collect(), ..Access::default() };
+        let code = |access: &Access, is_secure, host| {
+            let connection = Connection { is_secure, ..Connection::default() };
+            let refusal = access.refusal(&connection, &request(host));
+            refusal.map_or(200, |refusal| refusal.status().as_u16())
+        };
+        assert_eq!(code(&access, false, "a.example:2379"), 200);
+        assert_eq!(code(&access, false, "b.example:2379"), 421);
+        assert_eq!(code(&access, true, "b.example:2379"), 200);
+        assert_eq!(code(&Access::default(), false, "b.example"), 200);
+    }
+
+    #[test]
+    fn pages_of_allowed_origins_may_read_answers() {
+        let origins = |values: &[&str]| values.iter().copied().collect();
+        let named = |origins: Allowed, origin: &'static str| {
+            let origin = (header::ORIGIN, HeaderValue::from_static(origin));
+            let access = Access { origins, ..Access::default() };
+            let cors = access.cors(&HeaderMap::from_iter([origin]));
+            let named = cors.get(header::ACCESS_CONTROL_ALLOW_ORIGIN)?;
+            assert_eq!(cors.len(), 3);
+            Some(named.to_str().expect("it is text").to_owned())
+        };
+        assert_eq!(named(origins(&["*"]), "http://a").as_deref(), Some("*"));
+        assert_eq!(named(origins(&["http://a"]), "http://a").as_deref(), Some("http://a"));
+        assert_eq!(named(origins(&["http://a"]), "http://b"), None);
+    }
+}

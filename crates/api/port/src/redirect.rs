@@ -1,0 +1,51 @@
+//! Redirects requests whose paths have empty segments or dots, as Go's router does. A client sends
+//! `//health` if its base URL ends with a slash.
+
+use axum::body::to_bytes;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, Version, header};
+use axum::response::{IntoResponse, Response};
+
+/// The most bytes that are read of a body that no page needs, as in Go.
+const SKIPPED_BYTES_MAX: usize = 256 << 10;
+
+/// The clean form of a path, if it is another one.
+pub(crate) fn cleaned(path: &str) -> Option<String> {
+    let mut segments = Vec::new();
+    for segment in path.strip_prefix('/')?.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+    let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    Some(format!("/{}{end}", segments.join("/"))).filter(|clean| clean != path)
+}
+
+/// Tells the client to repeat its request, with the same method, query and body, at this path.
+pub async fn redirect(request: Request, path: &str) -> Response {
+    // A browser would read `/\name` as the address of another host.
+    let mut location = path.replace('\\', "%5C");
+    location.extend(request.uri().query().into_iter().flat_map(|query| ["?", query]));
+    let has_page = [Method::GET, Method::HEAD].contains(request.method());
+    skip_body(request).await;
+    let link = location.replace('&', "&amp;").replace('"', "&#34;").replace('<', "&lt;");
+    let moved = (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]);
+    if !has_page {
+        return moved.into_response();
+    }
+    let html = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
+    (moved.0, moved.1, html, format!("<a href=\"{link}\">Temporary Redirect</a>.\n\n"))
+        .into_response()
+}
+
+/// Reads the body of a request that is refused. Otherwise `hyper` would close the connection after
+/// the answer, while the client may already send its next request.
+pub async fn skip_body(request: Request) {
+    if request.version() == Version::HTTP_11
+        && let Err(error) = to_bytes(request.into_body(), SKIPPED_BYTES_MAX).await
+    {
+        tracing::debug!("error" = %error, "failed to skip the body of a refused request");
+    }
+}

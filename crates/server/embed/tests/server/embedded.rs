@@ -1,0 +1,60 @@
+//! A member's services, called without a socket.
+
+use client::{Client, Get, Put, Reason};
+use proto::NESTING_MAX;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{AuthenticateRequest, CompactionRequest, RequestOp, TxnRequest};
+use services::Caller;
+
+use crate::seat::{Seat, start, stop, within};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_fulfils_the_contract() {
+    let seat = Seat::new("one");
+    let member = start(seat.alone(&[])).await;
+    within("the suite", services::suite::read_write(member.services())).await;
+    stop(member).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_embedded_client_needs_a_token_like_any_other() {
+    let seat = Seat::new("one");
+    let member = start(seat.alone(&["--bcrypt-cost=4"])).await;
+    let services = member.services();
+    let client = Client::over(services.clone());
+    client.put(Put::new("a", "1")).await.expect("authentication is disabled");
+    client.user_add("root", Some("secret")).await.expect("the user is new");
+    client.role_add("root").await.expect("the role is new");
+    client.user_grant_role("root", "root").await.expect("both exist");
+    client.auth_enable().await.expect("root exists");
+
+    let refused = client.put(Put::new("a", "2")).await.expect_err("it has no token");
+    assert_eq!(refused.reason(), Reason::UserEmpty);
+    let refused = client.get(Get::new("a")).await.expect_err("it has no token");
+    assert_eq!(refused.reason(), Reason::UserEmpty);
+
+    // Only its row in the table protects a compaction.
+    let (mut caller, compaction) =
+        (Caller::default(), CompactionRequest { revision: 2, physical: false });
+    let refused = services.kv.compact(&caller, compaction).await.expect_err("it has no token");
+    assert_eq!(Reason::of(refused.message()), Reason::UserEmpty);
+    let login = AuthenticateRequest { name: "root".into(), password: "secret".into() };
+    let login = services.auth.authenticate(&caller, login).await.expect("the password is right");
+    caller.token = Some(login.token.into());
+    services.kv.compact(&caller, compaction).await.expect("root may compact");
+    stop(member).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_no_member_could_decode_is_refused() {
+    let seat = Seat::new("one");
+    let member = start(seat.alone(&["--max-txn-ops=1000"])).await;
+    let nested = (0..=NESTING_MAX).fold(TxnRequest::default(), |inner, _| {
+        let request = Some(Request::RequestTxn(inner));
+        TxnRequest { success: vec![RequestOp { request }], ..TxnRequest::default() }
+    });
+    let refused = member.services().kv.txn(&Caller::default(), nested).await;
+    let refused = refused.expect_err("it is nested too deep");
+    assert_eq!(Reason::of(refused.message()), Reason::TooManyOperations);
+    stop(member).await;
+}

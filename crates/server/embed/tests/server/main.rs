@@ -1,0 +1,13 @@
+//! Tests of whole members with real sockets and disks, in one process.
+
+mod checks;
+mod convert;
+mod embedded;
+mod formats;
+mod member;
+mod metrics;
+mod parts;
+mod quic;
+mod seat;
+mod secured;
+mod sockets;

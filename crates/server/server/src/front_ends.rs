@@ -1,0 +1,61 @@
+//! Puts the front ends that are compiled in before a member's API.
+
+use api::Api;
+use port::{Access, Options, Port};
+
+/// The service of the client URLs.
+#[cfg(feature = "front-grpc")]
+pub(crate) type ClientPort = Port<grpc::Grpc>;
+
+/// The service of the client URLs.
+#[cfg(not(feature = "front-grpc"))]
+pub(crate) type ClientPort = Port<port::NoCalls>;
+
+/// The settings of the front ends.
+pub(crate) struct FrontEnds {
+    pub(crate) access: Access,
+    pub(crate) options: Options,
+    /// `--enable-grpc-gateway`
+    pub(crate) has_gateway: bool,
+}
+
+impl FrontEnds {
+    /// The API with the locks and the metrics of the front ends, and the port that serves it.
+    #[cfg_attr(
+        not(feature = "front-gateway"),
+        expect(unused_variables, reason = "some settings are for front ends that are left out")
+    )]
+    pub(crate) fn serve(self, api: Api) -> (Api, ClientPort) {
+        let Self { access, options, has_gateway } = self;
+        #[cfg(feature = "front-locks")]
+        let api = api.with_locks(concurrency::over);
+
+        // The gateway makes gRPC calls, even if the port does not offer them.
+        #[cfg(any(feature = "front-gateway", feature = "front-grpc"))]
+        let calls = grpc::Grpc::new(api.services(), options);
+        #[cfg(feature = "front-grpc")]
+        let port = Port::new(calls.clone(), access);
+        #[cfg(not(feature = "front-grpc"))]
+        let port = Port::new(port::NoCalls, access);
+        #[cfg(feature = "front-gateway")]
+        let port = if has_gateway { port.with(gateway::Gateway::new(calls.clone())) } else { port };
+        #[cfg(any(feature = "front-gateway", feature = "front-grpc"))]
+        let api = api.with_metrics(move |page| calls.show(page));
+
+        #[cfg(feature = "front-debug")]
+        let port = port.with_router(vars_page(api.clone()));
+        #[cfg(feature = "profile")]
+        let api = api.with_metrics(debug::show_allocations);
+
+        let port = port.with_router(api.pages());
+        (api, port)
+    }
+}
+
+#[cfg(feature = "front-debug")]
+fn vars_page(api: Api) -> axum::Router {
+    debug::vars_page(api::secrets::command_line(), move || {
+        let api = api.clone();
+        async move { vec![("raft.status", api.raft_status().await)] }
+    })
+}
