@@ -1,22 +1,51 @@
 //! `cargo xtask features`: checks that the programs compile with each feature alone, with the
 //! default ones, with none and with all.
 //!
+//! With `--sizes`, it builds the smallest `etcdd` and `etcdctl` instead, and prints their sizes.
+//!
 //! This task also checks that no package of the workspace adds parts to the defaults.
 
+use std::fs;
 use std::process::Command;
 
 use cargo_metadata::{DependencyKind, Package};
 
-use crate::build::{finish, metadata};
+use crate::build::{finish, metadata, target, usage};
 
 pub(crate) const DOES: &str =
-    "check that the programs compile with each part alone, with none and with all";
+    "check that the programs compile with each feature alone; or: --sizes of the smallest ones";
 
-const PROGRAMS: [&str; 3] = ["etcdd", "etcdd-etcdutl", "etcdd-etcdctl"];
+const ETCDCTL: &str = "etcdd-etcdctl";
+const PROGRAMS: [&str; 3] = ["etcdd", "etcdd-etcdutl", ETCDCTL];
 /// The libraries in which the features of the programs compile the parts in.
-const LIBRARIES: [&str; 2] = ["etcdd-server", "etcdd-datadir"];
+const LIBRARIES: [&str; 3] = ["etcdd-server", "etcdd-member", "etcdd-datadir"];
 
-pub(crate) fn run(_: &[String]) -> Result<(), String> {
+/// The feature for all front ends. It adds no part.
+const FRONT_ENDS: &str = "front-ends";
+
+/// Features that only combine others.
+const COMBINATIONS: [&str; 5] =
+    [FRONT_ENDS, "parts", "parts-in-rust", "transport-grpc", "transport-quic"];
+
+/// The groups of commands that a build of `etcdctl` with the feature `minimal` can add.
+const GROUPS: [&str; 6] = ["backup", "checks", "files", "inspect", "mirror", "v2"];
+
+/// The package, the program and the features of the smallest useful builds. The server keeps its
+/// data, forms clusters and answers gRPC calls.
+const SMALLEST: [(&str, &str, &str); 2] = [
+    ("etcdd", "etcdd", "backend-lsm,front-grpc,peers-grpc,raft,raftlog-wal"),
+    (ETCDCTL, "etcdctl", "minimal"),
+];
+
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    match arguments {
+        [] => check(),
+        [flag] if flag == "--sizes" => print_sizes(),
+        _ => usage("features [--sizes]"),
+    }
+}
+
+fn check() -> Result<(), String> {
     let packages = metadata()?.packages;
     if let Some(package) = packages.iter().find(|package| adds_parts(package)) {
         return Err(format!(
@@ -29,9 +58,28 @@ pub(crate) fn run(_: &[String]) -> Result<(), String> {
     for program in PROGRAMS {
         clippy(program, "no features", &[])?;
         for feature in features(&packages, program) {
-            clippy(program, &format!("{feature} alone"), &["--features", feature])?;
+            let is_group = program == ETCDCTL && GROUPS.contains(&feature);
+            let chosen = if is_group { format!("minimal,{feature}") } else { feature.to_owned() };
+            clippy(program, &format!("{chosen} alone"), &["--features", &chosen])?;
         }
         clippy(program, "all features", &["--all-features"])?;
+    }
+    Ok(())
+}
+
+/// Builds in a directory of its own, so that the complete programs of a release stay in place.
+fn print_sizes() -> Result<(), String> {
+    let target = target()?.join("smallest");
+    for (package, program, features) in SMALLEST {
+        let mut command = Command::new(env!("CARGO"));
+        command.args(["build", "--quiet", "--release", "--no-default-features"]);
+        command.args(["--package", package, "--features", features]);
+        command.arg("--target-dir").arg(&target);
+        command.env("CARGO_PROFILE_RELEASE_DEBUG", "false");
+        finish(command.env("CARGO_PROFILE_RELEASE_STRIP", "symbols"))?;
+        let file = target.join("release").join(program);
+        let size = fs::metadata(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+        println!("{program} with {features}: {} KiB without symbols", size.len() >> 10);
     }
     Ok(())
 }
@@ -46,7 +94,7 @@ fn adds_parts(package: &Package) -> bool {
         let is_always = dependency.kind != DependencyKind::Development;
         LIBRARIES.contains(&dependency.name.as_str())
             && is_always
-            && !dependency.features.is_empty()
+            && dependency.features.iter().any(|feature| feature != FRONT_ENDS)
     })
 }
 
@@ -54,7 +102,7 @@ fn adds_parts(package: &Package) -> bool {
 fn features<'a>(packages: &'a [Package], program: &str) -> Vec<&'a str> {
     let package = packages.iter().find(|package| *package.name == *program);
     let names = package.into_iter().flat_map(|package| package.features.keys());
-    names.map(String::as_str).filter(|name| !matches!(*name, "parts" | "parts-in-rust")).collect()
+    names.map(String::as_str).filter(|name| !COMBINATIONS.contains(name)).collect()
 }
 
 /// Runs clippy with the features that `flags` choose and `choice` describes. It also reports code
