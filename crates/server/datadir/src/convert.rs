@@ -17,13 +17,14 @@ use std::sync::Arc;
 
 use backend::Backend;
 use consensus::{Start, StartMismatch};
-use raftlog::Opened;
-use state::Published;
+use raftlog::{Identity, Opened};
+use state::{Machine, Published};
+use units::Time;
 
 use self::keyspace::Keyspace;
 use crate::directory::{PartNames, log_folder};
 use crate::etcd::separate;
-use crate::log::Log;
+use crate::log::{Log, each_chunk};
 use crate::progress::Tell;
 use crate::source::Source;
 use crate::target::Target;
@@ -165,6 +166,36 @@ impl Stopped {
         let copies = ["log", "engine"].map(|name| target.scratch.join(name));
         source.copy(&copies, tell)?;
         open(&self.chosen, &copies[0], &copies[1])
+    }
+
+    /// Opens a copy, and applies all entries of its log. Also returns the ids of the member and its
+    /// cluster.
+    pub(crate) fn last_state(
+        &self,
+        source: &Source,
+        learners_max: usize,
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<(Machine, Identity), Error> {
+        let (opened, backend) = self.open_copy(source, target, tell)?;
+        let mut machine = machine::open(&backend, learners_max)?;
+        let applied = machine::marker(machine.published());
+        match Start::of(&opened, &applied) {
+            Ok(_) => each_chunk(&opened, applied.position.index, &mut |chunk| {
+                machine.apply(Time::default(), &chunk)?;
+                Ok(())
+            })?,
+            // In a copy of a running member, the engine can be newer than the log.
+            Err(StartMismatch::EngineAhead) => {}
+            Err(StartMismatch::LogAhead) => {
+                return Err(Error::DataDir(format!(
+                    "the raft log in {} begins after the engine's last entry: use a copy that \
+                     was made while the member was stopped",
+                    source.log().display()
+                )));
+            }
+        }
+        Ok((machine, opened.identity))
     }
 }
 

@@ -27,7 +27,10 @@ mod v2;
 use std::path::{Path, PathBuf};
 
 pub use self::adopt::{Adoption, adopt};
+pub(crate) use self::database::Database;
 pub use self::exchange::{former_files, remove_former_files};
+pub(crate) use self::import::{Import, hold};
+pub(crate) use self::inspect::check_digest;
 pub use self::inspect::{HashKv, Status, hash_kv, status};
 pub use self::restore::{Restore, founders};
 pub use self::save::{Save, Saved};
@@ -47,11 +50,11 @@ fn snap_folder(root: &Path) -> PathBuf {
 }
 
 /// The folder of the raft log, without `--wal-dir`.
-fn wal_folder(root: &Path) -> PathBuf {
+pub(crate) fn wal_folder(root: &Path) -> PathBuf {
     root.join("member/wal")
 }
 
 /// Whether the directory is etcd's, and was not converted for etcdd.
-fn is_used_by_etcd(root: &Path) -> Result<bool, Error> {
+pub(crate) fn is_used_by_etcd(root: &Path) -> Result<bool, Error> {
     Ok(Owner::of(root)? == Owner::Etcd && separate::find(root)?.is_none())
 }

@@ -25,14 +25,14 @@ pub(super) const fn release(minor: u16) -> Version {
 pub(super) const NEWEST: Version = release(7);
 
 /// An open database or snapshot file.
-pub(super) struct Database {
+pub(crate) struct Database {
     path: PathBuf,
-    pub(super) reader: Reader,
+    pub(crate) reader: Reader,
 }
 
 impl Database {
     /// Opens a file, and checks that a known version of etcd could have written it.
-    pub(super) fn open(path: &Path) -> Result<Self, Error> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let database = Self::of_any_version(path)?;
         match database.version(META, STORAGE_VERSION)? {
             Some(version) if version > NEWEST => Err(Error::DataDir(format!(
@@ -65,7 +65,7 @@ impl Database {
     }
 
     /// The buckets, for the crate `state`.
-    pub(super) fn file(&self) -> database::File<'_> {
+    pub(crate) fn file(&self) -> database::File<'_> {
         self.observed(&|| {})
     }
 
@@ -118,7 +118,7 @@ impl Database {
 
     /// Creates the target's engine with the content of the file, and verifies it. The state has no
     /// members yet.
-    pub(super) fn load(
+    pub(crate) fn load(
         &self,
         chosen: &ChosenStores,
         target: &Target,

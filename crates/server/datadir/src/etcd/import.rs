@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use backend::Backend;
-use raftlog::Opened;
+use raftlog::{Identity, Opened};
 use state::database::{self, CLUSTER, CLUSTER_VERSION, CONSISTENT_INDEX, KEY, META};
 use state::{Machine, Members, Published};
 use units::{Entry, Index, Position, Time};
@@ -30,7 +30,7 @@ use crate::target::Target;
 use crate::{ChosenStores, Error, Parts, log, machine};
 
 /// A new engine with the content of etcd's database, and a copy of etcd's log.
-pub(super) struct Import {
+pub(crate) struct Import {
     opened: Opened,
     backend: Arc<dyn Backend>,
     machine: Machine,
@@ -44,7 +44,7 @@ pub(super) struct Import {
 
 impl Import {
     /// Creates the target's engine. The number is `--max-learners`.
-    pub(super) fn load(
+    pub(crate) fn load(
         root: &Path,
         source: &Source,
         (chosen, learners_max): (&ChosenStores, usize),
@@ -88,13 +88,10 @@ impl Import {
         take_last_name(&self.log, &folder, published.applied.index)
     }
 
-    /// Applies all entries, and passes the state to a function.
-    pub(super) fn with_last_state<T>(
-        mut self,
-        read: impl FnOnce(&Published) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+    /// Applies all entries. Also returns the ids of the member and its cluster.
+    pub(crate) fn into_last_state(mut self) -> Result<(Machine, Identity), Error> {
         self.apply_up_to(self.opened.last.index)?;
-        read(self.machine.published())
+        Ok((self.machine, self.opened.identity))
     }
 
     fn apply_up_to(&mut self, last: Index) -> Result<(), Error> {
@@ -141,7 +138,7 @@ fn first_index(name: &str) -> Option<Index> {
 }
 
 /// Locks the files of a member of etcd.
-pub(super) fn hold(root: &Path, wal: PathBuf) -> Result<Source, Error> {
+pub(crate) fn hold(root: &Path, wal: PathBuf) -> Result<Source, Error> {
     if !wal.is_dir() {
         return Err(Error::DataDir(format!(
             "{} has data of etcd, but its raft log in {} is missing: name it with --wal-dir; if \

@@ -68,7 +68,7 @@ pub fn status(path: &Path) -> Result<Status, Error> {
 }
 
 /// Fails if the file ends with a wrong SHA-256. Returns whether it ends with one.
-pub(super) fn check_digest(path: &Path) -> Result<bool, Error> {
+pub(crate) fn check_digest(path: &Path) -> Result<bool, Error> {
     let listed = |digest: [u8; 32]| digest.map(|byte| byte.to_string()).join(" ");
     match digest::verify(path)? {
         DigestCheck::Matches => Ok(true),

@@ -5,9 +5,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use bolt::digest::Hasher;
-use consensus::{Start, StartMismatch};
 use state::Published;
-use units::{Index, Time};
+use units::Index;
 
 use super::import::{Import, hold};
 use super::{DB, database, is_used_by_etcd, wal_folder};
@@ -16,7 +15,7 @@ use crate::directory::{refused, sync};
 use crate::progress::Tell;
 use crate::source::Source;
 use crate::target::{Target, parent, remove};
-use crate::{Error, Parts, Progress, log, machine};
+use crate::{Error, Parts, Progress, machine};
 
 /// A restore replaces all members, so the limit of learners has no effect on the saved data.
 const LEARNERS_MAX: usize = usize::MAX;
@@ -63,31 +62,15 @@ impl Save {
             check_keeps(&chosen)?;
             let source = hold(root, self.wal_dir.clone().unwrap_or_else(|| wal_folder(root)))?;
             return self.with_scratch(root, &source, |target| {
-                Import::load(root, &source, (&chosen, LEARNERS_MAX), target, tell)?
-                    .with_last_state(|published| self.write(published, target, tell))
+                let import = Import::load(root, &source, (&chosen, LEARNERS_MAX), target, tell)?;
+                let (machine, _) = import.into_last_state()?;
+                self.write(machine.published(), target, tell)
             });
         }
         let stopped = Stopped::find(parts, root, self.wal_dir.as_deref())?;
         let source = stopped.hold()?;
         self.with_scratch(&stopped.root, &source, |target| {
-            let (opened, backend) = stopped.open_copy(&source, target, tell)?;
-            let mut machine = machine::open(&backend, LEARNERS_MAX)?;
-            let applied = machine::marker(machine.published());
-            match Start::of(&opened, &applied) {
-                Ok(_) => log::each_chunk(&opened, applied.position.index, &mut |chunk| {
-                    machine.apply(Time::default(), &chunk)?;
-                    Ok(())
-                })?,
-                // In a copy of a running member, the engine can be newer than the log.
-                Err(StartMismatch::EngineAhead) => {}
-                Err(StartMismatch::LogAhead) => {
-                    return Err(Error::DataDir(format!(
-                        "the raft log in {} begins after the engine's last entry: use a copy that \
-                         was made while the member was stopped",
-                        source.log().display()
-                    )));
-                }
-            }
+            let (mut machine, _) = stopped.last_state(&source, LEARNERS_MAX, target, tell)?;
             machine::compact(&mut machine)?;
             self.write(machine.published(), target, tell)
         })
