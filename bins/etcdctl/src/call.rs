@@ -172,7 +172,7 @@ fn no_client(error: Error) -> Failure {
 }
 
 /// The failure of a request.
-fn no_answer(error: Error) -> Failure {
+pub(crate) fn no_answer(error: Error) -> Failure {
     Failure { logged: cause(&error), ..Failure::from(error) }
 }
 
@@ -186,7 +186,7 @@ pub(crate) fn log_cause(error: &Error) {
 /// The last error of a request that has timed out, because the message of a timeout hides causes
 /// such as a rejected certificate. The log line is that of etcd's client, without the time and the
 /// source line.
-fn cause(error: &Error) -> Option<String> {
+pub(crate) fn cause(error: &Error) -> Option<String> {
     let Error::Deadline { last: Some(last) } = error else { return None };
     Some(format!(
         "{{\"level\":\"warn\",\"logger\":\"etcd-client\",\"msg\":\"retrying of unary invoker \

@@ -8,7 +8,7 @@
 //!
 //! The program reads arguments, `ETCDCTL_*` variables and standard input. It prints answers to
 //! standard output and errors to standard error. Its output and its exit codes are those of
-//! `etcdctl` of etcd 3.7.
+//! `etcdctl` of etcd 3.7. The crates `tools` and `backup` do the work of the larger commands.
 //!
 //! # Invariants
 //!

@@ -5,6 +5,7 @@ use std::time::Duration;
 use backup::{BucketOptions, Manifest, RestorePoint, Retention, SaveOptions, Store};
 use go::{format_size, quote};
 use serde_json::json;
+use tools::inspect::LEASE_TTL_MAX_S;
 
 use crate::call::Call;
 use crate::commands::{path, text};
@@ -52,9 +53,6 @@ const NUMBER: Flag = Flag::new("number", FlagType::Int, "use the backup with thi
 const REVISION: Flag = Flag::new("rev", FlagType::Int, "use exactly this revision");
 const TIME: Flag =
     Flag::new("time", FlagType::String, "use the last backup up to this RFC 3339 time");
-
-/// etcd's limit for the TTL of a lease.
-pub(super) const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
 pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     let (store, retention) = (only_store(call, "save")?, retention(call)?);

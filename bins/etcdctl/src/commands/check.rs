@@ -1,65 +1,63 @@
 //! The commands `check perf` and `check datascale`: they write keys, measure, and delete the keys.
 
-mod load;
-mod memory;
-mod results;
-
-use std::time::Duration;
-
-use client::{Client, Compaction, Delete, Error, Get, Keys};
 use go::quote;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
+use tokio::time::interval;
+use tools::checks::{self, Check, CheckError, Load, LoadSize, MEMORY_METRIC, Results};
 
-use crate::call::Call;
+use crate::bar::Bar;
+use crate::call::{Call, no_answer};
 use crate::failure::{Exit, Failure, write_out};
 use crate::flags::{Flag, FlagType};
-use crate::signals::until_signal;
-
-use load::{Amount, Load};
+use crate::global::Settings;
+use crate::progress;
+use crate::signals::{Signals, canceled, until_signal};
 
 pub(crate) static PERF_FLAGS: [Flag; 4] = flags("/etcdctl-check-perf/");
 pub(crate) static DATASCALE_FLAGS: [Flag; 4] = flags("/etcdctl-check-datascale/");
 
-/// The shortest timeout of a check's requests. etcd allows this time for each step of its cleanup.
-const TIMEOUT_MIN: Duration = Duration::from_secs(30);
-
 pub(crate) fn perf(call: &Call) -> Result<(), Failure> {
-    let Size { clients, rate, .. } = Size::parse(call.flags.string("load"))?;
-    let check = Check::prepare(call, "'")?;
-    let amount = Amount::PerSecond(rate);
-    let load = Load { prefix: check.prefix, clients, amount, key_bytes: 256, value_bytes: 1024 };
-    let results = Runtime::new()?.block_on(load.run(&check.client))?;
+    let size = size(call)?;
+    let check = prepare(call, "'")?;
+    let results = Runtime::new()?.block_on(run(&check, size.perf()))?;
     call.wait(until_signal(async {
         match check.delete().await {
-            Ok(revision) => check.compact(revision).await?,
+            Ok(revision) => compact(call, &check, revision).await?,
             Err(why) => print(&format!("FAIL: Cleanup failed during key deletion: ERROR({why})"))?,
         }
-        check.defragment().await
+        defragment(call, &check).await
     }))??;
-    results.verdict(rate).map_or_else(|report| Err(fail(&report)), |report| print(&report))
+    let verdict = results.verdict(size.rate());
+    let report = verdict.to_string();
+    if verdict.has_passed() { print(&report) } else { Err(fail(&report)) }
 }
 
 pub(crate) fn datascale(call: &Call) -> Result<(), Failure> {
-    let Size { clients, keys, .. } = Size::parse(call.flags.string("load"))?;
-    let check = Check::prepare(call, "")?;
+    let size = size(call)?;
+    let check = prepare(call, "")?;
     let before = resident_bytes(call, "before")?;
-    let amount = Amount::Total(keys);
-    let load = Load { prefix: check.prefix, clients, amount, key_bytes: 512, value_bytes: 512 };
+    let load = size.datascale();
     print(&format!(
-        "Start data scale check for work load [{keys} key-value pairs, {} bytes per key-value, \
-         {clients} concurrent clients].",
-        load.key_bytes + load.value_bytes
+        "Start data scale check for work load [{} key-value pairs, {} bytes per key-value, \
+         {} concurrent clients].",
+        size.keys(),
+        load.key_bytes + load.value_bytes,
+        load.clients
     ))?;
-    let results = Runtime::new()?.block_on(load.run(&check.client))?;
-    let after = results.check_complete().and_then(|()| resident_bytes(call, "after"));
+    let results = Runtime::new()?.block_on(run(&check, load))?;
+    let after = match results.is_interrupted() {
+        true => Err(canceled()),
+        false => resident_bytes(call, "after"),
+    };
     // The keys are deleted even if the measurement has failed.
     call.wait(until_signal(async {
-        check.compact(check.delete().await?).await?;
-        check.defragment().await
+        compact(call, &check, check.delete().await?).await?;
+        defragment(call, &check).await
     }))??;
     let used_mib = (after? - before) / f64::from(1 << 20);
-    match results.errors() {
-        Some(report) => Err(fail(&report)),
+    match results.failed() {
+        Some(failed) => Err(fail(&failed.to_string())),
         None => print(&format!("PASS: Approximate system memory used : {used_mib:.2} MB.")),
     }
 }
@@ -74,83 +72,82 @@ const fn flags(prefix: &'static str) -> [Flag; 4] {
     ]
 }
 
-/// The meaning of a value of `--load`.
-struct Size {
-    clients: u32,
-    /// The puts per second of `check perf`.
-    rate: u32,
-    /// The puts of `check datascale`.
-    keys: u32,
+fn size(call: &Call) -> Result<LoadSize, Failure> {
+    let name = call.flags.string("load");
+    let unknown = || Failure::feature(format!("unknown load option {}", name.escape_debug()));
+    LoadSize::named(name).ok_or_else(unknown)
 }
 
-impl Size {
-    fn parse(name: &str) -> Result<Self, Failure> {
-        match name {
-            "s" | "small" => Ok(Self { clients: 50, rate: 150, keys: 10_000 }),
-            "m" | "medium" => Ok(Self { clients: 200, rate: 1000, keys: 100_000 }),
-            "l" | "large" => Ok(Self { clients: 500, rate: 8000, keys: 1_000_000 }),
-            "xl" | "xLarge" => Ok(Self { clients: 1000, rate: 15_000, keys: 3_000_000 }),
-            _ => Err(Failure::feature(format!("unknown load option {}", name.escape_debug()))),
-        }
-    }
+/// Refuses a prefix with keys. `mark` surrounds the command that the message suggests.
+fn prepare(call: &Call, mark: &str) -> Result<Check, Failure> {
+    let (client, prefix) = (call.client()?, call.flags.string("prefix"));
+    let timeout = call.settings()?.command_timeout;
+    call.wait(Check::prepare(&client, prefix, timeout))?.map_err(|error| match error {
+        CheckError::PrefixInUse(_) => Failure::input(format!(
+            "{error}. Delete with {mark}etcdctl del --prefix {}{mark} first",
+            prefix.escape_debug()
+        )),
+        CheckError::Request(error) => no_answer(error),
+        error => error.into(),
+    })
 }
 
-/// The steps before and after the load.
-struct Check<'a> {
-    call: &'a Call,
-    client: Client,
-    prefix: &'a str,
-}
-
-impl<'a> Check<'a> {
-    /// Refuses a prefix with keys, because the cleanup would delete them. `mark` surrounds the
-    /// command that the message suggests.
-    fn prepare(call: &'a Call, mark: &str) -> Result<Self, Failure> {
-        let (client, prefix) = (call.client()?, call.flags.string("prefix"));
-        let count = Get::new(Keys::prefix(prefix.to_owned())).count_only();
-        if call.answer(client.get(count))?.count > 0 {
-            return Err(Failure::input(format!(
-                "prefix {} has keys. Delete with {mark}etcdctl del --prefix {}{mark} first",
-                quote(prefix.as_bytes()),
-                prefix.escape_debug()
-            )));
-        }
-        let timeout = call.settings()?.command_timeout.max(TIMEOUT_MIN);
-        Ok(Self { call, client: client.with_timeout(Some(timeout)), prefix })
+/// Runs a load and shows its progress. After a signal, this function still waits for the puts in
+/// flight. It fails at a second signal.
+async fn run(check: &Check, load: Load) -> Result<Results, Failure> {
+    // Large loads need more than the usual soft limit of 1,024 open files.
+    let limit = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+        eprintln!("Warning: cannot raise the limit of open files: {error}");
     }
-
-    /// Returns the revision of the deletion.
-    async fn delete(&self) -> Result<i64, Error> {
-        let answer = self.client.delete(Delete::new(Keys::prefix(self.prefix.to_owned()))).await?;
-        Ok(answer.header.unwrap_or_default().revision)
-    }
-
-    async fn compact(&self, revision: i64) -> Result<(), Failure> {
-        if self.call.flags.bool("auto-compact") {
-            print(&format!("Compacting with revision {revision}"))?;
-            self.client.compact(revision, Compaction::Physical).await?;
-            print(&format!("Compacted with revision {revision}"))?;
-        }
-        Ok(())
-    }
-
-    async fn defragment(&self) -> Result<(), Failure> {
-        if self.call.flags.bool("auto-defrag") {
-            for endpoint in self.client.endpoints() {
-                let name = quote(endpoint.as_bytes());
-                print(&format!("Defragmenting {name}"))?;
-                self.client.separate(vec![endpoint.clone()])?.defragment().await?;
-                print(&format!("Defragmented {name}"))?;
+    let mut running = check.start(load).await?;
+    let mut signals = Signals::new()?;
+    let (mut bar, mut redraw) = (Bar::new(running.total()), interval(progress::INTERVAL));
+    loop {
+        let tick = tokio::select! {
+            ended = running.finish() => {
+                bar.set(running.done());
+                ended?;
+                return Ok(running.results().clone());
             }
+            tick = signals.or(redraw.tick()) => tick,
+        };
+        bar.set(running.done());
+        match tick {
+            Some(_) => bar.draw(),
+            None if running.results().is_interrupted() => return Err(canceled()),
+            None => running.interrupt(),
         }
-        Ok(())
     }
 }
 
+async fn compact(call: &Call, check: &Check, revision: i64) -> Result<(), Failure> {
+    if call.flags.bool("auto-compact") {
+        print(&format!("Compacting with revision {revision}"))?;
+        check.compact(revision).await?;
+        print(&format!("Compacted with revision {revision}"))?;
+    }
+    Ok(())
+}
+
+async fn defragment(call: &Call, check: &Check) -> Result<(), Failure> {
+    if call.flags.bool("auto-defrag") {
+        for endpoint in &call.settings()?.endpoints {
+            let name = quote(endpoint.as_bytes());
+            print(&format!("Defragmenting {name}"))?;
+            check.defragment(endpoint).await?;
+            print(&format!("Defragmented {name}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// The resident memory of the first endpoint.
 fn resident_bytes(call: &Call, moment: &str) -> Result<f64, Failure> {
-    call.wait(memory::resident_bytes(call.settings()?))?.map_err(|why| {
-        let metric = memory::METRIC;
-        fail(&format!("{why}\nFAIL: Could not read {metric} {moment} the put operations."))
+    let Settings { endpoints, tls, command_timeout, .. } = call.settings()?;
+    let bytes = checks::resident_bytes(&endpoints[0], tls.as_ref(), *command_timeout);
+    call.wait(bytes)?.map_err(|why| {
+        fail(&format!("{why}\nFAIL: Could not read {MEMORY_METRIC} {moment} the put operations."))
     })
 }
 

@@ -6,17 +6,15 @@ pub(crate) mod import;
 pub(crate) mod top;
 pub(crate) mod usage;
 
-mod cursor;
-mod kubernetes;
-mod lines;
 mod report;
 
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use client::{Code, Error};
+use client::Client;
+use tools::inspect::{ReadError, View};
 
-use crate::call::Call;
+use crate::call::{Call, cause};
 use crate::failure::Failure;
 use crate::flags::{Flag, FlagType};
 
@@ -24,8 +22,8 @@ const SEPARATOR: Flag =
     Flag::new("separator", FlagType::String, "character that ends each level of a key")
         .default("/");
 
-/// The largest `--depth`. It bounds the recursion of `du` and `tree`.
-const DEPTH_MAX: i64 = 64;
+/// The largest `--depth`.
+const DEPTH_MAX: i64 = tools::inspect::DEPTH_MAX as i64;
 
 /// The argument of a command; empty if there is none.
 fn prefix(call: &Call, command: &str) -> Result<Bytes, Failure> {
@@ -63,9 +61,23 @@ fn limit(call: &Call, flag: &str) -> Result<usize, Failure> {
     number(call, flag, 0..=i64::MAX).map(|limit| if limit == 0 { usize::MAX } else { limit })
 }
 
-/// Whether the server does not have the service `Inspect`.
-fn is_unimplemented(error: &Error) -> bool {
-    matches!(error, Error::Refused { code: Code::Unimplemented, .. })
+/// The keys of a client at a revision; 0 means the current one.
+fn view(call: &Call, client: Client, prefix: &Bytes, revision: i64) -> Result<View, Failure> {
+    let name = client.endpoints().join(",");
+    read(call, View::open(client, name, prefix, revision))
+}
+
+/// Waits for the result of reading keys.
+fn read<T>(call: &Call, work: impl Future<Output = Result<T, ReadError>>) -> Result<T, Failure> {
+    call.wait(work)?.map_err(unread)
+}
+
+fn unread(error: ReadError) -> Failure {
+    let logged = match &error {
+        ReadError::Lease(source) | ReadError::Range { source, .. } => cause(source),
+        _ => None,
+    };
+    Failure { logged, ..Failure::from(error) }
 }
 
 /// Begins the message of a failure with what has failed.

@@ -1,14 +1,11 @@
 //! `diff`: the keys that differ between two revisions or two clusters.
 
-use std::cmp::Ordering;
-
 use client::Client;
 use go::format_size;
-use proto::mvccpb::KeyValue;
+use tools::inspect::{Cell, Change, Diff, DiffOptions, describe, escape};
 
-use super::cursor::View;
-use super::report::{Cell, Report, escape};
-use super::{explained, kubernetes, number, prefix};
+use super::report::Report;
+use super::{explained, number, prefix, read, view};
 use crate::call::Call;
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType, Parsed};
@@ -53,31 +50,14 @@ pub(crate) fn diff(call: &Call) -> Result<(), Failure> {
     }
     let mut report = Report::new(call, COLUMNS)?;
     let other = new_side(call)?;
-    let from = View::open(call, call.client()?, &prefix, from)?;
-    let to = View::open(call, other, &prefix, to)?;
-    let (mut olds, mut news) = (from.cursor(&prefix), to.cursor(&prefix));
-    let (mut old, mut new) = (olds.next()?, news.next()?);
-    let (ignores_leases, mut differs) = (call.flags.bool("ignore-leases"), false);
-    loop {
-        let (order, key) = match (&old, &new) {
-            (Some(old), Some(new)) => (old.key.cmp(&new.key), (&old.key).min(&new.key)),
-            (Some(old), None) => (Ordering::Less, &old.key),
-            (None, Some(new)) => (Ordering::Greater, &new.key),
-            (None, None) => break,
-        };
-        let sides = [&old, &new].map(|side| side.as_ref().filter(|record| record.key == key));
-        let is_equal = matches!(sides, [Some(old), Some(new)]
-            if old.value == new.value && (ignores_leases || old.lease == new.lease));
-        if !is_equal {
-            differs = true;
-            show(call, &mut report, key, sides)?;
-        }
-        if order.is_le() {
-            old = olds.next()?;
-        }
-        if order.is_ge() {
-            new = news.next()?;
-        }
+    let from = view(call, call.client()?, &prefix, from)?;
+    let to = view(call, other, &prefix, to)?;
+    let mut options = DiffOptions::default();
+    options.ignores_leases = call.flags.bool("ignore-leases");
+    let (mut changes, mut differs) = (Diff::new(&from, &to, &prefix, options), false);
+    while let Some(change) = read(call, changes.next())? {
+        differs = true;
+        show(call, &mut report, &change)?;
     }
     report.finish()?;
     if differs && call.flags.bool("exit-code") { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
@@ -107,18 +87,14 @@ fn new_side(call: &Call) -> Result<Client, Failure> {
 }
 
 /// Prints a key with its old and its new record.
-fn show(
-    call: &Call,
-    report: &mut Report<9>,
-    key: &[u8],
-    sides: [Option<&KeyValue>; 2],
-) -> Result<(), Failure> {
+fn show(call: &Call, report: &mut Report<9>, change: &Change) -> Result<(), Failure> {
+    let (key, sides) = (&change.key[..], [change.old.as_ref(), change.new.as_ref()]);
     let (sign, change) = match sides {
         [None, _] => ('+', "added"),
         [_, None] => ('-', "removed"),
         _ => ('~', "changed"),
     };
-    let object = sides.iter().rev().flatten().find_map(|side| kubernetes::describe(&side.value));
+    let object = sides.iter().rev().flatten().find_map(|side| describe(&side.value));
     let values = sides.map(|side| side.filter(|_| call.flags.bool("values")));
     let leases = sides
         .map(|side| side.filter(|side| side.lease != 0).map(|side| format!("{:016x}", side.lease)));

@@ -2,10 +2,8 @@
 
 use std::mem;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use cmdline::table;
-use go::quote;
+use tools::inspect::{Cell, escape, json};
 
 use crate::call::Call;
 use crate::failure::{Failure, write_out};
@@ -13,17 +11,6 @@ use crate::print::{Format, Printer};
 
 /// Rows in a table. Its widths depend on all rows, so longer output consists of several tables.
 const TABLE_ROWS_MAX: usize = 2_000;
-
-/// A value in a row.
-#[derive(Clone, Copy)]
-pub(super) enum Cell<'a> {
-    Absent,
-    Bool(bool),
-    /// A key or a value.
-    Bytes(&'a [u8]),
-    Number(u64),
-    Text(&'a str),
-}
 
 /// Prints rows with `N` named columns.
 pub(super) struct Report<const N: usize> {
@@ -99,44 +86,4 @@ impl<const N: usize> Report<N> {
             Cell::Bytes(_) | Cell::Text(_) => format!("\"{name}\" : \"{}\"\n", self.text(cell)),
         }
     }
-}
-
-/// Escapes like a string in Go, but without the quotes around it.
-pub(super) fn escape(bytes: &[u8]) -> String {
-    let quoted = quote(bytes);
-    quoted[1..quoted.len() - 1].to_owned()
-}
-
-/// A JSON object on one line. Bytes that are not text are in a field whose name ends in `_base64`.
-pub(super) fn json<'a>(cells: impl IntoIterator<Item = (&'a str, Cell<'a>)>) -> String {
-    let is_binary = |character: char| character.is_control() && !"\t\n\r".contains(character);
-    let fields = cells.into_iter().filter_map(|(name, cell)| {
-        let (suffix, value) = match cell {
-            Cell::Absent => return None,
-            Cell::Bool(value) => ("", value.to_string()),
-            Cell::Bytes(bytes) => match str::from_utf8(bytes) {
-                Ok(text) if !text.contains(is_binary) => ("", json_string(text)),
-                _ => ("_base64", format!("\"{}\"", STANDARD.encode(bytes))),
-            },
-            Cell::Number(number) => ("", number.to_string()),
-            Cell::Text(text) => ("", json_string(text)),
-        };
-        Some(format!("\"{name}{suffix}\":{value}"))
-    });
-    format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
-}
-
-/// Also escapes the unprintable characters that JSON allows, such as those that reverse a line.
-fn json_string(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len() + 2);
-    for character in serde_json::Value::from(text).to_string().chars() {
-        if character <= '~' || character.escape_debug().len() == 1 {
-            escaped.push(character);
-        } else {
-            for unit in character.encode_utf16(&mut [0; 2]) {
-                escaped.push_str(&format!("\\u{unit:04x}"));
-            }
-        }
-    }
-    escaped
 }

@@ -7,9 +7,7 @@ use client::{Client, Get, Keys, prefix_end};
 use proto::etcdserverpb::RangeResponse;
 use proto::mvccpb::KeyValue;
 
-use super::explained;
-use crate::call::Call;
-use crate::failure::Failure;
+use super::error::ReadError;
 
 /// Keys in a page. Kubernetes lists with the same limit.
 const PAGE_KEYS_MAX: usize = 500;
@@ -17,16 +15,18 @@ const PAGE_KEYS_MAX: usize = 500;
 /// number of keys in the next.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// The keys of a cluster at one revision.
-pub(super) struct View<'a> {
-    pub(super) call: &'a Call,
+/// The keys of a cluster or a file at one revision.
+#[derive(Debug)]
+pub struct View {
     pub(super) client: Client,
-    pub(super) revision: i64,
+    name: String,
+    revision: i64,
 }
 
 /// A position among the keys with a prefix.
+#[derive(Debug)]
 pub(super) struct Cursor<'a> {
-    view: &'a View<'a>,
+    view: &'a View,
     page: VecDeque<KeyValue>,
     /// Where the next page starts; `None` after the last page.
     start: Option<Bytes>,
@@ -44,31 +44,36 @@ pub(super) fn size(record: &KeyValue) -> usize {
     record.key.len() + record.value.len()
 }
 
-impl<'a> View<'a> {
-    /// Checks that the prefix can be read at the revision; 0 means the current one.
-    pub(super) fn open(
-        call: &'a Call,
+impl View {
+    /// Checks that the prefix can be read at the revision; 0 means the current one. Errors call the
+    /// source of the keys `name`.
+    ///
+    /// # Errors
+    ///
+    /// If the request fails, for example because the revision is compacted.
+    pub async fn open(
         client: Client,
+        name: String,
         prefix: &Bytes,
         revision: i64,
-    ) -> Result<Self, Failure> {
-        let mut view = Self { call, client, revision };
-        let header = view.get(Get::new(rest(prefix, prefix)).count_only())?.header;
+    ) -> Result<Self, ReadError> {
+        let mut view = Self { client, name, revision };
+        let header = view.get(Get::new(rest(prefix, prefix)).count_only()).await?.header;
         if revision == 0 {
             view.revision = header.unwrap_or_default().revision;
         }
         Ok(view)
     }
 
-    pub(super) fn get(&self, get: Get) -> Result<RangeResponse, Failure> {
-        self.call.answer(self.client.get(get.revision(self.revision))).map_err(|failure| {
-            let endpoints = self.client.endpoints().join(",");
-            let what = match self.revision {
-                0 => format!("cannot read from {endpoints}"),
-                revision => format!("cannot read revision {revision} from {endpoints}"),
-            };
-            explained(&what, failure)
-        })
+    /// The revision of all reads.
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    pub(super) async fn get(&self, get: Get) -> Result<RangeResponse, ReadError> {
+        let revision = self.revision;
+        let answer = self.client.get(get.revision(revision)).await;
+        answer.map_err(|source| ReadError::Range { name: self.name.clone(), revision, source })
     }
 
     /// A cursor before the first key with this prefix.
@@ -79,10 +84,10 @@ impl<'a> View<'a> {
 }
 
 impl Cursor<'_> {
-    pub(super) fn next(&mut self) -> Result<Option<KeyValue>, Failure> {
+    pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, ReadError> {
         if let Some(start) = self.start.take_if(|_| self.page.is_empty()) {
             let get = Get::new(rest(&self.prefix, &start)).limit(self.page_keys as i64);
-            let RangeResponse { kvs, more, .. } = self.view.get(get)?;
+            let RangeResponse { kvs, more, .. } = self.view.get(get).await?;
             let last = kvs.last().filter(|_| more);
             self.start = last.map(|last| [&last.key[..], b"\0"].concat().into());
             let fitting = PAGE_BYTES * kvs.len() / kvs.iter().map(size).sum::<usize>().max(1);

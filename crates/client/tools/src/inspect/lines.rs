@@ -10,10 +10,12 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use super::error::{LineError, LineProblem};
+use super::json::{Cell, escape, json};
 use super::kubernetes;
-use super::report::{Cell, escape, json};
-use crate::commands::backup::LEASE_TTL_MAX_S;
-use crate::failure::{Exit, Failure};
+
+/// etcd's limit for the TTL of a lease.
+pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
 /// The longest escape in JSON, such as `\u0000`, takes this many bytes for one.
 const ESCAPE_BYTES: usize = 6;
@@ -22,14 +24,15 @@ const FIELDS_BYTES_MAX: usize = 8 << 10;
 /// Characters of the parser's message that are shown. The message can quote a whole value.
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// The content of a line.
-pub(super) struct Record {
+/// The content of a line: a key with its value and its lease.
+#[derive(Debug)]
+pub struct Record {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
     pub(super) lease: Option<Lease>,
 }
 
-#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Lease {
     pub(super) id: i64,
     /// The granted TTL; 0 if the lease had ended at the time of the export.
@@ -60,7 +63,8 @@ struct Fields {
 }
 
 impl Record {
-    pub(super) fn to_line(&self) -> String {
+    /// The JSON object, with a line feed after it.
+    pub fn to_line(&self) -> String {
         let object = kubernetes::describe(&self.value);
         // A string, because many programs round numbers of 64 bits.
         let lease = self.lease.map(|lease| format!("{:016x}", lease.id));
@@ -117,26 +121,26 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// The next record, or why its line is invalid. After a failure, reading cannot continue.
-    pub(super) fn next(&mut self) -> Result<Option<Result<Record, String>>, Failure> {
+    pub(super) fn next(&mut self) -> Result<Option<Result<Record, LineError>>, LineError> {
         let max = self.record_bytes_max;
         let line_bytes_max = max.saturating_mul(ESCAPE_BYTES).saturating_add(FIELDS_BYTES_MAX);
-        let too_large = || format!("larger than --max-request-bytes={max}");
         loop {
             self.text.clear();
             self.number += 1;
-            let failure = |exit, why| Failure::new(exit, format!("line {}: {why}", self.number));
+            let number = self.number;
+            let invalid = |problem| LineError { number, problem };
             match (&mut self.input).take(line_bytes_max as u64).read_until(b'\n', &mut self.text) {
                 Ok(0) => return Ok(None),
                 Ok(bytes) if bytes < line_bytes_max => {}
-                Ok(_) => return Err(failure(Exit::InvalidInput, too_large())),
-                Err(error) => return Err(failure(Exit::Io, go::system_words(&error))),
+                Ok(_) => return Err(invalid(LineProblem::TooLarge(max))),
+                Err(error) => return Err(invalid(LineProblem::Unreadable(error))),
             }
             // Joined files can have a mark on any line.
             let line = self.text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.text);
             if !line.trim_ascii_end().is_empty() {
                 return Ok(Some(match Record::parse(line.trim_ascii_end()) {
-                    Ok(record) if record.size() > max => Err(too_large()),
-                    outcome => outcome,
+                    Ok(record) if record.size() > max => Err(invalid(LineProblem::TooLarge(max))),
+                    outcome => outcome.map_err(|why| invalid(LineProblem::Malformed(why))),
                 }));
             }
         }

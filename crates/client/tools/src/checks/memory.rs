@@ -1,6 +1,7 @@
 //! Reads the resident memory of a member from its page `/metrics`.
 
 use std::error::Error;
+use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http1;
@@ -11,26 +12,38 @@ use tokio::time::timeout;
 use tower_service::Service;
 use urls::Target;
 
-use crate::global::Settings;
+use super::error::MemoryError;
 
-pub(super) const METRIC: &str = "process_resident_memory_bytes";
+/// The metric with the resident memory of a process.
+pub const MEMORY_METRIC: &str = "process_resident_memory_bytes";
 
 /// The page has less than 1 MiB, even with `--metrics=extensive`.
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
-/// The resident memory of the first endpoint. An error has etcd's words.
-pub(super) async fn resident_bytes(settings: &Settings) -> Result<f64, String> {
-    let page = timeout(settings.command_timeout, fetch(settings)).await;
+/// The resident memory of the member at an endpoint. The request can take the time `within`.
+///
+/// # Errors
+///
+/// If the page cannot be read, or if it has no number for [`MEMORY_METRIC`].
+pub async fn resident_bytes(
+    endpoint: &str,
+    tls: Option<&tls::Settings>,
+    within: Duration,
+) -> Result<f64, MemoryError> {
+    let page = timeout(within, fetch(endpoint, tls)).await;
     let page = page.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    let page = page.map_err(|error| format!("fetch error: {}", tls::innermost(&*error)))?;
-    let value = page.lines().find_map(|line| line.strip_prefix(METRIC)?.strip_prefix(' '));
-    let value = value.ok_or_else(|| format!("could not find: {METRIC}"))?;
-    value.parse().map_err(|error| format!("parse error: {value:?}: {error}"))
+    let page = page.map_err(|error| MemoryError::Fetch(tls::innermost(&*error)))?;
+    let value = page.lines().find_map(|line| line.strip_prefix(MEMORY_METRIC)?.strip_prefix(' '));
+    let value = value.ok_or(MemoryError::Missing(MEMORY_METRIC))?;
+    value.parse().map_err(|error| MemoryError::Parse(value.to_owned(), error))
 }
 
-async fn fetch(settings: &Settings) -> Result<String, Box<dyn Error + Send + Sync>> {
-    let target = Target::parse(&settings.endpoints[0], settings.tls.is_some())?;
-    let mut connector = Connector::new(&settings.tls.clone().unwrap_or_default(), &[]);
+async fn fetch(
+    endpoint: &str,
+    tls: Option<&tls::Settings>,
+) -> Result<String, Box<dyn Error + Send + Sync>> {
+    let target = Target::parse(endpoint, tls.is_some())?;
+    let mut connector = Connector::new(&tls.cloned().unwrap_or_default(), &[]);
     if let Some(path) = target.socket {
         connector = connector.with_unix_socket(path);
     }

@@ -48,7 +48,7 @@ struct CustomResource {
 }
 
 /// The kind and the name of an object, such as `Pod default/web`. The text is not escaped.
-pub(super) fn describe(value: &Bytes) -> Option<String> {
+pub fn describe(value: &Bytes) -> Option<String> {
     let description = if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
         let provider = &rest[..rest.iter().position(|byte| *byte == b':')?];
         format!("encrypted with {}", str::from_utf8(provider).ok()?)

@@ -1,0 +1,203 @@
+//! Sends the puts of a check from many clients.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use client::{Client, Error, Get, Put};
+use futures_util::future::try_join_all;
+use tokio::task::JoinSet;
+use tokio::time::{Interval, interval};
+
+use super::error::CheckError;
+use super::results::Results;
+
+/// The length of a load with a fixed rate, as in etcd.
+const SECONDS: u64 = 60;
+
+/// One of etcd's four sizes of loads.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct LoadSize {
+    clients: u32,
+    rate: u32,
+    keys: u32,
+}
+
+impl LoadSize {
+    /// The size with this name in etcd: `s`, `m`, `l`, `xl`, or their long forms.
+    pub fn named(name: &str) -> Option<Self> {
+        match name {
+            "s" | "small" => Some(Self { clients: 50, rate: 150, keys: 10_000 }),
+            "m" | "medium" => Some(Self { clients: 200, rate: 1000, keys: 100_000 }),
+            "l" | "large" => Some(Self { clients: 500, rate: 8000, keys: 1_000_000 }),
+            "xl" | "xLarge" => Some(Self { clients: 1000, rate: 15_000, keys: 3_000_000 }),
+            _ => None,
+        }
+    }
+
+    /// The puts per second of [`Self::perf`].
+    pub fn rate(self) -> u32 {
+        self.rate
+    }
+
+    /// The puts of [`Self::datascale`].
+    pub fn keys(self) -> u32 {
+        self.keys
+    }
+
+    /// The load that measures throughput and latency.
+    pub fn perf(self) -> Load {
+        let amount = Amount::PerSecond(self.rate);
+        Load { clients: self.clients, amount, key_bytes: 256, value_bytes: 1024 }
+    }
+
+    /// The load that measures memory.
+    pub fn datascale(self) -> Load {
+        let amount = Amount::Total(self.keys);
+        Load { clients: self.clients, amount, key_bytes: 512, value_bytes: 512 }
+    }
+}
+
+/// How many puts a load has.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Amount {
+    /// At most this many per second, for one minute. 0 counts as 1.
+    PerSecond(u32),
+    /// This many, as fast as the cluster answers.
+    Total(u32),
+}
+
+/// Puts of random keys. A [`LoadSize`] creates it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Load {
+    /// Each client has its own connections, and one put in flight.
+    pub clients: u32,
+    /// The number of puts.
+    pub amount: Amount,
+    /// The length of a key without the prefix.
+    pub key_bytes: usize,
+    /// The length of a value.
+    pub value_bytes: usize,
+}
+
+/// A load whose clients are connected. It sends puts only while [`Self::finish`] runs.
+#[derive(Debug)]
+pub struct RunningLoad {
+    load: Load,
+    prefix: String,
+    idle: VecDeque<Client>,
+    puts: JoinSet<(Client, Result<Duration, Error>)>,
+    /// The puts that wait for an idle client.
+    due: u32,
+    pace: Interval,
+    begun: Instant,
+    results: Results,
+}
+
+impl RunningLoad {
+    /// Opens all connections, so that the latencies include no handshakes.
+    pub(super) async fn start(cluster: &Client, prefix: &str, load: Load) -> Result<Self, Error> {
+        let clients = (0..load.clients).map(|_| connect(cluster, prefix, load.key_bytes));
+        let idle: VecDeque<Client> = try_join_all(clients).await?.into();
+        let (due, rate) = match load.amount {
+            Amount::PerSecond(rate) => (0, rate.max(1)),
+            Amount::Total(puts) => (puts, 1),
+        };
+        Ok(Self {
+            load,
+            prefix: prefix.to_owned(),
+            idle,
+            puts: JoinSet::new(),
+            due,
+            pace: interval((Duration::from_secs(1) / rate).max(Duration::from_nanos(1))),
+            begun: Instant::now(),
+            results: Results::default(),
+        })
+    }
+
+    /// Sends the remaining puts, and waits for their answers. If this future is dropped, the next
+    /// call continues the load.
+    ///
+    /// # Errors
+    ///
+    /// If the task of a put fails.
+    pub async fn finish(&mut self) -> Result<(), CheckError> {
+        let is_paced = matches!(self.load.amount, Amount::PerSecond(_));
+        loop {
+            while self.due > 0
+                && let Some(client) = self.idle.pop_front()
+            {
+                self.due -= 1;
+                let key = random_key(&self.prefix, self.load.key_bytes);
+                self.puts.spawn(timed(client, Put::new(key, vec![0; self.load.value_bytes])));
+            }
+            self.results.took = self.begun.elapsed();
+            let seconds = self.results.took.as_secs();
+            let is_pacing = is_paced && seconds < SECONDS && !self.results.is_interrupted;
+            if self.puts.is_empty() && !is_pacing {
+                return Ok(());
+            }
+            tokio::select! {
+                Some(ended) = self.puts.join_next() => {
+                    let (client, outcome) = ended?;
+                    self.idle.push_back(client);
+                    self.results.record(outcome);
+                }
+                // As in etcd, a stalled cluster can make up for only one queued put per client.
+                _ = self.pace.tick(), if is_pacing => {
+                    self.due = self.load.clients.min(self.due + 1);
+                }
+            }
+        }
+    }
+
+    /// Sends no further puts. [`Self::finish`] still waits for those in flight, so that no key is
+    /// written after the cleanup.
+    pub fn interrupt(&mut self) {
+        self.due = 0;
+        self.results.is_interrupted = true;
+    }
+
+    /// The length of the load: seconds if it has a fixed rate, and otherwise puts.
+    pub fn total(&self) -> u64 {
+        match self.load.amount {
+            Amount::PerSecond(_) => SECONDS,
+            Amount::Total(puts) => puts.into(),
+        }
+    }
+
+    /// How much of [`Self::total`] is done.
+    pub fn done(&self) -> u64 {
+        match self.load.amount {
+            Amount::PerSecond(_) => self.begun.elapsed().as_secs(),
+            Amount::Total(_) => self.results.puts(),
+        }
+    }
+
+    /// The results of the puts that have ended.
+    pub fn results(&self) -> &Results {
+        &self.results
+    }
+}
+
+async fn connect(cluster: &Client, prefix: &str, key_bytes: usize) -> Result<Client, Error> {
+    let client = cluster.separate(cluster.endpoints().to_vec())?;
+    // A client uses its endpoints in turn.
+    for _ in cluster.endpoints() {
+        client.get(Get::new(random_key(prefix, key_bytes)).serializable()).await?;
+    }
+    Ok(client)
+}
+
+fn random_key(prefix: &str, key_bytes: usize) -> Vec<u8> {
+    let mut key = [prefix.as_bytes(), &fastrand::u64(..).to_be_bytes()].concat();
+    key.resize(prefix.len() + key_bytes, 0);
+    key
+}
+
+async fn timed(client: Client, put: Put) -> (Client, Result<Duration, Error>) {
+    let begun = Instant::now();
+    let outcome = client.put(put).await.map(|_| begun.elapsed());
+    (client, outcome)
+}

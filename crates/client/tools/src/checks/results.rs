@@ -1,0 +1,172 @@
+//! The latencies and errors of a load, and etcd's verdict on them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use client::Error;
+
+/// etcd's limits for a pass: the share of the requested rate, and two times in seconds.
+const THROUGHPUT_MIN: f64 = 0.9;
+const SLOWEST_MAX: f64 = 0.5;
+const DEVIATION_MAX: f64 = 0.1;
+
+/// The results of a load. Latencies are in seconds, and only successful puts have one.
+#[derive(Clone, Debug, Default)]
+pub struct Results {
+    pub(super) took: Duration,
+    pub(super) is_interrupted: bool,
+    successes: u32,
+    sum: f64,
+    sum_of_squares: f64,
+    slowest: f64,
+    /// The number of errors with each text.
+    errors: BTreeMap<String, u64>,
+}
+
+/// The puts of a load that have failed. Its text is etcd's report about them.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct FailedPuts {
+    /// The number of errors with each text.
+    pub errors: BTreeMap<String, u64>,
+}
+
+/// The figures of a load with a fixed rate. Its text is the report of etcd's `check perf`.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Verdict {
+    /// The requested puts per second.
+    pub rate: u32,
+    /// The successful puts per second.
+    pub throughput: f64,
+    /// The highest latency.
+    pub slowest_s: f64,
+    /// The standard deviation of the latencies.
+    pub deviation_s: f64,
+    /// The puts that have failed, if there are any.
+    pub failed: Option<FailedPuts>,
+}
+
+impl Results {
+    pub(super) fn record(&mut self, outcome: Result<Duration, Error>) {
+        match outcome.map(|latency| latency.as_secs_f64()) {
+            Ok(latency) => {
+                self.successes += 1;
+                self.sum += latency;
+                self.sum_of_squares += latency * latency;
+                self.slowest = self.slowest.max(latency);
+            }
+            Err(error) => *self.errors.entry(error.to_string()).or_default() += 1,
+        }
+    }
+
+    /// The number of puts that have ended.
+    pub(super) fn puts(&self) -> u64 {
+        u64::from(self.successes) + self.errors.values().sum::<u64>()
+    }
+
+    /// Whether the load was interrupted.
+    pub fn is_interrupted(&self) -> bool {
+        self.is_interrupted
+    }
+
+    /// The puts that have failed, if there are any.
+    pub fn failed(&self) -> Option<FailedPuts> {
+        (!self.errors.is_empty()).then(|| FailedPuts { errors: self.errors.clone() })
+    }
+
+    /// The verdict on a load of `rate` puts per second.
+    pub fn verdict(&self, rate: u32) -> Verdict {
+        let mean = |sum: f64| sum / f64::from(self.successes.max(1));
+        Verdict {
+            rate,
+            throughput: f64::from(self.successes) / self.took.as_secs_f64(),
+            slowest_s: self.slowest,
+            deviation_s: (mean(self.sum_of_squares) - mean(self.sum).powi(2)).max(0.0).sqrt(),
+            failed: self.failed(),
+        }
+    }
+}
+
+impl Verdict {
+    /// Whether no put has failed, and all figures are within etcd's limits.
+    pub fn has_passed(&self) -> bool {
+        self.failed.is_none() && self.is_fast() && self.is_prompt() && self.is_steady()
+    }
+
+    fn is_fast(&self) -> bool {
+        self.throughput / f64::from(self.rate) > THROUGHPUT_MIN
+    }
+
+    fn is_prompt(&self) -> bool {
+        self.slowest_s <= SLOWEST_MAX
+    }
+
+    fn is_steady(&self) -> bool {
+        self.deviation_s <= DEVIATION_MAX
+    }
+}
+
+impl fmt::Display for FailedPuts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FAIL: too many errors")?;
+        self.errors.iter().try_for_each(|(why, puts)| write!(f, "\nFAIL: ERROR({why}) -> {puts}"))
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(failed) = &self.failed {
+            writeln!(f, "{failed}")?;
+        }
+        let writes = self.throughput.floor() + 1.0;
+        match self.is_fast() {
+            true => writeln!(f, "PASS: Throughput is {writes} writes/s")?,
+            false => writeln!(f, "FAIL: Throughput too low: {writes} writes/s")?,
+        }
+        match self.is_prompt() {
+            true => writeln!(f, "PASS: Slowest request took {:.6}s", self.slowest_s)?,
+            false => writeln!(f, "Slowest request took too long: {:.6}s", self.slowest_s)?,
+        }
+        match self.is_steady() {
+            true => writeln!(f, "PASS: Stddev is {:.6}s", self.deviation_s)?,
+            false => writeln!(f, "Stddev too high: {:.6}s", self.deviation_s)?,
+        }
+        f.write_str(if self.has_passed() { "PASS" } else { "FAIL" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Error, Results};
+
+    fn in_one_second(latencies_ms: &[u64]) -> Results {
+        let mut results = Results { took: Duration::from_secs(1), ..Results::default() };
+        latencies_ms.iter().for_each(|&ms| results.record(Ok(Duration::from_millis(ms))));
+        results
+    }
+
+    #[test]
+    fn results_within_all_limits_pass() {
+        let expected = "PASS: Throughput is 3 writes/s\nPASS: Slowest request took 0.500000s\n\
+                        PASS: Stddev is 0.050000s\nPASS";
+        assert_eq!(in_one_second(&[400, 500]).verdict(2).to_string(), expected);
+    }
+
+    #[test]
+    fn each_limit_alone_fails_the_check() {
+        let mut failed = in_one_second(&[1]);
+        failed.record(Err(Error::Deadline { last: None }));
+        for (results, rate, line) in [
+            (in_one_second(&[1; 9]), 10, "FAIL: Throughput too low: 10 writes/s\n"),
+            (in_one_second(&[]), 1, "FAIL: Throughput too low: 1 writes/s\n"),
+            (in_one_second(&[501]), 1, "\nSlowest request took too long: 0.501000s\n"),
+            (in_one_second(&[0, 202]), 2, "\nStddev too high: 0.101000s\n"),
+            (failed, 1, "FAIL: too many errors\nFAIL: ERROR(context deadline exceeded) -> 1\n"),
+        ] {
+            let report = results.verdict(rate).to_string();
+            assert!(report.contains(line) && report.ends_with("\nFAIL"), "{report}");
+        }
+    }
+}

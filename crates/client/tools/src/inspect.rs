@@ -1,0 +1,26 @@
+//! Inspects and copies keys.
+//!
+//! A [`View`] reads keys at one revision. [`usage()`], [`Diff`] and [`Export`] read views.
+//! [`import()`] writes what an export has read, and a [`Monitor`] reports the traffic of members.
+
+mod cursor;
+mod diff;
+mod error;
+mod export;
+mod import;
+mod json;
+mod kubernetes;
+mod lines;
+mod top;
+mod usage;
+
+pub use self::cursor::View;
+pub use self::diff::{Change, Diff, DiffOptions};
+pub use self::error::{ImportError, LineError, LineProblem, ReadError, TopError};
+pub use self::export::Export;
+pub use self::import::{CheckedInput, ImportOptions, Imported, import};
+pub use self::json::{Cell, escape, json};
+pub use self::kubernetes::describe;
+pub use self::lines::{LEASE_TTL_MAX_S, Record};
+pub use self::top::{Measure, Monitor, Period, TopOptions};
+pub use self::usage::{Accuracy, Content, DEPTH_MAX, Entry, Size, UsageOptions, usage};

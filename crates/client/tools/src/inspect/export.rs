@@ -1,0 +1,50 @@
+//! Reads the keys of a view with the TTLs of their leases.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use super::cursor::{Cursor, View};
+use super::error::ReadError;
+use super::lines::{Lease, Record};
+
+/// Leases whose TTL is remembered. They take a few megabytes.
+const LEASES_MAX: usize = 100_000;
+
+/// The records of all keys with a prefix.
+#[derive(Debug)]
+pub struct Export<'a> {
+    view: &'a View,
+    cursor: Cursor<'a>,
+    ttls: HashMap<i64, i64>,
+}
+
+impl<'a> Export<'a> {
+    /// Starts before the first key with this prefix.
+    pub fn new(view: &'a View, prefix: &Bytes) -> Self {
+        Self { view, cursor: view.cursor(prefix), ttls: HashMap::new() }
+    }
+
+    /// The next record in the order of keys, or `None` after the last one.
+    ///
+    /// # Errors
+    ///
+    /// If a page or a lease cannot be read. The export cannot continue then.
+    pub async fn next(&mut self) -> Result<Option<Record>, ReadError> {
+        let Some(found) = self.cursor.next().await? else { return Ok(None) };
+        let lease = if found.lease == 0 { None } else { Some(self.lease(found.lease).await?) };
+        Ok(Some(Record { key: found.key, value: found.value, lease }))
+    }
+
+    async fn lease(&mut self, id: i64) -> Result<Lease, ReadError> {
+        if let Some(&ttl_s) = self.ttls.get(&id) {
+            return Ok(Lease { id, ttl_s });
+        }
+        if self.ttls.len() == LEASES_MAX {
+            self.ttls.clear();
+        }
+        let ttl_s = self.view.client.time_to_live(id).await.map_err(ReadError::Lease)?.granted_ttl;
+        self.ttls.insert(id, ttl_s);
+        Ok(Lease { id, ttl_s })
+    }
+}

@@ -1,0 +1,204 @@
+//! The keys and bytes below each prefix.
+//!
+//! The walk reads the first key of a prefix, has the server measure the prefix, and continues
+//! behind it. So its cost depends on the number of entries that it returns.
+
+use bytes::Bytes;
+use client::{Get, prefix_end};
+
+use super::cursor::{View, rest, size};
+use super::error::{ReadError, is_unimplemented};
+use super::kubernetes;
+
+/// The most levels below a prefix. It bounds the recursion of the walk.
+pub const DEPTH_MAX: u64 = 64;
+
+/// From etcd, prefixes up to this many keys are read. etcdd is exact up to the same number.
+const SMALL_KEYS_MAX: u64 = 1_000;
+
+/// Which entries [`usage()`] returns.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct UsageOptions {
+    /// The byte that ends each level of a key.
+    pub separator: u8,
+    /// The levels below the prefix. More than [`DEPTH_MAX`] count as that number.
+    pub depth: u64,
+    /// The entries of each prefix. One more entry sums the rest.
+    pub limit: usize,
+    /// Whether all values are read, so that no size is estimated.
+    pub is_exact: bool,
+}
+
+/// One level of all entries, separated by slashes.
+impl Default for UsageOptions {
+    fn default() -> Self {
+        Self { separator: b'/', depth: 1, limit: usize::MAX, is_exact: false }
+    }
+}
+
+/// A key or a prefix, with its size.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The whole key or prefix.
+    pub name: Bytes,
+    /// The levels between the requested prefix and this entry.
+    pub depth: u64,
+    /// The keys of this entry, and their bytes.
+    pub size: Size,
+    /// What the name stands for.
+    pub content: Content,
+}
+
+/// What the name of an [`Entry`] stands for.
+#[derive(Clone, Debug)]
+pub enum Content {
+    /// A key, with the description of its Kubernetes object.
+    Key(Option<String>),
+    /// A prefix, with its entries in the order of keys. The last level has none.
+    Prefix(Vec<Entry>),
+    /// All entries of a prefix beyond the limit.
+    Rest,
+}
+
+/// A number of keys, and their bytes.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Size {
+    /// The exact number of keys.
+    pub keys: u64,
+    /// The length of the keys and their values.
+    pub bytes: u64,
+    /// The accuracy of `bytes`.
+    pub accuracy: Accuracy,
+}
+
+/// The accuracy of a number of bytes. A sum has the worst accuracy of its terms.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Accuracy {
+    /// Every key was measured.
+    #[default]
+    Exact,
+    /// The server has measured a sample.
+    Estimated,
+    /// The prefix is large, and the server can only count.
+    Unknown,
+}
+
+/// Measures a prefix and the levels below it.
+///
+/// # Errors
+///
+/// If a request fails.
+pub async fn usage(view: &View, prefix: Bytes, options: UsageOptions) -> Result<Entry, ReadError> {
+    let method = if options.is_exact { Method::ReadAll } else { Method::Ask };
+    let options = UsageOptions { depth: options.depth.min(DEPTH_MAX), ..options };
+    let mut walk = Walk { view, options, method };
+    walk.prefix(prefix, 0).await
+}
+
+impl Entry {
+    /// The entries of a prefix; none for a key.
+    pub fn entries(&self) -> &[Self] {
+        match &self.content {
+            Content::Prefix(entries) => entries,
+            Content::Key(_) | Content::Rest => &[],
+        }
+    }
+}
+
+impl Size {
+    /// The bytes, unless they are unknown.
+    pub fn known(self) -> Option<u64> {
+        (self.accuracy != Accuracy::Unknown).then_some(self.bytes)
+    }
+
+    fn one(bytes: usize) -> Self {
+        Self { keys: 1, bytes: bytes as u64, accuracy: Accuracy::Exact }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        let accuracy = self.accuracy.max(other.accuracy);
+        Self { keys: self.keys + other.keys, bytes: self.bytes + other.bytes, accuracy }
+    }
+}
+
+struct Walk<'a> {
+    view: &'a View,
+    options: UsageOptions,
+    method: Method,
+}
+
+/// How the bytes of a prefix are measured.
+#[derive(Clone, Copy, PartialEq)]
+enum Method {
+    Ask,
+    ReadAll,
+    /// For servers that can only count.
+    ReadSmall,
+}
+
+impl Walk<'_> {
+    async fn prefix(&mut self, name: Bytes, depth: u64) -> Result<Entry, ReadError> {
+        let (size, entries) = if depth == self.options.depth {
+            (self.measure(&name, &name).await?, Vec::new())
+        } else {
+            let entries = self.entries(&name, depth + 1).await?;
+            (entries.iter().map(|entry| entry.size).fold(Size::default(), Size::plus), entries)
+        };
+        Ok(Entry { name, depth, size, content: Content::Prefix(entries) })
+    }
+
+    async fn entries(&mut self, prefix: &Bytes, depth: u64) -> Result<Vec<Entry>, ReadError> {
+        let (view, separator) = (self.view, self.options.separator);
+        let (mut cursor, mut entries) = (view.cursor(prefix), Vec::new());
+        while let Some(record) = cursor.next().await? {
+            // A copy, because the key would keep its whole page in memory.
+            let key = Bytes::copy_from_slice(&record.key);
+            if entries.len() == self.options.limit {
+                let size = self.measure(prefix, &key).await?;
+                entries.push(Entry { name: prefix.clone(), depth, size, content: Content::Rest });
+                break;
+            }
+            // A leading separator ends no level, so the first level of `/a/b` is `/a/`.
+            if let Some(end) = (prefix.len() + 1..key.len()).find(|at| key[*at] == separator) {
+                cursor.seek(prefix_end(&key[..=end]));
+                entries.push(Box::pin(self.prefix(key.slice(..=end), depth)).await?);
+            } else {
+                let content = Content::Key(kubernetes::describe(&record.value));
+                entries.push(Entry { name: key, depth, size: Size::one(size(&record)), content });
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Measures the keys with a prefix, from `start` on.
+    async fn measure(&mut self, prefix: &Bytes, start: &Bytes) -> Result<Size, ReadError> {
+        let view = self.view;
+        if self.method == Method::Ask {
+            match view.client.usage(rest(prefix, start), view.revision()).await {
+                Ok(usage) => {
+                    let accuracy =
+                        if usage.estimated { Accuracy::Estimated } else { Accuracy::Exact };
+                    return Ok(Size { keys: usage.keys, bytes: usage.bytes, accuracy });
+                }
+                Err(error) if is_unimplemented(&error) => self.method = Method::ReadSmall,
+                Err(error) => return Err(ReadError::Usage(error)),
+            }
+        }
+        if self.method == Method::ReadSmall {
+            let counted = view.get(Get::new(rest(prefix, start)).count_only()).await?;
+            let keys = counted.count.unsigned_abs();
+            if keys > SMALL_KEYS_MAX {
+                return Ok(Size { keys, bytes: 0, accuracy: Accuracy::Unknown });
+            }
+        }
+        let (mut cursor, mut sum) = (view.cursor(prefix), Size::default());
+        cursor.seek(start.clone());
+        while let Some(record) = cursor.next().await? {
+            sum = sum.plus(Size::one(size(&record)));
+        }
+        Ok(sum)
+    }
+}

@@ -1,0 +1,33 @@
+//! What the larger commands of `etcdctl` do, for use in any program.
+//!
+//! ```text
+//!   inspect: du, tree, top, diff, export, import ─┐            ┌─► a cluster
+//!   checks:  loads of puts, and their verdict ────┼─► Client ──┼─► a member in this process
+//!   mirror:  copies keys and their changes ───────┘            └─► a snapshot or a directory
+//! ```
+//!
+//! Each module has a Cargo feature of its name, and none is on by default. The inputs are a
+//! [`client::Client`] and options. The outputs are values and typed errors. Backups are in the
+//! crate `backup`.
+//!
+//! # Invariants
+//!
+//! - All pages of a read come from one revision.
+//! - An import checks its whole input before its first write.
+//! - A check writes only below a prefix that had no keys.
+//!
+//! # What it does not know
+//!
+//! Flags, terminals, signals and exit codes, and which implementation of etcd's API answers.
+//!
+//! # Where to start
+//!
+//! `inspect/cursor.rs`, then `inspect/diff.rs`. Most tests run `etcdctl`, because they need
+//! members: see `bins/etcdctl/tests` and `integration/tests/blackbox`.
+
+#[cfg(feature = "checks")]
+pub mod checks;
+#[cfg(feature = "inspect")]
+pub mod inspect;
+#[cfg(feature = "mirror")]
+pub mod mirror;
