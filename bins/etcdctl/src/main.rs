@@ -23,6 +23,7 @@ mod bar;
 mod call;
 mod child;
 mod commands;
+mod features;
 mod global;
 mod password;
 mod print;

@@ -8,9 +8,11 @@ use crate::commands::{
     auth, backup, check, concurrency, downgrade, endpoint, kv, lease, maintenance, member, mirror,
     own, role, snapshot, txn, user, watch,
 };
+use crate::features;
 use crate::global::FLAGS;
 
 type Command = crate::command::Command<Call>;
+type Run = crate::command::Run<Call>;
 
 /// The root of the table: the program itself.
 pub(crate) static ROOT: Command = Command::group(
@@ -123,7 +125,7 @@ static INSPECT: [Command; 6] = [
         "[prefix]",
         "Lists the keys that differ between two revisions or two clusters.\n\n\
          The signs are + for an added key, - for a removed one, and ~ for another value or lease.",
-        diff::diff,
+        if_inspect(diff::diff),
     )
     .flags(&diff::FLAGS),
     Command::new(
@@ -131,14 +133,14 @@ static INSPECT: [Command; 6] = [
         "[prefix]",
         "Shows the keys and bytes below each prefix, sorted by size.\n\n\
          The numbers of keys are exact. Sizes with ~ are estimated from a sample.",
-        usage::du,
+        if_inspect(usage::du),
     )
     .flags(&usage::DU_FLAGS),
     Command::new(
         "export",
         "[prefix]",
         "Writes keys with their values and leases as JSON lines.",
-        export::export,
+        if_inspect(export::export),
     )
     .flags(&export::FLAGS),
     Command::new(
@@ -147,7 +149,7 @@ static INSPECT: [Command; 6] = [
         "Writes the keys from a file of JSON lines; - means standard input.\n\n\
          A line looks like {\"key\":\"a\",\"value\":\"1\"}. All lines are checked first. Only\n\
          keys that differ are written, so the command is safe to repeat.",
-        import::import,
+        if_inspect(import::import),
     )
     .flags(&import::FLAGS),
     Command::new(
@@ -155,7 +157,7 @@ static INSPECT: [Command; 6] = [
         "",
         "Shows the prefixes and clients with the most requests, bytes or watchers.\n\n\
          It sums the traffic of all endpoints. It needs etcdd, and the role root.",
-        top::top,
+        if_inspect(top::top),
     )
     .flags(&top::FLAGS)
     .shared(&endpoint::CLUSTER_FLAG),
@@ -164,7 +166,7 @@ static INSPECT: [Command; 6] = [
         "[prefix]",
         "Draws the prefixes and keys as a tree, with their sizes.\n\n\
          The numbers of keys are exact. Sizes with ~ are estimated from a sample.",
-        usage::tree,
+        if_inspect(usage::tree),
     )
     .flags(&usage::TREE_FLAGS),
 ];
@@ -209,12 +211,12 @@ static CLUSTER: [Command; 8] = [
 ];
 
 static BACKUP: [Command; 5] = [
-    Command::new("list", "<target>", "Lists the backups, oldest first.", backup::list),
+    Command::new("list", "<target>", "Lists the backups, oldest first.", if_backup(backup::list)),
     Command::new(
         "prune",
         "<target>",
         "Deletes the backups that neither --keep nor --keep-for retains.",
-        backup::prune,
+        if_backup(backup::prune),
     )
     .flags(&backup::PRUNE_FLAGS),
     Command::new(
@@ -222,7 +224,7 @@ static BACKUP: [Command; 5] = [
         "<target> <filename>",
         "Writes a snapshot file from the backups, by default from the newest.\n\n\
          `etcdutl snapshot restore` creates a data directory from this file.",
-        backup::restore,
+        if_backup(backup::restore),
     )
     .flags(&backup::RESTORE_FLAGS),
     Command::new(
@@ -230,7 +232,7 @@ static BACKUP: [Command; 5] = [
         "<target>",
         "Saves the changes since the last backup, or a full snapshot if one is needed.\n\n\
          With --keep or --keep-for, it then deletes older backups.",
-        backup::save,
+        if_backup(backup::save),
     )
     .flags(&backup::SAVE_FLAGS),
     Command::new(
@@ -238,7 +240,7 @@ static BACKUP: [Command; 5] = [
         "<target>",
         "Restores a backup into a temporary member, and checks the hash of its keys.\n\n\
          It needs etcdutl and etcdd beside this program or in PATH, and space in TMPDIR.",
-        backup::verify,
+        if_backup(backup::verify),
     )
     .flags(&backup::VERIFY_FLAGS),
 ];
@@ -436,7 +438,7 @@ static OWN: [Command; 6] = [
         "Copies keys to another cluster, and then all changes to them.\n\n\
          <destination> is one endpoint. Leases are not copied. The command runs until it fails,\n\
          and prints the number of copied changes every 30 seconds.",
-        mirror::make_mirror,
+        if_mirror(mirror::make_mirror),
     )
     .flags(&mirror::FLAGS),
     Command::new("options", "", "Lists the flags that all commands accept.", own::options),
@@ -455,7 +457,7 @@ static CHECK: [Command; 2] = [
         "Shows how much memory the first endpoint needs for many keys.\n\n\
          The loads write 10,000, 100,000, 1,000,000 and 3,000,000 keys, with 1 KiB for each key\n\
          and its value. The keys are deleted afterwards.",
-        check::datascale,
+        if_checks(check::datascale),
     )
     .flags(&check::DATASCALE_FLAGS),
     Command::new(
@@ -464,7 +466,26 @@ static CHECK: [Command; 2] = [
         "Checks the throughput and the latency of puts for one minute.\n\n\
          The loads write 150, 1,000, 8,000 and 15,000 keys per second. The keys are deleted\n\
          afterwards.",
-        check::perf,
+        if_checks(check::perf),
     )
     .flags(&check::PERF_FLAGS),
 ];
+
+// A command that is left out stays in the table, so that help and abbreviations are the same in all
+// builds. These functions replace its function with one that names the feature.
+
+const fn if_backup(run: Run) -> Run {
+    if features::BACKUP.is_on { run } else { |_: &Call| Err(features::BACKUP.missing()) }
+}
+
+const fn if_checks(run: Run) -> Run {
+    if features::CHECKS.is_on { run } else { |_: &Call| Err(features::CHECKS.missing()) }
+}
+
+const fn if_inspect(run: Run) -> Run {
+    if features::INSPECT.is_on { run } else { |_: &Call| Err(features::INSPECT.missing()) }
+}
+
+const fn if_mirror(run: Run) -> Run {
+    if features::MIRROR.is_on { run } else { |_: &Call| Err(features::MIRROR.missing()) }
+}
