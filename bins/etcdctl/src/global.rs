@@ -80,8 +80,8 @@ pub(crate) static FLAGS: [Flag; 21] = [
     .default("simple"),
 ];
 
-/// Variables with the prefix `ETCDCTL_` that replace no flag. The command `watch` reads them.
-const OTHER_VARIABLES: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
+/// Variables with the prefix `ETCDCTL_` that replace no flag. `main` and `watch` read them.
+const OTHER_VARIABLES: [&str; 3] = ["ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
 /// The largest message that Go's gRPC library accepts.
 const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;

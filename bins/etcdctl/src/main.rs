@@ -34,11 +34,19 @@ mod tree;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
+use cmdline::failure::{Exit, Failure};
 use cmdline::{command, failure, flags, help};
 
 fn main() -> ExitCode {
     let arguments: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
-    match command::run(&tree::ROOT, &arguments) {
+    let api = std::env::var_os("ETCDCTL_API").unwrap_or_default();
+    let outcome = match &*api.to_string_lossy() {
+        "" | "3" => command::run(&tree::ROOT, &arguments),
+        "2" => Err(Failure::feature("the v2 API is not supported")),
+        // The words of etcd 3.4, without `Error:` before them.
+        other => Err(Failure::logged(Exit::Error, format!("unsupported API version {other}"))),
+    };
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }

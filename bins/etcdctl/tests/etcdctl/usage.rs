@@ -5,7 +5,7 @@ use std::process::Command;
 use harness::{PATIENCE, eventually};
 
 use crate::pair::Pair;
-use crate::program::{Outcome, run};
+use crate::program::{Member, Outcome, PATIENT, run};
 
 fn ours(arguments: &[&str]) -> Outcome {
     let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
@@ -92,6 +92,23 @@ fn variables_set_flags_that_are_not_given() {
         assert_eq!(ours, genuine, "{variables:?} {arguments:?}");
         assert_eq!(ours.0, Some(code));
     }
+}
+
+#[test]
+fn api_version_3_is_silent_and_an_unknown_one_is_refused() {
+    let member = Member::start();
+    let put = |version: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        command.env_clear().env("ETCDCTL_API", version).args(PATIENT);
+        command.args(["--endpoints", member.endpoint.as_str(), "put", "k", "v"]);
+        run(command, "")
+    };
+    for version in ["3", ""] {
+        let expected = Outcome { code: Some(0), out: b"OK\n".to_vec(), err: String::new() };
+        assert_eq!(put(version), expected);
+    }
+    let err = "unsupported API version 4\n".to_owned();
+    assert_eq!(put("4"), Outcome { code: Some(1), out: Vec::new(), err });
 }
 
 #[test]
