@@ -26,7 +26,8 @@ pub(crate) struct Call {
 struct Session {
     settings: Settings,
     runtime: Runtime,
-    client: Client,
+    /// `None` if a file replaces the cluster.
+    cluster: Option<Client>,
 }
 
 impl From<Parsed> for Call {
@@ -46,14 +47,22 @@ impl Call {
         self.arguments().try_into().map_err(|_| Failure::arguments(message))
     }
 
-    /// The client that the global flags configure. It has logged in.
+    /// The client that the global flags configure. It has logged in. Each call opens a file anew.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        self.logged_in(self.session()?.client.clone())
+        let session = self.session()?;
+        match &session.cluster {
+            Some(client) => self.logged_in(client.clone()),
+            None => self.client_with(&session.settings),
+        }
     }
 
-    /// A client of another cluster. It has logged in.
+    /// A client of another cluster or of a file. It has logged in.
     pub(crate) fn client_with(&self, settings: &Settings) -> Result<Client, Failure> {
-        self.logged_in(new_client(settings, &self.session()?.runtime)?)
+        let runtime = &self.session()?.runtime;
+        match &settings.offline {
+            Some(offline) => offline.open(runtime),
+            None => self.logged_in(new_client(settings, runtime)?),
+        }
     }
 
     /// The settings that all commands share.
@@ -71,7 +80,8 @@ impl Call {
         let session = self.session()?;
         // A client's connections run on the runtime that is current when the client is created.
         let _on_runtime = session.runtime.enter();
-        session.client.at(endpoint).map_err(no_client)
+        let cluster = session.cluster.as_ref().expect("commands for endpoints accept no file");
+        cluster.at(endpoint).map_err(no_client)
     }
 
     /// Runs a future to completion.
@@ -134,7 +144,8 @@ impl Session {
         });
         let settings = Settings::read(flags, variables, password::ask)?;
         settings.remarks.iter().for_each(|remark| eprintln!("{remark}"));
-        if settings.endpoints.is_empty() {
+        let has_cluster = settings.offline.is_none();
+        if has_cluster && settings.endpoints.is_empty() {
             let message = "etcdclient: no available endpoints";
             return Err(Failure::new(Exit::BadConnection, message));
         }
@@ -142,8 +153,8 @@ impl Session {
             .enable_all()
             .build()
             .map_err(|error| Failure::new(Exit::BadConnection, error.to_string()))?;
-        let client = new_client(&settings, &runtime)?;
-        Ok(Self { settings, runtime, client })
+        let cluster = has_cluster.then(|| new_client(&settings, &runtime)).transpose()?;
+        Ok(Self { settings, runtime, cluster })
     }
 }
 

@@ -10,6 +10,8 @@ pub(crate) const BACKUP: Feature =
     Feature { name: "backup", is_on: cfg!(any(feature = "backup", not(feature = "minimal"))) };
 pub(crate) const CHECKS: Feature =
     Feature { name: "checks", is_on: cfg!(any(feature = "checks", not(feature = "minimal"))) };
+pub(crate) const FILES: Feature =
+    Feature { name: "files", is_on: cfg!(any(feature = "files", not(feature = "minimal"))) };
 pub(crate) const INSPECT: Feature =
     Feature { name: "inspect", is_on: cfg!(any(feature = "inspect", not(feature = "minimal"))) };
 pub(crate) const MIRROR: Feature =

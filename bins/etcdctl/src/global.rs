@@ -8,6 +8,7 @@ use srv::{Domain, Service};
 
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType, Parsed};
+use crate::offline::Offline;
 use crate::print::Format;
 
 #[cfg(test)]
@@ -92,6 +93,8 @@ const SEND_BYTES_MAX: usize = 2 << 20;
 /// The settings of all commands, parsed and validated.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Settings {
+    /// The file that replaces the cluster. With it, there are no endpoints, TLS or credentials.
+    pub(crate) offline: Option<Offline>,
     pub(crate) endpoints: Vec<String>,
     pub(crate) tls: Option<tls::Settings>,
     pub(crate) credentials: Option<Credentials>,
@@ -117,6 +120,7 @@ impl Settings {
         variables: impl IntoIterator<Item = (String, String)>,
         ask: impl FnOnce() -> Result<String, Failure>,
     ) -> Result<Self, Failure> {
+        let offline = Offline::named(flags, "")?;
         let mut flags = flags.clone();
         let mut remarks = take_variables(&mut flags, variables)?;
         let format = Format::parse(flags.string("write-out"))?;
@@ -130,10 +134,19 @@ impl Settings {
             Ok(bytes) if bytes > 0 => bytes,
             _ => default,
         };
+        let (endpoints, tls, credentials) = match offline {
+            Some(_) => (Vec::new(), None, None),
+            None => (
+                discovered(&flags, &mut remarks)?.unwrap_or_else(|| endpoints_of(&flags)),
+                tls_of(&flags)?,
+                credentials_of(&flags, ask)?,
+            ),
+        };
         Ok(Self {
-            endpoints: discovered(&flags, &mut remarks)?.unwrap_or_else(|| endpoints_of(&flags)),
-            tls: tls_of(&flags)?,
-            credentials: credentials_of(&flags, ask)?,
+            offline,
+            endpoints,
+            tls,
+            credentials,
             command_timeout: flags.duration("command-timeout"),
             is_command_timeout_set: flags.given("command-timeout"),
             dial_timeout: flags.duration("dial-timeout"),
@@ -145,6 +158,11 @@ impl Settings {
             hex: flags.bool("hex"),
             remarks,
         })
+    }
+
+    /// The file or the endpoints, for messages.
+    pub(crate) fn source_name(&self) -> String {
+        self.offline.as_ref().map_or_else(|| self.endpoints.join(","), Offline::name)
     }
 }
 

@@ -25,6 +25,7 @@ mod child;
 mod commands;
 mod features;
 mod global;
+mod offline;
 mod password;
 mod print;
 mod progress;
@@ -41,7 +42,7 @@ fn main() -> ExitCode {
     let arguments: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
     let api = std::env::var_os("ETCDCTL_API").unwrap_or_default();
     let outcome = match &*api.to_string_lossy() {
-        "" | "3" => command::run(&tree::ROOT, &arguments),
+        "" | "3" => command::run(&tree::ROOT, &arguments).map_err(offline::with_reason),
         "2" => Err(Failure::feature("the v2 API is not supported")),
         // The words of etcd 3.4, without `Error:` before them.
         other => Err(Failure::logged(Exit::Error, format!("unsupported API version {other}"))),

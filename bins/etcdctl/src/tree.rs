@@ -10,6 +10,7 @@ use crate::commands::{
 };
 use crate::features;
 use crate::global::FLAGS;
+use crate::offline;
 
 type Command = crate::command::Command<Call>;
 type Run = crate::command::Run<Call>;
@@ -54,7 +55,8 @@ static KEYS: [Command; 7] = [
          With [range_end], it reads all keys from <key> up to, but not including, [range_end].",
         kv::get,
     )
-    .flags(&kv::GET_FLAGS),
+    .flags(&kv::GET_FLAGS)
+    .shared(&offline::FLAGS),
     Command::group("lease", "Grants, renews, revokes and lists leases.", &[("Commands:", &LEASE)]),
     Command::new(
         "put",
@@ -123,11 +125,12 @@ static INSPECT: [Command; 6] = [
     Command::new(
         "diff",
         "[prefix]",
-        "Lists the keys that differ between two revisions or two clusters.\n\n\
+        "Lists the keys that differ between two revisions, clusters or files.\n\n\
          The signs are + for an added key, - for a removed one, and ~ for another value or lease.",
         if_inspect(diff::diff),
     )
-    .flags(&diff::FLAGS),
+    .flags(&diff::FLAGS)
+    .shared(&offline::FLAGS),
     Command::new(
         "du",
         "[prefix]",
@@ -135,14 +138,16 @@ static INSPECT: [Command; 6] = [
          The numbers of keys are exact. Sizes with ~ are estimated from a sample.",
         if_inspect(usage::du),
     )
-    .flags(&usage::DU_FLAGS),
+    .flags(&usage::DU_FLAGS)
+    .shared(&offline::FLAGS),
     Command::new(
         "export",
         "[prefix]",
         "Writes keys with their values and leases as JSON lines.",
         if_inspect(export::export),
     )
-    .flags(&export::FLAGS),
+    .flags(&export::FLAGS)
+    .shared(&offline::FLAGS),
     Command::new(
         "import",
         "<filename>",
@@ -168,7 +173,8 @@ static INSPECT: [Command; 6] = [
          The numbers of keys are exact. Sizes with ~ are estimated from a sample.",
         if_inspect(usage::tree),
     )
-    .flags(&usage::TREE_FLAGS),
+    .flags(&usage::TREE_FLAGS)
+    .shared(&offline::FLAGS),
 ];
 
 static CLUSTER: [Command; 8] = [

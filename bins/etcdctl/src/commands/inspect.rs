@@ -11,7 +11,6 @@ mod report;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use client::Client;
 use tools::inspect::{ReadError, View};
 
 use crate::call::{Call, cause};
@@ -61,10 +60,9 @@ fn limit(call: &Call, flag: &str) -> Result<usize, Failure> {
     number(call, flag, 0..=i64::MAX).map(|limit| if limit == 0 { usize::MAX } else { limit })
 }
 
-/// The keys of a client at a revision; 0 means the current one.
-fn view(call: &Call, client: Client, prefix: &Bytes, revision: i64) -> Result<View, Failure> {
-    let name = client.endpoints().join(",");
-    read(call, View::open(client, name, prefix, revision))
+/// The keys of the cluster or the file at a revision; 0 means the current one.
+fn view(call: &Call, prefix: &Bytes, revision: i64) -> Result<View, Failure> {
+    read(call, View::open(call.client()?, call.settings()?.source_name(), prefix, revision))
 }
 
 /// Waits for the result of reading keys.

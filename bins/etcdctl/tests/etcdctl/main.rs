@@ -10,6 +10,7 @@ mod keys;
 mod leases;
 mod locks;
 mod mirrors;
+mod offline;
 mod pair;
 mod program;
 mod secured;

@@ -1,5 +1,6 @@
 //! Runs etcd servers and commands as child processes.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use harness::{MemberSetup, PATIENCE, Process, installed};
@@ -11,7 +12,7 @@ pub(crate) const PATIENT: [&str; 3] =
 /// An etcd 3.5.1 server that is the only member of its cluster.
 pub(crate) struct Member {
     pub(crate) endpoint: String,
-    _running: (Process, MemberSetup),
+    running: (Process, MemberSetup),
 }
 
 impl Member {
@@ -26,7 +27,35 @@ impl Member {
         setup.client_url = format!("{scheme}://{endpoint}");
         let mut etcd = Command::new(installed("etcd-3.5.1/bin/etcd"));
         let process = setup.start(etcd.arg("--unsafe-no-fsync").args(flags));
-        Self { endpoint, _running: (process, setup) }
+        Self { endpoint, running: (process, setup) }
+    }
+
+    /// Runs our `etcdctl` with this member in `ETCDCTL_ENDPOINTS`, and no other variable.
+    pub(crate) fn ours(&self, arguments: &[&str]) -> Outcome {
+        run(self.command(arguments), "")
+    }
+
+    /// The command of [`Self::ours`].
+    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        command.env_clear().env("ETCDCTL_ENDPOINTS", &self.endpoint).args(PATIENT).args(arguments);
+        command
+    }
+
+    /// The output of a command of our `etcdctl` that succeeds.
+    #[track_caller]
+    pub(crate) fn out(&self, arguments: &[&str]) -> String {
+        let outcome = self.ours(arguments);
+        assert_eq!(outcome.code, Some(0), "{arguments:?}: {}", outcome.err);
+        String::from_utf8_lossy(&outcome.out).into_owned()
+    }
+
+    /// Stops the server, and returns its data directory.
+    pub(crate) fn stop(&mut self) -> PathBuf {
+        let (process, setup) = &mut self.running;
+        process.terminate();
+        process.wait(PATIENCE).expect("the server stops");
+        setup.data_dir()
     }
 }
 

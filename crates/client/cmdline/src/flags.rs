@@ -273,6 +273,12 @@ impl Parsed {
         Ok(())
     }
 
+    /// Whether the command accepts this flag.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.flags.contains_key(name)
+    }
+
     /// Whether the flag was set explicitly, even if to its default value.
     ///
     /// # Panics

@@ -1,27 +1,30 @@
-//! `diff`: the keys that differ between two revisions or two clusters.
+//! `diff`: the keys that differ between two revisions, clusters or files.
 
 use client::Client;
 use go::format_size;
-use tools::inspect::{Cell, Change, Diff, DiffOptions, describe, escape};
+use tools::inspect::{Cell, Change, Diff, DiffOptions, View, describe, escape};
 
 use super::report::Report;
-use super::{explained, number, prefix, read, view};
+use super::{explained, number, prefix, read};
 use crate::call::Call;
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType, Parsed};
 use crate::global::{self, Settings};
+use crate::offline::Offline;
 use crate::password;
 
-pub(crate) static FLAGS: [Flag; 11] = [
+pub(crate) static FLAGS: [Flag; 13] = [
     Flag::new("exit-code", FlagType::Bool, "exit with 1 if there are differences"),
     Flag::new("from-rev", FlagType::Int, "revision of the old side; 0 means the current one"),
     Flag::new("ignore-leases", FlagType::Bool, "compare only keys and values"),
     Flag::new("to-cacert", FlagType::String, "like --cacert, for --to-endpoints"),
     Flag::new("to-cert", FlagType::String, "like --cert, for --to-endpoints"),
+    Flag::new("to-data-dir", FlagType::String, "stopped member's directory of the new side"),
     Flag::new("to-endpoints", FlagType::String, "cluster of the new side; by default --endpoints"),
     Flag::new("to-key", FlagType::String, "like --key, for --to-endpoints"),
     Flag::new("to-password", FlagType::String, "like --password, for --to-endpoints"),
     Flag::new("to-rev", FlagType::Int, "revision of the new side; 0 means the current one"),
+    Flag::new("to-snapshot", FlagType::String, "snapshot file of the new side"),
     Flag::new("to-user", FlagType::String, "like --user, for --to-endpoints"),
     Flag::new("values", FlagType::Bool, "also print the old and the new value"),
 ];
@@ -45,13 +48,16 @@ pub(crate) fn diff(call: &Call) -> Result<(), Failure> {
     let prefix = prefix(call, "diff")?;
     let [from, to] = ["from-rev", "to-rev"].map(|flag| number(call, flag, 0..=i64::MAX));
     let (from, to) = (from?, to?);
-    if (from, to) == (0, 0) && !call.flags.given("to-endpoints") {
+    let new_file = Offline::named(&call.flags, "to-")?;
+    if (from, to) == (0, 0) && new_file.is_none() && !call.flags.given("to-endpoints") {
         return Err(Failure::arguments("diff needs --from-rev, --to-rev or --to-endpoints"));
     }
     let mut report = Report::new(call, COLUMNS)?;
-    let other = new_side(call)?;
-    let from = view(call, call.client()?, &prefix, from)?;
-    let to = view(call, other, &prefix, to)?;
+    let other = new_side(call, new_file)?;
+    let (old, old_name) = (call.client()?, call.settings()?.source_name());
+    let (new, new_name) = other.unwrap_or_else(|| (old.clone(), old_name.clone()));
+    let from = read(call, View::open(old, old_name, &prefix, from))?;
+    let to = read(call, View::open(new, new_name, &prefix, to))?;
     let mut options = DiffOptions::default();
     options.ignores_leases = call.flags.bool("ignore-leases");
     let (mut changes, mut differs) = (Diff::new(&from, &to, &prefix, options), false);
@@ -63,8 +69,9 @@ pub(crate) fn diff(call: &Call) -> Result<(), Failure> {
     if differs && call.flags.bool("exit-code") { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
 }
 
-/// The client for the new side. Another cluster never receives the credentials of the first.
-fn new_side(call: &Call) -> Result<Client, Failure> {
+/// The client and the name of the new side, if it has a source of its own. Another cluster never
+/// receives the credentials of the first.
+fn new_side(call: &Call, offline: Option<Offline>) -> Result<Option<(Client, String)>, Failure> {
     let is_other = call.flags.given("to-endpoints");
     let mut flags = Parsed::new(&global::FLAGS);
     for name in CONNECTION {
@@ -76,14 +83,21 @@ fn new_side(call: &Call) -> Result<Client, Failure> {
             flags.assign(name, call.flags.string(&twin)).map_err(Failure::arguments)?;
         }
     }
-    if !is_other {
-        return call.client();
+    let first = call.settings()?.clone();
+    let open = |settings: Settings| -> Result<_, Failure> {
+        Ok(Some((call.client_with(&settings)?, settings.source_name())))
+    };
+    if offline.is_some() {
+        return open(Settings { offline, ..first });
     }
-    let client = Settings::read(&flags, [], password::ask).and_then(|other| {
+    if !is_other {
+        return Ok(None);
+    }
+    let side = Settings::read(&flags, [], password::ask).and_then(|other| {
         let Settings { endpoints, tls, credentials, .. } = other;
-        call.client_with(&Settings { endpoints, tls, credentials, ..call.settings()?.clone() })
+        open(Settings { offline: None, endpoints, tls, credentials, ..first })
     });
-    client.map_err(|failure| explained("--to-endpoints", failure))
+    side.map_err(|failure| explained("--to-endpoints", failure))
 }
 
 /// Prints a key with its old and its new record.

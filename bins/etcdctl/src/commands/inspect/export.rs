@@ -33,7 +33,7 @@ pub(crate) fn export(call: &Call) -> Result<(), Failure> {
         Some(mut file) => Ok(file.write_all(lines.as_bytes())?),
         None => write_out(lines.as_bytes()),
     };
-    let view = view(call, call.client()?, &prefix, revision)?;
+    let view = view(call, &prefix, revision)?;
     let (mut records, mut lines, mut keys) = (Export::new(&view, &prefix), String::new(), 0_u64);
     call.wait(async {
         while let Some(record) = records.next().await.map_err(unread)? {

@@ -1,0 +1,132 @@
+//! Tests of `--snapshot` and `--data-dir`.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use crate::program::{Member, run};
+
+/// A member, and a snapshot from before its key `/a/lost` was deleted.
+struct Saved {
+    member: Member,
+    file: String,
+    folder: TempDir,
+}
+
+impl Saved {
+    fn new() -> Self {
+        let (member, folder) = (Member::start(), TempDir::new().expect("TMPDIR is writable"));
+        let file = folder.path().join("old.db").display().to_string();
+        member.out(&["put", "/a/kept", "1"]);
+        member.out(&["put", "/a/lost", "22"]);
+        member.out(&["snapshot", "save", &file]);
+        member.out(&["del", "/a/lost"]);
+        Self { member, file, folder }
+    }
+}
+
+#[test]
+fn a_deleted_key_is_found_in_a_snapshot() {
+    let Saved { member, file, .. } = &Saved::new();
+    let file = file.as_str();
+    assert_eq!(member.out(&["get", "/a/lost"]), "");
+    assert_eq!(member.out(&["--snapshot", file, "get", "/a/lost"]), "/a/lost\n22\n");
+    assert_eq!(member.out(&["get", "/a/lost", "--snapshot", file, "--rev=2"]), "");
+    let unhurried = ["get", "/a/lost", "--snapshot", file, "--command-timeout=1ns", "--user=u"];
+    assert_eq!(member.out(&unhurried), "/a/lost\n22\n");
+    assert_eq!(
+        member.out(&["--snapshot", file, "export", "/a/l"]),
+        "{\"key\":\"/a/lost\",\"value\":\"22\"}\n"
+    );
+    assert_eq!(
+        member.out(&["--snapshot", file, "tree", "--depth=0"]),
+        "(all keys)  [2 keys, 17 B]\n"
+    );
+    assert!(member.out(&["--snapshot", file, "du", "/a/"]).contains("/a/lost\n"));
+}
+
+#[test]
+fn diff_compares_files_with_clusters_and_with_files() {
+    let Saved { member, file, folder } = &Saved::new();
+    let newer = folder.path().join("new.db").display().to_string();
+    member.out(&["snapshot", "save", &newer]);
+    let (removed, added) = ("- /a/lost  [2 B]\n", "+ /a/lost  [2 B]\n");
+    let from_file = |rest: &[&str]| member.out(&[&["diff", "--snapshot", file][..], rest].concat());
+    assert_eq!(from_file(&["--to-endpoints", &member.endpoint]), removed);
+    assert_eq!(from_file(&["--to-snapshot", &newer]), removed);
+    assert_eq!(from_file(&["--from-rev=2"]), added);
+    assert_eq!(member.out(&["diff", "--to-snapshot", file]), added);
+}
+
+#[test]
+fn the_directory_of_a_stopped_member_is_read() {
+    let mut saved = Saved::new();
+    let directory = saved.member.stop().display().to_string();
+    let Saved { member, file, .. } = &saved;
+    assert_eq!(member.out(&["--data-dir", &directory, "get", "/a/", "--prefix"]), "/a/kept\n1\n");
+    let diff = member.out(&["diff", "--snapshot", file, "--to-data-dir", &directory]);
+    assert_eq!(diff, "- /a/lost  [2 B]\n");
+}
+
+#[test]
+fn a_write_to_a_file_changes_neither_the_file_nor_the_cluster() {
+    let Saved { member, file, .. } = &Saved::new();
+    let before = fs::read(file).expect("the snapshot exists");
+    for command in [
+        &["put", "/a/kept", "2"][..],
+        &["del", "/a/kept"],
+        &["import", "-"],
+        &["user", "get", "root"],
+        &["snapshot", "restore", "x.db"],
+    ] {
+        for flag in ["--snapshot", "--data-dir"] {
+            let outcome = member.ours(&[&[flag, file.as_str()][..], command].concat());
+            assert_eq!(outcome.code, Some(1), "{command:?}");
+            assert!(outcome.err.contains("are read-only"), "{}", outcome.err);
+        }
+    }
+    assert_eq!(member.out(&["get", "/a/kept"]), "/a/kept\n1\n");
+    assert!(fs::read(file).expect("the snapshot exists") == before);
+}
+
+#[test]
+fn a_damaged_or_missing_snapshot_is_an_error() {
+    let Saved { member, file, .. } = &Saved::new();
+    let refused = || {
+        let outcome = member.ours(&["--snapshot", file, "get", "/a/kept"]);
+        assert_eq!((outcome.code, outcome.out.len()), (Some(1), 0), "{}", outcome.err);
+        assert!(
+            outcome.err.starts_with("Error: ") && outcome.err.contains("old.db"),
+            "{outcome:?}"
+        );
+    };
+    let mut bytes = fs::read(file).expect("the snapshot exists");
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    for content in [&bytes[..], &bytes[..100]] {
+        fs::write(file, content).expect("the snapshot is writable");
+        refused();
+    }
+    fs::remove_file(file).expect("the snapshot exists");
+    refused();
+}
+
+#[test]
+fn a_side_has_one_source_and_only_flags_name_a_file() {
+    let Saved { member, file, .. } = &Saved::new();
+    let (file, endpoint) = (file.as_str(), member.endpoint.as_str());
+    for arguments in [
+        &["get", "k", "--snapshot", file, "--data-dir", file][..],
+        &["get", "k", "--snapshot", file, "--endpoints", endpoint],
+        &["get", "k", "--snapshot="],
+        &["diff", "--to-snapshot", file, "--to-endpoints", endpoint],
+        &["diff", "--to-snapshot", file, "--to-user=root:x"],
+    ] {
+        assert_eq!(member.ours(arguments).code, Some(128), "{arguments:?}");
+    }
+    let mut command = member.command(&["get", "/a/", "--prefix"]);
+    command.env("ETCDCTL_SNAPSHOT", file).env("ETCDCTL_DATA_DIR", file);
+    let outcome = run(command, "");
+    assert_eq!((outcome.code, outcome.out), (Some(0), b"/a/kept\n1\n".to_vec()));
+    assert_eq!(outcome.err.matches("unrecognized environment variable").count(), 2);
+}
