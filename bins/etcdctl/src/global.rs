@@ -75,7 +75,7 @@ pub(crate) static FLAGS: [Flag; 21] = [
     Flag::new(
         "write-out",
         FlagType::String,
-        "output format: fields, json, protobuf, simple or table",
+        "output format: fields, json, protobuf, simple or table; for get also yaml",
     )
     .short('w')
     .default("simple"),

@@ -3,7 +3,7 @@
 //! ```text
 //!   arguments ─► command: finds it ─► flags: reads them ─► commands/*: send requests ─► client
 //!   variables ─► global ────────────────────────────────────▲                             │
-//!                                    print/*: an Answer, in one of five formats ◄─────────┘
+//!                                    print/*: an Answer, in one of six formats ◄──────────┘
 //! ```
 //!
 //! The program reads arguments, `ETCDCTL_*` variables and standard input. It prints answers to

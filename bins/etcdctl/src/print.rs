@@ -1,4 +1,4 @@
-//! Prints answers in one of five formats.
+//! Prints answers in one of six formats.
 //!
 //! Each format is a function from an [`Answer`] to a [`Page`]. It returns `None` if it does not
 //! support this kind of answer.
@@ -8,6 +8,7 @@ mod json;
 mod protobuf;
 mod simple;
 mod table;
+mod yaml;
 
 #[cfg(test)]
 mod tests;
@@ -101,6 +102,7 @@ pub(crate) enum Format {
     Protobuf,
     Simple,
     Table,
+    Yaml,
 }
 
 impl Format {
@@ -111,6 +113,7 @@ impl Format {
             "protobuf" => Ok(Self::Protobuf),
             "simple" => Ok(Self::Simple),
             "table" => Ok(Self::Table),
+            "yaml" => Ok(Self::Yaml),
             _ => Err(Failure::feature("unsupported output format")),
         }
     }
@@ -122,6 +125,7 @@ impl Format {
             Self::Protobuf => "protobuf",
             Self::Simple => "simple",
             Self::Table => "table",
+            Self::Yaml => "yaml",
         }
     }
 }
@@ -166,6 +170,7 @@ impl Printer {
             Format::Protobuf => protobuf::page(answer),
             Format::Simple => simple::page(answer, self.hex),
             Format::Table => table::page(answer),
+            Format::Yaml => yaml::page(answer),
         };
         page.ok_or_else(|| {
             Failure::feature(format!("{} not supported as output format", self.format.name()))

@@ -18,3 +18,4 @@ mod txns;
 mod usage;
 mod users;
 mod watches;
+mod yaml;

@@ -165,7 +165,7 @@ pub fn run<C: From<Parsed>>(
     {
         return Err(Failure::new(Exit::Error, unknown_command(root, &rest[unknown])));
     }
-    let flags = match Parsed::new(flags_of(&path)).read(&rest) {
+    let mut flags = match Parsed::new(flags_of(&path)).read(&rest) {
         Ok(flags) => flags,
         Err(FlagError::Help) => {
             return write_out(help::help(&path).as_bytes());
@@ -175,6 +175,7 @@ pub fn run<C: From<Parsed>>(
             return Err(Failure { usage, ..Failure::new(Exit::Error, message) });
         }
     };
+    flags.command = path[1..].iter().map(|command| command.name).collect();
     match command.does {
         CommandAction::Group(_) => write_out(help::help(&path).as_bytes()),
         CommandAction::Help => help_with(root, &flags.arguments),

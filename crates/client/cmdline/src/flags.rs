@@ -125,6 +125,9 @@ pub enum FlagError {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Parsed {
     flags: BTreeMap<&'static str, Setting>,
+    /// The names that lead from the program to the command, such as `user` and `get`. Only the
+    /// table of commands sets them.
+    pub command: Vec<&'static str>,
     /// The arguments that are not flags.
     pub arguments: Vec<Vec<u8>>,
     /// How many of these arguments stand before `--`; none if there is no `--`.
@@ -145,7 +148,7 @@ impl Parsed {
             let setting = Setting { flag, value: flag.default_value(), given: false };
             (flag.name, setting)
         });
-        Self { flags: settings.collect(), arguments: Vec::new(), dash: None }
+        Self { flags: settings.collect(), command: Vec::new(), arguments: Vec::new(), dash: None }
     }
 
     /// Reads flags and arguments.

@@ -19,7 +19,7 @@ pub use self::diff::{Change, Diff, DiffOptions};
 pub use self::error::{ImportError, LineError, LineProblem, ReadError, TopError};
 pub use self::export::Export;
 pub use self::import::{CheckedInput, ImportOptions, Imported, import};
-pub use self::json::{Cell, escape, json};
+pub use self::json::{Cell, as_text, escape, json};
 pub use self::kubernetes::describe;
 pub use self::lines::{LEASE_TTL_MAX_S, Record};
 pub use self::top::{Measure, Monitor, Period, TopOptions};

@@ -120,7 +120,8 @@ fn show(call: &Call, report: &mut Report<9>, change: &Change) -> Result<(), Fail
     simple.extend(object.iter().map(|object| format!("  ({})", escape(object.as_bytes()))));
     simple += &format!("  [{}]", summaries.collect::<Vec<_>>().join(" -> "));
     for (sign, side) in ['-', '+'].into_iter().zip(values) {
-        simple.extend(side.map(|side| format!("\n    {sign} {}", report.key(&side.value))));
+        let lines = side.map(|side| report.value(&side.value)).unwrap_or_default();
+        simple.extend(lines.iter().map(|line| format!("\n    {sign} {line}")));
     }
     let [old_bytes, new_bytes] =
         sides.map(|side| side.map_or(Cell::Absent, |side| Cell::Number(side.value.len() as u64)));

@@ -36,6 +36,16 @@ impl<const N: usize> Report<N> {
         }
     }
 
+    /// The lines of a value in the format `simple`: the fields of a binary Kubernetes object, or
+    /// one line with its bytes.
+    pub(super) fn value(&self, value: &[u8]) -> Vec<String> {
+        let is_readable = self.printer.format == Format::Simple && !self.printer.hex;
+        match is_readable.then_some(value).and_then(objects::to_yaml) {
+            Some(fields) => fields.lines().map(str::to_owned).collect(),
+            None => vec![self.key(value)],
+        }
+    }
+
     /// Prints a line that only the format `simple` has.
     pub(super) fn heading(&self, line: &str) -> Result<(), Failure> {
         match self.printer.format {
@@ -54,7 +64,7 @@ impl<const N: usize> Report<N> {
                 self.table.push(cells.map(|cell| self.text(cell).replace('│', "\\u2502")));
                 return if self.table.len() == TABLE_ROWS_MAX { self.finish() } else { Ok(()) };
             }
-            Format::Simple | Format::Protobuf => simple.to_owned(),
+            Format::Simple | Format::Protobuf | Format::Yaml => simple.to_owned(),
         };
         write_out((text + "\n").as_bytes())
     }

@@ -25,16 +25,21 @@ pub fn escape(bytes: &[u8]) -> String {
     quoted[1..quoted.len() - 1].to_owned()
 }
 
+/// The bytes as text, if they are UTF-8 whose only control characters are tabs and line ends.
+pub fn as_text(bytes: &[u8]) -> Option<&str> {
+    let is_binary = |character: char| character.is_control() && !"\t\n\r".contains(character);
+    str::from_utf8(bytes).ok().filter(|text| !text.contains(is_binary))
+}
+
 /// A JSON object on one line. Bytes that are not text are in a field whose name ends in `_base64`.
 pub fn json<'a>(cells: impl IntoIterator<Item = (&'a str, Cell<'a>)>) -> String {
-    let is_binary = |character: char| character.is_control() && !"\t\n\r".contains(character);
     let fields = cells.into_iter().filter_map(|(name, cell)| {
         let (suffix, value) = match cell {
             Cell::Absent => return None,
             Cell::Bool(value) => ("", value.to_string()),
-            Cell::Bytes(bytes) => match str::from_utf8(bytes) {
-                Ok(text) if !text.contains(is_binary) => ("", json_string(text)),
-                _ => ("_base64", format!("\"{}\"", STANDARD.encode(bytes))),
+            Cell::Bytes(bytes) => match as_text(bytes) {
+                Some(text) => ("", json_string(text)),
+                None => ("_base64", format!("\"{}\"", STANDARD.encode(bytes))),
             },
             Cell::Number(number) => ("", number.to_string()),
             Cell::Text(text) => ("", json_string(text)),

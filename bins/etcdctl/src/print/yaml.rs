@@ -1,0 +1,46 @@
+//! The format `yaml`: the answer of `get`, with the fields of Kubernetes' binary objects.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use proto::mvccpb::KeyValue;
+use tools::inspect::as_text;
+
+use super::{Answer, Page};
+
+pub(super) fn page(answer: Answer<'_>) -> Option<Page> {
+    let Answer::Get(response, _) = answer else { return None };
+    let revision = response.header.unwrap_or_default().revision;
+    let (count, more) = (response.count, response.more);
+    let mut text = format!("revision: {revision}\ncount: {count}\nmore: {more}\n");
+    text += if response.kvs.is_empty() { "kvs: []\n" } else { "kvs:\n" };
+    text.extend(response.kvs.iter().map(item));
+    Some(Page::out(text))
+}
+
+fn item(record: &KeyValue) -> String {
+    let mut text = format!(
+        "- key: {}\n  create_revision: {}\n  mod_revision: {}\n  version: {}\n",
+        scalar(&record.key),
+        record.create_revision,
+        record.mod_revision,
+        record.version
+    );
+    if record.lease != 0 {
+        text += &format!("  lease: \"{:016x}\"\n", record.lease);
+    }
+    if let Some(fields) = objects::to_yaml(&record.value) {
+        text += "  value:\n";
+        text.extend(fields.lines().map(|line| format!("    {line}\n")));
+    } else if !record.value.is_empty() {
+        // An empty value is left out as in JSON, because `--keys-only` empties every value.
+        text += &format!("  value: {}\n", scalar(&record.value));
+    }
+    text
+}
+
+fn scalar(bytes: &[u8]) -> String {
+    match as_text(bytes) {
+        Some(text) => objects::scalar(text),
+        None => format!("!!binary {}", STANDARD.encode(bytes)),
+    }
+}
