@@ -16,6 +16,8 @@ pub(crate) const INSPECT: Feature =
     Feature { name: "inspect", is_on: cfg!(any(feature = "inspect", not(feature = "minimal"))) };
 pub(crate) const MIRROR: Feature =
     Feature { name: "mirror", is_on: cfg!(any(feature = "mirror", not(feature = "minimal"))) };
+pub(crate) const V2: Feature =
+    Feature { name: "v2", is_on: cfg!(any(feature = "v2", not(feature = "minimal"))) };
 
 /// A Cargo feature, and whether this build has its group.
 #[derive(Clone, Copy)]

@@ -10,6 +10,8 @@
 //! standard output and errors to standard error. Its output and its exit codes are those of
 //! `etcdctl` of etcd 3.7. The crates `tools` and `backup` do the work of the larger commands.
 //!
+//! With `ETCDCTL_API=2`, the module `v2` runs the commands of etcd 3.4's v2 API instead.
+//!
 //! # Invariants
 //!
 //! - The output of a command depends only on the answer and the format: printers are functions.
@@ -31,6 +33,7 @@ mod print;
 mod progress;
 mod signals;
 mod tree;
+mod v2;
 
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
@@ -43,7 +46,8 @@ fn main() -> ExitCode {
     let api = std::env::var_os("ETCDCTL_API").unwrap_or_default();
     let outcome = match &*api.to_string_lossy() {
         "" | "3" => command::run(&tree::ROOT, &arguments).map_err(offline::with_reason),
-        "2" => Err(Failure::feature("the v2 API is not supported")),
+        "2" if features::V2.is_on => return v2::run(&arguments),
+        "2" => Err(features::V2.missing()),
         // The words of etcd 3.4, without `Error:` before them.
         other => Err(Failure::logged(Exit::Error, format!("unsupported API version {other}"))),
     };

@@ -17,5 +17,6 @@ mod secured;
 mod txns;
 mod usage;
 mod users;
+mod v2;
 mod watches;
 mod yaml;
