@@ -1,0 +1,143 @@
+//! The traits of a state machine, and of the context that most machines use.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use backend::{Records, Table};
+use bytes::Bytes;
+use node::{Marker, Verdict};
+use units::{Entry, Index, Term, Time};
+
+/// The records of one state, table by table and in the order of keys. Entries that are applied
+/// later do not change them.
+pub type Snapshot = Box<dyn Records + Send>;
+
+/// The index of each configuration change, in order, and whether it takes effect.
+pub type Verdicts = Vec<(Index, Verdict)>;
+
+/// A deterministic machine that applies committed entries. It has one owner.
+///
+/// Every error stops the member. A command that is invalid must therefore be answered with a
+/// refusal, because every member would stop at it again after each restart.
+pub trait StateMachine {
+    /// The machine's clock, and the receiver of its effects. For most machines, this is
+    /// `dyn` [`BasicContext`].
+    type Context: ?Sized;
+    /// Why the member must stop.
+    type Error;
+    /// The changes that are applied, but not published yet.
+    type Group;
+    /// Work for this member's machine alone, which does not go through the log.
+    type Request;
+
+    /// All tables that a snapshot can contain.
+    const TABLES: &'static [Table];
+
+    /// The index of the last applied entry. The state with which a machine opens must be durable.
+    fn applied(&self) -> Index;
+
+    /// The position of the last applied entry, and the configuration after it.
+    fn marker(&self) -> Marker;
+
+    /// Applies the first entries as one group: at least one, and as many as the machine chooses.
+    /// They follow the applied index without a gap. Adds a verdict for each configuration change in
+    /// the group. The next call is [`publish`](Self::publish).
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn apply(
+        &mut self,
+        context: &Self::Context,
+        entries: &[Entry],
+        verdicts: &mut Verdicts,
+    ) -> Result<Self::Group, Self::Error>;
+
+    /// Makes the group's state visible to reads, and then answers its commands.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn publish(&mut self, context: &Self::Context, group: Self::Group) -> Result<(), Self::Error>;
+
+    /// The state at the [marker](Self::marker). This must be quick, because entries wait meanwhile.
+    /// Another thread reads the records.
+    fn snapshot(&self) -> Snapshot;
+
+    /// Replaces the state with the records of a snapshot, atomically and durably. The next call is
+    /// [`publish`](Self::publish), if the machine then has the marker that the leader has sent.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn install(
+        &mut self,
+        context: &Self::Context,
+        records: &mut dyn Records,
+    ) -> Result<Self::Group, Self::Error>;
+
+    /// Handles a request. It must not change the replicated state.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn handle(
+        &mut self,
+        context: &Self::Context,
+        request: Self::Request,
+    ) -> Result<(), Self::Error>;
+
+    /// Tells the machine the term that this member leads, once it has applied all entries of
+    /// earlier terms. `None` means that the member does not lead, and can be repeated.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn set_leading(
+        &mut self,
+        _context: &Self::Context,
+        _term: Option<Term>,
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    /// Follows each batch of entries and requests, for work that is cheaper once for all of them.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn end_batch(&mut self, _context: &Self::Context) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    /// The latest time at which to call [`handle_timeout`](Self::handle_timeout).
+    fn deadline(&self) -> Option<Time> {
+        None
+    }
+
+    /// Handles the timers that are due, and does a short step of background work. It is also called
+    /// before the deadline. A timer can change the replicated state only by proposing a command.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn handle_timeout(&mut self, _context: &Self::Context) -> Result<(), Self::Error> {
+        Ok(())
+    }
+}
+
+/// The context of a machine whose entries contain a [`Command`](crate::kit::Command). No method
+/// blocks.
+pub trait BasicContext {
+    /// The time by this member's clock. It is for timers, and must not decide what an entry does.
+    fn now(&self) -> Time;
+
+    /// Sends the outcome of a command to its caller, if that waits at this member.
+    fn answer(&self, request: u64, outcome: Bytes);
+
+    /// Proposes a command if this member still leads the term. The command can be lost.
+    fn propose(&self, term: Term, command: &[u8]);
+
+    /// Reports that the state up to this index survives a crash. The log keeps all later entries.
+    fn report_durable(&self, index: Index);
+}

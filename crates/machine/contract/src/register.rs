@@ -1,0 +1,127 @@
+//! The simplest state machine: one value in an engine.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::convert::Infallible;
+use core::mem;
+
+use backend::{Backend, Batch, Fault, Records, Table, View};
+use bytes::Bytes;
+use node::Marker;
+use units::{Entry, Index};
+
+use crate::contract::{BasicContext, Snapshot, StateMachine, Verdicts};
+use crate::kit::{AppliedPosition, snapshot_of};
+
+const TABLE: Table = Table { id: 1, name: "register" };
+const POSITION: &[u8] = b"position";
+const VALUE: &[u8] = b"value";
+
+/// The engine is synced after so many entries. The log keeps them until then.
+const UNSYNCED_MAX: usize = 8;
+
+/// One value. Each command replaces it, and is answered with the former value.
+pub struct Register {
+    engine: Arc<dyn Backend>,
+    position: AppliedPosition,
+    value: Bytes,
+    unsynced: usize,
+}
+
+impl Register {
+    /// Opens the register in an engine. In an empty engine, its value is empty.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine, or a malformed record.
+    pub fn open(engine: Arc<dyn Backend>) -> Result<Self, Fault> {
+        // A former process may have written without a sync.
+        engine.sync()?;
+        let view = engine.view();
+        let position = view.get(TABLE, POSITION)?.map(|bytes| AppliedPosition::decode(&bytes));
+        let (position, value) = (position.transpose()?.unwrap_or_default(), Self::read(&*view)?);
+        Ok(Self { engine, position, value, unsynced: 0 })
+    }
+
+    /// The value in a view of the register's engine.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn read(view: &dyn View) -> Result<Bytes, Fault> {
+        Ok(view.get(TABLE, VALUE)?.unwrap_or_default())
+    }
+
+    fn records(&self) -> [(Table, Bytes, Bytes); 2] {
+        [
+            (TABLE, POSITION.into(), self.position.encode()),
+            (TABLE, VALUE.into(), self.value.clone()),
+        ]
+    }
+}
+
+impl StateMachine for Register {
+    type Context = dyn BasicContext;
+    type Error = Fault;
+    /// The id of each request, with its answer.
+    type Group = Vec<(u64, Bytes)>;
+    type Request = Infallible;
+
+    const TABLES: &'static [Table] = &[TABLE];
+
+    fn applied(&self) -> Index {
+        self.position.index()
+    }
+
+    fn marker(&self) -> Marker {
+        self.position.marker()
+    }
+
+    fn apply(
+        &mut self,
+        _: &Self::Context,
+        entries: &[Entry],
+        verdicts: &mut Verdicts,
+    ) -> Result<Self::Group, Fault> {
+        let mut answers = Vec::new();
+        for entry in entries {
+            if let Some(command) = self.position.advance(entry, verdicts) {
+                answers.push((command.request, mem::replace(&mut self.value, command.data)));
+            }
+        }
+        self.unsynced += entries.len();
+        Ok(answers)
+    }
+
+    /// Readers use views of the engine, so writing to it publishes the state.
+    fn publish(&mut self, context: &Self::Context, answers: Self::Group) -> Result<(), Fault> {
+        let mut batch = Batch::new();
+        self.records().into_iter().for_each(|(table, key, value)| batch.put(table, key, value));
+        self.engine.write(batch)?;
+        answers.into_iter().for_each(|(request, former)| context.answer(request, former));
+        if self.unsynced >= UNSYNCED_MAX {
+            self.engine.sync()?;
+            self.unsynced = 0;
+            context.report_durable(self.applied());
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        snapshot_of(self.records().into())
+    }
+
+    fn install(
+        &mut self,
+        _: &Self::Context,
+        records: &mut dyn Records,
+    ) -> Result<Self::Group, Fault> {
+        self.engine.replace(records)?;
+        *self = Self::open(Arc::clone(&self.engine))?;
+        Ok(Vec::new())
+    }
+
+    fn handle(&mut self, _: &Self::Context, request: Infallible) -> Result<(), Fault> {
+        match request {}
+    }
+}

@@ -1,0 +1,235 @@
+//! The tests that every state machine must pass. Call [`run`] from a test.
+
+use alloc::vec::Vec;
+use core::cell::{Cell, RefCell};
+use core::fmt::Debug;
+
+use bytes::Bytes;
+use node::{Marker, Verdict};
+use units::{Entry, EntryKind, Index, NodeId, Term, Time};
+
+use crate::contract::{BasicContext, StateMachine, Verdicts};
+use crate::kit::{Command, founding_entries};
+
+/// A state machine under test, with the storage and the context of one member.
+pub trait Subject {
+    /// The machine.
+    type Machine: StateMachine<Error: Debug>;
+    /// What readers see, or a hash of it.
+    type State: Debug + PartialEq;
+
+    /// A member with empty storage.
+    fn create() -> Self;
+
+    /// Entries from index 1 on, with every kind of command. Some tens are enough, because the tests
+    /// take time with the square of their number.
+    fn log() -> Vec<Entry>;
+
+    /// Opens the machine on the member's storage.
+    fn open(&mut self) -> Self::Machine;
+
+    /// The context for the machine.
+    fn context(&self) -> &<Self::Machine as StateMachine>::Context;
+
+    /// The state that the machine has published.
+    fn state(&self) -> Self::State;
+
+    /// The highest index that the member has reported as durable.
+    fn durable(&self) -> Index;
+
+    /// The number of writes that a crash at this moment can lose, and that [`crash`](Self::crash)
+    /// can also keep.
+    fn unsynced(&self) -> usize;
+
+    /// Ends the machine like a power failure, which the first `survivors` unsynced writes survive.
+    fn crash(&mut self, machine: Self::Machine, survivors: usize);
+}
+
+/// Runs all tests.
+///
+/// # Panics
+///
+/// If the machine breaks the contract.
+pub fn run<S: Subject>() {
+    let history = History::<S>::record();
+    history.replay_gives_the_same_state();
+    history.any_grouping_gives_the_same_state();
+    history.a_snapshot_gives_the_same_state();
+    history.a_crash_and_replay_give_the_same_state();
+}
+
+/// A log for a machine with a [`BasicContext`]: three voters, a leader's empty entry, and the
+/// commands. The id of each request is the index of its entry.
+pub fn basic_log(commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Entry> {
+    let mut log = founding_entries(&[NodeId(1), NodeId(2), NodeId(3)]);
+    for command in core::iter::once(None).chain(commands.into_iter().map(Some)) {
+        let index = Index(log.len() as u64).next();
+        let data = command.map_or_else(Bytes::new, |data| Command::encode(index.0, &data));
+        log.push(Entry { kind: EntryKind::Normal, term: Term(2), index, data });
+    }
+    log
+}
+
+/// A [`BasicContext`] for tests. Its clock stands still, and its proposals are lost.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct RecordingContext {
+    /// The id and the outcome of each answer, in order.
+    pub answers: RefCell<Vec<(u64, Bytes)>>,
+    /// The highest index that was reported as durable.
+    pub durable: Cell<Index>,
+}
+
+impl BasicContext for RecordingContext {
+    fn now(&self) -> Time {
+        Time::ZERO
+    }
+
+    fn answer(&self, request: u64, outcome: Bytes) {
+        self.answers.borrow_mut().push((request, outcome));
+    }
+
+    fn propose(&self, _: Term, _: &[u8]) {}
+
+    fn report_durable(&self, index: Index) {
+        self.durable.set(self.durable.get().max(index));
+    }
+}
+
+/// What a member does that applies the log entry by entry.
+struct History<S: Subject> {
+    log: Vec<Entry>,
+    /// The state after each index, beginning with 0.
+    states: Vec<(Marker, S::State)>,
+    verdicts: Verdicts,
+}
+
+impl<S: Subject> History<S> {
+    fn record() -> Self {
+        let (log, mut member) = (S::log(), Member::<S>::create());
+        let mut states = alloc::vec![member.state()];
+        for entry in log.chunks(1) {
+            member.apply(entry);
+            states.push(member.state());
+        }
+        assert!(states.iter().any(|state| state.1 != states[0].1), "the log changes no state");
+        let changes = log.iter().filter(|entry| entry.kind != EntryKind::Normal);
+        let decided = member.verdicts.iter().map(|(index, _)| *index);
+        assert!(decided.eq(changes.map(|entry| entry.index)), "each change has one verdict");
+        for (index, verdict) in &member.verdicts {
+            let [before, after] =
+                [1_usize, 0].map(|back| &states[count(*index) - back].0.conf_state);
+            assert!(*verdict == Verdict::Accepted || before == after, "{index} was rejected");
+        }
+        Self { log, states, verdicts: member.verdicts }
+    }
+
+    fn replay_gives_the_same_state(&self) {
+        let mut member = Member::<S>::create();
+        self.finish(&mut member, 1, "a replay");
+    }
+
+    fn any_grouping_gives_the_same_state(&self) {
+        for size in 2..=self.log.len() {
+            let mut member = Member::<S>::create();
+            self.finish(&mut member, size, "larger groups");
+            assert_eq!(member.verdicts, self.verdicts, "the verdicts in groups of {size}");
+        }
+    }
+
+    fn a_snapshot_gives_the_same_state(&self) {
+        for end in 1..=self.log.len() {
+            let (mut sender, mut receiver) = (Member::<S>::create(), Member::<S>::create());
+            sender.apply(&self.log[..end]);
+            receiver.apply(&self.log[..end / 2]);
+            let mut snapshot = sender.machine.snapshot();
+            // The records are read after the sender has moved on.
+            sender.apply(&self.log[end..]);
+            let context = receiver.subject.context();
+            let group = receiver.machine.install(context, &mut *snapshot).expect("no faults");
+            receiver.machine.publish(context, group).expect("no faults");
+            assert_eq!(receiver.state(), self.states[end], "after a snapshot at {end}");
+            // Both a receiver that continues and one that restarts must be right.
+            if end.is_multiple_of(2) {
+                receiver = receiver.restart(0);
+                assert_eq!(receiver.state(), self.states[end], "a snapshot at {end} is durable");
+            }
+            self.finish(&mut receiver, 3, "a snapshot");
+        }
+    }
+
+    fn a_crash_and_replay_give_the_same_state(&self) {
+        for end in 0..=self.log.len() {
+            let (mut survivors, mut unsynced) = (0, 0);
+            while survivors <= unsynced {
+                let mut member = Member::<S>::create();
+                self.log[..end].chunks(2).for_each(|group| member.apply(group));
+                unsynced = member.subject.unsynced();
+                let durable = member.subject.durable();
+                let mut member = member.restart(survivors);
+                let applied = member.machine.applied();
+                assert!(applied >= durable, "{durable} was durable, but {applied} has survived");
+                self.finish(&mut member, self.log.len(), "a crash");
+                survivors += 1;
+            }
+        }
+    }
+
+    /// Applies the rest of the log in groups of this size. Compares the state at the beginning and
+    /// after each group.
+    fn finish(&self, member: &mut Member<S>, size: usize, cause: &str) {
+        let mut end = count(member.machine.applied());
+        assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
+        for group in self.log[end..].chunks(size) {
+            member.apply(group);
+            end += group.len();
+            assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
+        }
+    }
+}
+
+struct Member<S: Subject> {
+    machine: S::Machine,
+    subject: S,
+    verdicts: Verdicts,
+}
+
+impl<S: Subject> Member<S> {
+    fn create() -> Self {
+        Self::open(S::create())
+    }
+
+    fn open(mut subject: S) -> Self {
+        Self { machine: subject.open(), subject, verdicts: Verdicts::new() }
+    }
+
+    fn restart(self, survivors: usize) -> Self {
+        let Self { machine, mut subject, .. } = self;
+        subject.crash(machine, survivors);
+        Self::open(subject)
+    }
+
+    /// Calls the machine as the pipeline does for one batch.
+    fn apply(&mut self, mut entries: &[Entry]) {
+        let (machine, context) = (&mut self.machine, self.subject.context());
+        while let Some(first) = entries.first() {
+            let group = machine.apply(context, entries, &mut self.verdicts).expect("no faults");
+            machine.publish(context, group).expect("no faults");
+            let applied = machine.applied();
+            assert!(applied >= first.index, "a group has at least one entry");
+            assert_eq!(machine.marker().position.index, applied, "the marker's index");
+            entries = &entries[entries.partition_point(|entry| entry.index <= applied)..];
+        }
+        machine.end_batch(context).expect("no faults");
+        machine.handle_timeout(context).expect("no faults");
+    }
+
+    fn state(&self) -> (Marker, S::State) {
+        (self.machine.marker(), self.subject.state())
+    }
+}
+
+/// The number of entries up to the index.
+fn count(index: Index) -> usize {
+    usize::try_from(index.0).expect("the log is short")
+}

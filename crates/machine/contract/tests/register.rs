@@ -1,0 +1,72 @@
+//! Runs the suite on the register.
+
+use std::panic::catch_unwind;
+use std::sync::Arc;
+
+use backend::{Backend, MemBackend, MemDisk};
+use bytes::Bytes;
+use machine::suite::{self, RecordingContext, Subject};
+use machine::{BasicContext, Register};
+use units::{Entry, Index};
+
+/// With `LOSES_ALL`, a crash also loses what was synced.
+#[derive(Default)]
+struct InMemory<const LOSES_ALL: bool> {
+    disk: MemDisk,
+    engine: Option<Arc<dyn Backend>>,
+    context: RecordingContext,
+}
+
+impl<const LOSES_ALL: bool> Subject for InMemory<LOSES_ALL> {
+    type Machine = Register;
+    type State = Bytes;
+
+    fn create() -> Self {
+        Self::default()
+    }
+
+    fn log() -> Vec<Entry> {
+        suite::basic_log((0..20).map(|number| vec![number; usize::from(number % 5)]))
+    }
+
+    fn open(&mut self) -> Register {
+        let engine = MemBackend::open(&self.disk).expect("the disk is free");
+        let engine: Arc<dyn Backend> = Arc::new(engine);
+        self.engine = Some(Arc::clone(&engine));
+        Register::open(engine).expect("no faults")
+    }
+
+    fn context(&self) -> &(dyn BasicContext + 'static) {
+        &self.context
+    }
+
+    fn state(&self) -> Bytes {
+        Register::read(&*self.engine.as_ref().expect("it is open").view()).expect("no faults")
+    }
+
+    fn durable(&self) -> Index {
+        self.context.durable.get()
+    }
+
+    fn unsynced(&self) -> usize {
+        self.disk.unsynced()
+    }
+
+    fn crash(&mut self, machine: Register, survivors: usize) {
+        self.disk.crash(survivors);
+        drop((machine, self.engine.take()));
+        if LOSES_ALL {
+            self.disk = MemDisk::new();
+        }
+    }
+}
+
+#[test]
+fn the_register_passes_the_suite() {
+    suite::run::<InMemory<false>>();
+}
+
+#[test]
+fn a_machine_that_loses_durable_data_fails_the_suite() {
+    assert!(catch_unwind(suite::run::<InMemory<true>>).is_err());
+}
