@@ -73,7 +73,7 @@ impl Machine {
 
     /// The last applied position, and the configuration there.
     pub(crate) fn applied(&self) -> Marker {
-        pipeline::marker(&self.published())
+        machine_etcd::marker(&self.published())
     }
 
     pub(crate) fn index(&self) -> Index {
@@ -230,9 +230,9 @@ pub(crate) fn size(published: &Published) -> Option<(Revision, u64)> {
 }
 
 /// All records of an export.
-pub(crate) fn gather(export: &mut Export) -> Result<Records, MemberStop> {
+pub(crate) fn gather(source: &mut dyn backend::Records) -> Result<Records, MemberStop> {
     let mut records = Vec::new();
-    while let Some(record) = backend::Records::next(export)? {
+    while let Some(record) = source.next()? {
         records.push(record);
     }
     Ok(Arc::new(records))
@@ -287,6 +287,19 @@ pub(crate) struct Sent<'a>(pub(crate) std::slice::Iter<'a, (Table, Bytes, Bytes)
 impl backend::Records for Sent<'_> {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok(self.0.next().cloned())
+    }
+}
+
+/// Reads the records of a received snapshot.
+pub(crate) struct Spooled {
+    pub(crate) records: Records,
+    pub(crate) next: usize,
+}
+
+impl backend::Records for Spooled {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        self.next += 1;
+        Ok(self.records.get(self.next - 1).cloned())
     }
 }
 

@@ -1,9 +1,8 @@
 //! The interface between the pipeline and the program that runs it.
 
+use machine::{Snapshot, StateMachine};
 use node::{Marker, SpoolTicket};
-use state::Machine;
 use units::Time;
-use upkeep::TaskError;
 
 use crate::apply::Applier;
 use crate::effect::Effect;
@@ -14,18 +13,26 @@ use crate::queue::{Owner, Queue};
 /// The environment of one member: its queues, its clock, and the implementation of each [`Effect`].
 pub trait Environment {
     /// The reason why a member must stop.
-    type StopReason: From<backend::Fault> + From<raftlog::Fault> + From<state::Halt>;
+    type StopReason: From<backend::Fault> + From<raftlog::Fault>;
+    /// The state machine.
+    type Machine: StateMachine;
     /// The queue through which an owner receives work.
     type Queue<O: Owner>: Queue<O>;
 
     /// The queue of the node's owner.
-    fn orderer(&self) -> &Self::Queue<Orderer>;
+    fn orderer(&self) -> &Self::Queue<Orderer<Self::Machine>>;
 
     /// The queue of the log's owner.
     fn log_writer(&self) -> &Self::Queue<LogWriter>;
 
     /// The queue of the state machine's owner.
-    fn applier(&self) -> &Self::Queue<Applier>;
+    fn applier(&self) -> &Self::Queue<Applier<Self::Machine>>;
+
+    /// The context in which the state machine runs.
+    fn machine_context(&self) -> &<Self::Machine as StateMachine>::Context;
+
+    /// The reason to stop after an error of the state machine.
+    fn machine_failed(error: <Self::Machine as StateMachine>::Error) -> Self::StopReason;
 
     /// The time by this member's clock.
     fn now(&self) -> Time;
@@ -42,12 +49,6 @@ pub trait Environment {
         self.requests_in_flight() > 0
     }
 
-    /// Whether a client of this member waits for the answer to the command with this request id.
-    /// Records are read only for such answers.
-    fn awaits_answer(&self, _request: u64) -> bool {
-        true
-    }
-
     /// Carries out the effect. Must not block, because that would delay all other work of this
     /// member.
     ///
@@ -56,34 +57,17 @@ pub trait Environment {
     /// When the member must stop.
     fn perform(&self, effect: Effect<'_>) -> Result<(), Self::StopReason>;
 
-    /// Durably replaces the engine's content with a received snapshot, and opens the state machine
-    /// again. Before that, it persists the snapshot's index, because the log installs the snapshot
-    /// later.
+    /// Persists that a received snapshot is being installed, and returns its records. The state
+    /// machine installs them next, and the log later.
     ///
     /// # Errors
     ///
     /// When the member must stop.
-    fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, Self::StopReason>;
-
-    /// Adds an event to the queue of [`Upkeep`](upkeep::Upkeep).
-    fn notify_upkeep(&self, event: upkeep::Event);
-
-    /// Carries out an effect of upkeep, without blocking. The pipeline itself carries out
-    /// `AwaitIndex`, `HoldLog` and `ReleaseLog`, and the tasks `Replace`, `ReportState` and
-    /// `Status`.
-    fn perform_upkeep(&self, effect: upkeep::Effect);
-
-    /// Lets the copy of a repair [`replay`](crate::replay) the log up to `current`, durably
-    /// replaces the engine's content with it, and opens the state machine again. After an inner
-    /// error, nothing has changed.
-    ///
-    /// # Errors
-    ///
-    /// When the member must stop.
-    fn replace_with_copy(
+    fn open_snapshot(
         &self,
-        current: &Marker,
-    ) -> Result<Result<Machine, TaskError>, Self::StopReason>;
+        spool: SpoolTicket,
+        marker: &Marker,
+    ) -> Result<Snapshot, Self::StopReason>;
 }
 
 /// Which work the orderer's thread may do inline, instead of waking the owner's thread. At low load

@@ -2,13 +2,11 @@
 //!
 //! ```text
 //!   events ──► Orderer (owns Node) ──┬─► LogWriter (owns RaftLog) ──┐
-//!                  ▲                 └─► Applier (owns Machine, Hub)┤
+//!                  ▲                 └─► Applier (owns StateMachine)┤
 //!                  └───────────────── reports ──────────────────────┘
-//!
-//!   Upkeep ◄── reports of Orderer and Applier, questions of peers, results of its tasks
 //! ```
 //!
-//! Each of the four machines has one owner and a [queue](WorkQueue) of work. The owners decide in
+//! Each of the three machines has one owner and a [queue](WorkQueue) of work. The owners decide in
 //! which order the work is done. They request everything outside the crate from the
 //! [`Environment`], as an [`Effect`]. `host` implements the environment with threads, clocks and
 //! sockets, and `sim` with a seeded simulation, so the simulator runs the code that ships.
@@ -20,8 +18,7 @@
 //! # Invariants
 //!
 //! - The node receives `Persisted` only after the log has synced the entries.
-//! - Watchers are sent a revision before it can be read. A command is answered after its result can
-//!   be read.
+//! - The node receives `Applied` only after the state machine has published the entries.
 //! - The engine holds a snapshot durably before the log discards the entries that the snapshot
 //!   replaces.
 //! - The node receives reports in the order in which the work was done, even if different threads
@@ -29,7 +26,7 @@
 //!
 //! # What it does not know
 //!
-//! Threads, clocks, sockets, and which engine, log and consensus the member uses.
+//! Threads, clocks, sockets, and which state machine, log and consensus the member uses.
 //!
 //! # Where to start
 //!
@@ -45,19 +42,15 @@ mod environment;
 mod gather;
 mod log;
 mod order;
-mod pace;
 mod queue;
-mod reported;
 mod run;
 mod start;
-mod upkeeper;
 
-pub use apply::{Applier, Work as StateWork, marker};
+pub use apply::{Applier, Work as StateWork};
 pub use effect::{Answer, Effect};
 pub use environment::{Environment, Inline};
 pub use log::{LogWriter, Work as LogWork};
 pub use order::{Orderer, Work as OrderWork};
 pub use queue::{Next, Owner, Queue, Rejected, WorkQueue};
 pub use run::{report_written, run_applier, run_log_writer, run_orderer, submit};
-pub use start::{fit_log, foreign_history, reconcile};
-pub use upkeeper::{replay, run_upkeep};
+pub use start::{bootstrap, fit_log, foreign_history, reconcile};

@@ -5,10 +5,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use machine::{Snapshot, StateMachine};
 use node::{Effect as NodeEffect, Event, Marker, Node, Role, Ticket};
-use state::Export;
 use units::{EntryKind, Index, NodeId, Time, planted};
-use upkeep::{Output, TaskId};
 
 use crate::effect::{Answer, Effect};
 use crate::environment::{Environment, Inline};
@@ -17,14 +16,14 @@ use crate::queue::{Owner, Queue};
 use crate::{apply, log};
 
 /// Runs the node and distributes its effects to the log, the state machine and the environment.
-pub struct Orderer {
+pub struct Orderer<M: StateMachine> {
     node: Node,
     /// Work for the log and the state machine, gathered while the node is polled.
     log_work: Vec<log::Work>,
-    state_work: Vec<apply::Work>,
+    state_work: Vec<apply::Work<M::Request>>,
     gathering: Gathering,
     /// Snapshots that are ready but not sent yet. The node limits their number.
-    snapshots: BTreeMap<NodeId, Export>,
+    snapshots: BTreeMap<NodeId, Snapshot>,
     /// While a repair needs the log: the newest index that the engine has reported as durable. The
     /// node does not learn it, and so does not trim the log.
     held: Option<Index>,
@@ -34,17 +33,17 @@ pub struct Orderer {
 pub enum Work {
     /// An event for the node.
     Event(Event),
-    /// See [`upkeep::Effect::HoldLog`].
+    /// Do not trim the log until [`ReleaseLog`](Self::ReleaseLog).
     HoldLog,
     /// The engine holds a snapshot durably. The log must install it next.
     Installed {
         /// Where the snapshot ends.
         marker: Marker,
     },
-    /// See [`upkeep::Effect::ReleaseLog`].
+    /// The log may be trimmed again.
     ReleaseLog,
-    /// See [`upkeep::Task::Status`].
-    ReportStatus(TaskId),
+    /// Report the state of consensus with this id, as [`Effect::StatusReported`].
+    ReportStatus(u64),
     /// A snapshot for a peer is ready.
     SnapshotTaken {
         /// The peer.
@@ -52,7 +51,7 @@ pub enum Work {
         /// Where the snapshot ends.
         marker: Marker,
         /// Its records.
-        records: Export,
+        records: Snapshot,
     },
     /// A request for the node's status.
     Status {
@@ -61,7 +60,7 @@ pub enum Work {
     },
 }
 
-impl Orderer {
+impl<M: StateMachine> Orderer<M> {
     /// The owner of a newly created node.
     #[must_use]
     pub fn new(node: Node) -> Self {
@@ -92,7 +91,7 @@ impl Orderer {
     /// Does the work and everything that follows from it. Work for the log and the state machine
     /// runs here if `inline` allows it and their owners are idle. Otherwise it goes to their
     /// queues.
-    pub(crate) fn run<E: Environment>(
+    pub(crate) fn run<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         work: impl IntoIterator<Item = Work>,
@@ -117,7 +116,11 @@ impl Orderer {
         }
     }
 
-    fn take<E: Environment>(&mut self, environment: &E, work: Work) -> Result<(), E::StopReason> {
+    fn take<E: Environment<Machine = M>>(
+        &mut self,
+        environment: &E,
+        work: Work,
+    ) -> Result<(), E::StopReason> {
         match work {
             Work::Event(Event::Durable { index }) if self.held.is_some() => self.held = Some(index),
             Work::Event(event) => self.handle(environment, event)?,
@@ -128,8 +131,8 @@ impl Orderer {
                 }
             }
             Work::ReportStatus(id) => {
-                let result = Ok(Output::Status(Box::new(self.node.status().consensus)));
-                environment.notify_upkeep(upkeep::Event::Finished { id, result });
+                let status = &self.node.status().consensus;
+                environment.perform(Effect::StatusReported { id, status })?;
             }
             Work::Installed { marker } => self.log_work.push(log::Work::Install { marker }),
             Work::SnapshotTaken { to, marker, records } => {
@@ -144,7 +147,7 @@ impl Orderer {
         Ok(())
     }
 
-    fn handle<E: Environment>(
+    fn handle<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         event: Event,
@@ -156,7 +159,7 @@ impl Orderer {
         Ok(())
     }
 
-    fn carry_out<E: Environment>(
+    fn carry_out<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         effect: NodeEffect,
@@ -191,16 +194,14 @@ impl Orderer {
             }
             NodeEffect::LeaderReady { term } => {
                 self.state_work.push(apply::Work::Lead { term });
-                environment.notify_upkeep(upkeep::Event::Leading(Some(term)));
                 Effect::LeaderReady { term }
             }
             NodeEffect::Leadership(leadership) => {
                 // A new leader's state machine waits for `LeaderReady`, because it must first apply
-                // the leases of earlier terms.
+                // the entries of earlier terms.
                 if leadership.role != Role::Leader {
                     self.state_work.push(apply::Work::Follow);
                 }
-                environment.notify_upkeep(upkeep::Event::Leading(None));
                 Effect::Leadership(leadership)
             }
             NodeEffect::DiscardSnapshot { spool } => Effect::DiscardSnapshot { spool },
@@ -225,7 +226,7 @@ impl Orderer {
 
     /// Writes the log inline if `inline` allows it and the log's owner is idle. Otherwise adds the
     /// work to the owner's queue. Returns whether the node received events.
-    fn write_log<E: Environment>(
+    fn write_log<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         inline: Inline,
@@ -260,7 +261,7 @@ impl Orderer {
 
     /// Whether this member follows, and all work for the state machine consists of short commands.
     fn may_gather(&self) -> bool {
-        let is_plain = |work: &apply::Work| match work {
+        let is_plain = |work: &apply::Work<M::Request>| match work {
             apply::Work::Entries(entries) => {
                 entries.iter().all(|entry| entry.kind == EntryKind::Normal)
             }
@@ -272,7 +273,7 @@ impl Orderer {
     }
 
     /// Applies entries inline, or adds the work to the queue, as `write_log` does for the log.
-    fn apply<E: Environment>(
+    fn apply<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         inline: Inline,
@@ -306,7 +307,7 @@ impl Orderer {
     }
 }
 
-impl Owner for Orderer {
+impl<M: StateMachine> Owner for Orderer<M> {
     type Work = Work;
 
     fn deadline(&self) -> Option<Time> {

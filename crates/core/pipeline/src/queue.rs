@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 use core::mem;
 
 use units::{Time, planted};
-use upkeep::RequestError;
 
 /// The owner of a machine. At most one thread at a time holds it.
 pub trait Owner {
@@ -71,15 +70,6 @@ pub enum Rejected<W> {
     Closed(W),
     /// Too much work waits already.
     Full(W),
-}
-
-impl<W> From<Rejected<W>> for RequestError {
-    fn from(rejected: Rejected<W>) -> Self {
-        match rejected {
-            Rejected::Closed(_) => Self::Stopped,
-            Rejected::Full(_) => Self::TooManyRequests,
-        }
-    }
 }
 
 /// What the owner's thread does next.

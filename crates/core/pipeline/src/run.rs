@@ -7,6 +7,7 @@
 
 use alloc::vec::Vec;
 
+use machine::StateMachine;
 use node::Event;
 
 use crate::apply::{Applier, Work as StateWork};
@@ -40,7 +41,7 @@ pub fn submit<E: Environment>(environment: &E, work: Work) -> Result<Option<Work
 /// When the member must stop.
 pub fn run_orderer<E: Environment>(
     environment: &E,
-    orderer: &mut Orderer,
+    orderer: &mut Orderer<E::Machine>,
     work: impl IntoIterator<Item = Work>,
 ) -> Result<(), E::StopReason> {
     orderer.run(environment, work, environment.inline())
@@ -84,8 +85,8 @@ pub fn report_written<E: Environment>(
 /// When the member must stop.
 pub fn run_applier<E: Environment>(
     environment: &E,
-    applier: &mut Applier,
-    work: impl IntoIterator<Item = StateWork>,
+    applier: &mut Applier<E::Machine>,
+    work: impl IntoIterator<Item = StateWork<<E::Machine as StateMachine>::Request>>,
 ) -> Result<(), E::StopReason> {
     let reports = applier.run(environment, work)?;
     // Linearizable reads wait for this report, so it precedes the background work.
@@ -112,7 +113,7 @@ fn report<E: Environment>(
 }
 
 /// Takes the node's owner if it is idle and few enough requests are in flight to run inline.
-fn idle_orderer<E: Environment>(environment: &E) -> Option<Orderer> {
+fn idle_orderer<E: Environment>(environment: &E) -> Option<Orderer<E::Machine>> {
     let is_calm = environment.requests_in_flight() <= INLINE_REQUESTS_MAX;
     is_calm.then(|| environment.orderer().take_idle()).flatten()
 }

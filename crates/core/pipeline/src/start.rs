@@ -1,12 +1,32 @@
-//! Reconciles the log with the engine when a member starts, or with the copy of a repair.
+//! Prepares the log when a member starts: for a new cluster, for its engine, or for a copy.
 
 use alloc::format;
 use alloc::string::String;
 
 use consensus::{Start, StartMismatch};
 use node::Marker;
-use raftlog::{Fault, Opened};
-use units::{HardState, Index, Position};
+use raftlog::{Fault, Opened, TermRun};
+use units::{Entry, HardState, Index, Position, Term};
+
+/// Writes the first entries of a new cluster into the log, and commits them. They have term 1, and
+/// are the same on every founding member. The log must be empty, or hold only the first of them.
+///
+/// # Errors
+///
+/// A fault of the log.
+pub fn bootstrap(opened: &mut Opened, entries: &[Entry]) -> Result<(), Fault> {
+    let Some(last) = entries.last() else { return Ok(()) };
+    let hard_state = HardState { term: Term(1), vote: None, commit: last.index };
+    let written = entries.partition_point(|entry| entry.index <= opened.last.index);
+    opened.log.append(&entries[written..], Some(hard_state))?;
+    opened.log.sync()?;
+    // The member starts from these fields and does not read the log again, so they must include the
+    // new entries.
+    opened.hard_state = hard_state;
+    opened.last = Position { term: last.term, index: last.index };
+    opened.runs = alloc::vec![TermRun { first: entries[0].index, term: Term(1) }];
+    Ok(())
+}
 
 /// Makes the log match the engine. Returns the state from which consensus starts, or the reason why
 /// the log and the engine do not match.

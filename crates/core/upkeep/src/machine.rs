@@ -247,3 +247,11 @@ enum Reply {
     Later,
     Never,
 }
+
+impl pipeline::Owner for Upkeep {
+    type Work = Event;
+
+    fn deadline(&self) -> Option<Time> {
+        Self::deadline(self)
+    }
+}

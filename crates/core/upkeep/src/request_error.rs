@@ -1,5 +1,6 @@
 //! Why a request to a member has failed. Members send these reasons to each other.
 
+use pipeline::Rejected;
 use state::Refusal;
 use thiserror::Error;
 
@@ -90,6 +91,15 @@ impl From<node::Refusal> for RequestError {
             node::Refusal::Removed => Self::Stopped,
             node::Refusal::TooManyRequests => Self::TooManyRequests,
             node::Refusal::Transferring => Self::TimedOut(TimeoutCause::Transfer),
+        }
+    }
+}
+
+impl<W> From<Rejected<W>> for RequestError {
+    fn from(rejected: Rejected<W>) -> Self {
+        match rejected {
+            Rejected::Closed(_) => Self::Stopped,
+            Rejected::Full(_) => Self::TooManyRequests,
         }
     }
 }

@@ -9,7 +9,6 @@ mod reads;
 mod second_engine;
 mod snapshot_file;
 pub(crate) mod space;
-mod spool;
 mod stores;
 
 pub use self::defragment::Defragmented;
@@ -24,5 +23,4 @@ pub use self::reads::join_parallel;
 pub use self::second_engine::{OpenEngine, Scratch};
 pub(crate) use self::second_engine::{SecondEngine, thread_failure};
 pub use self::snapshot_file::{SnapshotChunk, send_snapshot_file};
-pub(crate) use self::spool::{Chunks, Spool};
 pub(crate) use self::stores::Stores;

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use consensus::Body;
+use hosting::{FRAME_WORK_MAX, Spool};
 use node::{Event, Ticket, frame};
 use pipeline::OrderWork as Work;
 use tokio::runtime::Handle as Runtime;
@@ -15,7 +16,6 @@ use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSna
 use units::{EntryKind, NodeId};
 use upkeep::question::{Question, is_copy};
 
-use crate::disks::Spool;
 use crate::disks::space::FreeSpace;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, SnapshotPurpose};
@@ -23,11 +23,6 @@ use crate::queues::Queues;
 use crate::requests::Answers;
 use crate::shutdown::Shutdown;
 use crate::threads::Effects;
-
-/// Work that may wait for the node when a frame arrives. Beyond it the frame is dropped, because
-/// raft tolerates lost messages. The limit is twice that of clients' requests, so that they cannot
-/// keep out the frames of peers.
-const WORK_MAX: usize = 32_768;
 
 /// Frames up to this size may be handled on the transport's thread, because that takes a fraction
 /// of a millisecond.
@@ -90,9 +85,9 @@ impl Sink for Inbox {
         let work = Work::Event(Event::Receive { from, frame });
         // If too much work waits, this is dropped like a message that the network loses.
         if is_short {
-            _ = member.effects.run_or_queue(work, WORK_MAX);
+            _ = member.effects.run_or_queue(work, FRAME_WORK_MAX);
         } else {
-            drop(member.queues.orderer.offer(work, WORK_MAX));
+            drop(member.queues.orderer.offer(work, FRAME_WORK_MAX));
         }
     }
 
@@ -157,7 +152,12 @@ impl Sink for Inbox {
     fn unreachable(&self, peer: NodeId) {
         if let Some(member) = self.member() {
             // If too much work waits, this is dropped like a message that the network loses.
-            drop(member.queues.orderer.offer(Work::Event(Event::Unreachable { peer }), WORK_MAX));
+            drop(
+                member
+                    .queues
+                    .orderer
+                    .offer(Work::Event(Event::Unreachable { peer }), FRAME_WORK_MAX),
+            );
         }
     }
 

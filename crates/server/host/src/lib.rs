@@ -9,7 +9,8 @@
 //! Requests of clients and messages of peers go in. Answers come out, and views of the keyspace
 //! that any thread may read. `pipeline` decides what happens in which order, and `sim` runs the
 //! same code. This crate gives it threads and carries out its effects. A further thread owns the
-//! machine for checks, repairs and versions, and `upkeep_tasks` carries out its tasks.
+//! machine for checks, repairs and versions, and `upkeep_tasks` carries out its tasks. The clock,
+//! the queues and the files of snapshots are those of `hosting`.
 //!
 //! # Modules
 //!
@@ -29,7 +30,7 @@
 //! | `peers` | the transport, its connections, and questions to other members |
 //! | `queues` | the work that waits for the threads, and the callers that wait for answers |
 //! | `latest`, `monitoring` | the newest leader and state; counters and histograms |
-//! | `clock`, `content`, `error`, `ids` | time, the format of snapshots, errors, ids of requests |
+//! | `error` | why a request has failed, and why a member has stopped |
 //!
 //! # Invariants
 //!
@@ -51,13 +52,10 @@
 //! [`Handle`] is the interface of a running member. A put goes from there through `requests` and
 //! `queues` to `threads`. [`start()`] shows how the jobs are connected.
 
-mod clock;
 mod config;
-mod content;
 mod disks;
 mod error;
 mod handle;
-mod ids;
 mod inbox;
 mod latest;
 mod log_lines;

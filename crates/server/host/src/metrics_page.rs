@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hosting::Spool;
 use metrics::Page;
 use mvcc::Interval;
 use proto::etcdserverpb::AlarmType;
@@ -12,7 +13,7 @@ use tokio::time::timeout;
 use units::Index;
 
 use crate::config::Config;
-use crate::disks::{Reads, Spool, Stores};
+use crate::disks::{Reads, Stores};
 use crate::latest::Latest;
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
@@ -52,7 +53,9 @@ impl MetricsPage {
         page.add("go_goroutines", &[], self.runtime.metrics().num_alive_tasks());
         self.show_keys(page).await;
         self.metrics.show(page);
-        page.histogram("etcd_snap_db_fsync_duration_seconds", &[], &self.spool.syncs);
+        if let Some(syncs) = self.spool.syncs() {
+            page.histogram("etcd_snap_db_fsync_duration_seconds", &[], syncs);
+        }
     }
 
     /// This member's identity, its role and its cluster.

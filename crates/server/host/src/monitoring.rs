@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::panic::RefUnwindSafe;
 use std::time::{Duration, Instant};
 
+use hosting::unix_ms;
 use metrics::{Buckets, Counter, Gauge, Histogram, Page, PerThread};
 use parking_lot::Mutex;
 use raftlog::WriteCost;
 use state::{CommandKind, Compacted, Tally};
 use units::NodeId;
 
-use crate::clock::unix_ms;
 use crate::error::Error;
 
 /// The lowest bound and the number of bounds of etcd's histograms for work of the disk.

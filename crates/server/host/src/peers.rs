@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hosting::{Export, Ids, Waiters};
 use parking_lot::Mutex;
 use state::Members;
 use tokio::sync::{oneshot, watch};
@@ -19,10 +20,7 @@ use tracing::info;
 use transport::{CallError, Peer, Transport};
 use units::NodeId;
 
-use crate::content::Export;
-use crate::ids::Ids;
 use crate::latest::Latest;
-use crate::queues::Waiters;
 
 /// How often the connections of a transport are compared that does not report their changes.
 const COMPARE_EVERY: Duration = Duration::from_millis(20);

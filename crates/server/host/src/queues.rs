@@ -1,39 +1,40 @@
 //! The queues between a member's threads and its clients: work goes in, and answers come out.
 
-mod blocking;
-mod waiters;
-
 use std::collections::HashMap;
 
+use hosting::{BlockingQueue, Clock, Waiters};
+use machine_etcd::{Answer, EtcdMachine, Request};
 use node::Event;
 use parking_lot::Mutex;
-use pipeline::{Answer, Applier, LogWriter, OrderWork, Orderer};
+use pipeline::{Applier, LogWriter, OrderWork, Orderer, StateWork};
 use state::Outcome;
 use tokio::sync::mpsc;
 use upkeep::{Upkeep, question};
 use watch::{LazyResponse, StreamId};
 
-pub(crate) use self::blocking::BlockingQueue;
-pub(crate) use self::waiters::Waiters;
-use crate::clock::Clock;
-use crate::error::Error;
+use crate::error::{Error, StopReason};
 use crate::monitoring::Metrics;
 
 /// The answer to a proposal or a read: the outcome of a command, or `None` when the published state
 /// can be read.
 pub(crate) type Reply = Result<Option<Outcome>, Error>;
 
+/// The state machine of a member.
+pub(crate) type HostedMachine = EtcdMachine<StopReason>;
+
 /// The work that waits for the four owners, and the callers that wait for its results.
 pub(crate) struct Queues {
-    pub(crate) orderer: BlockingQueue<Orderer>,
+    pub(crate) orderer: BlockingQueue<Orderer<HostedMachine>>,
     pub(crate) log_writer: BlockingQueue<LogWriter>,
-    pub(crate) applier: BlockingQueue<Applier>,
+    pub(crate) applier: BlockingQueue<Applier<HostedMachine>>,
     pub(crate) upkeep: BlockingQueue<Upkeep>,
     /// Proposals and reads that wait for a reply.
     pub(crate) waiters: Waiters<Reply>,
-    /// Questions to the owners of this member's node and state machine. They are counted apart from
-    /// requests, so that leases can be renewed however many writes wait.
+    /// Questions to this member's state machine. They are counted apart from requests, so that
+    /// leases can be renewed however many writes wait.
     pub(crate) inquiries: Waiters<Result<Answer, Error>>,
+    /// Requests for the node's status.
+    pub(crate) statuses: Waiters<Result<Box<node::Status>, Error>>,
     /// Questions of peers that upkeep answers.
     pub(crate) questions: Waiters<Option<question::Answer>>,
     pub(crate) streams: Streams,
@@ -41,9 +42,9 @@ pub(crate) struct Queues {
 
 impl Queues {
     pub(crate) fn new(
-        orderer: Orderer,
+        orderer: Orderer<HostedMachine>,
         writer: LogWriter,
-        applier: Applier,
+        applier: Applier<HostedMachine>,
         upkeep: Upkeep,
         clock: Clock,
     ) -> Self {
@@ -55,6 +56,7 @@ impl Queues {
             questions: Waiters::new(),
             waiters: Waiters::new(),
             inquiries: Waiters::new(),
+            statuses: Waiters::new(),
             streams: Streams::default(),
         }
     }
@@ -62,6 +64,16 @@ impl Queues {
     /// Queues an event for the node, however much work waits already.
     pub(crate) fn post(&self, event: Event) {
         self.orderer.post(OrderWork::Event(event));
+    }
+
+    /// Queues a request for the state machine, however much work waits already.
+    pub(crate) fn post_request(&self, request: Request) {
+        self.applier.post(StateWork::Request(request));
+    }
+
+    /// Queues a request for the state machine, unless so much work waits already.
+    pub(crate) fn offer_request(&self, request: Request, waiting_max: usize) -> Result<(), Error> {
+        Ok(self.applier.offer(StateWork::Request(request), waiting_max)?)
     }
 
     /// Drops the work that waits, and answers the callers that wait with an error.
@@ -73,6 +85,7 @@ impl Queues {
         self.questions.close(|| None);
         self.waiters.close(|| Err(Error::Stopped));
         self.inquiries.close(|| Err(Error::Stopped));
+        self.statuses.close(|| Err(Error::Stopped));
         self.streams.0.lock().clear();
     }
 }

@@ -10,8 +10,10 @@ mod watches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hosting::{CLIENT_WORK_MAX, Ids, STATE_WORK_MAX};
+use machine_etcd::{Answer, Request};
 use node::{Event, Ticket, Urgency};
-use pipeline::{Answer, OrderWork as Work, StateWork};
+use pipeline::OrderWork as Work;
 use prost::Message;
 use state::{
     Command, CommandKind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
@@ -28,22 +30,12 @@ pub use self::watches::WatchStream;
 use crate::config::Config;
 use crate::disks::space::FreeSpace;
 use crate::error::{Error, TimeoutCause};
-use crate::ids::Ids;
 use crate::latest::Latest;
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
 use crate::queues::{Queues, Reply};
 use crate::shutdown::Shutdown;
 use crate::threads::Effects;
-
-/// Work that may wait for the node when a client's request arrives. Beyond it, the request is
-/// refused. The limit for peers' frames is higher, so that clients cannot keep a member from
-/// voting.
-const CLIENT_WORK_MAX: usize = 16_384;
-
-/// Work that may wait for the state machine when a question for it arrives. Beyond it, the question
-/// is refused.
-const STATE_WORK_MAX: usize = 16_384;
 
 /// With more requests in flight, the node's thread is woken once for those that arrive together.
 const BATCH_ABOVE: usize = 32;
@@ -189,36 +181,32 @@ impl Requests {
     /// The status of the node.
     pub(crate) async fn status(&self) -> Result<node::Status, Error> {
         let ticket = Ticket(self.ids.draw());
-        let answered = self.queues.inquiries.register(ticket)?;
+        let answered = self.queues.statuses.register(ticket)?;
         if let Err(error) = self.effects.run_or_queue(Work::Status { ticket }, CLIENT_WORK_MAX) {
-            self.queues.inquiries.take(ticket);
+            self.queues.statuses.take(ticket);
             return Err(error);
         }
-        match answered.await.map_err(|_| Error::Stopped)?? {
-            Answer::Status(mut status) => {
-                // The node cannot count these frames, because they never reach it.
-                status.frames_refused += self.peers.frames_rejected();
-                Ok(*status)
-            }
-            answer => unreachable!("expected a status, got {answer:?}"),
-        }
+        let mut status = answered.await.map_err(|_| Error::Stopped)??;
+        // The node cannot count these frames, because they never reach it.
+        status.frames_refused += self.peers.frames_rejected();
+        Ok(*status)
     }
 
     /// The numbers of watch streams and watchers.
     pub(crate) async fn watchers(&self) -> Result<watch::WatcherCounts, Error> {
-        match self.ask_applier(|ticket| StateWork::Watchers { ticket }).await? {
+        match self.ask_applier(|ticket| Request::Watchers { ticket }).await? {
             Answer::Watchers(numbers) => Ok(numbers),
             answer => unreachable!("expected numbers of watchers, got {answer:?}"),
         }
     }
 
     /// Gives work to the state machine's owner, and waits for the answer.
-    async fn ask_applier(&self, work: impl FnOnce(Ticket) -> StateWork) -> Result<Answer, Error> {
+    async fn ask_applier(&self, work: impl FnOnce(Ticket) -> Request) -> Result<Answer, Error> {
         let ticket = Ticket(self.ids.draw());
         let answered = self.queues.inquiries.register(ticket)?;
-        if let Err(rejected) = self.queues.applier.offer(work(ticket), STATE_WORK_MAX) {
+        if let Err(error) = self.queues.offer_request(work(ticket), STATE_WORK_MAX) {
             self.queues.inquiries.take(ticket);
-            return Err(rejected.into());
+            return Err(error);
         }
         let asking = WithdrawQuestionOnDrop { queues: &self.queues, ticket };
         let answer = answered.await.map_err(|_| Error::Stopped)?;
@@ -254,7 +242,7 @@ impl Requests {
     async fn request(&self, ticket: Ticket, event: Event, span: Duration) -> Option<Reply> {
         let answered = match self.queues.waiters.register(ticket) {
             Ok(answered) => answered,
-            Err(error) => return Some(Err(error)),
+            Err(rejected) => return Some(Err(rejected.into())),
         };
         if let Err(error) = self.submit(Work::Event(event)) {
             // There is nothing to withdraw, and the queue may be full.
@@ -370,7 +358,7 @@ impl Drop for WithdrawQuestionOnDrop<'_> {
     fn drop(&mut self) {
         let Self { queues, ticket } = *self;
         if queues.inquiries.take(ticket).is_some() {
-            queues.applier.post(StateWork::Withdraw { ticket });
+            queues.post_request(Request::Withdraw { ticket });
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hosting::{Clock, Waiters, entropy};
 use node::{Marker, Ticket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -15,11 +16,8 @@ use units::NodeId;
 use upkeep::question::Question;
 use upkeep::{Effect, OfflineRepair, Output, RepairError, Task, TaskError, TaskId};
 
-use crate::clock::Clock;
 use crate::disks::{Scratch, SecondEngine, thread_failure};
 use crate::error::Error;
-use crate::ids::entropy;
-use crate::queues::Waiters;
 
 type Tasks = JoinSet<(TaskId, Result<Output, TaskError>)>;
 

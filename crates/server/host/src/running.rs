@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hosting::Ids;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -9,7 +10,6 @@ use tokio::task::JoinHandle;
 use crate::config::Config;
 use crate::disks::{CompactionHashes, Defragmenter, Reads, Stores};
 use crate::error::StopReason;
-use crate::ids::Ids;
 use crate::inbox::Recipients;
 use crate::latest::Latest;
 use crate::metrics_page::MetricsPage;

@@ -1,16 +1,14 @@
 //! Stops a member at once, from any thread.
 
-use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hosting::{Pause, panic_message};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::sleep;
 
-use crate::clock::Pause;
 use crate::error::{Error, StopReason};
 use crate::peers::Peers;
 use crate::queues::Queues;
@@ -61,7 +59,8 @@ impl Shutdown {
     /// Stops the member if a call on a thread for blocking calls has panicked. Otherwise the
     /// runtime has ended, and the member ends with it.
     pub(crate) fn unfinished(&self, call: JoinError) -> Error {
-        call.try_into_panic().map_or(Error::Stopped, |panic| self.fail(bug(&*panic)))
+        call.try_into_panic()
+            .map_or(Error::Stopped, |panic| self.fail(StopReason::Bug(panic_message(&*panic))))
     }
 
     /// Stops the member after a short while, because it was removed from the cluster.
@@ -111,11 +110,5 @@ impl Shutdown {
 pub(crate) fn catch_panic<T>(
     work: impl FnOnce() -> Result<T, StopReason>,
 ) -> Result<T, StopReason> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(bug(&*panic)))
-}
-
-fn bug(panic: &(dyn Any + Send)) -> StopReason {
-    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-    let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-    StopReason::Bug(text.unwrap_or_else(|| "a thread panicked without a message".into()))
+    hosting::catch_panic(work, StopReason::Bug)
 }

@@ -8,31 +8,31 @@ use std::time::Duration;
 
 use backend::Backend;
 use consensus::{Consensus, StartMismatch};
+use hosting::{Clock, Ids, Spool, entropy, unix_ms};
+use machine_etcd::{EtcdMachine, marker};
 use mvcc::Budget;
 use node::{Marker, Node, ReadTicket};
-use pipeline::{Applier, LogWriter, Orderer, marker};
+use pipeline::{Applier, LogWriter, Orderer};
 use raftlog::Opened;
 use state::{CommonVersion, Machine, Member, Published};
 use tokio::runtime::Handle as Runtime;
 use tracing::info;
 use transport::{Peer, Transport};
-use units::{HardState, Index, Position, Term, Time};
+use units::{Index, Time};
 use upkeep::Upkeep;
 use watch::Hub;
 
 use self::recovery::force_new_cluster;
 use self::wiring::Foundation;
-use crate::clock::{Clock, unix_ms};
 use crate::config::Config;
 use crate::disks::space::{Space, SpaceLevel};
-use crate::disks::{MeteredEngine, MeteredLog, Spool, Stores};
+use crate::disks::{MeteredEngine, MeteredLog, Stores};
 use crate::error::{Ending, StopReason};
 use crate::handle::Handle;
-use crate::ids::{Ids, entropy};
 use crate::inbox::Inbox;
 use crate::latest::Latest;
-use crate::monitoring::Metrics;
-use crate::queues::Queues;
+use crate::monitoring::{Metrics, of_disk};
+use crate::queues::{HostedMachine, Queues};
 
 /// The limits of one step of a compaction on a calm member. A step takes about as long as a sync of
 /// the log, so requests hardly notice it.
@@ -116,7 +116,7 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
         latest: Arc::new(Latest::new(identity, term, published)),
         config: Arc::new(config),
         ids: Arc::new(ids),
-        spool: Arc::new(spool),
+        spool: Arc::new(spool.measured(of_disk())),
         stores: Arc::new(stores),
         free_space: space.free_space(),
         clock,
@@ -196,27 +196,17 @@ fn reconcile(
 /// If the log is not new.
 pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fault> {
     assert_eq!(opened.last.index.0, 0, "a cluster is founded in an empty log");
-    let entries = state::bootstrap(members);
-    let Some(last) = entries.last() else { return Ok(()) };
-    let hard_state = HardState { term: Term(1), vote: None, commit: last.index };
-    opened.log.append(&entries, Some(hard_state))?;
-    opened.log.sync()?;
-    // The member starts from these fields and does not read the log again, so they must include the
-    // new entries.
-    opened.hard_state = hard_state;
-    opened.last = Position { term: last.term, index: last.index };
-    opened.runs = vec![raftlog::TermRun { first: entries[0].index, term: Term(1) }];
-    Ok(())
+    pipeline::bootstrap(opened, &state::bootstrap(members))
 }
 
-fn applier(machine: Machine, hub: Hub, config: &Config) -> Applier {
+fn applier(machine: Machine, hub: Hub, config: &Config) -> Applier<HostedMachine> {
     let configured = |versions_max| Budget { versions_max, bytes_max: CONFIGURED_STEP_BYTES_MAX };
     let rested = config.compaction_rest.map(|_| RESTED_STEP_VERSIONS);
-    let applier = match config.compaction_versions_max.or(rested) {
-        Some(versions_max) => Applier::new(machine, hub, configured(versions_max)),
-        None => Applier::new(machine, hub, COMPACTION_BUDGET).with_growing_steps(),
+    let machine = match config.compaction_versions_max.or(rested) {
+        Some(versions_max) => EtcdMachine::new(machine, hub, configured(versions_max)),
+        None => EtcdMachine::new(machine, hub, COMPACTION_BUDGET).with_growing_steps(),
     };
-    applier.with_compaction_rest(config.compaction_rest)
+    Applier::new(machine.with_compaction_rest(config.compaction_rest))
 }
 
 fn upkeep(clock: Clock, config: &Config, published: &Published) -> Upkeep {

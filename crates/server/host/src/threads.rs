@@ -2,16 +2,16 @@
 
 mod effects;
 
-use std::collections::vec_deque::{Drain, VecDeque};
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
-use pipeline::{LogWork, Owner, Queue, run_applier, run_log_writer, run_orderer, run_upkeep};
+use machine_etcd::run_upkeep;
+use pipeline::{LogWork, run_applier, run_log_writer, run_orderer};
 
 pub(crate) use self::effects::{Effects, OwnProposal};
 use crate::disks::space::{self, Space};
 use crate::error::StopReason;
-use crate::queues::{BlockingQueue, Queues};
+use crate::queues::Queues;
 use crate::shutdown::{Shutdown, catch_panic};
 
 /// The running threads.
@@ -28,18 +28,19 @@ impl Threads {
     pub(crate) fn start(effects: &Arc<Effects>, space: Space) -> Self {
         Self {
             log_writer: spawn(effects, "keep", |effects| {
-                serve(&effects.queues.log_writer, |writer, work| {
-                    run_log_writer(effects, writer, work)
-                })
+                effects
+                    .queues
+                    .log_writer
+                    .serve(|writer, work| run_log_writer(effects, writer, work))
             }),
             applier: spawn(effects, "apply", |effects| {
-                serve(&effects.queues.applier, |applier, work| run_applier(effects, applier, work))
+                effects.queues.applier.serve(|applier, work| run_applier(effects, applier, work))
             }),
             orderer: spawn(effects, "order", |effects| {
-                serve(&effects.queues.orderer, |orderer, work| run_orderer(effects, orderer, work))
+                effects.queues.orderer.serve(|orderer, work| run_orderer(effects, orderer, work))
             }),
             upkeep: spawn(effects, "upkeep", |effects| {
-                serve(&effects.queues.upkeep, |upkeep, events| {
+                effects.queues.upkeep.serve(|upkeep, events| {
                     run_upkeep(effects, upkeep, events);
                     Ok(())
                 })
@@ -72,20 +73,6 @@ impl Threads {
         shutdown.space_pause.close();
         drop(self.space.join());
     }
-}
-
-/// Does the work of a queue until the queue is closed.
-fn serve<O: Owner>(
-    queue: &BlockingQueue<O>,
-    run: impl Fn(&mut O, Drain<'_, O::Work>) -> Result<(), StopReason>,
-) -> Result<(), StopReason> {
-    let mut work = VecDeque::new();
-    while let Some(mut owner) = queue.begin(&mut work) {
-        // An owner that fails is not put back, so that no other thread uses its broken state.
-        run(&mut owner, work.drain(..))?;
-        queue.put_back(owner);
-    }
-    Ok(())
 }
 
 /// Starts a thread. If it fails or panics, the member stops.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hosting::Clock;
 use parking_lot::Mutex;
 use state::Refusal;
 use state::read::hash_kv;
@@ -12,7 +13,6 @@ use units::{NodeId, Revision};
 use upkeep::question::Hashed;
 use upkeep::{Digest, Effect, Event, Output, RepairError, Task, TaskError};
 
-use crate::clock::Clock;
 use crate::config::Config;
 use crate::disks::space::FreeSpace;
 use crate::disks::{CompactionHashes, Reads, SecondEngine, Stores, paced};
@@ -101,7 +101,7 @@ impl UpkeepTasks {
                     drop(operator.send(outcome.clone()));
                 }
             }
-            effect => unreachable!("`pipeline::run_upkeep` or `threads::effects` takes {effect:?}"),
+            effect => unreachable!("`run_upkeep` or `threads::effects` takes {effect:?}"),
         }
     }
 
@@ -127,8 +127,10 @@ impl UpkeepTasks {
                 self.requests.propose(*command, urgency, proposer).await?;
             }
             Task::Replay => {
-                let (stores, to) =
-                    (Arc::clone(&self.stores), self.latest.peek(|state| pipeline::marker(state)));
+                let (stores, to) = (
+                    Arc::clone(&self.stores),
+                    self.latest.peek(|state| machine_etcd::marker(state)),
+                );
                 self.second_engine.replay(self.clock, stores, to).await?;
             }
             Task::SendCopy { to, header, state } => {
@@ -137,7 +139,7 @@ impl UpkeepTasks {
             Task::StoreChunk(chunk) => self.second_engine.store(chunk).await?,
             Task::Transfer(to) => self.handover.transfer(to).await?,
             Task::ReceiveCopy { .. } | Task::Replace | Task::ReportState | Task::Status => {
-                unreachable!("`begin` or `pipeline::run_upkeep` takes {task:?}")
+                unreachable!("`begin` or `run_upkeep` takes {task:?}")
             }
         }
         Ok(Output::Done)

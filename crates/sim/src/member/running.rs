@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Limits, Role};
+use machine_etcd::{
+    Context, Effect as MachineEffect, EtcdMachine, Request, run_upkeep, upkeep_event,
+};
 use mvcc::Budget;
 use node::{Event, Node, SpoolTicket, Ticket, TrimPolicy};
 use pipeline::{
     Answer, Applier, Effect, Environment, Inline, LogWork, LogWriter, OrderWork, Orderer, Owner,
-    Queue, StateWork, report_written, run_applier, run_orderer, run_upkeep, submit,
+    Queue, StateWork, report_written, run_applier, run_orderer, submit,
 };
 use raftlog::{LogReader, Marker, Opened, ReadError};
 use state::{CommonVersion, Completion, Renewal};
@@ -27,7 +30,7 @@ use super::recording::{RecordingConsensus, RecordingLog};
 use super::upkeep::RunningUpkeep;
 use super::{MemberEffect, MemberOutput};
 use crate::checks::Violation;
-use crate::machine::{Machine, Records, all_events};
+use crate::machine::{Machine, Records, Spooled, all_events, gather};
 use crate::parameters::Parameters;
 use crate::random::Random;
 use crate::stop::{MemberStop, fault};
@@ -41,12 +44,14 @@ const REST: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_millis(30
 /// A number of requests in flight at which no member works inline.
 const MANY_REQUESTS: usize = 1_000;
 
+type SimulatedMachine = EtcdMachine<MemberStop>;
+
 /// A member that runs.
 pub(crate) struct Running {
     pub(crate) machine: Machine,
-    orderer: ThreadQueue<Orderer>,
+    orderer: ThreadQueue<Orderer<SimulatedMachine>>,
     log_writer: ThreadQueue<LogWriter>,
-    applier: ThreadQueue<Applier>,
+    applier: ThreadQueue<Applier<SimulatedMachine>>,
     pub(crate) upkeep: Option<RunningUpkeep>,
     pub(crate) distorter: Distorter,
     /// The log's owner during a sync, and the events that it reports after the sync.
@@ -71,8 +76,8 @@ struct Surroundings {
     leads: Option<Term>,
     /// The leases of keep-alives that wait for an answer.
     renewing: BTreeMap<Ticket, i64>,
-    /// Whether the engine is installing a snapshot, or the log has not installed it yet.
-    installs: bool,
+    /// The snapshot that the engine is installing, or that the log has not installed yet.
+    installs: Option<Marker>,
     /// Snapshots received.
     spooled: BTreeMap<SpoolTicket, Records>,
     /// Received snapshots that are damaged.
@@ -90,7 +95,7 @@ impl Surroundings {
             rests_until: now,
             leads: None,
             renewing: BTreeMap::new(),
-            installs: false,
+            installs: None,
             spooled: BTreeMap::new(),
             rotten: BTreeSet::new(),
             next_spool: 0,
@@ -162,7 +167,11 @@ impl Running {
             distorter,
             orderer: ThreadQueue::new(orderer.gathering_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
-            applier: ThreadQueue::new(Applier::new(state, hub, COMPACTION_BUDGET)),
+            applier: ThreadQueue::new(Applier::new(EtcdMachine::new(
+                state,
+                hub,
+                COMPACTION_BUDGET,
+            ))),
             syncing: None,
             reader,
             inline: parameters.inline,
@@ -222,7 +231,7 @@ impl Running {
             }
         }
         // In the other cases, the node may not have received the newest configuration yet.
-        if !outside.installs && !self.orderer.has_work() {
+        if outside.installs.is_none() && !self.orderer.has_work() {
             self.compare_members();
         }
     }
@@ -367,18 +376,18 @@ impl Running {
     /// Renews a lease for a client.
     pub(crate) fn keep_alive(&mut self, ticket: Ticket, lease: i64) {
         self.outside().renewing.insert(ticket, lease);
-        self.applier.push(StateWork::KeepAlive { ticket, id: LeaseId(lease) });
+        self.applier.push(StateWork::Request(Request::KeepAlive { ticket, id: LeaseId(lease) }));
     }
 
     /// Passes an event to the watch hub.
     pub(crate) fn watch(&mut self, event: watch::Event) {
-        self.applier.push(StateWork::Watch(event));
+        self.applier.push(StateWork::Request(Request::Watch(event)));
     }
 
     /// Whether watchers may still receive responses.
     pub(crate) fn has_watch_responses(&self) -> bool {
         let queue = self.applier.0.borrow();
-        queue.has_work() || queue.owner().is_some_and(Applier::is_behind)
+        queue.has_work() || queue.owner().is_some_and(|it| it.machine().is_behind())
     }
 
     /// Shuts the member down cleanly: finishes the work that waits, and syncs the log and the
@@ -480,9 +489,10 @@ impl Running {
 
 impl Environment for Running {
     type StopReason = MemberStop;
+    type Machine = SimulatedMachine;
     type Queue<O: Owner> = ThreadQueue<O>;
 
-    fn orderer(&self) -> &ThreadQueue<Orderer> {
+    fn orderer(&self) -> &ThreadQueue<Orderer<SimulatedMachine>> {
         &self.orderer
     }
 
@@ -490,8 +500,16 @@ impl Environment for Running {
         &self.log_writer
     }
 
-    fn applier(&self) -> &ThreadQueue<Applier> {
+    fn applier(&self) -> &ThreadQueue<Applier<SimulatedMachine>> {
         &self.applier
+    }
+
+    fn machine_context(&self) -> &(dyn Context<MemberStop> + 'static) {
+        self
+    }
+
+    fn machine_failed(reason: MemberStop) -> MemberStop {
+        reason
     }
 
     fn now(&self) -> Time {
@@ -508,23 +526,17 @@ impl Environment for Running {
 
     fn perform(&self, effect: Effect<'_>) -> Result<(), MemberStop> {
         let now = self.now();
+        if let Some(event) = upkeep_event(&effect) {
+            self.notify_upkeep(event);
+        }
         match effect {
             Effect::Answer { ticket, answer } => match answer {
                 Answer::Readable => {
                     self.request(MemberEffect::ReadDone(ticket, self.machine.read_point()))
                 }
                 Answer::Rejected(why) => self.request(MemberEffect::Refused(ticket, why)),
-                Answer::Renewal(renewal) => self.renewed(ticket, renewal),
                 answer => unreachable!("no request leads to {answer:?}"),
             },
-            Effect::Applied { entries, applied, .. } => self.applied(entries, applied)?,
-            Effect::CompactionScheduled { published, former } => {
-                self.hash_compaction(published, former)?
-            }
-            Effect::Completed(completions) => self.completed(completions),
-            Effect::Deliver { stream, response } => {
-                self.request(MemberEffect::Tell { stream, response })
-            }
             Effect::DiscardSnapshot { spool } => drop(self.outside().spooled.remove(&spool)),
             Effect::Leadership(leadership) => {
                 let leads = leadership.role == Role::Leader;
@@ -535,20 +547,6 @@ impl Environment for Running {
             }
             Effect::LeaderReady { .. } => self.facts.note(Fact::Ready(now)),
             Effect::Outdated { .. } => return Err(MemberStop::Outdated),
-            Effect::Propose { command, by_leader_of } => {
-                if let Some(revoke) = &command.lease_revoke {
-                    self.facts.note(Fact::LeaseExpired { now, lease: revoke.id });
-                }
-                if let Some(compaction) = &command.compaction {
-                    self.facts.note(Fact::Compacts { now, to: Revision(compaction.revision) });
-                }
-                self.request(MemberEffect::Propose { command, by_leader_of });
-            }
-            Effect::Publish(published) => {
-                self.machine.publish(published);
-                self.facts.note(Fact::Published(Arc::clone(published)));
-            }
-            Effect::ReadChanges(request) => self.request(MemberEffect::ReadChanges(request)),
             Effect::ReadLog { first, last, bytes_max } => {
                 self.request(MemberEffect::ReadLog { first, last, bytes_max });
             }
@@ -557,19 +555,82 @@ impl Environment for Running {
                 self.request(MemberEffect::Send { to, lane, frame })
             }
             Effect::SendSnapshot { to, header, mut records } => {
-                let records = crate::machine::gather(&mut records)?;
+                let records = gather(&mut *records)?;
                 self.request(MemberEffect::SendSnapshot { to, header, records });
             }
             Effect::SnapshotInstalled { .. } => {
-                self.outside().installs = false;
+                self.outside().installs = None;
                 self.facts.note(Fact::InstallEnds);
             }
-            // An in-memory engine has no files to merge. Leadership is not checked against this
-            // member's clock. Clients name their user and need no token.
-            Effect::Compacted { .. }
-            | Effect::MergeSoon
-            | Effect::TimersHandled(_)
-            | Effect::Tokens(_) => {}
+            // Upkeep has the status. Leadership is not checked against this member's clock.
+            Effect::StatusReported { .. } | Effect::TimersHandled(_) => {}
+        }
+        Ok(())
+    }
+
+    fn open_snapshot(
+        &self,
+        spool: SpoolTicket,
+        marker: &Marker,
+    ) -> Result<Box<dyn backend::Records + Send>, MemberStop> {
+        let index = marker.position.index;
+        let (records, is_rotten) = {
+            let mut outside = self.outside();
+            outside.installs = Some(marker.clone());
+            (outside.spooled.remove(&spool), outside.rotten.remove(&spool))
+        };
+        if is_rotten {
+            self.facts.note(Fact::Note("rot of a snapshot found"));
+            return Err(MemberStop::Fault(
+                "the checksum of a received snapshot does not match".into(),
+            ));
+        }
+        self.facts.note(Fact::InstallBegins(index));
+        Ok(Box::new(Spooled {
+            records: records.expect("an installed snapshot was received"),
+            next: 0,
+        }))
+    }
+}
+
+impl Context<MemberStop> for Running {
+    fn time(&self) -> Time {
+        self.now()
+    }
+
+    fn carry_out(&self, effect: MachineEffect<'_>) -> Result<(), MemberStop> {
+        let now = self.now();
+        match effect {
+            MachineEffect::Answer { ticket, answer } => match answer {
+                machine_etcd::Answer::Renewal(renewal) => self.renewed(ticket, renewal),
+                answer => unreachable!("no request leads to {answer:?}"),
+            },
+            MachineEffect::Applied { entries, applied, .. } => self.applied(entries, applied)?,
+            MachineEffect::CompactionScheduled { published, former } => {
+                self.hash_compaction(published, former)?
+            }
+            MachineEffect::Completed(completions) => self.completed(completions),
+            MachineEffect::Deliver { stream, response } => {
+                self.request(MemberEffect::Tell { stream, response })
+            }
+            MachineEffect::Propose { command, by_leader_of } => {
+                if let Some(revoke) = &command.lease_revoke {
+                    self.facts.note(Fact::LeaseExpired { now, lease: revoke.id });
+                }
+                if let Some(compaction) = &command.compaction {
+                    self.facts.note(Fact::Compacts { now, to: Revision(compaction.revision) });
+                }
+                self.request(MemberEffect::Propose { command, by_leader_of });
+            }
+            MachineEffect::Publish(published) => {
+                self.machine.publish(published);
+                self.facts.note(Fact::Published(Arc::clone(published)));
+            }
+            MachineEffect::ReadChanges(request) => self.request(MemberEffect::ReadChanges(request)),
+            // An in-memory engine has no files to merge. Clients name their user and need no token.
+            MachineEffect::Compacted { .. }
+            | MachineEffect::MergeSoon
+            | MachineEffect::Tokens(_) => {}
         }
         Ok(())
     }
@@ -601,23 +662,10 @@ impl Environment for Running {
         }))
     }
 
-    fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<state::Machine, MemberStop> {
-        let index = marker.position.index;
-        let (records, is_rotten) = {
-            let mut outside = self.outside();
-            outside.installs = true;
-            (outside.spooled.remove(&spool), outside.rotten.remove(&spool))
-        };
-        if is_rotten {
-            self.facts.note(Fact::Note("rot of a snapshot found"));
-            return Err(MemberStop::Fault(
-                "the checksum of a received snapshot does not match".into(),
-            ));
-        }
-        self.facts.note(Fact::InstallBegins(index));
-        let machine =
-            self.machine.replace(&records.expect("an installed snapshot was received"))?;
-        if pipeline::marker(machine.published()) != *marker {
+    fn install(&self, records: &mut dyn backend::Records) -> Result<state::Machine, MemberStop> {
+        let marker = self.outside().installs.clone().expect("the snapshot was opened");
+        let machine = self.machine.replace(&gather(records)?)?;
+        if machine_etcd::marker(machine.published()) != marker {
             let words = format!("a snapshot contains another state than {marker:?}");
             self.facts.note(Fact::Violates(Violation(words)));
         }

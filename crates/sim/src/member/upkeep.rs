@@ -78,7 +78,12 @@ impl RunningUpkeep {
         to: &Marker,
     ) -> Result<(), TaskError> {
         let mut copy = self.copy.borrow_mut();
-        pipeline::replay(now, copy.as_mut().expect("a repair replays only a stored copy"), log, to)
+        machine_etcd::replay(
+            now,
+            copy.as_mut().expect("a repair replays only a stored copy"),
+            log,
+            to,
+        )
     }
 
     /// Replaces the content of the member's engine with the copy.

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use machine_etcd::Context;
 use node::{Event, Ticket};
-use pipeline::Environment;
 use state::read::hash_kv;
 use state::{MemberChange, Refusal};
 use units::{NodeId, Revision};

@@ -6,6 +6,7 @@ use std::{fmt, fs, io};
 
 use backend::{Backend, Fault};
 use bytes::Bytes;
+use hosting::{Chunks, Clock, Import};
 use node::Marker;
 use parking_lot::Mutex;
 use state::{Export, Machine, TABLES};
@@ -16,9 +17,7 @@ use transport::{Source, UnreadableSnapshot};
 use units::{NodeId, Time};
 use upkeep::{Output, ReceivedCopy, TaskError};
 
-use super::{Chunks, Stores};
-use crate::clock::Clock;
-use crate::content::Import;
+use super::Stores;
 use crate::error::{Error, StopReason};
 
 /// Chunks that may wait for the engine. With two, the network and the disk work at the same time.
@@ -204,7 +203,9 @@ fn replay<'a>(
     to: &Marker,
 ) -> Result<&'a Machine, TaskError> {
     let copy = copy.as_mut().ok_or(Error::Stopped)?;
-    stores.with(|open| pipeline::replay(now, copy, &*open.reader, to)).ok_or(Error::Stopped)??;
+    stores
+        .with(|open| machine_etcd::replay(now, copy, &*open.reader, to))
+        .ok_or(Error::Stopped)??;
     Ok(copy)
 }
 
@@ -253,7 +254,7 @@ mod tests {
         let scratch = Scratch { directory: folder.path().join("copy"), open };
         let (engine, config) = (Arc::new(SecondEngine::default()), config(NodeId(1), "".into()));
         let empty = Machine::open((scratch.open)(folder.path())?, config.state)?;
-        let mut content = crate::content::Export::new(Box::new(Export::new(empty.published())));
+        let mut content = hosting::Export::new(Box::new(Export::new(empty.published())));
         let copy = engine.receive((NodeId(2), "a".into()), scratch, config.state, move || spare);
         let offered = Arc::clone(&engine);
         _ = spawn_blocking(move || offered.accept(&(NodeId(from), "a".into()), &mut content)).await;

@@ -23,12 +23,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use hosting::Pause;
 use node::{Event, Intake};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::Stores;
-use crate::clock::Pause;
 use crate::queues::Queues;
 use gauge::{LevelTracker, ReserveAction};
 

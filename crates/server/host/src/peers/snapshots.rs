@@ -6,6 +6,8 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hosting::Export;
+use machine::Snapshot;
 use parking_lot::Mutex;
 use state::Published;
 use tokio::sync::oneshot;
@@ -14,7 +16,6 @@ use units::NodeId;
 use upkeep::TaskError;
 
 use super::{Peers, SharedContent, SnapshotPurpose};
-use crate::content::Export;
 
 impl Peers {
     /// Begins to send a snapshot, unless another one is sent to this peer or the member has
@@ -22,11 +23,11 @@ impl Peers {
     pub(crate) fn send_snapshot(
         &self,
         to: NodeId,
-        (header, records): (Bytes, state::Export),
+        (header, records): (Bytes, Snapshot),
         purpose: SnapshotPurpose,
     ) -> bool {
         let Some(transport) = self.transport() else { return false };
-        let content = Arc::new(Mutex::new(Some(Export::new(Box::new(records)))));
+        let content = Arc::new(Mutex::new(Some(Export::new(records))));
         match self.snapshots.lock().entry(to) {
             Entry::Vacant(free) => free.insert((purpose, Arc::clone(&content))),
             Entry::Occupied(_) => return false,
@@ -43,8 +44,8 @@ impl Peers {
         state: &Published,
     ) -> Result<(), TaskError> {
         let (report, arrived) = oneshot::channel();
-        let snapshot = (header, state::Export::new(state));
-        if !self.send_snapshot(to, snapshot, SnapshotPurpose::Repair(report)) {
+        let records: Snapshot = Box::new(state::Export::new(state));
+        if !self.send_snapshot(to, (header, records), SnapshotPurpose::Repair(report)) {
             return Err(TaskError::Busy);
         }
         if arrived.await == Ok(true) { Ok(()) } else { Err(TaskError::NotArrived) }

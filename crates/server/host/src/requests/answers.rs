@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use hosting::Ids;
 use node::Ticket;
 use state::Level;
 use state::read::hash_kv;
@@ -13,7 +14,6 @@ use upkeep::{Event, QuestionId};
 use super::{LeaseKeys, Leases, MemberChanges};
 use crate::disks::{CompactionHashes, KeyspaceHash, Reads};
 use crate::error::{Error, TimeoutCause};
-use crate::ids::Ids;
 use crate::latest::Latest;
 use crate::monitoring::Metrics;
 use crate::peers::Peers;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use machine_etcd::{Answer as Reading, Request};
 use node::Urgency;
-use pipeline::{Answer as Reading, StateWork as Work};
 use state::read::lease_keys;
 use state::{Machine, Renewal, TimeToLive};
 use tokio::time::timeout;
@@ -117,7 +117,7 @@ impl Leases {
 
     /// All leases that this member knows of.
     pub(crate) async fn list(&self) -> Result<Vec<LeaseId>, Error> {
-        match self.requests.ask_applier(|ticket| Work::Leases { ticket }).await? {
+        match self.requests.ask_applier(|ticket| Request::Leases { ticket }).await? {
             Reading::Leases(leases) => Ok(leases),
             answer => unreachable!("expected the leases, got {answer:?}"),
         }
@@ -133,7 +133,8 @@ impl Leases {
         }
         let mut sure = false;
         loop {
-            let answer = self.requests.ask_applier(|ticket| Work::KeepAlive { ticket, id }).await?;
+            let answer =
+                self.requests.ask_applier(|ticket| Request::KeepAlive { ticket, id }).await?;
             let Reading::Renewal(renewal) = answer else {
                 unreachable!("expected a renewal, got {answer:?}");
             };
@@ -169,7 +170,7 @@ impl Leases {
         keys: LeaseKeys,
     ) -> Result<Option<TimeToLive>, Error> {
         self.catch_up().await?;
-        let answer = self.requests.ask_applier(|ticket| Work::TimeToLive { ticket, id }).await?;
+        let answer = self.requests.ask_applier(|ticket| Request::TimeToLive { ticket, id }).await?;
         let Reading::Remaining(known) = answer else {
             unreachable!("expected a remaining time, got {answer:?}");
         };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pipeline::StateWork as Work;
+use machine_etcd::Request;
 use tokio::sync::mpsc;
 use watch::{Create, Event, LazyResponse, Response, StreamId, WatchId};
 
@@ -34,11 +34,11 @@ impl WatchStream {
         let (queues, metrics) = (Arc::clone(&requests.queues), Arc::clone(&requests.metrics));
         let id = StreamId(requests.ids.draw());
         let responses = queues.streams.open(id);
-        if let Err(rejected) =
-            queues.applier.offer(Work::Watch(Event::Open { stream: id }), WORK_MAX)
+        if let Err(error) =
+            queues.offer_request(Request::Watch(Event::Open { stream: id }), WORK_MAX)
         {
             queues.streams.remove(id);
-            return Err(rejected.into());
+            return Err(error);
         }
         Ok(Self { queues, metrics, reads, id, responses, loading: None })
     }
@@ -96,7 +96,7 @@ impl WatchStream {
         let taken = Event::Taken { stream: self.id, cost: lazy.response.cost() };
         // `post` has no limit, unlike `offer`. If this event were refused, the hub would count the
         // response as unread for ever.
-        self.queues.applier.post(Work::Watch(taken));
+        self.queues.post_request(Request::Watch(taken));
         Some(lazy)
     }
 
@@ -109,7 +109,7 @@ impl WatchStream {
     }
 
     fn event(&self, event: Event) -> Result<(), Error> {
-        Ok(self.queues.applier.offer(Work::Watch(event), WORK_MAX)?)
+        self.queues.offer_request(Request::Watch(event), WORK_MAX)
     }
 }
 
@@ -120,6 +120,6 @@ impl Drop for WatchStream {
         while let Ok(response) = self.responses.try_recv() {
             self.metrics.events_pending.add(-signed(response.events()));
         }
-        self.queues.applier.post(Work::Watch(Event::Close { stream: self.id }));
+        self.queues.post_request(Request::Watch(Event::Close { stream: self.id }));
     }
 }

@@ -3,16 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use hosting::{Clock, Ids, Spool};
 use node::Event;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use transport::{Peer, Transport};
 
-use crate::clock::Clock;
 use crate::config::Config;
 use crate::disks::space::{FreeSpace, Space};
-use crate::disks::{CompactionHashes, Defragmenter, EngineSync, Reads, Spool, Stores};
-use crate::ids::Ids;
+use crate::disks::{CompactionHashes, Defragmenter, EngineSync, Reads, Stores};
 use crate::inbox::{Inbox, QUESTIONS_MAX, Recipients};
 use crate::latest::Latest;
 use crate::log_lines;

@@ -4,30 +4,31 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use backend::Records;
 use bytes::Bytes;
+use hosting::{BlockingQueue, Clock, Spool, on_the_wire, read_entries};
+use machine::Snapshot;
+use machine_etcd::{Context, Effect as MachineEffect, Request, upkeep_event};
 use node::{Event, Marker, SpoolTicket, Ticket};
 use pipeline::{
-    Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner, StateWork,
+    Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner,
 };
-use raftlog::{LogReader, ReadError};
 use state::{Applied, Command, Compacted, Machine, TABLES};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tracing::info;
-use transport::Lane;
 use units::{Entry, Index, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::ReadRequest;
 
-use crate::clock::Clock;
 use crate::config::Config;
-use crate::disks::{CompactionHashes, EngineSync, Reads, SecondEngine, Spool, Stores};
+use crate::disks::{CompactionHashes, EngineSync, Reads, SecondEngine, Stores};
 use crate::error::{Error, StopReason};
 use crate::latest::Latest;
 use crate::log_lines;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, SnapshotPurpose};
-use crate::queues::{BlockingQueue, Queues};
+use crate::queues::{HostedMachine, Queues};
 use crate::shutdown::{Shutdown, catch_panic};
 use crate::tokens::Tokens;
 
@@ -35,7 +36,8 @@ use crate::tokens::Tokens;
 /// as the leader of that term.
 pub(crate) type OwnProposal = (Box<Command>, Option<Term>);
 
-/// The pipeline's environment. It passes each effect to the job that carries it out.
+/// The pipeline's environment and the state machine's context. It passes each effect to the job
+/// that carries it out.
 pub(crate) struct Effects {
     pub(crate) config: Arc<Config>,
     pub(crate) clock: Clock,
@@ -62,9 +64,10 @@ pub(crate) struct Effects {
 
 impl Environment for Effects {
     type StopReason = StopReason;
+    type Machine = HostedMachine;
     type Queue<O: Owner> = BlockingQueue<O>;
 
-    fn orderer(&self) -> &BlockingQueue<Orderer> {
+    fn orderer(&self) -> &BlockingQueue<Orderer<HostedMachine>> {
         &self.queues.orderer
     }
 
@@ -72,8 +75,16 @@ impl Environment for Effects {
         &self.queues.log_writer
     }
 
-    fn applier(&self) -> &BlockingQueue<Applier> {
+    fn applier(&self) -> &BlockingQueue<Applier<HostedMachine>> {
         &self.queues.applier
+    }
+
+    fn machine_context(&self) -> &(dyn Context<StopReason> + 'static) {
+        self
+    }
+
+    fn machine_failed(reason: StopReason) -> StopReason {
+        reason
     }
 
     fn now(&self) -> Time {
@@ -89,14 +100,13 @@ impl Environment for Effects {
     }
 
     fn awaits_entries(&self) -> bool {
-        self.queues.waiters.len() > 0 || !self.queues.streams.is_empty()
-    }
-
-    fn awaits_answer(&self, request: u64) -> bool {
-        self.queues.waiters.len() > 0 && self.queues.waiters.contains(Ticket(request))
+        !self.queues.waiters.is_empty() || !self.queues.streams.is_empty()
     }
 
     fn perform(&self, effect: Effect<'_>) -> Result<(), StopReason> {
+        if let Some(event) = upkeep_event(&effect) {
+            self.notify_upkeep(event);
+        }
         match effect {
             Effect::Answer { ticket, answer: Answer::Rejected(why) } => {
                 self.queues.waiters.answer(ticket, Err(why.into()));
@@ -104,40 +114,13 @@ impl Environment for Effects {
             Effect::Answer { ticket, answer: Answer::Readable } => {
                 self.queues.waiters.answer(ticket, Ok(None));
             }
-            Effect::Answer { ticket, answer } => self.queues.inquiries.answer(ticket, Ok(answer)),
-            Effect::Applied { entries, applied, took } => self.note_applied(entries, applied, took),
-            Effect::Compacted { step, took } => self.note_compaction_step(step, took),
-            Effect::Completed(completions) => {
-                for completion in completions {
-                    let outcome = completion.result.map(Some).map_err(Into::into);
-                    self.queues.waiters.answer(Ticket(completion.request), outcome);
-                }
-            }
-            Effect::CompactionScheduled { published, former } => {
-                if self.hashes.hash_compaction(published, former) {
-                    let revision = published.snapshot.compacted();
-                    self.notify_upkeep(upkeep::Event::CompactionHashed(revision));
-                }
-            }
-            Effect::Deliver { stream, response } => {
-                self.queues.streams.deliver(stream, response, &self.metrics);
+            Effect::Answer { ticket, answer: Answer::Status(status) } => {
+                self.queues.statuses.answer(ticket, Ok(status));
             }
             Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
             Effect::Leadership(leadership) => self.latest.set_leadership(leadership),
             Effect::LeaderReady { .. } => self.latest.set_ready(),
-            Effect::MergeSoon => self.stores.merge_soon(),
             Effect::Outdated { leader, index } => return Err(StopReason::outdated(leader, index)),
-            Effect::Propose { command, by_leader_of } => {
-                // The receiver is gone if the member has stopped.
-                drop(self.own_proposals.send((command, by_leader_of)));
-            }
-            Effect::Publish(published) => {
-                log_lines::cluster_changes(&self.latest, published);
-                self.latest.publish(Arc::clone(published));
-                self.peers.update(&published.members);
-                self.engine_sync.note_published(published.applied.index);
-            }
-            Effect::ReadChanges(request) => self.read_for_watchers(request),
             Effect::ReadLog { first, last, bytes_max } => self.read_log(first, last, bytes_max),
             Effect::Removed => self.shutdown.stop_removed(),
             Effect::Send { to, lane, frame } => {
@@ -152,21 +135,77 @@ impl Environment for Effects {
                 removed
                     .map_err(|error| StopReason::io("removing an installed snapshot", &error))?;
             }
+            // Only upkeep asks for this.
+            Effect::StatusReported { .. } => {}
             Effect::TimersHandled(now) => self.note_timers_handled(now),
-            Effect::Tokens(changes) => self.tokens.change(changes),
         }
         Ok(())
     }
 
-    fn install(&self, spool: SpoolTicket, marker: &Marker) -> Result<Machine, StopReason> {
+    fn open_snapshot(&self, spool: SpoolTicket, marker: &Marker) -> Result<Snapshot, StopReason> {
         log_lines::applying_snapshot(&self.latest, marker);
         self.metrics.snapshot_installs.set(1);
         // The spool records the installation durably before the engine changes. After a crash, this
         // record explains why the engine is ahead of the log.
         let records = self.spool.install(spool, marker.position.index, &TABLES);
-        let mut records =
+        let records =
             records.map_err(|error| StopReason::io("opening a received snapshot", &error))?;
-        self.stores.replace(&mut records)?;
+        Ok(Box::new(records))
+    }
+}
+
+impl Context<StopReason> for Effects {
+    fn time(&self) -> Time {
+        self.clock.now()
+    }
+
+    fn awaits_answer(&self, request: u64) -> bool {
+        !self.queues.waiters.is_empty() && self.queues.waiters.contains(Ticket(request))
+    }
+
+    fn carry_out(&self, effect: MachineEffect<'_>) -> Result<(), StopReason> {
+        match effect {
+            MachineEffect::Answer { ticket, answer } => {
+                self.queues.inquiries.answer(ticket, Ok(answer))
+            }
+            MachineEffect::Applied { entries, applied, took } => {
+                self.note_applied(entries, applied, took)
+            }
+            MachineEffect::Compacted { step, took } => self.note_compaction_step(step, took),
+            MachineEffect::Completed(completions) => {
+                for completion in completions {
+                    let outcome = completion.result.map(Some).map_err(Into::into);
+                    self.queues.waiters.answer(Ticket(completion.request), outcome);
+                }
+            }
+            MachineEffect::CompactionScheduled { published, former } => {
+                if self.hashes.hash_compaction(published, former) {
+                    let revision = published.snapshot.compacted();
+                    self.notify_upkeep(upkeep::Event::CompactionHashed(revision));
+                }
+            }
+            MachineEffect::Deliver { stream, response } => {
+                self.queues.streams.deliver(stream, response, &self.metrics);
+            }
+            MachineEffect::MergeSoon => self.stores.merge_soon(),
+            MachineEffect::Propose { command, by_leader_of } => {
+                // The receiver is gone if the member has stopped.
+                drop(self.own_proposals.send((command, by_leader_of)));
+            }
+            MachineEffect::Publish(published) => {
+                log_lines::cluster_changes(&self.latest, published);
+                self.latest.publish(Arc::clone(published));
+                self.peers.update(&published.members);
+                self.engine_sync.note_published(published.applied.index);
+            }
+            MachineEffect::ReadChanges(request) => self.read_for_watchers(request),
+            MachineEffect::Tokens(changes) => self.tokens.change(changes),
+        }
+        Ok(())
+    }
+
+    fn install(&self, records: &mut dyn Records) -> Result<Machine, StopReason> {
+        self.stores.replace(records)?;
         let machine = self.stores.open_machine(self.config.state)?;
         self.metrics.snapshot_installs.set(0);
         Ok(machine)
@@ -263,7 +302,7 @@ impl Effects {
         });
     }
 
-    fn send_snapshot(&self, to: NodeId, header: Bytes, records: state::Export) {
+    fn send_snapshot(&self, to: NodeId, header: Bytes, records: Snapshot) {
         // The peer receives the copy of a repair. The node tries again later.
         if self.peers.is_sending_snapshot(to) {
             return self.queues.post(Event::SnapshotSent { to, arrived: false });
@@ -283,7 +322,7 @@ impl Effects {
             let token = request.token;
             let read = reads.read_changes(move |published| request.read(&published.snapshot));
             if let Ok(outcome) = read.await {
-                queues.applier.post(StateWork::Watch(watch::Event::ReadDone { token, outcome }));
+                queues.post_request(Request::Watch(watch::Event::ReadDone { token, outcome }));
             }
         });
     }
@@ -294,7 +333,7 @@ impl Effects {
         let shutdown = Arc::clone(&self.shutdown);
         self.runtime.spawn_blocking(move || {
             let read = catch_panic(|| {
-                let read = stores.with(|open| read(&*open.reader, first, last, bytes_max));
+                let read = stores.with(|open| read_entries(&*open.reader, first, last, bytes_max));
                 read.transpose().map_err(StopReason::Log)
             });
             match read {
@@ -304,27 +343,5 @@ impl Effects {
                 Err(reason) => shutdown.stop(reason),
             }
         });
-    }
-}
-
-/// Reads entries. Those that were trimmed or truncated meanwhile are left out.
-fn read(
-    reader: &dyn LogReader,
-    first: Index,
-    last: Index,
-    bytes_max: usize,
-) -> Result<Vec<Entry>, raftlog::Fault> {
-    match reader.read(first, last, bytes_max) {
-        Ok(entries) => Ok(entries),
-        Err(ReadError::Trimmed { .. } | ReadError::Missing { .. }) => Ok(Vec::new()),
-        Err(ReadError::Fault(fault)) => Err(fault),
-    }
-}
-
-fn on_the_wire(lane: node::Lane) -> Lane {
-    match lane {
-        node::Lane::Heartbeat => Lane::Heartbeat,
-        node::Lane::Append => Lane::Append,
-        node::Lane::Bulk => Lane::Bulk,
     }
 }

@@ -68,7 +68,7 @@ async fn the_log_may_be_empty_after_a_snapshot() {
     let commit = world.seats[&OWN].log.open().expect("the member is stopped").hard_state.commit;
     world.start(OWN);
     until(world.member(OWN), "the entries", |seen| seen.applied.index >= commit).await;
-    let marker = pipeline::marker(&world.member(OWN).published());
+    let marker = machine_etcd::marker(&world.member(OWN).published());
     world.stop(OWN).await;
     let mut opened = world.seats[&OWN].log.open().expect("the member is stopped");
     opened.log.install(&marker).expect("the disk is sound");

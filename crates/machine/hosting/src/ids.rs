@@ -14,19 +14,19 @@ const COUNTED_BITS: u32 = 48;
 /// of a counter. A restarted member could repeat an id only if it had drawn more than 256 ids per
 /// millisecond during its whole last run.
 #[derive(Debug)]
-pub(crate) struct Ids {
+pub struct Ids {
     prefix: u64,
     counted: AtomicU64,
 }
 
 impl Ids {
     /// The ids of a member that starts at this time.
-    pub(crate) fn new(member: NodeId, unix_ms: u64) -> Self {
+    pub fn new(member: NodeId, unix_ms: u64) -> Self {
         Self { prefix: member.0 << COUNTED_BITS, counted: AtomicU64::new(unix_ms << 8) }
     }
 
     /// The next id. It is never 0, which stands for no id.
-    pub(crate) fn draw(&self) -> u64 {
+    pub fn draw(&self) -> u64 {
         loop {
             let counted = self.counted.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
             let id = self.prefix | counted & ((1 << COUNTED_BITS) - 1);
@@ -40,7 +40,7 @@ impl Ids {
 }
 
 /// An unpredictable number, from the random keys of the standard library's hash maps.
-pub(crate) fn entropy() -> u64 {
+pub fn entropy() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 

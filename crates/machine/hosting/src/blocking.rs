@@ -1,7 +1,7 @@
 //! A work queue that threads share: its owner's thread sleeps until there is something to do, and
 //! other threads may take the owner while it is idle.
 
-use std::collections::VecDeque;
+use std::collections::vec_deque::{Drain, VecDeque};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use pipeline::{Next, Owner, Queue, Rejected, WorkQueue};
@@ -13,8 +13,22 @@ use crate::clock::Clock;
 /// leave processors idle.
 const QUIET_MAX: usize = 48;
 
+/// Work that may wait for the node when a client's request arrives. Beyond it, the request is
+/// refused. The limit for peers' frames is higher, so that clients cannot keep a member from
+/// voting.
+pub const CLIENT_WORK_MAX: usize = 16_384;
+
+/// Work that may wait for the state machine when a question for it arrives. Beyond it, the question
+/// is refused.
+pub const STATE_WORK_MAX: usize = 16_384;
+
+/// Work that may wait for the node when a frame arrives. Beyond it the frame is dropped, because
+/// raft tolerates lost messages. The limit is twice that of clients' requests, so that they cannot
+/// keep out the frames of peers.
+pub const FRAME_WORK_MAX: usize = 32_768;
+
 /// A [`WorkQueue`] behind a lock.
-pub(crate) struct BlockingQueue<O: Owner> {
+pub struct BlockingQueue<O: Owner> {
     state: Mutex<QueueState<O>>,
     work_arrived: Condvar,
     clock: Clock,
@@ -29,14 +43,14 @@ struct QueueState<O: Owner> {
 
 impl<O: Owner> BlockingQueue<O> {
     /// An empty queue with its owner.
-    pub(crate) fn new(owner: O, clock: Clock) -> Self {
+    pub fn new(owner: O, clock: Clock) -> Self {
         let state = QueueState { queue: WorkQueue::new(owner), asleep: None };
         Self { state: Mutex::new(state), work_arrived: Condvar::new(), clock }
     }
 
     /// Adds work that is limited by something else, for example because it answers a question.
     /// Never blocks. A closed queue drops it: its member has stopped.
-    pub(crate) fn post(&self, work: O::Work) {
+    pub fn post(&self, work: O::Work) {
         let mut state = self.state.lock();
         if !state.queue.is_closed() {
             state.queue.push_all([work]);
@@ -45,7 +59,7 @@ impl<O: Owner> BlockingQueue<O> {
     }
 
     /// Adds work from outside unless so much waits already. Never blocks.
-    pub(crate) fn offer(&self, work: O::Work, waiting_max: usize) -> Result<(), Rejected<O::Work>> {
+    pub fn offer(&self, work: O::Work, waiting_max: usize) -> Result<(), Rejected<O::Work>> {
         let mut state = self.state.lock();
         state.queue.offer(work, waiting_max)?;
         self.notify(state);
@@ -55,7 +69,7 @@ impl<O: Owner> BlockingQueue<O> {
     /// Like [`offer`](Self::offer), but lets the owner's thread sleep until more work has gathered.
     /// Returns whether this is the first such work. The caller must then call [`wake`](Self::wake)
     /// soon.
-    pub(crate) fn offer_quietly(
+    pub fn offer_quietly(
         &self,
         work: O::Work,
         waiting_max: usize,
@@ -70,7 +84,7 @@ impl<O: Owner> BlockingQueue<O> {
     }
 
     /// Wakes the owner's thread if work waits.
-    pub(crate) fn wake(&self) {
+    pub fn wake(&self) {
         let state = self.state.lock();
         if state.queue.has_work() {
             self.notify(state);
@@ -79,7 +93,7 @@ impl<O: Owner> BlockingQueue<O> {
 
     /// For the owner's thread: waits until there is something to do, then returns the owner, with
     /// the work that waited in `work`. Returns `None` when the queue is closed and its work done.
-    pub(crate) fn begin(&self, work: &mut VecDeque<O::Work>) -> Option<O> {
+    pub fn begin(&self, work: &mut VecDeque<O::Work>) -> Option<O> {
         let mut state = self.state.lock();
         loop {
             let now = self.clock.now();
@@ -103,15 +117,33 @@ impl<O: Owner> BlockingQueue<O> {
         }
     }
 
+    /// Runs the owner's thread: does the work until the queue is closed.
+    ///
+    /// # Errors
+    ///
+    /// The first error of `run`.
+    pub fn serve<S>(
+        &self,
+        run: impl Fn(&mut O, Drain<'_, O::Work>) -> Result<(), S>,
+    ) -> Result<(), S> {
+        let mut work = VecDeque::new();
+        while let Some(mut owner) = self.begin(&mut work) {
+            // An owner that fails is not put back, so that no other thread uses its broken state.
+            run(&mut owner, work.drain(..))?;
+            self.put_back(owner);
+        }
+        Ok(())
+    }
+
     /// Accepts no more work. The work that waits is still done.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         let mut state = self.state.lock();
         state.queue.close();
         self.notify(state);
     }
 
     /// Closes the queue and drops the work that waits, because this owner or another one is broken.
-    pub(crate) fn abort(&self) {
+    pub fn abort(&self) {
         let mut state = self.state.lock();
         state.queue.abort();
         self.notify(state);

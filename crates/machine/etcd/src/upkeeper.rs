@@ -1,51 +1,62 @@
-//! The owner of the upkeep machine, and the steps of a repair that use the log.
+//! Connects upkeep to the pipeline, and has the steps of a repair that use the log.
 
+use alloc::boxed::Box;
 use alloc::vec;
 
+use backend::Fault;
 use node::Marker;
+use pipeline::{Environment, OrderWork, Queue, StateWork};
 use raftlog::{LogReader, ReadError};
-use state::Machine;
+use state::{Halt, Machine};
 use units::Time;
-use upkeep::{Effect, Event, Task, TaskError, Upkeep};
+use upkeep::{Effect, Event, Output, Task, TaskError, TaskId, Upkeep};
 
-use crate::apply::{Work as StateWork, marker};
-use crate::environment::Environment;
-use crate::order::Work as OrderWork;
-use crate::queue::{Owner, Queue};
+use crate::apply::{EtcdMachine, marker};
+use crate::request::Request;
 
 /// How many bytes of entries a copy reads and applies at once. This limits the memory of a repair.
 const REPLAY_BYTES_MAX: usize = 4 << 20;
 
-impl Owner for Upkeep {
-    type Work = Event;
-
-    fn deadline(&self) -> Option<Time> {
-        Self::deadline(self)
+/// The event that upkeep must receive before an effect of the pipeline is carried out.
+#[must_use]
+pub fn upkeep_event(effect: &pipeline::Effect<'_>) -> Option<Event> {
+    match *effect {
+        pipeline::Effect::LeaderReady { term } => Some(Event::Leading(Some(term))),
+        pipeline::Effect::Leadership(_) => Some(Event::Leading(None)),
+        pipeline::Effect::StatusReported { id, status } => {
+            let result = Ok(Output::Status(Box::new(status.clone())));
+            Some(Event::Finished { id: TaskId(id), result })
+        }
+        _ => None,
     }
 }
 
 /// Runs on the thread for upkeep. Handles the queued events and the timers, and distributes the
 /// effects to the other owners and to the environment.
-pub fn run_upkeep<E: Environment>(
+pub fn run_upkeep<S, E>(
     environment: &E,
     upkeep: &mut Upkeep,
     events: impl IntoIterator<Item = Event>,
-) {
+) where
+    S: From<Fault> + From<Halt> + 'static,
+    E: Environment<Machine = EtcdMachine<S>>,
+{
     for event in events {
         upkeep.handle(environment.now(), event);
     }
     upkeep.handle_timeout(environment.now());
     let order = |work| environment.orderer().push_all(&mut vec![work]);
-    let apply = |work| environment.applier().push_all(&mut vec![work]);
+    let apply =
+        |request: Request| environment.applier().push_all(&mut vec![StateWork::Request(request)]);
     while let Some(effect) = upkeep.poll() {
         match effect {
-            Effect::AwaitIndex(index) => apply(StateWork::AwaitIndex(index)),
+            Effect::AwaitIndex(index) => apply(Request::AwaitIndex(index)),
             Effect::HoldLog => order(OrderWork::HoldLog),
             Effect::ReleaseLog => order(OrderWork::ReleaseLog),
-            Effect::Run { id, task: Task::Replace } => apply(StateWork::Replace(id)),
-            Effect::Run { id, task: Task::ReportState } => apply(StateWork::ReportState(id)),
-            Effect::Run { id, task: Task::Status } => order(OrderWork::ReportStatus(id)),
-            effect => environment.perform_upkeep(effect),
+            Effect::Run { id, task: Task::Replace } => apply(Request::Replace(id)),
+            Effect::Run { id, task: Task::ReportState } => apply(Request::ReportState(id)),
+            Effect::Run { id, task: Task::Status } => order(OrderWork::ReportStatus(id.0)),
+            effect => environment.machine_context().perform_upkeep(effect),
         }
     }
 }

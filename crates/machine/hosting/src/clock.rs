@@ -7,32 +7,32 @@ use units::Time;
 
 /// A monotonic clock that starts with the member. All copies show the same time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
+pub struct Clock {
     origin: Instant,
 }
 
 impl Clock {
     /// A clock that shows zero now.
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         Self { origin: Instant::now() }
     }
 
     /// The time since the start.
-    pub(crate) fn now(self) -> Time {
+    pub fn now(self) -> Time {
         Time(self.origin.elapsed())
     }
 }
 
 /// Milliseconds since 1970 by the wall clock. They only distinguish one start of the member from
 /// another, so the clock may be wrong as long as it advances.
-pub(crate) fn unix_ms() -> u64 {
+pub fn unix_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The wait between two rounds of a background thread. Closing it ends the thread's loop.
 #[derive(Debug, Default)]
-pub(crate) struct Pause {
+pub struct Pause {
     state: Mutex<PauseState>,
     changed: Condvar,
 }
@@ -46,7 +46,7 @@ struct PauseState {
 
 impl Pause {
     /// Waits for this long. Returns `false` at once if this is closed, because the member stops.
-    pub(crate) fn wait(&self, span: Duration) -> bool {
+    pub fn wait(&self, span: Duration) -> bool {
         let mut state = self.state.lock();
         self.changed.wait_while_for(&mut state, |state| !state.is_closed, span);
         !state.is_closed
@@ -54,7 +54,7 @@ impl Pause {
 
     /// Like [`wait`](Self::wait), but ends early if `is_due` holds at the beginning or after a
     /// [`wake`](Self::wake).
-    pub(crate) fn wait_until(&self, span: Duration, is_due: impl Fn() -> bool) -> bool {
+    pub fn wait_until(&self, span: Duration, is_due: impl Fn() -> bool) -> bool {
         let mut state = self.state.lock();
         state.has_condition = true;
         self.changed.wait_while_for(&mut state, |state| !state.is_closed && !is_due(), span);
@@ -63,14 +63,14 @@ impl Pause {
     }
 
     /// Makes [`wait_until`](Self::wait_until) check its condition again.
-    pub(crate) fn wake(&self) {
+    pub fn wake(&self) {
         if self.state.lock().has_condition {
             self.changed.notify_all();
         }
     }
 
     /// Ends the current wait, and all later ones.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.state.lock().is_closed = true;
         self.changed.notify_all();
     }

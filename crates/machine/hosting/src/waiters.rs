@@ -6,22 +6,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use node::Ticket;
 use parking_lot::{Mutex, MutexGuard};
+use pipeline::Rejected;
 use tokio::sync::oneshot;
-
-use crate::error::Error;
 
 /// How many locks the requests are spread over, so that threads seldom wait for the same one.
 const SHARDS: usize = 16;
 
 /// Requests that may wait in one member. A machine answers this many in a short time, and their
 /// memory is limited. Further requests are refused.
-pub(crate) const REQUESTS_MAX: usize = 100_000;
+const REQUESTS_MAX: usize = 100_000;
 
 /// The tickets of requests that wait, each with the channel for its answer.
 ///
 /// Invariant: only the caller that takes a ticket out answers it, so no request is answered twice.
 #[derive(Debug)]
-pub(crate) struct Waiters<T> {
+pub struct Waiters<T> {
     shards: [Mutex<Shard<T>>; SHARDS],
     count: AtomicUsize,
 }
@@ -31,52 +30,57 @@ type Shard<T> = Option<HashMap<Ticket, oneshot::Sender<T>, BuildHasherDefault<Ti
 
 impl<T> Waiters<T> {
     /// A collection without requests.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let shards = [(); SHARDS].map(|()| Mutex::new(Some(HashMap::default())));
         Self { shards, count: AtomicUsize::new(0) }
     }
 
     /// Adds a request, and returns the channel for its answer. Each ticket may be used once.
-    pub(crate) fn register(&self, ticket: Ticket) -> Result<oneshot::Receiver<T>, Error> {
+    pub fn register(&self, ticket: Ticket) -> Result<oneshot::Receiver<T>, Rejected<()>> {
         // No lock covers this check, so simultaneous requests can exceed the limit by a few. That
         // is harmless.
         if self.len() >= REQUESTS_MAX {
-            return Err(Error::TooManyRequests);
+            return Err(Rejected::Full(()));
         }
         let (answer, answered) = oneshot::channel();
         let mut shard = self.shard(ticket);
-        let former = shard.as_mut().ok_or(Error::Stopped)?.insert(ticket, answer);
+        let former = shard.as_mut().ok_or(Rejected::Closed(()))?.insert(ticket, answer);
         assert!(former.is_none(), "two requests wait with {ticket:?}");
         self.count.fetch_add(1, Ordering::Relaxed);
         Ok(answered)
     }
 
     /// How many requests wait.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
+    /// Whether no request waits.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// Whether the request with this ticket waits.
-    pub(crate) fn contains(&self, ticket: Ticket) -> bool {
+    pub fn contains(&self, ticket: Ticket) -> bool {
         self.shard(ticket).as_ref().is_some_and(|shard| shard.contains_key(&ticket))
     }
 
     /// Takes a ticket out, if its request still waits.
-    pub(crate) fn take(&self, ticket: Ticket) -> Option<oneshot::Sender<T>> {
+    pub fn take(&self, ticket: Ticket) -> Option<oneshot::Sender<T>> {
         let answer = self.shard(ticket).as_mut()?.remove(&ticket)?;
         self.count.fetch_sub(1, Ordering::Relaxed);
         Some(answer)
     }
 
     /// Answers the request with this ticket, if it still waits.
-    pub(crate) fn answer(&self, ticket: Ticket, answer: T) {
+    pub fn answer(&self, ticket: Ticket, answer: T) {
         if let Some(waiter) = self.take(ticket) {
             drop(waiter.send(answer));
         }
     }
 
     /// Answers all requests that wait, and refuses all later ones, because the member has stopped.
-    pub(crate) fn close(&self, answer: impl Fn() -> T) {
+    pub fn close(&self, answer: impl Fn() -> T) {
         for shard in &self.shards {
             let waiters = shard.lock().take().unwrap_or_default();
             waiters.into_values().for_each(|waiter| drop(waiter.send(answer())));
@@ -85,6 +89,12 @@ impl<T> Waiters<T> {
 
     fn shard(&self, ticket: Ticket) -> MutexGuard<'_, Shard<T>> {
         self.shards[usize::try_from(ticket.0).unwrap_or(usize::MAX) % SHARDS].lock()
+    }
+}
+
+impl<T> Default for Waiters<T> {
+    fn default() -> Self {
+        Self::new()
     }
 }
 
@@ -144,7 +154,7 @@ mod tests {
             .map(|ticket| waiters.register(Ticket(ticket)).expect("there is room"))
             .collect();
         let next = Ticket(REQUESTS_MAX as u64);
-        assert_eq!(waiters.register(next).err(), Some(Error::TooManyRequests));
+        assert!(matches!(waiters.register(next), Err(Rejected::Full(()))));
         waiters.answer(Ticket(5), ());
         assert!(waiters.register(next).is_ok());
         drop(waiting);
@@ -156,7 +166,7 @@ mod tests {
         let mut waiting = waiters.register(Ticket(1)).expect("there is room");
         waiters.close(|| "over");
         assert_eq!(waiting.try_recv(), Ok("over"));
-        assert_eq!(waiters.register(Ticket(2)).err(), Some(Error::Stopped));
+        assert!(matches!(waiters.register(Ticket(2)), Err(Rejected::Closed(()))));
         waiters.answer(Ticket(1), "late");
     }
 }

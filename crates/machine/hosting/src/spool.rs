@@ -15,7 +15,6 @@ use transport::{Source, UnreadableSnapshot};
 use units::Index;
 
 use crate::content::{Blocks, Import};
-use crate::monitoring::of_disk;
 
 /// The extension of a received snapshot's file. If there is one at a start, the member ended before
 /// it installed the snapshot. The file is then removed.
@@ -28,12 +27,12 @@ const INSTALLING: &str = "installing";
 
 /// A directory with at most one received snapshot, which may be incomplete.
 #[derive(Debug)]
-pub(crate) struct Spool {
+pub struct Spool {
     folder: PathBuf,
     bytes_max: u64,
     state: Mutex<SpoolState>,
     /// How long it took to make received snapshots durable.
-    pub(crate) syncs: Histogram,
+    syncs: Option<Histogram>,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +53,7 @@ impl Spool {
     /// # Errors
     ///
     /// When the directory cannot be created or emptied.
-    pub(crate) fn open(folder: PathBuf, bytes_max: u64) -> io::Result<(Self, Option<Index>)> {
+    pub fn open(folder: PathBuf, bytes_max: u64) -> io::Result<(Self, Option<Index>)> {
         fs::create_dir_all(&folder)?;
         let mut installing = None;
         for entry in fs::read_dir(&folder)? {
@@ -69,7 +68,18 @@ impl Spool {
             }
         }
         let state = Mutex::new(SpoolState { next: 0, held: None, installing });
-        Ok((Self { folder, bytes_max, state, syncs: of_disk() }, installing))
+        Ok((Self { folder, bytes_max, state, syncs: None }, installing))
+    }
+
+    /// Records in the histogram how long it takes to make received snapshots durable.
+    #[must_use]
+    pub fn measured(self, syncs: Histogram) -> Self {
+        Self { syncs: Some(syncs), ..self }
+    }
+
+    /// The histogram of [`measured`](Self::measured).
+    pub fn syncs(&self) -> Option<&Histogram> {
+        self.syncs.as_ref()
     }
 
     /// Receives a snapshot, checks it and stores it, so that the node only learns of snapshots that
@@ -80,7 +90,7 @@ impl Spool {
     /// When another snapshot is stored, when this one is damaged, incomplete or too large, when it
     /// cannot be written, or when the disk has no room for it and for its copy in the engine. Its
     /// file is removed then.
-    pub(crate) fn receive(
+    pub fn receive(
         &self,
         source: &mut dyn Source,
         spare: &dyn Fn() -> u64,
@@ -112,7 +122,7 @@ impl Spool {
     /// # Errors
     ///
     /// When the file cannot be renamed or opened.
-    pub(crate) fn install(
+    pub fn install(
         &self,
         spool: SpoolTicket,
         index: Index,
@@ -131,7 +141,7 @@ impl Spool {
     /// # Errors
     ///
     /// When the file cannot be removed.
-    pub(crate) fn installed(&self) -> io::Result<()> {
+    pub fn installed(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         if let Some(index) = state.installing.take() {
             fs::remove_file(self.installing(index))?;
@@ -142,7 +152,7 @@ impl Spool {
 
     /// Removes a received snapshot that is not needed. A file that cannot be removed now is removed
     /// at the next start.
-    pub(crate) fn discard(&self, spool: SpoolTicket) {
+    pub fn discard(&self, spool: SpoolTicket) {
         drop(fs::remove_file(self.received(spool)));
         self.state.lock().held.take_if(|held| *held == spool);
     }
@@ -171,7 +181,9 @@ impl Spool {
         let file = copied.copy.into_inner().map_err(|error| error.into_error())?;
         let began = Instant::now();
         file.sync_all()?;
-        self.syncs.took(began.elapsed());
+        if let Some(syncs) = &self.syncs {
+            syncs.took(began.elapsed());
+        }
         self.sync()
     }
 
@@ -191,13 +203,14 @@ impl Spool {
 }
 
 /// Reads a source's chunks as a stream of bytes.
-pub(crate) struct Chunks<'a> {
+pub struct Chunks<'a> {
     source: &'a mut dyn Source,
     chunk: Bytes,
 }
 
 impl<'a> Chunks<'a> {
-    pub(crate) fn new(source: &'a mut dyn Source) -> Self {
+    /// Reads from the source's next chunk on.
+    pub fn new(source: &'a mut dyn Source) -> Self {
         Self { source, chunk: Bytes::new() }
     }
 }

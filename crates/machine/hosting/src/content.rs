@@ -32,7 +32,7 @@ const BLOCK_BYTES_MAX: u32 = 1 << 30;
 const RECORD_HEAD: usize = 9;
 
 /// Encodes records as content, chunk by chunk.
-pub(crate) struct Export {
+pub struct Export {
     records: Box<dyn Records + Send>,
     checksum: u32,
     count: u64,
@@ -47,7 +47,7 @@ enum Progress {
 
 impl Export {
     /// The content of these records.
-    pub(crate) fn new(records: Box<dyn Records + Send>) -> Self {
+    pub fn new(records: Box<dyn Records + Send>) -> Self {
         Self { records, checksum: 0, count: 0, state: Progress::Begin }
     }
 
@@ -192,7 +192,7 @@ fn damaged(what: &'static str) -> io::Error {
 }
 
 /// Decodes the records of content for an engine.
-pub(crate) struct Import<R> {
+pub struct Import<R> {
     blocks: Blocks<R>,
     /// The records of the current block that were not returned yet.
     records: VecDeque<(Table, Bytes, Bytes)>,
@@ -204,7 +204,7 @@ pub(crate) struct Import<R> {
 
 impl<R: Read> Import<R> {
     /// Reads records from the beginning of content.
-    pub(crate) fn new(name: String, reader: R, tables: &'static [Table]) -> Self {
+    pub fn new(name: String, reader: R, tables: &'static [Table]) -> Self {
         Self { blocks: Blocks::new(reader), records: VecDeque::new(), tables, name }
     }
 

@@ -1,0 +1,437 @@
+//! etcd's state and the watch hub, as one state machine.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::marker::PhantomData;
+use core::mem;
+use core::time::Duration;
+
+use backend::{Fault, Records, Table};
+use machine::{Snapshot, StateMachine, Verdicts};
+use mvcc::Budget;
+use node::{Marker, Ticket, Verdict};
+use state::{Applied, Export, Halt, Machine, Published, Renewal, TokenChange};
+use units::{Entry, Index, LeaseId, Term, Time, planted};
+use upkeep::{Mark, Output, TaskError};
+use watch::Hub;
+
+use crate::context::{Context, Effect};
+use crate::pace::{Growth, Pace, StepRest};
+use crate::reported::ClusterFacts;
+use crate::request::{Answer, Request};
+
+/// If applying a group takes at least this long, leases get more time, because clients could not
+/// renew them. This is half of the shortest TTL that clients can get.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// Applies committed entries, sends changes to watchers, and uses idle time for background work.
+/// `S` is the reason why a member must stop.
+pub struct EtcdMachine<S> {
+    machine: Machine,
+    hub: Hub,
+    /// The latest term in which this member was the leader.
+    term: Term,
+    /// Keep-alives for leases that had already expired. They are answered once the lease is revoked
+    /// or this member stops being the leader.
+    too_late: Vec<(Ticket, LeaseId)>,
+    /// The limit for one step of a compaction.
+    compaction_budget: Budget,
+    /// `None` if all steps have that limit.
+    compaction_growth: Option<Growth>,
+    compaction_pace: Pace,
+    compaction_rest: Option<Duration>,
+    /// Whether watchers have to catch up.
+    is_behind: bool,
+    /// The index that upkeep waits for.
+    awaited: Option<Index>,
+    stop_reason: PhantomData<fn() -> S>,
+}
+
+/// Changes that are written to the engine, but not published yet.
+pub struct Unpublished {
+    /// `None` after a snapshot.
+    entries: Option<AppliedEntries>,
+}
+
+struct AppliedEntries {
+    applied: Applied,
+    began: Time,
+    ended: Time,
+    /// The facts before the entries.
+    former: ClusterFacts,
+    /// The mark in the last entry.
+    mark: Option<Mark>,
+}
+
+impl<S> EtcdMachine<S> {
+    /// The machine over a newly opened state, with a hub without watchers.
+    #[must_use]
+    pub fn new(machine: Machine, hub: Hub, compaction_budget: Budget) -> Self {
+        Self {
+            machine,
+            hub,
+            term: Term(0),
+            too_late: Vec::new(),
+            compaction_budget,
+            compaction_growth: None,
+            compaction_pace: Pace::new(),
+            compaction_rest: None,
+            is_behind: true,
+            awaited: None,
+            stop_reason: PhantomData,
+        }
+    }
+
+    /// Sets the rest between two steps of a compaction. With `None`, it follows from their length.
+    #[must_use]
+    pub fn with_compaction_rest(self, compaction_rest: Option<Duration>) -> Self {
+        Self { compaction_rest, ..self }
+    }
+
+    /// Lets the steps of a compaction exceed their budget under a heavy load, and without writes.
+    #[must_use]
+    pub fn with_growing_steps(self) -> Self {
+        Self { compaction_growth: Some(Growth::new()), ..self }
+    }
+
+    /// Whether watchers have to catch up.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.is_behind
+    }
+}
+
+impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
+    type Context = dyn Context<S>;
+    type Error = S;
+    type Group = Unpublished;
+    type Request = Request;
+
+    const TABLES: &'static [Table] = &state::TABLES;
+
+    fn applied(&self) -> Index {
+        self.machine.published().applied.index
+    }
+
+    fn marker(&self) -> Marker {
+        marker(self.machine.published())
+    }
+
+    /// A group ends when it takes too much memory, and at a mark, because upkeep needs the state
+    /// directly after that entry.
+    fn apply(
+        &mut self,
+        context: &Self::Context,
+        entries: &[Entry],
+        verdicts: &mut Verdicts,
+    ) -> Result<Unpublished, S> {
+        let marked = entries.iter().position(|entry| Mark::of(entry).is_some());
+        let entries = marked.map_or(entries, |place| &entries[..=place]);
+        let (began, former) = (context.time(), ClusterFacts::of(self.machine.published()));
+        let applied = self.machine.apply_group(began, entries, &|id| context.awaits_answer(id))?;
+        let last = applied.published.applied.index;
+        let entries = &entries[..entries.partition_point(|entry| entry.index <= last)];
+        let ended = context.time();
+        let took = ended.since(began);
+        context.carry_out(Effect::Applied { entries, applied: &applied, took })?;
+        if took >= PAUSE_MIN {
+            self.machine.paused(began, ended);
+        }
+        verdicts.extend(applied.changes.iter().map(|&(at, accepted)| (at, verdict(accepted))));
+        let mark = entries.last().and_then(Mark::of);
+        Ok(Unpublished { entries: Some(AppliedEntries { applied, began, ended, former, mark }) })
+    }
+
+    fn publish(&mut self, context: &Self::Context, group: Unpublished) -> Result<(), S> {
+        match group.entries {
+            Some(entries) => self.publish_entries(context, entries),
+            None => self.publish_snapshot(context),
+        }
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        Box::new(Export::new(self.machine.published()))
+    }
+
+    fn install(
+        &mut self,
+        context: &Self::Context,
+        records: &mut dyn Records,
+    ) -> Result<Unpublished, S> {
+        self.machine = context.install(records)?;
+        Ok(Unpublished { entries: None })
+    }
+
+    fn handle(&mut self, context: &Self::Context, request: Request) -> Result<(), S> {
+        let now = context.time();
+        let answer = |ticket, answer| context.carry_out(Effect::Answer { ticket, answer });
+        match request {
+            Request::AwaitIndex(index) => {
+                self.awaited = Some(index);
+                self.report_state(context);
+            }
+            Request::KeepAlive { ticket, id } => match self.machine.keep_alive(now, id) {
+                Renewal::Expired => self.too_late.push((ticket, id)),
+                renewal => answer(ticket, Answer::Renewal(renewal))?,
+            },
+            Request::Leases { ticket } => answer(ticket, Answer::Leases(self.machine.leases()))?,
+            Request::Replace(id) => {
+                let result = self.replace(context)?.map(|()| Output::Done);
+                context.notify_upkeep(upkeep::Event::Finished { id, result });
+            }
+            Request::ReportState(id) => {
+                self.report_state(context);
+                context.notify_upkeep(upkeep::Event::Finished { id, result: Ok(Output::Done) });
+            }
+            Request::TimeToLive { ticket, id } => {
+                let known = self.machine.is_primary();
+                let left = known.then(|| self.machine.time_to_live(now, id));
+                answer(ticket, Answer::Remaining(left))?;
+            }
+            Request::Watch(event) => {
+                self.hub.handle(now, event);
+                self.tell_watchers(context)?;
+            }
+            Request::Watchers { ticket } => answer(ticket, Answer::Watchers(self.hub.counts()))?,
+            Request::Withdraw { ticket } => self.too_late.retain(|(waiting, _)| *waiting != ticket),
+        }
+        Ok(())
+    }
+
+    /// Only the leader's lease deadlines count.
+    fn set_leading(&mut self, context: &Self::Context, term: Option<Term>) -> Result<(), S> {
+        match term {
+            Some(term) => {
+                self.term = term;
+                self.machine.promote(context.time());
+            }
+            None if self.machine.is_primary() => self.machine.demote(),
+            None => return Ok(()),
+        }
+        self.renew_again(context)
+    }
+
+    /// Advances one watcher that is behind by one step.
+    fn end_batch(&mut self, context: &Self::Context) -> Result<(), S> {
+        self.is_behind = self.hub.catch_up();
+        self.tell_watchers(context)
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        if self.is_behind {
+            return Some(Time::ZERO);
+        }
+        let compaction = self.machine.has_compaction().then(|| self.compaction_pace.due());
+        let deadlines = [self.machine.deadline(), self.hub.deadline(), compaction];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Handles timers and does one step of a compaction.
+    fn handle_timeout(&mut self, context: &Self::Context) -> Result<(), S> {
+        let now = context.time();
+        if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
+            let by_leader_of = Some(self.term);
+            for command in self.machine.handle_timeout(now) {
+                let command = Box::new(command);
+                context.carry_out(Effect::Propose { command, by_leader_of })?;
+            }
+        }
+        if self.hub.deadline().is_some_and(|deadline| deadline <= now) {
+            self.hub.handle_timeout(now);
+        }
+        let began = context.time();
+        if began >= self.compaction_pace.due()
+            && let (budget, step_rest) = self.next_step(began)
+            && let Some(compacted) = self.machine.compaction_step(budget)?
+        {
+            let took = context.time().since(began);
+            context.carry_out(Effect::Compacted { step: &compacted, took })?;
+            context.carry_out(Effect::Publish(&compacted.published))?;
+            if compacted.finished.is_some() {
+                context.carry_out(Effect::MergeSoon)?;
+            }
+            self.compaction_pace.stepped(began, context.time(), step_rest);
+            if let (Some(rest), None) = (self.compaction_rest, compacted.finished) {
+                self.compaction_pace.rest_until(context.time() + rest);
+            }
+        }
+        self.end_batch(context)
+    }
+}
+
+impl<S> EtcdMachine<S> {
+    fn next_step(&mut self, now: Time) -> (Budget, StepRest) {
+        let least = self.compaction_budget;
+        self.compaction_growth
+            .as_mut()
+            .map_or((least, StepRest::Normal), |growth| growth.next(now, least))
+    }
+
+    fn publish_entries(
+        &mut self,
+        context: &dyn Context<S>,
+        entries: AppliedEntries,
+    ) -> Result<(), S> {
+        let AppliedEntries { applied, began, ended, former, mark } = entries;
+        let Applied {
+            completions,
+            changes: _,
+            events,
+            unlisted,
+            published,
+            compacted,
+            compacted_before,
+            proposals,
+            tokens,
+            managed: _,
+            tally: _,
+        } = applied;
+        if let Some(growth) = &mut self.compaction_growth {
+            let versions = events.iter().filter(|_| published.is_compacting());
+            growth
+                .applied(ended, versions.flat_map(|all| &all.events).map(|one| one.encoded.len()));
+        }
+        if !events.is_empty() {
+            self.hub.handle(began, watch::Event::Changed { changes: events });
+        }
+        if let Some(unlisted) = unlisted {
+            let snapshot = published.snapshot.clone();
+            self.hub.handle(began, watch::Event::Unlisted { unlisted, snapshot });
+        }
+        if let Some(revision) = compacted {
+            self.hub.handle(began, watch::Event::Compacted { revision });
+        }
+        if let Some(former) = compacted_before {
+            let published = &published;
+            context.carry_out(Effect::CompactionScheduled { published, former })?;
+        }
+        if !tokens.is_empty() {
+            context.carry_out(Effect::Tokens(tokens))?;
+        }
+        if planted!(AnswerBeforePublish) {
+            context.carry_out(Effect::Completed(completions.clone()))?;
+        }
+        self.publish_state(context, &published)?;
+        self.report_group(context, mark, &former);
+        // A client that has its answer must find its write in the published state.
+        context.carry_out(Effect::Completed(completions))?;
+        for command in proposals {
+            let command = Box::new(command);
+            context.carry_out(Effect::Propose { command, by_leader_of: None })?;
+        }
+        self.renew_again(context)
+    }
+
+    fn publish_snapshot(&mut self, context: &dyn Context<S>) -> Result<(), S> {
+        let published = Arc::clone(self.machine.published());
+        let (revision, compacted) = (published.snapshot.revision(), published.snapshot.compacted());
+        self.hub.handle(context.time(), watch::Event::Restored { revision, compacted });
+        // One of the entries that the snapshot replaces may have ended a token.
+        context.carry_out(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
+        self.publish_state(context, &published)?;
+        context.notify_upkeep(upkeep::Event::Replaced(published));
+        self.renew_again(context)
+    }
+
+    /// Continues with the copy of a repair, at the same applied position. The context applies
+    /// the last entries to the copy, replaces the engine's content with it atomically, and opens a
+    /// new state machine. After an inner error, nothing has changed.
+    fn replace(&mut self, context: &dyn Context<S>) -> Result<Result<(), TaskError>, S> {
+        let mut machine = match context.replace_with_copy(&marker(self.machine.published()))? {
+            Ok(machine) => machine,
+            Err(error) => return Ok(Err(error)),
+        };
+        if self.machine.is_primary() {
+            machine.promote(context.time());
+        }
+        let published = Arc::clone(machine.published());
+        self.machine = machine;
+        self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());
+        // A token may have been granted by a wrong password.
+        context.carry_out(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
+        self.publish_state(context, &published)?;
+        context.notify_upkeep(upkeep::Event::Replaced(published));
+        self.renew_again(context).map(Ok)
+    }
+
+    /// Reports the state after a group to upkeep, if that acts on it.
+    fn report_group(
+        &mut self,
+        context: &dyn Context<S>,
+        mark: Option<Mark>,
+        former: &ClusterFacts,
+    ) {
+        let state = self.machine.published();
+        let is_awaited = self.awaited.is_some_and(|awaited| awaited <= state.applied.index);
+        if let Some(mark) = mark {
+            context.notify_upkeep(upkeep::Event::Marked { mark, state: Arc::clone(state) });
+        } else if is_awaited || former.is_outdated_by(state) {
+            self.report_state(context);
+        }
+    }
+
+    /// Reports the published state to upkeep.
+    fn report_state(&mut self, context: &dyn Context<S>) {
+        let published = self.machine.published();
+        self.awaited.take_if(|awaited| *awaited <= published.applied.index);
+        context.notify_upkeep(upkeep::Event::Applied(Arc::clone(published)));
+    }
+
+    /// Sends events to watchers before the new state becomes visible to reads. Otherwise a client
+    /// could read a revision, start to watch after it, and miss an event.
+    fn publish_state(
+        &mut self,
+        context: &dyn Context<S>,
+        published: &Arc<Published>,
+    ) -> Result<(), S> {
+        let reads = self.deliver(context)?;
+        context.carry_out(Effect::Publish(published))?;
+        reads.into_iter().try_for_each(|read| context.carry_out(Effect::ReadChanges(read)))
+    }
+
+    /// Tries late keep-alives again, because the lease may be revoked by now or this member may not
+    /// be the leader any more.
+    fn renew_again(&mut self, context: &dyn Context<S>) -> Result<(), S> {
+        let now = context.time();
+        for (ticket, id) in mem::take(&mut self.too_late) {
+            match self.machine.keep_alive(now, id) {
+                Renewal::Expired => self.too_late.push((ticket, id)),
+                renewal => {
+                    let answer = Answer::Renewal(renewal);
+                    context.carry_out(Effect::Answer { ticket, answer })?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn tell_watchers(&mut self, context: &dyn Context<S>) -> Result<(), S> {
+        let reads = self.deliver(context)?;
+        reads.into_iter().try_for_each(|read| context.carry_out(Effect::ReadChanges(read)))
+    }
+
+    /// Sends responses to watchers. Returns the reads that other watchers need.
+    fn deliver(&mut self, context: &dyn Context<S>) -> Result<Vec<watch::ReadRequest>, S> {
+        let mut reads = Vec::new();
+        while let Some(effect) = self.hub.poll() {
+            match effect {
+                watch::Effect::Deliver { stream, response } => {
+                    context.carry_out(Effect::Deliver { stream, response })?;
+                }
+                watch::Effect::Read(read) => reads.push(read),
+            }
+        }
+        Ok(reads)
+    }
+}
+
+fn verdict(is_accepted: bool) -> Verdict {
+    if is_accepted || planted!(RejectedChangeTaken) { Verdict::Accepted } else { Verdict::Rejected }
+}
+
+/// The marker from which a log can continue if the engine holds this state.
+#[must_use]
+pub fn marker(published: &Published) -> Marker {
+    Marker { position: published.applied, conf_state: (*published.conf_state).clone() }
+}

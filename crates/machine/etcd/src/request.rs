@@ -1,0 +1,64 @@
+//! Requests to one member's state machine, and their answers.
+
+use alloc::vec::Vec;
+
+use node::Ticket;
+use state::{Remaining, Renewal};
+use units::{Index, LeaseId};
+use upkeep::TaskId;
+
+/// Work for the state machine that does not go through the log.
+#[derive(Debug)]
+pub enum Request {
+    /// See [`upkeep::Effect::AwaitIndex`].
+    AwaitIndex(Index),
+    /// Renew a lease.
+    KeepAlive {
+        /// The request.
+        ticket: Ticket,
+        /// The lease.
+        id: LeaseId,
+    },
+    /// List all leases.
+    Leases {
+        /// The request.
+        ticket: Ticket,
+    },
+    /// See [`upkeep::Task::Replace`].
+    Replace(TaskId),
+    /// See [`upkeep::Task::ReportState`].
+    ReportState(TaskId),
+    /// Return the remaining time of a lease.
+    TimeToLive {
+        /// The request.
+        ticket: Ticket,
+        /// The lease.
+        id: LeaseId,
+    },
+    /// An event for the watch hub.
+    Watch(watch::Event),
+    /// Count the watchers.
+    Watchers {
+        /// The request.
+        ticket: Ticket,
+    },
+    /// Forget the keep-alive with this ticket, because the request has ended.
+    Withdraw {
+        /// The request.
+        ticket: Ticket,
+    },
+}
+
+/// The answer to a [`Request`].
+#[derive(Debug)]
+pub enum Answer {
+    /// All leases that this member knows.
+    Leases(Vec<LeaseId>),
+    /// The remaining time of a lease. The outer `None` means that this member is not the leader,
+    /// the inner `None` that the lease does not exist.
+    Remaining(Option<Option<Remaining>>),
+    /// The result of a keep-alive.
+    Renewal(Renewal),
+    /// The numbers of watch streams and watchers.
+    Watchers(watch::WatcherCounts),
+}

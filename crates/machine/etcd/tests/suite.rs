@@ -1,0 +1,177 @@
+//! Runs the suite of the contract on etcd's state machine.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Duration;
+
+use backend::{Backend, MemBackend, MemDisk, Records};
+use bytes::Bytes;
+use machine::Marker;
+use machine::suite::{self, Subject};
+use machine_etcd::{Context, Effect, EtcdMachine};
+use mvcc::Budget;
+use proto::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+};
+use state::{Command, Halt, LeaseConfig, Level, Machine, Member, Published};
+use units::{Entry, EntryKind, Index, NodeId, Term, Time};
+use upkeep::{Digest, TaskError};
+use watch::Hub;
+
+const CONFIG: state::Config = state::Config {
+    node: NodeId(1),
+    lease: LeaseConfig {
+        ttl_min_s: 2,
+        election_timeout: Duration::from_secs(1),
+        retry: Duration::from_secs(7),
+        checkpoint_every: None,
+    },
+    quota_bytes: None,
+    learners_max: 1,
+    store_checkpoints: false,
+    retention: None,
+    level: Level::NEWEST,
+};
+
+/// Small steps, so that snapshots and crashes interrupt a compaction.
+const COMPACTION_BUDGET: Budget = Budget { versions_max: 2, bytes_max: 1 << 10 };
+
+/// The engine is synced when a multiple of this index is published.
+const SYNC_EVERY: u64 = 6;
+
+#[derive(Default)]
+struct InMemory {
+    disk: MemDisk,
+    engine: Option<Arc<dyn Backend>>,
+    published: RefCell<Option<Arc<Published>>>,
+    durable: Cell<Index>,
+}
+
+impl InMemory {
+    fn engine(&self) -> Arc<dyn Backend> {
+        self.engine.clone().expect("the engine is open")
+    }
+}
+
+impl Context<Halt> for InMemory {
+    fn time(&self) -> Time {
+        Time::ZERO
+    }
+
+    fn carry_out(&self, effect: Effect<'_>) -> Result<(), Halt> {
+        if let Effect::Publish(published) = effect {
+            self.published.replace(Some(Arc::clone(published)));
+            if published.applied.index.0.is_multiple_of(SYNC_EVERY) {
+                self.engine().sync()?;
+                self.durable.set(published.applied.index);
+            }
+        }
+        Ok(())
+    }
+
+    fn install(&self, records: &mut dyn Records) -> Result<Machine, Halt> {
+        self.engine().replace(records)?;
+        Machine::open(self.engine(), CONFIG)
+    }
+
+    fn notify_upkeep(&self, _: upkeep::Event) {}
+
+    fn perform_upkeep(&self, effect: upkeep::Effect) {
+        unreachable!("no upkeep runs that could request {effect:?}");
+    }
+
+    fn replace_with_copy(&self, _: &Marker) -> Result<Result<Machine, TaskError>, Halt> {
+        unreachable!("no upkeep runs that could request a repair");
+    }
+}
+
+impl Subject for InMemory {
+    type Machine = EtcdMachine<Halt>;
+    type State = Digest;
+
+    fn create() -> Self {
+        Self::default()
+    }
+
+    fn log() -> Vec<Entry> {
+        let members = [1, 2, 3].map(|id| Member {
+            id,
+            peer_urls: vec![format!("http://{id}")],
+            is_learner: false,
+            name: String::new(),
+            client_urls: Vec::new(),
+        });
+        let mut log = state::bootstrap(&members);
+        for command in commands() {
+            let (index, data) = (Index(log.len() as u64).next(), state::encode(&command));
+            log.push(Entry { kind: EntryKind::Normal, term: Term(2), index, data });
+        }
+        log
+    }
+
+    fn open(&mut self) -> Self::Machine {
+        self.engine = Some(Arc::new(MemBackend::open(&self.disk).expect("the disk is free")));
+        let machine = Machine::open(self.engine(), CONFIG).expect("no faults");
+        let published = Arc::clone(machine.published());
+        let progress_every = Duration::from_secs(600);
+        let watching = watch::Config { ring_bytes_max: 1 << 10, progress_every, seed: 0 };
+        let hub = Hub::new(watching, published.snapshot.revision(), published.snapshot.compacted());
+        self.published.replace(Some(published));
+        EtcdMachine::new(machine, hub, COMPACTION_BUDGET)
+    }
+
+    fn context(&self) -> &(dyn Context<Halt> + 'static) {
+        self
+    }
+
+    fn state(&self) -> Digest {
+        let published = self.published.borrow().clone().expect("the engine is open");
+        Digest::of(&published).expect("no faults")
+    }
+
+    fn durable(&self) -> Index {
+        self.durable.get()
+    }
+
+    fn unsynced(&self) -> usize {
+        self.disk.unsynced()
+    }
+
+    fn crash(&mut self, machine: Self::Machine, survivors: usize) {
+        self.disk.crash(survivors);
+        drop((machine, self.published.take(), self.engine.take()));
+    }
+}
+
+fn commands() -> Vec<Command> {
+    let none = Command::default;
+    let put = |key: &'static str, lease| {
+        let value = Bytes::from_static(b"value");
+        let put = PutRequest { key: key.into(), value, lease, ..PutRequest::default() };
+        Command { put: Some(put), ..none() }
+    };
+    let delete = DeleteRangeRequest { key: "b".into(), ..DeleteRangeRequest::default() };
+    let compaction = CompactionRequest { revision: 7, ..CompactionRequest::default() };
+    vec![
+        put("a", 0),
+        put("b", 0),
+        Command { lease_grant: Some(LeaseGrantRequest { id: 7, ttl: 60 }), ..none() },
+        put("c", 7),
+        put("a", 0),
+        // This put is refused, because its lease does not exist.
+        put("d", 8),
+        Command { delete_range: Some(delete), ..none() },
+        put("a", 7),
+        put("e", 0),
+        Command { compaction: Some(compaction), ..none() },
+        put("b", 0),
+        Command { lease_revoke: Some(LeaseRevokeRequest { id: 7 }), ..none() },
+        put("a", 0),
+        put("e", 0),
+    ]
+}
+
+#[test]
+fn etcds_machine_passes_the_suite() {
+    suite::run::<InMemory>();
+}

@@ -1,0 +1,34 @@
+//! What runs a pipeline on a real machine, for any state machine.
+//!
+//! `host` builds etcd's member from these pieces, and `replica` a member with another state
+//! machine. Other programs use one of these two crates.
+//!
+//! # Invariants
+//!
+//! - Work is done in the order in which it was queued, and no request is answered twice.
+//! - A received snapshot is complete, checked and durable before the node learns of it.
+//!
+//! # What it does not know
+//!
+//! What commands and records mean, and which parts exist.
+//!
+//! # Where to start
+//!
+//! [`BlockingQueue::serve`] is the loop of a thread. [`Waiters`] has the callers that wait for it.
+//! A snapshot leaves as an [`Export`], and arrives in a [`Spool`].
+
+mod blocking;
+mod clock;
+mod content;
+mod ids;
+mod spool;
+mod steps;
+mod waiters;
+
+pub use blocking::{BlockingQueue, CLIENT_WORK_MAX, FRAME_WORK_MAX, STATE_WORK_MAX};
+pub use clock::{Clock, Pause, unix_ms};
+pub use content::{Export, Import};
+pub use ids::{Ids, entropy};
+pub use spool::{Chunks, Spool};
+pub use steps::{catch_panic, on_the_wire, panic_message, read_entries};
+pub use waiters::Waiters;
