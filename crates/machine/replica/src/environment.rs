@@ -1,0 +1,194 @@
+//! Carries out the effects of the pipeline and of the state machine.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use backend::Fault;
+use bytes::Bytes;
+use hosting::{BlockingQueue, CLIENT_WORK_MAX, Clock, Export, Ids, Spool, Waiters, on_the_wire};
+use machine::kit::Command;
+use machine::{BasicContext, Snapshot, StateMachine};
+use node::{Event, Marker, SpoolTicket, Ticket, Urgency};
+use parking_lot::Mutex;
+use pipeline::{
+    Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner,
+};
+use raftlog::LogReader;
+use tokio::sync::watch;
+use transport::Transport;
+use units::{Index, NodeId, Term, Time};
+
+use crate::error::{RequestError, StopReason};
+
+/// A state machine that a [`Replica`](crate::Replica) can run. Every machine with these associated
+/// types implements it.
+pub trait BasicMachine:
+    StateMachine<Context = dyn BasicContext, Error = Fault, Request: Send> + Send + 'static
+{
+}
+
+impl<M> BasicMachine for M where
+    M: StateMachine<Context = dyn BasicContext, Error = Fault, Request: Send> + Send + 'static
+{
+}
+
+/// Owns the log's reader, so that a slow read delays no other thread.
+pub(crate) struct OldEntries(pub(crate) Arc<dyn LogReader>);
+
+impl Owner for OldEntries {
+    /// The first index, the last one, and the most bytes. The node limits the number of reads.
+    type Work = (Index, Index, usize);
+
+    fn deadline(&self) -> Option<Time> {
+        None
+    }
+}
+
+/// What the threads of a member share.
+pub(crate) struct Shared<M: BasicMachine> {
+    pub(crate) clock: Clock,
+    pub(crate) ids: Ids,
+    pub(crate) orderer: BlockingQueue<Orderer<M>>,
+    pub(crate) log_writer: BlockingQueue<LogWriter>,
+    pub(crate) old_entries: BlockingQueue<OldEntries>,
+    pub(crate) applier: BlockingQueue<Applier<M>>,
+    /// Proposals and reads. The answer to a read is empty.
+    pub(crate) waiters: Waiters<Result<Bytes, RequestError>>,
+    pub(crate) spool: Spool,
+    /// `None` before the member has started, and once it has stopped.
+    pub(crate) transport: Mutex<Option<Arc<dyn Transport>>>,
+    pub(crate) leader: Mutex<Option<NodeId>>,
+    pub(crate) snapshots_installed: AtomicU64,
+    pub(crate) stop_reason: watch::Sender<Option<StopReason>>,
+}
+
+impl<M: BasicMachine> Shared<M> {
+    /// Queues an event for the node, however much work waits already.
+    pub(crate) fn post(&self, event: Event) {
+        self.orderer.post(OrderWork::Event(event));
+    }
+
+    /// Stops the member. Work that waits is dropped, and requests are answered with an error.
+    pub(crate) fn stop(&self, reason: StopReason) {
+        self.stop_reason.send_modify(|known| _ = known.get_or_insert(reason));
+        self.orderer.abort();
+        self.log_writer.abort();
+        self.old_entries.abort();
+        self.applier.abort();
+        self.waiters.close(|| Err(RequestError::Stopped));
+        // The transport is dropped without the lock.
+        let transport = self.transport.lock().take();
+        drop(transport);
+    }
+
+    fn transport(&self) -> Option<Arc<dyn Transport>> {
+        self.transport.lock().clone()
+    }
+}
+
+impl<M: BasicMachine> Environment for Shared<M> {
+    type StopReason = StopReason;
+    type Machine = M;
+    type Queue<O: Owner> = BlockingQueue<O>;
+
+    fn orderer(&self) -> &BlockingQueue<Orderer<M>> {
+        &self.orderer
+    }
+
+    fn log_writer(&self) -> &BlockingQueue<LogWriter> {
+        &self.log_writer
+    }
+
+    fn applier(&self) -> &BlockingQueue<Applier<M>> {
+        &self.applier
+    }
+
+    fn machine_context(&self) -> &(dyn BasicContext + 'static) {
+        self
+    }
+
+    fn machine_failed(fault: Fault) -> StopReason {
+        fault.into()
+    }
+
+    fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    /// A state machine may sync its files while it applies entries. That must not delay heartbeats.
+    fn inline(&self) -> Inline {
+        Inline::NOTHING
+    }
+
+    fn requests_in_flight(&self) -> usize {
+        self.waiters.len()
+    }
+
+    fn perform(&self, effect: Effect<'_>) -> Result<(), StopReason> {
+        match effect {
+            Effect::Answer { ticket, answer: Answer::Readable } => {
+                self.waiters.answer(ticket, Ok(Bytes::new()));
+            }
+            Effect::Answer { ticket, answer: Answer::Rejected(why) } => {
+                self.waiters.answer(ticket, Err(RequestError::Refused(why)));
+            }
+            Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
+            Effect::Leadership(leadership) => *self.leader.lock() = leadership.leader,
+            Effect::Outdated { leader, index } => {
+                return Err(StopReason::Outdated { leader, index });
+            }
+            Effect::ReadLog { first, last, bytes_max } => {
+                self.old_entries.post((first, last, bytes_max));
+            }
+            Effect::Removed => return Err(StopReason::Removed),
+            Effect::Send { to, lane, frame } => {
+                if let Some(transport) = self.transport() {
+                    transport.send(to, on_the_wire(lane), frame);
+                }
+            }
+            Effect::SendSnapshot { to, header, records } => {
+                if let Some(transport) = self.transport() {
+                    transport.send_snapshot(to, header, Box::new(Export::new(records)));
+                }
+            }
+            Effect::SnapshotInstalled { .. } => {
+                self.spool.installed().map_err(StopReason::io("removing an installed snapshot"))?;
+                self.snapshots_installed.fetch_add(1, Ordering::Relaxed);
+            }
+            // This member asks for no status and measures no timers. The pipeline tells the state
+            // machine when it leads.
+            Effect::Answer { answer: Answer::Status(_), .. }
+            | Effect::LeaderReady { .. }
+            | Effect::StatusReported { .. }
+            | Effect::TimersHandled(_) => {}
+        }
+        Ok(())
+    }
+
+    fn open_snapshot(&self, spool: SpoolTicket, marker: &Marker) -> Result<Snapshot, StopReason> {
+        let records = self.spool.install(spool, marker.position.index, M::TABLES);
+        Ok(Box::new(records.map_err(StopReason::io("opening a received snapshot"))?))
+    }
+}
+
+impl<M: BasicMachine> BasicContext for Shared<M> {
+    fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    fn answer(&self, request: u64, outcome: Bytes) {
+        self.waiters.answer(Ticket(request), Ok(outcome));
+    }
+
+    fn propose(&self, term: Term, command: &[u8]) {
+        let ticket = Ticket(self.ids.draw());
+        let (command, urgency) = (Command::encode(ticket.0, command), Urgency::Ordinary);
+        let event = Event::Propose { ticket, command, urgency, by_leader_of: Some(term) };
+        // If too much work waits, the command is lost. The contract allows that.
+        drop(self.orderer.offer(OrderWork::Event(event), CLIENT_WORK_MAX));
+    }
+
+    fn report_durable(&self, index: Index) {
+        self.post(Event::Durable { index });
+    }
+}

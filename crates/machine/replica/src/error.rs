@@ -1,0 +1,87 @@
+//! Why a request has failed, and why a member has stopped.
+
+use pipeline::Rejected;
+use units::{Index, NodeId};
+
+/// Why a request has failed, or why its outcome is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequestError {
+    /// The request had no effect, and can be repeated.
+    #[error(transparent)]
+    Refused(node::Refusal),
+    /// This member has stopped. A command may still be applied.
+    #[error("the member has stopped")]
+    Stopped,
+    /// No answer has arrived in time. A command may still be applied.
+    #[error("the request has timed out")]
+    TimedOut,
+    /// The command exceeds [`Config::command_bytes_max`](crate::Config::command_bytes_max).
+    #[error("the command is too large")]
+    TooLarge,
+}
+
+impl<W> From<Rejected<W>> for RequestError {
+    fn from(rejected: Rejected<W>) -> Self {
+        match rejected {
+            Rejected::Closed(_) => Self::Stopped,
+            Rejected::Full(_) => Self::Refused(node::Refusal::TooManyRequests),
+        }
+    }
+}
+
+/// Why a member cannot start, or has stopped.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StopReason {
+    /// An invariant is broken. The text is the message of the panic.
+    #[error("a bug: {0}")]
+    Bug(String),
+    /// The settings are invalid, or do not fit the member's data.
+    #[error("invalid configuration: {0}")]
+    Config(String),
+    /// The operating system has reported an error.
+    #[error("{doing}: {error}")]
+    Io {
+        /// The operation that has failed.
+        doing: &'static str,
+        /// The operating system's error.
+        error: String,
+    },
+    /// The log has failed, or its data cannot be trusted.
+    #[error("the raft log failed: {0}")]
+    Log(#[from] raftlog::Fault),
+    /// The log and the state machine are intact, but do not fit together.
+    #[error("the state machine has applied index {applied}, but the log has {first} to {last}")]
+    LogAndMachineMismatch {
+        /// The state machine's applied index.
+        applied: Index,
+        /// The log's first index.
+        first: Index,
+        /// The log's last index.
+        last: Index,
+    },
+    /// The state machine has failed, or its data cannot be trusted.
+    #[error("the state machine failed: {0}")]
+    Machine(#[from] backend::Fault),
+    /// The log is an old copy, or was emptied.
+    #[error("the log lacks index {index}, but this member has acknowledged it to {leader}")]
+    Outdated {
+        /// The leader that has received the acknowledgement.
+        leader: NodeId,
+        /// The index.
+        index: Index,
+    },
+    /// The member was removed from the cluster.
+    #[error("the member was removed from the cluster")]
+    Removed,
+    /// The member was asked to stop.
+    #[error("the member was asked to stop")]
+    Requested,
+}
+
+impl StopReason {
+    pub(crate) fn io(doing: &'static str) -> impl FnOnce(std::io::Error) -> Self {
+        move |error| Self::Io { doing, error: error.to_string() }
+    }
+}

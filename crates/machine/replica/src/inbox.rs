@@ -1,0 +1,67 @@
+//! Receives frames and snapshots from the transport, and passes them to the node.
+
+use std::sync::Weak;
+
+use bytes::Bytes;
+use hosting::FRAME_WORK_MAX;
+use node::Event;
+use pipeline::OrderWork;
+use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSnapshot};
+use units::NodeId;
+
+use crate::environment::{BasicMachine, Shared};
+use crate::error::StopReason;
+
+/// The reference is weak, because the member owns the transport, and the transport owns this.
+pub(crate) struct Inbox<M: BasicMachine>(pub(crate) Weak<Shared<M>>);
+
+impl<M: BasicMachine> Inbox<M> {
+    /// If too much work waits, the event is dropped like a message that the network loses.
+    fn offer(&self, event: Event) {
+        if let Some(member) = self.0.upgrade() {
+            drop(member.orderer.offer(OrderWork::Event(event), FRAME_WORK_MAX));
+        }
+    }
+}
+
+impl<M: BasicMachine> Sink for Inbox<M> {
+    fn frame(&self, from: NodeId, _: Lane, frame: Bytes) {
+        self.offer(Event::Receive { from, frame });
+    }
+
+    // These members make no calls to each other. The transport tells a caller that there is no
+    // answer.
+    fn call(&self, _: NodeId, _: Bytes, _: Box<dyn Answer>) {}
+
+    fn called(&self, _: CallTicket, _: Result<Bytes, CallError>) {}
+
+    fn snapshot(
+        &self,
+        from: NodeId,
+        header: Bytes,
+        source: &mut dyn Source,
+    ) -> Result<(), UnreadableSnapshot> {
+        let member = self.0.upgrade().filter(|member| member.stop_reason.borrow().is_none());
+        let member = member.ok_or_else(|| UnreadableSnapshot("the member has stopped".into()))?;
+        let spool = member.spool.receive(source, &|| u64::MAX)?;
+        member.post(Event::SnapshotReceived { from, header, spool });
+        Ok(())
+    }
+
+    fn snapshot_sent(&self, to: NodeId, arrived: bool) {
+        // This event must not be dropped, because the node sends the peer no other snapshot before.
+        if let Some(member) = self.0.upgrade() {
+            member.post(Event::SnapshotSent { to, arrived });
+        }
+    }
+
+    fn unreachable(&self, peer: NodeId) {
+        self.offer(Event::Unreachable { peer });
+    }
+
+    fn removed(&self, _: NodeId) {
+        if let Some(member) = self.0.upgrade() {
+            member.stop(StopReason::Removed);
+        }
+    }
+}

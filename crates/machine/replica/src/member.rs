@@ -1,0 +1,240 @@
+//! Starts a member, sends it requests, and stops it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{Builder, JoinHandle};
+
+use bytes::Bytes;
+use consensus::Consensus;
+use hosting::{
+    BlockingQueue, CLIENT_WORK_MAX, Clock, Ids, STATE_WORK_MAX, Spool, Waiters, catch_panic,
+    entropy, read_entries, unix_ms,
+};
+use machine::kit::{Command, founding_entries};
+use node::{Event, Marker, Node, ReadTicket, Ticket, Urgency};
+use parking_lot::Mutex;
+use pipeline::{
+    Applier, LogWriter, OrderWork, Orderer, StateWork, run_applier, run_log_writer, run_orderer,
+};
+use raftlog::Opened;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use transport::{Sink, Transport};
+use units::{NodeId, Term, Time};
+
+use crate::config::Config;
+use crate::environment::{BasicMachine, OldEntries, Shared};
+use crate::error::{RequestError, StopReason};
+use crate::inbox::Inbox;
+
+/// A running member. Its futures need a Tokio runtime with timers.
+///
+/// Dropping it stops the member, and blocks until its threads have ended. The log and the state
+/// machine are then closed. Work that waits is dropped, as in a crash.
+pub struct Replica<M: BasicMachine> {
+    config: Config,
+    shared: Arc<Shared<M>>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl<M: BasicMachine> Replica<M> {
+    /// Starts the member whose id is in the log. With a new log, it founds the cluster together
+    /// with the other members. Otherwise it applies the entries that the state machine lacks.
+    ///
+    /// `consensus` creates the consensus part, such as `Raft::new`. `connect` creates a transport
+    /// that delivers to the sink.
+    ///
+    /// # Errors
+    ///
+    /// When the settings are invalid, when the log and the state machine do not fit together, or
+    /// when a disk fails.
+    pub fn start<C: Consensus + 'static>(
+        config: Config,
+        machine: M,
+        mut log: Opened,
+        consensus: impl FnOnce(Time, consensus::Config, consensus::Start) -> C,
+        connect: impl FnOnce(Arc<dyn Sink>) -> Arc<dyn Transport>,
+    ) -> Result<Self, StopReason> {
+        let (id, applied) = (log.identity.node, machine.marker());
+        let (spool, start) = prepare(&config, &mut log, &applied)?;
+        let (clock, ids) = (Clock::start(), Ids::new(id, unix_ms()));
+        let consensus = consensus(clock.now(), config.consensus(id, entropy()), start);
+        let node = Node::new(
+            node::Config { id, first_read: ReadTicket(ids.draw()), trim: config.trim },
+            node::Start { applied, log: log.marker.position },
+            Box::new(consensus),
+        );
+        let shared = Arc::new(Shared {
+            clock,
+            ids,
+            orderer: BlockingQueue::new(Orderer::new(node), clock),
+            old_entries: BlockingQueue::new(OldEntries(log.log.reader()), clock),
+            log_writer: BlockingQueue::new(LogWriter::new(log.log), clock),
+            applier: BlockingQueue::new(Applier::new(machine), clock),
+            waiters: Waiters::new(),
+            spool,
+            transport: Mutex::new(None),
+            leader: Mutex::new(None),
+            snapshots_installed: AtomicU64::new(0),
+            stop_reason: watch::Sender::new(None),
+        });
+        let transport = connect(Arc::new(Inbox(Arc::downgrade(&shared))));
+        let peers: Vec<_> = config.members.iter().filter(|peer| peer.id != id).cloned().collect();
+        transport.set_peers(&peers);
+        *shared.transport.lock() = Some(transport);
+        let mut replica = Self { config, shared, threads: Vec::new() };
+        replica.start_threads(id)?;
+        Ok(replica)
+    }
+
+    /// Proposes a command through any member, and returns the state machine's answer.
+    ///
+    /// # Errors
+    ///
+    /// When the command is refused, or when its outcome is unknown.
+    pub async fn propose(&self, command: &[u8]) -> Result<Bytes, RequestError> {
+        if command.len() > self.config.command_bytes_max {
+            return Err(RequestError::TooLarge);
+        }
+        let ticket = Ticket(self.shared.ids.draw());
+        let (command, urgency) = (Command::encode(ticket.0, command), Urgency::Ordinary);
+        self.ask(ticket, Event::Propose { ticket, command, urgency, by_leader_of: None }).await
+    }
+
+    /// Waits until this member's state machine has published every command that was answered
+    /// anywhere in the cluster before this call.
+    ///
+    /// # Errors
+    ///
+    /// When a leader and a quorum do not confirm this in time.
+    pub async fn linearize(&self) -> Result<(), RequestError> {
+        let ticket = Ticket(self.shared.ids.draw());
+        self.ask(ticket, Event::Read { ticket }).await.map(drop)
+    }
+
+    /// Queues a request for [`StateMachine::handle`](machine::StateMachine::handle).
+    ///
+    /// # Errors
+    ///
+    /// When too much work waits, or when the member has stopped.
+    pub fn send(&self, request: M::Request) -> Result<(), RequestError> {
+        Ok(self.shared.applier.offer(StateWork::Request(request), STATE_WORK_MAX)?)
+    }
+
+    /// The current leader, as far as this member knows.
+    #[must_use]
+    pub fn leader(&self) -> Option<NodeId> {
+        *self.shared.leader.lock()
+    }
+
+    /// How many snapshots this member has installed since its start.
+    #[must_use]
+    pub fn snapshots_installed(&self) -> u64 {
+        self.shared.snapshots_installed.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the member has stopped by itself, and returns the reason.
+    pub async fn stopped(&self) -> StopReason {
+        let mut reason = self.shared.stop_reason.subscribe();
+        let known = reason.wait_for(Option::is_some).await;
+        known.ok().and_then(|known| known.clone()).unwrap_or(StopReason::Requested)
+    }
+
+    async fn ask(&self, ticket: Ticket, event: Event) -> Result<Bytes, RequestError> {
+        let shared = &*self.shared;
+        let answered = shared.waiters.register(ticket)?;
+        if let Err(rejected) = shared.orderer.offer(OrderWork::Event(event), CLIENT_WORK_MAX) {
+            // There is nothing to withdraw, and the queue may be full.
+            shared.waiters.take(ticket);
+            return Err(rejected.into());
+        }
+        let _waiting = WaitingRequest { shared, ticket };
+        let answer = timeout(self.config.request_timeout, answered).await;
+        answer.map_err(|_| RequestError::TimedOut)?.unwrap_or(Err(RequestError::Stopped))
+    }
+
+    fn start_threads(&mut self, id: NodeId) -> Result<(), StopReason> {
+        self.spawn(format!("keep-{id}"), |shared| {
+            shared.log_writer.serve(|writer, work| run_log_writer(shared, writer, work))
+        })?;
+        self.spawn(format!("read-{id}"), |shared| {
+            shared.old_entries.serve(|reader, reads| {
+                for (first, last, bytes_max) in reads {
+                    let entries = read_entries(&*reader.0, first, last, bytes_max)?;
+                    shared.post(Event::EntriesRead { first, entries });
+                }
+                Ok(())
+            })
+        })?;
+        self.spawn(format!("apply-{id}"), |shared| {
+            shared.applier.serve(|applier, work| run_applier(shared, applier, work))
+        })?;
+        self.spawn(format!("order-{id}"), |shared| {
+            shared.orderer.serve(|orderer, work| run_orderer(shared, orderer, work))
+        })
+    }
+
+    /// Starts a thread. If it fails or panics, the member stops.
+    fn spawn(
+        &mut self,
+        name: String,
+        run: fn(&Shared<M>) -> Result<(), StopReason>,
+    ) -> Result<(), StopReason> {
+        let shared = Arc::clone(&self.shared);
+        let thread = Builder::new().name(name).spawn(move || {
+            if let Err(reason) = catch_panic(|| run(&shared), StopReason::Bug) {
+                shared.stop(reason);
+            }
+        });
+        self.threads.push(thread.map_err(StopReason::io("starting a thread"))?);
+        Ok(())
+    }
+}
+
+impl<M: BasicMachine> Drop for Replica<M> {
+    fn drop(&mut self) {
+        self.shared.stop(StopReason::Requested);
+        // A thread has caught its panic, so there is no error to report.
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+    }
+}
+
+/// Dropping it withdraws the request from the node, unless it was answered.
+struct WaitingRequest<'a, M: BasicMachine> {
+    shared: &'a Shared<M>,
+    ticket: Ticket,
+}
+
+impl<M: BasicMachine> Drop for WaitingRequest<'_, M> {
+    fn drop(&mut self) {
+        if self.shared.waiters.take(self.ticket).is_some() {
+            self.shared.post(Event::Withdraw { ticket: self.ticket });
+        }
+    }
+}
+
+/// Makes the log match the state machine. Returns the state from which consensus starts.
+fn prepare(
+    config: &Config,
+    log: &mut Opened,
+    applied: &Marker,
+) -> Result<(Spool, consensus::Start), StopReason> {
+    let voters = config.voters(log.identity.node)?;
+    if let Some(voter) = applied.conf_state.voters.iter().find(|voter| !voters.contains(voter)) {
+        let problem = format!("the list of members lacks {voter}, a voter of the cluster");
+        return Err(StopReason::Config(problem));
+    }
+    let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
+        .map_err(StopReason::io("opening the folder for snapshots"))?;
+    // Founding sets term 1, so this also completes a first start that a crash has interrupted.
+    if log.hard_state.term == Term(0) && applied.position.index.0 == 0 {
+        pipeline::bootstrap(log, &founding_entries(&voters))?;
+    }
+    let start = pipeline::reconcile(log, applied, installing)?.map_err(|_| {
+        let (first, last) = (log.marker.position.index.next(), log.last.index);
+        StopReason::LogAndMachineMismatch { applied: applied.position.index, first, last }
+    })?;
+    // Until here, the file explains why the state machine is ahead of the log.
+    spool.installed().map_err(StopReason::io("removing an installed snapshot"))?;
+    Ok((spool, start))
+}
