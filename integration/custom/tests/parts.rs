@@ -1,5 +1,7 @@
 //! Runs the test suites of etcdd's contracts on the parts of this crate.
 
+mod counter;
+
 mod engine {
     use std::path::Path;
 
