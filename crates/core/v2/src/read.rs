@@ -1,0 +1,155 @@
+//! Reads of a store that does not change.
+
+use alloc::vec::Vec;
+use core::fmt;
+
+use backend::{Fault, Step, View};
+
+use crate::message::{Code, Counters, Node, Rejection};
+use crate::path::{KEYS, Path};
+use crate::table::{self, Header, Summary};
+
+/// The most memory of a listing. Its JSON takes about as much again, and both must fit into a
+/// member with 1 GiB. Small in tests, so that it is reached there.
+const LISTING_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 128 << 20 };
+
+/// etcd's parameter `recursive` of a read or a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The node itself. A listing also has the children of a directory.
+    Node,
+    /// The node and everything below it.
+    Tree,
+}
+
+/// A node with the nodes below it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The node.
+    pub node: Node,
+    /// The children that are not hidden, sorted by name.
+    pub children: Vec<Listing>,
+}
+
+/// The store in one view of the engine.
+pub struct Store<'a> {
+    pub(crate) view: &'a dyn View,
+    pub(crate) header: Header,
+}
+
+impl<'a> Store<'a> {
+    /// Opens the store. This reads one record.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn open(view: &'a dyn View) -> Result<Self, Fault> {
+        Ok(Self { view, header: Header::read(view)? })
+    }
+
+    /// The index and the size.
+    #[must_use]
+    pub fn summary(&self) -> Summary {
+        self.header.summary()
+    }
+
+    /// The numbers of writes.
+    #[must_use]
+    pub fn counters(&self) -> &Counters {
+        &self.header.counters
+    }
+
+    /// Reads a node, and lists it if it is a directory. Expired nodes exist until a
+    /// [sync](crate::Request::sync) removes them.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is a missing node, or a listing that is too large.
+    pub fn get(&self, path: &Path, scope: Scope) -> Result<Result<Listing, Rejection>, Fault> {
+        let index = self.header.index;
+        let mut listing = match table::locate(self.view, path)?.existing(index) {
+            Ok(node) => Listing { node, children: Vec::new() },
+            Err(rejection) => return Ok(Err(rejection)),
+        };
+        let mut bytes = 0;
+        self.list(&mut listing, scope, &mut bytes)?;
+        if bytes > LISTING_BYTES_MAX {
+            let cause = b"the listing is too large; read its directories separately";
+            return Ok(Err(Rejection::new(Code::Internal, cause, index)));
+        }
+        Ok(Ok(listing))
+    }
+
+    /// Reads a node without listing it.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn node(&self, path: &Path) -> Result<Option<Node>, Fault> {
+        table::node(self.view, path)
+    }
+
+    /// When the next node expires, in nanoseconds since 1970; `None` if no node has a TTL.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn next_expiry_ns(&self) -> Result<Option<i64>, Fault> {
+        Ok(table::first_expiry(self.view)?.map(|(time_ns, _)| time_ns))
+    }
+
+    /// Whether the authentication of the v2 API is enabled: `/enabled` among users and roles has
+    /// the value `true`.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn is_auth_enabled(&self) -> Result<bool, Fault> {
+        let value = self.node(&Path::auth(b"/enabled"))?.and_then(|node| node.value);
+        Ok(value.is_some_and(|value| value == "true"))
+    }
+
+    /// Whether there are keys, directories, users or roles.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn has_data(&self) -> Result<bool, Fault> {
+        Ok(table::has_content(self.view, KEYS)?
+            || table::has_content(self.view, &Path::auth(b"/users").0)?
+            || table::has_content(self.view, &Path::auth(b"/roles").0)?)
+    }
+
+    /// Adds the children to a listing, and their memory to `bytes`. Stops above the limit.
+    fn list(&self, listing: &mut Listing, scope: Scope, bytes: &mut usize) -> Result<(), Fault> {
+        if !listing.node.is_directory || *bytes > LISTING_BYTES_MAX {
+            return Ok(());
+        }
+        let prefix = table::content_prefix(&listing.node.path);
+        table::scan(self.view, &prefix, &prefix, &mut |key, record| {
+            let name = &key[prefix.len()..];
+            if let Some(slash) = name.iter().position(|byte| *byte == b'/') {
+                return Ok(Step::Seek(table::after_prefix(&key[..=prefix.len() + slash])));
+            }
+            if !name.starts_with(b"_") {
+                let node = table::scanned_node(key, record)?;
+                *bytes += size_of::<Listing>() + table::size(&node);
+                listing.children.push(Listing { node, children: Vec::new() });
+            }
+            Ok(if *bytes > LISTING_BYTES_MAX { Step::Stop } else { Step::Next })
+        })?;
+        if scope == Scope::Tree {
+            for child in &mut listing.children {
+                self.list(child, scope, bytes)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Store<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store").field("header", &self.header).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,237 @@
+//! The records of the store. Long keys are folded.
+//!
+//! ```text
+//!   "e" · expiry i64 BE · path   → empty
+//!   "h" · index u64 BE           → Event
+//!   "m"                          → Header
+//!   "n" · path                   → Node, without its path
+//! ```
+//!
+//! The nodes below a directory are therefore one range of keys, in the order of their names.
+
+use alloc::format;
+use alloc::vec::Vec;
+use core::fmt::Display;
+use core::ops::Bound;
+
+use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
+use bytes::Bytes;
+use mvcc::Unfolded;
+use prost::Message;
+
+use crate::message::{Code, Counters, Node, Rejection};
+use crate::path::{KEYS, Path};
+
+/// The table of the store.
+pub const TABLE: Table = Table { id: 15, name: "v2" };
+
+/// The length of the history, as in etcd.
+pub const EVENTS_MAX: u64 = 1000;
+
+/// The index of an unused store. That of etcd has made three changes for its first member.
+const FIRST_INDEX: u64 = 3;
+
+pub(crate) const EXPIRIES: &[u8] = b"e";
+pub(crate) const HISTORY: &[u8] = b"h";
+pub(crate) const HEADER: &[u8] = b"m";
+const NODES: &[u8] = b"n";
+
+/// The index and the size of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The index of the last change.
+    pub index: u64,
+    /// The size of the nodes. The history does not count, so that a deletion frees space.
+    pub bytes: u64,
+    /// Whether the table has records.
+    pub is_used: bool,
+}
+
+/// The view of an engine without records, for a store that is only in memory.
+#[derive(Clone, Copy, Debug)]
+pub struct NoRecords;
+
+impl View for NoRecords {
+    fn get(&self, _table: Table, _key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        Ok(None)
+    }
+
+    fn scan(
+        &self,
+        _table: Table,
+        _bounds: Bounds<'_>,
+        _direction: Direction,
+        _projection: Projection,
+        _visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
+    ) -> Result<(), Fault> {
+        Ok(())
+    }
+}
+
+/// The record that describes the whole store.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Header {
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    /// The history begins after this index.
+    #[prost(uint64, tag = "2")]
+    pub(crate) cleared: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) node_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) history_bytes: u64,
+    #[prost(message, required, tag = "5")]
+    pub(crate) counters: Counters,
+    /// The path of a removed directory whose content still has records; empty if there is none.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub(crate) removed: Bytes,
+}
+
+impl Header {
+    pub(crate) fn unused() -> Self {
+        Self { index: FIRST_INDEX, ..Self::default() }
+    }
+
+    pub(crate) fn read(view: &dyn View) -> Result<Self, Fault> {
+        let stored = view.get(TABLE, HEADER)?;
+        stored.map_or_else(|| Ok(Self::unused()), |bytes| Self::decode(bytes).map_err(damaged))
+    }
+
+    pub(crate) fn summary(&self) -> Summary {
+        Summary { index: self.index, bytes: self.node_bytes, is_used: *self != Self::unused() }
+    }
+}
+
+/// The result of following a path.
+pub(crate) enum Located {
+    Found(Node),
+    /// This is the first node on the path that does not exist.
+    Missing(Path),
+    /// The path leads through this file.
+    Blocked(Path),
+}
+
+impl Located {
+    /// The node, or the rejection of a request that needs it.
+    pub(crate) fn existing(self, index: u64) -> Result<Node, Rejection> {
+        match self {
+            Self::Found(node) => Ok(node),
+            Self::Missing(path) => Err(Rejection::new(Code::KeyNotFound, path.relative(), index)),
+            Self::Blocked(path) => Err(Rejection::new(Code::NotADirectory, path.relative(), index)),
+        }
+    }
+}
+
+pub(crate) fn locate(view: &dyn View, path: &Path) -> Result<Located, Fault> {
+    if let Some(node) = node(view, path)? {
+        return Ok(Located::Found(node));
+    }
+    for ancestor in path.ancestors() {
+        match node(view, &ancestor)? {
+            Some(node) if node.is_directory => {}
+            Some(_) => return Ok(Located::Blocked(ancestor)),
+            None => return Ok(Located::Missing(ancestor)),
+        }
+    }
+    Ok(Located::Missing(path.clone()))
+}
+
+pub(crate) fn node(view: &dyn View, path: &Path) -> Result<Option<Node>, Fault> {
+    if path.0 == KEYS {
+        return Ok(Some(Node::directory(path, 0)));
+    }
+    let Some(record) = Unfolded(view).get(TABLE, &node_key(&path.0))? else { return Ok(None) };
+    Ok(Some(Node { path: path.0.clone(), ..Node::decode(record).map_err(damaged)? }))
+}
+
+/// Parses a record that a scan has found.
+pub(crate) fn scanned_node(key: &[u8], record: &[u8]) -> Result<Node, Fault> {
+    let path = Bytes::copy_from_slice(&key[NODES.len()..]);
+    Ok(Node { path, ..Node::decode(record).map_err(damaged)? })
+}
+
+/// Whether there are nodes below this path.
+pub(crate) fn has_content(view: &dyn View, path: &[u8]) -> Result<bool, Fault> {
+    let (prefix, mut found) = (content_prefix(path), false);
+    scan(view, &prefix, &prefix, &mut |_, _| {
+        found = true;
+        Ok(Step::Stop)
+    })?;
+    Ok(found)
+}
+
+/// The time and the path of the node that expires first.
+pub(crate) fn first_expiry(view: &dyn View) -> Result<Option<(i64, Path)>, Fault> {
+    let mut first = None;
+    scan(view, EXPIRIES, EXPIRIES, &mut |key, _| {
+        let parts = key[EXPIRIES.len()..].split_first_chunk::<8>();
+        let (time, path) = parts.ok_or_else(|| damaged("the key of an expiry is too short"))?;
+        first = Some((i64::from_be_bytes(*time), Path(Bytes::copy_from_slice(path))));
+        Ok(Step::Stop)
+    })?;
+    Ok(first)
+}
+
+/// Called with the key and the value of each record.
+type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<Step, Fault>;
+
+/// Visits the records with a prefix, from the key `first` on. The prefix ends with an ASCII byte.
+pub(crate) fn scan(
+    view: &dyn View,
+    prefix: &[u8],
+    first: &[u8],
+    visit: Visitor<'_>,
+) -> Result<(), Fault> {
+    let (end, mut fault) = (after_prefix(prefix), None);
+    let bounds = (Bound::Included(first), Bound::Excluded(&end[..]));
+    Unfolded(view).scan(
+        TABLE,
+        bounds,
+        Direction::Ascending,
+        Projection::Records,
+        &mut |key, value| {
+            visit(key, value).unwrap_or_else(|found| {
+                fault = Some(found);
+                Step::Stop
+            })
+        },
+    )?;
+    fault.map_or(Ok(()), Err)
+}
+
+/// The first key after all keys with a prefix that ends with an ASCII byte.
+pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    *end.last_mut().expect("a prefix is not empty") += 1;
+    end
+}
+
+pub(crate) fn node_key(path: &[u8]) -> Vec<u8> {
+    [NODES, path].concat()
+}
+
+/// The prefix of the keys of all nodes below a directory.
+pub(crate) fn content_prefix(path: &[u8]) -> Vec<u8> {
+    [NODES, path, &b"/"[..]].concat()
+}
+
+pub(crate) fn expiry_key(node: &Node) -> Vec<u8> {
+    [EXPIRIES, &node.expiry_ns.to_be_bytes()[..], &node.path[..]].concat()
+}
+
+pub(crate) fn history_key(index: u64) -> Vec<u8> {
+    [HISTORY, &index.to_be_bytes()[..]].concat()
+}
+
+/// The bytes that a node counts for. The constant stands for its indexes and the engine's overhead.
+pub(crate) fn size(node: &Node) -> usize {
+    const OVERHEAD: usize = 64;
+    let records = 1 + usize::from(node.expiry_ns > 0);
+    records * (OVERHEAD + node.path.len()) + node.value.as_ref().map_or(0, Bytes::len)
+}
+
+/// The fault for a malformed record.
+pub(crate) fn damaged(what: impl Display) -> Fault {
+    Fault::Corrupt { file: format!("table {}", TABLE.name), what: format!("{what}") }
+}

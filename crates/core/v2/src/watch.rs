@@ -1,0 +1,79 @@
+//! Watches. A watch is a position in the history, so the writer of the store does not know it.
+
+use alloc::format;
+
+use backend::{Fault, Step};
+use prost::Message;
+
+use crate::message::{Action, Code, Event, Rejection};
+use crate::path::{Path, below, has_hidden_name};
+use crate::read::{Scope, Store};
+use crate::table::{self, HISTORY};
+
+/// The events of one path that a client has not received yet.
+#[derive(Clone, Debug)]
+pub struct Watch {
+    path: Path,
+    scope: Scope,
+    /// The index of the store when the watch began.
+    began: u64,
+    /// The first index that was not examined.
+    next: u64,
+}
+
+impl Watch {
+    /// Begins a watch at `wait_index`, or after the store's present `index` if that is 0.
+    #[must_use]
+    pub fn new(path: Path, scope: Scope, wait_index: u64, index: u64) -> Self {
+        let next = if wait_index == 0 { index + 1 } else { wait_index };
+        Self { path, scope, began: index, next }
+    }
+
+    /// The index that the store must reach before [`poll`](Self::poll) can return an event.
+    #[must_use]
+    pub fn next_index(&self) -> u64 {
+        self.next
+    }
+
+    /// Returns the next matching event, or `None` if the store has none yet. Each event is examined
+    /// once.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error means that the history has lost events that the watch
+    /// has not examined.
+    pub fn poll(&mut self, store: &Store<'_>) -> Result<Result<Option<Event>, Rejection>, Fault> {
+        let (index, cleared) = (store.header.index, store.header.cleared);
+        if self.next <= cleared {
+            let (oldest, asked) = (cleared + 1, self.next);
+            let cause = format!("the requested history has been cleared [{oldest}/{asked}]");
+            return Ok(Err(Rejection::new(Code::HistoryCleared, cause.as_bytes(), index)));
+        }
+        if self.next > index {
+            return Ok(Ok(None));
+        }
+        let mut found = None;
+        table::scan(store.view, HISTORY, &table::history_key(self.next), &mut |_, record| {
+            found = Some(Event::decode(record).map_err(table::damaged)?)
+                .filter(|event| self.matches(event));
+            Ok(if found.is_some() { Step::Stop } else { Step::Next })
+        })?;
+        self.next = found.as_ref().map_or(index, |event| event.node.modified) + 1;
+        Ok(Ok(found))
+    }
+
+    fn matches(&self, event: &Event) -> bool {
+        let (own, node) = (&self.path.0[..], &event.node);
+        if event.is_refresh {
+            return false;
+        }
+        if let Some(rest) = below(own, &node.path) {
+            // etcd hides nodes only from a watch that is already waiting.
+            let is_hidden = node.modified > self.began && has_hidden_name(rest);
+            return self.scope == Scope::Tree && !is_hidden;
+        }
+        let removes_tree =
+            node.is_directory && matches!(event.action(), Action::Delete | Action::Expire);
+        node.path == own || (removes_tree && below(&node.path, own).is_some())
+    }
+}

@@ -1,0 +1,355 @@
+//! Applying requests.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use backend::{Fault, Step, View};
+use bytes::Bytes;
+use mvcc::{Overlay, change_memory};
+use prost::Message;
+
+use crate::message::{Action, Code, Event, Method, Node, Rejection, Request};
+use crate::path::{DEPTH_MAX, KEYS, Path};
+use crate::table::{self, EVENTS_MAX, HEADER, Header, Located, Summary, TABLE};
+
+/// The history is shorter than [`EVENTS_MAX`] if it would exceed this size, because it does not
+/// count against the quota. It is enough for values of 30 KiB. Small in tests.
+const HISTORY_BYTES_MAX: u64 = if cfg!(test) { 1 << 20 } else { 64 << 20 };
+
+/// The result of [`apply`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Written {
+    /// The answer for the client. A sync has no event.
+    pub answer: Result<Option<Event>, Rejection>,
+    /// The index and the size afterwards.
+    pub summary: Summary,
+    /// The number of events.
+    pub events: u64,
+    /// The memory that the changes take until they are written.
+    pub memory_bytes: usize,
+    /// The request that completes this one. It must be applied before anything else.
+    pub rest: Option<Request>,
+}
+
+/// Applies a request. Removals stop when the changes take `bytes_max` bytes of memory. Where they
+/// stop has no effect on the final state.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Result<Written, Fault> {
+    let before = Header::read(&*tables)?;
+    let is_imported = request.imported_after.is_some();
+    let mut writer = Writer { tables, header: before.clone(), is_imported, memory_bytes: 0 };
+    let first = request.imported_after.unwrap_or(before.index);
+    writer.header.index = first;
+    let (answer, time_ns) = match request.method() {
+        Method::Sync => (Ok(None), request.time_ns),
+        Method::Put | Method::Post | Method::Delete => (writer.request(request)?.map(Some), 0),
+    };
+    let is_done = writer.remove_due(time_ns, bytes_max)?;
+    let last = writer.header.index;
+    let rest = (!is_done).then(|| {
+        let mut rest = Request::sync(time_ns);
+        rest.imported_after = is_imported.then_some(last);
+        rest
+    });
+    let memory_bytes = writer.memory_bytes;
+    let summary = writer.finish(&before);
+    Ok(Written { answer, summary, events: last - first, memory_bytes, rest })
+}
+
+/// Fills an empty table with the nodes of a store of etcd. `last_write` is the index of the last
+/// change of a client there.
+///
+/// The members of a cluster of etcd are converted from different places in their log, and must get
+/// equal tables. So this function and [imported requests](Request::imported_after) store only what
+/// all of them know: no history, no counters, and nothing at all if there are no nodes. etcd's
+/// index also counts changes of members. The store continues [`EVENTS_MAX`] after the last write,
+/// which is above every index that a client has seen.
+pub fn load(tables: &mut Overlay, nodes: &[Node], last_write: u64) {
+    let header = Header { index: last_write, ..Header::unused() };
+    let mut writer = Writer { tables, header, is_imported: true, memory_bytes: 0 };
+    for node in nodes {
+        writer.insert(node);
+    }
+    writer.finish(&Header::unused());
+}
+
+/// Why a request ends early.
+enum End {
+    Fault(Fault),
+    Rejected(Rejection),
+}
+
+impl From<Fault> for End {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+impl From<Rejection> for End {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection)
+    }
+}
+
+/// The node after a change, and the node before it.
+type Change = (Node, Option<Node>);
+
+struct Writer<'a> {
+    tables: &'a mut Overlay,
+    header: Header,
+    is_imported: bool,
+    memory_bytes: usize,
+}
+
+impl Writer<'_> {
+    fn request(&mut self, request: &Request) -> Result<Result<Event, Rejection>, Fault> {
+        let action = request.action();
+        match self.change(request, action) {
+            Ok((node, previous)) => {
+                let refreshes =
+                    matches!(action, Action::Set | Action::Update | Action::CompareAndSwap);
+                let is_refresh = request.is_refresh && refreshes;
+                let event = Event { action: action.into(), node, previous, is_refresh };
+                self.record(&event)?;
+                Ok(Ok(event))
+            }
+            Err(End::Rejected(rejection)) => {
+                self.header.counters.count_failure(action);
+                Ok(Err(rejection))
+            }
+            Err(End::Fault(fault)) => Err(fault),
+        }
+    }
+
+    /// All checks come before the first change.
+    fn change(&mut self, request: &Request, action: Action) -> Result<Change, End> {
+        let path = request.path();
+        let mut path = path.ok_or_else(|| self.reject(Code::InvalidField, b"invalid path"))?;
+        if request.method() == Method::Post {
+            let name = format!("/{:020}", self.header.index + 1);
+            path = Path([&path.0[..], name.as_bytes()].concat().into());
+        }
+        if path.0 == KEYS && action != Action::CompareAndDelete {
+            return Err(self.reject(Code::RootReadOnly, b"/"));
+        }
+        let located = table::locate(&*self.tables, &path)?;
+        if matches!(action, Action::Set | Action::Create) {
+            return self.create(request, &path, located);
+        }
+        let former = located.existing(self.header.index)?;
+        if matches!(action, Action::CompareAndSwap | Action::CompareAndDelete) {
+            self.compare(request, &former)?;
+        }
+        match request.method() {
+            Method::Delete => self.delete(request, former),
+            Method::Put | Method::Post | Method::Sync => self.update(request, former),
+        }
+    }
+
+    fn create(&mut self, request: &Request, path: &Path, located: Located) -> Result<Change, End> {
+        let (replaces, index) = (request.action() == Action::Set, self.header.index + 1);
+        let keeps_value = replaces && request.is_refresh;
+        let (former, missing) = match located {
+            Located::Missing(first) if !keeps_value => (None, Some(first)),
+            other => (Some(other.existing(self.header.index)?), None),
+        };
+        match &former {
+            Some(_) if !replaces => return Err(self.reject(Code::KeyExists, path.relative())),
+            Some(former) if former.is_directory => {
+                return Err(self.reject(Code::NotAFile, path.relative()));
+            }
+            Some(former) => self.erase(former),
+            None if path.is_too_long() => {
+                let cause = format!("the key is too long, or has more than {DEPTH_MAX} levels");
+                return Err(self.reject(Code::InvalidField, cause.as_bytes()));
+            }
+            None => {}
+        }
+        if let Some(first) = missing {
+            for parent in path.ancestors().filter(|parent| parent.0.len() >= first.0.len()) {
+                self.insert(&Node::directory(&parent, index));
+            }
+        }
+        let kept = former.as_ref().filter(|_| keeps_value).and_then(|node| node.value.clone());
+        let mut node = if request.is_directory {
+            Node::directory(path, index)
+        } else {
+            Node::file(path, kept.unwrap_or_else(|| request.value.clone()), index)
+        };
+        node.expiry_ns = request.expiry_ns.max(0);
+        self.insert(&node);
+        Ok((node, former))
+    }
+
+    fn compare(&self, request: &Request, node: &Node) -> Result<(), End> {
+        let Some(value) = &node.value else { return Err(self.reject(Code::NotAFile, node.key())) };
+        let mut parts: Vec<Vec<u8>> = Vec::new();
+        if !request.prev_value.is_empty() && request.prev_value != *value {
+            let part: [&[u8]; 5] = [b"[", &request.prev_value, b" != ", value, b"]"];
+            parts.push(part.concat());
+        }
+        if request.prev_index != 0 && request.prev_index != node.modified {
+            parts.push(format!("[{} != {}]", request.prev_index, node.modified).into_bytes());
+        }
+        if parts.is_empty() {
+            return Ok(());
+        }
+        Err(self.reject(Code::CompareFailed, &parts.join(&b' ')))
+    }
+
+    fn update(&mut self, request: &Request, former: Node) -> Result<Change, End> {
+        if former.is_directory && !request.value.is_empty() {
+            return Err(self.reject(Code::NotAFile, former.key()));
+        }
+        let modified = self.header.index + 1;
+        let mut node = Node { expiry_ns: request.expiry_ns.max(0), ..former.clone() };
+        // As in etcd, a directory keeps its index, and only the event has the new one.
+        if !node.is_directory {
+            node.modified = modified;
+            if !request.is_refresh {
+                node.value = Some(request.value.clone());
+            }
+        }
+        self.erase(&former);
+        self.insert(&node);
+        Ok((Node { modified, ..node }, Some(former)))
+    }
+
+    fn delete(&mut self, request: &Request, former: Node) -> Result<Change, End> {
+        if former.is_directory && !request.is_recursive {
+            if !request.is_directory {
+                return Err(self.reject(Code::NotAFile, former.key()));
+            }
+            if table::has_content(&*self.tables, &former.path)? {
+                return Err(self.reject(Code::DirectoryNotEmpty, former.key()));
+            }
+        }
+        Ok(self.remove(former))
+    }
+
+    /// Removes a node. [`remove_due`](Self::remove_due) removes the content of a directory.
+    fn remove(&mut self, former: Node) -> Change {
+        self.erase(&former);
+        if former.is_directory {
+            self.header.removed = former.path.clone();
+        }
+        let modified = self.header.index + 1;
+        (Node { value: None, expiry_ns: 0, modified, ..former.clone() }, Some(former))
+    }
+
+    /// Removes the content of a removed directory, and the nodes that expire up to this time.
+    /// Returns whether all are removed. Each call makes progress.
+    fn remove_due(&mut self, time_ns: i64, bytes_max: usize) -> Result<bool, Fault> {
+        while self.remove_content(bytes_max)? {
+            let first = if time_ns > 0 { table::first_expiry(&*self.tables)? } else { None };
+            let Some((_, path)) = first.filter(|(expiry_ns, _)| *expiry_ns <= time_ns) else {
+                return Ok(true);
+            };
+            if self.memory_bytes >= bytes_max.max(1) {
+                break;
+            }
+            let former = table::node(&*self.tables, &path)?;
+            let former = former.ok_or_else(|| table::damaged("an expiry has no node"))?;
+            let ((node, previous), action) = (self.remove(former), Action::Expire.into());
+            self.record(&Event { action, node, previous, is_refresh: false })?;
+        }
+        Ok(false)
+    }
+
+    /// Removes at least one node below the removed directory. Returns whether none is left.
+    fn remove_content(&mut self, bytes_max: usize) -> Result<bool, Fault> {
+        if self.header.removed.is_empty() {
+            return Ok(true);
+        }
+        let prefix = table::content_prefix(&self.header.removed);
+        let (mut nodes, mut bytes, mut is_all) = (Vec::new(), self.memory_bytes, true);
+        table::scan(&*self.tables, &prefix, &prefix, &mut |key, record| {
+            if bytes >= bytes_max && !nodes.is_empty() {
+                is_all = false;
+                return Ok(Step::Stop);
+            }
+            bytes += change_memory(key.len(), record.len());
+            nodes.push(table::scanned_node(key, record)?);
+            Ok(Step::Next)
+        })?;
+        for node in &nodes {
+            self.erase(node);
+        }
+        if is_all {
+            self.header.removed = Bytes::new();
+        }
+        Ok(is_all)
+    }
+
+    /// Raises the index, and adds the event to the history.
+    fn record(&mut self, event: &Event) -> Result<(), Fault> {
+        let header = &mut self.header;
+        header.index += 1;
+        if self.is_imported {
+            return Ok(());
+        }
+        header.counters.count_success(event.action());
+        let record = event.encode_to_vec();
+        header.history_bytes += record.len() as u64;
+        self.memory_bytes += change_memory(0, record.len());
+        self.tables.put(TABLE, table::history_key(header.index), record);
+        while header.index - header.cleared > EVENTS_MAX
+            || (header.history_bytes > HISTORY_BYTES_MAX && header.cleared + 1 < header.index)
+        {
+            header.cleared += 1;
+            let key = table::history_key(header.cleared);
+            if let Some(oldest) = self.tables.get(TABLE, &key)? {
+                header.history_bytes = header.history_bytes.saturating_sub(oldest.len() as u64);
+                self.tables.delete(TABLE, key);
+            }
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, node: &Node) {
+        let record = Node { path: Bytes::new(), ..node.clone() }.encode_to_vec();
+        self.memory_bytes += change_memory(node.path.len(), record.len());
+        self.tables.put_folded(TABLE, table::node_key(&node.path).into(), record.into());
+        if node.expiry_ns > 0 {
+            self.tables.put_folded(TABLE, table::expiry_key(node).into(), Bytes::new());
+        }
+        self.header.node_bytes += table::size(node) as u64;
+    }
+
+    fn erase(&mut self, node: &Node) {
+        self.memory_bytes += change_memory(node.path.len(), 0);
+        self.tables.delete_folded(TABLE, &table::node_key(&node.path));
+        if node.expiry_ns > 0 {
+            self.tables.delete_folded(TABLE, &table::expiry_key(node));
+        }
+        self.header.node_bytes = self.header.node_bytes.saturating_sub(table::size(node) as u64);
+    }
+
+    /// Writes the header if it has changed.
+    fn finish(self, before: &Header) -> Summary {
+        let Self { tables, mut header, is_imported, .. } = self;
+        if is_imported && header.node_bytes == 0 {
+            header = Header::unused();
+        } else if is_imported {
+            let index = header.index + EVENTS_MAX;
+            header = Header { index, cleared: index, counters: before.counters.clone(), ..header };
+        }
+        let summary = header.summary();
+        if header != *before {
+            if summary.is_used {
+                tables.put(TABLE, HEADER, header.encode_to_vec());
+            } else {
+                tables.delete(TABLE, HEADER);
+            }
+        }
+        summary
+    }
+
+    fn reject(&self, code: Code, cause: &[u8]) -> End {
+        End::Rejected(Rejection::new(code, cause, self.header.index))
+    }
+}
