@@ -17,6 +17,7 @@ use crate::alarm::{self, Alarms};
 use crate::answer::Answering;
 use crate::attached::Attached;
 use crate::downgrade;
+use crate::envelope::Envelope;
 use crate::keys::{check_put, revision};
 use crate::level::Version;
 use crate::level::{CommonVersion, Level, known_from, raised_by};
@@ -57,6 +58,7 @@ pub(crate) struct Work<'a> {
     pub(crate) cluster_version: Option<Version>,
     pub(crate) downgrade: Option<Version>,
     pub(crate) level: Level,
+    pub(crate) v2: v2store::Summary,
     /// The events for watchers.
     pub(crate) events: Vec<Arc<Changes>>,
     /// The revision of the last compaction in the group.
@@ -90,6 +92,9 @@ impl Work<'_> {
         if known_from(command) > self.level {
             return Ok(Err(Refusal::Unsupported));
         }
+        if let Some(envelope) = Envelope::of(command) {
+            return self.apply_v2(command, envelope);
+        }
         if let Err(refusal) = self.gate(command) {
             return Ok(Err(refusal));
         }
@@ -102,7 +107,7 @@ impl Work<'_> {
         let quota = Quota { bytes_max: self.config.quota_bytes };
         // The size is read before the command runs, because `cost` estimates what the command adds
         // to it.
-        let size = quota::size(self.group.store(), self.lessor.count());
+        let size = quota::size(self.group.store(), self.lessor.count(), self.v2);
         let fits = quota.allows(size, cost(command));
         // The quota may differ between members, so it must not decide whether the command runs.
         let result = self.run(command)?;

@@ -6,6 +6,10 @@
 //! One file must suit every etcd from 3.4 to 3.7, and etcd refuses data of a newer version. So a
 //! dump has no cluster version, which etcd then determines again, and the storage version 3.6,
 //! which has the same buckets as 3.7.
+//!
+//! If the store of the v2 API is used, it is in a further bucket, which etcd ignores. The storage
+//! version is then followed by a level: `3.6.0+6`. etcd ignores that, too. Versions of this program
+//! that would drop the bucket cannot parse it, and refuse the file.
 
 mod load;
 
@@ -19,6 +23,7 @@ use serde_json::json;
 use units::{NodeId, Revision};
 
 pub use self::load::{Bucket, Compactions, File, bump, load, set_members};
+use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
 use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
 pub use mvcc::Stored;
@@ -29,6 +34,9 @@ pub const CLUSTER: &str = "cluster";
 pub const KEY: &str = "key";
 /// The bucket of the applied index, the compactions and the storage version.
 pub const META: &str = "meta";
+/// The bucket of the v2 store. The keys of its table can be too long for a bucket, so the records
+/// are numbered: number u64 BE → length of the key u32 BE · key · value.
+pub const V2: &str = "etcdd_v2";
 const MEMBERS: &str = "members";
 const MEMBERS_REMOVED: &str = "members_removed";
 
@@ -51,6 +59,8 @@ enum Origin {
     Table(Table),
     /// The keyspace.
     Versions,
+    /// The table of the v2 store. A dump has no such bucket if the table is empty.
+    V2,
     /// A few records that describe the cluster and the file.
     Computed(fn(&Published) -> Pairs),
 }
@@ -58,12 +68,13 @@ enum Origin {
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// All buckets, sorted by name.
-const BUCKETS: [(&str, Origin); 10] = [
+const BUCKETS: [(&str, Origin); 11] = [
     ("alarm", Origin::Table(ALARMS)),
     ("auth", Origin::Table(AUTH)),
     ("authRoles", Origin::Table(AUTH_ROLES)),
     ("authUsers", Origin::Table(AUTH_USERS)),
     (CLUSTER, Origin::Computed(|_| Vec::new())),
+    (V2, Origin::V2),
     (KEY, Origin::Versions),
     ("lease", Origin::Table(LEASES)),
     (MEMBERS, Origin::Computed(members)),
@@ -90,6 +101,9 @@ pub fn dump<E>(
     visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
 ) -> Result<Result<(), E>, Fault> {
     for (name, origin) in BUCKETS {
+        if matches!(origin, Origin::V2) && !published.v2.is_used {
+            continue;
+        }
         let mut result = visit(Item::Bucket(name));
         if result.is_ok() {
             result = origin.each(published, &mut |key, value| visit(Item::Record(key, value)))?;
@@ -101,8 +115,8 @@ pub fn dump<E>(
     Ok(Ok(()))
 }
 
-/// Compares the keys, leases, users, roles and alarms of a state with those of a file, record by
-/// record. Returns the number of records.
+/// Compares the keys, leases, users, roles, alarms and the v2 store of a state with those of a
+/// file, record by record. Returns the number of records.
 ///
 /// # Errors
 ///
@@ -140,11 +154,19 @@ impl Origin {
             result = visit(key, value);
             if result.is_ok() { Step::Next } else { Step::Stop }
         };
+        let scan = |table, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step| {
+            let (view, every) = (published.snapshot.view(), (Bound::Unbounded, Bound::Unbounded));
+            view.scan(table, every, Direction::Ascending, Projection::Records, visit)
+        };
         match self {
-            Self::Table(table) => {
-                let every = (Bound::Unbounded, Bound::Unbounded);
-                let view = published.snapshot.view();
-                view.scan(table, every, Direction::Ascending, Projection::Records, &mut step)?;
+            Self::Table(table) => scan(table, &mut step)?,
+            Self::V2 => {
+                let mut number = 0_u64;
+                scan(v2store::TABLE, &mut |key: &[u8], value: &[u8]| {
+                    number += 1;
+                    let length = u32::try_from(key.len()).expect("the keys of engines are short");
+                    step(&number.to_be_bytes(), &[&length.to_be_bytes()[..], key, value].concat())
+                })?;
             }
             Self::Versions => published.snapshot.each_stored(&mut step)?,
             Self::Computed(compute) => {
@@ -178,10 +200,12 @@ fn meta(published: &Published) -> Pairs {
         "learners": numbers(&published.conf_state.learners),
         "auto_leave": false,
     });
+    let level = if published.v2.is_used { Level::V2 } else { Level::FIRST };
+    let version = CommonVersion { version: Version { major: 3, minor: 6, patch: 0 }, level };
     let mut pairs = alloc::vec![
         (CONF_STATE.to_vec(), format!("{conf_state}").into_bytes()),
         (CONSISTENT_INDEX.to_vec(), published.applied.index.0.to_be_bytes().to_vec()),
-        (STORAGE_VERSION.to_vec(), b"3.6.0".to_vec()),
+        (STORAGE_VERSION.to_vec(), format!("{version}").into_bytes()),
         (TERM.to_vec(), published.applied.term.0.to_be_bytes().to_vec()),
     ];
     let store = published.snapshot.store();

@@ -16,6 +16,7 @@ use proto::etcdserverpb::{
 };
 
 use crate::Command;
+use crate::envelope::Envelope;
 
 /// Longer keys are cut, because requests wait while a line is logged. A byte of a key takes up to
 /// five bytes in a line of JSON.
@@ -34,6 +35,8 @@ pub fn command(command: &Command) -> String {
         format!("txn:<{}>", txn(request))
     } else if let Some(request) = &command.delete_range {
         format!("delete_range:{{{}}}", delete_range(request))
+    } else if let Some(envelope) = Envelope::of(command) {
+        format!("v2:{{size:{}}}", envelope.bytes())
     } else if let Some(request) = &command.range {
         format!("range:{{{}}}", range(request))
     } else if let Some(request) = &command.lease_grant {

@@ -14,6 +14,7 @@
 //!   4   keys of any length
 //!   5   the file `member/snap/db` in every data directory; etcd's rules for permissions with an
 //!       empty key, and for keys that name a missing lease (`imported.rs`)
+//!   6   the v2 API
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -32,6 +33,7 @@ use proto::etcdserverpb::{PutRequest, TxnRequest};
 use units::planted;
 
 use crate::Command;
+use crate::envelope::Envelope;
 use crate::management::is_about_users;
 use crate::published::Published;
 
@@ -64,11 +66,14 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 
     /// The level from which data directories have a file that makes etcd refuse them. Programs
     /// that do not know this level would take such a directory for etcd's.
     pub const PLACEHOLDER: Self = Self(5);
+
+    /// The level from which the store of the v2 API can be changed.
+    pub const V2: Self = Self(6);
 }
 
 impl fmt::Display for Level {
@@ -96,7 +101,8 @@ impl CommonVersion {
     }
 
     /// Parses the format in which version and level are sent and stored.
-    pub(crate) fn read(text: &str) -> Option<Self> {
+    #[must_use]
+    pub fn read(text: &str) -> Option<Self> {
         let (version, level) = match text.split_once('+') {
             Some((version, level)) => (version, Level(level.parse().ok()?)),
             None => (text, Level::FIRST),
@@ -139,6 +145,9 @@ impl Published {
 /// The lowest level at which the command can be used.
 #[must_use]
 pub fn needed_by(command: &Command) -> Level {
+    if Envelope::of(command).is_some() {
+        return Level::V2;
+    }
     let is_long = command.put.as_ref().is_some_and(has_long_key)
         || command.txn.as_ref().is_some_and(puts_long_key);
     if is_long { Level(4) } else { known_from(command) }
@@ -157,7 +166,8 @@ fn puts_long_key(txn: &TxnRequest) -> bool {
 }
 
 /// The level below which members skip the command. Long keys are never skipped: no member proposes
-/// one too early, and the log of a converted etcd can contain them at any level.
+/// one too early, and the log of a converted etcd can contain them at any level. The same holds
+/// for the requests of the v2 API in such a log.
 pub(crate) fn known_from(command: &Command) -> Level {
     if command.downgrade_version_test.is_some() {
         Level(1)
@@ -165,6 +175,8 @@ pub(crate) fn known_from(command: &Command) -> Level {
         Level(2)
     } else if command.downgrade_info_set.is_some() {
         Level(3)
+    } else if Envelope::of(command).is_some_and(|envelope| !envelope.is_imported()) {
+        Level::V2
     } else {
         Level::FIRST
     }

@@ -10,9 +10,9 @@
 //! ```
 //!
 //! The input is the log's entries in order. Every member applies the same entries and gets the same
-//! state. Keys are in `mvcc`, deadlines in `lease`, and users in `auth`. This crate defines what a
-//! command does to them, and stores members, alarms and versions itself. It also decides when the
-//! leader compacts history.
+//! state. Keys are in `mvcc`, deadlines in `lease`, users in `auth`, and the data of the v2 API in
+//! `v2store`. This crate defines what a command does to them, and stores members, alarms and
+//! versions itself. It also decides when the leader compacts history.
 //!
 //! # Invariants
 //!
@@ -43,6 +43,7 @@ pub mod database;
 pub mod describe;
 pub mod permit;
 pub mod read;
+pub mod v2;
 
 mod alarm;
 mod answer;
@@ -50,6 +51,7 @@ mod attached;
 mod command;
 mod compare;
 mod downgrade;
+mod envelope;
 mod export;
 mod imported;
 mod keys;

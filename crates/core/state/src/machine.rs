@@ -153,6 +153,7 @@ impl Machine {
         let mut lessor = Lessor::new(config.lease);
         leases::restore(&mut lessor, &*view)?;
         let (applied, unfinished) = read_position(&*view)?;
+        let v2 = v2store::Store::open(&*view)?.summary();
         let published = Arc::new(Published {
             applied,
             attached: Arc::new(Attached::new(applied.index)),
@@ -164,6 +165,7 @@ impl Machine {
             downgrade: downgrade::open(&*view)?,
             level,
             leases: lessor.count(),
+            v2,
             snapshot: Snapshot::open(view)?,
         });
         let compaction = Compaction::pending(published.snapshot.store());
@@ -259,7 +261,7 @@ impl Machine {
         let (cluster_version, downgrade, level) =
             (work.cluster_version, work.downgrade, work.level);
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
-        let (applied, compacted_before) = (work.position, work.compacted_before);
+        let (applied, compacted_before, v2) = (work.position, work.compacted_before, work.v2);
         let unlisted = group.unlisted().cloned();
         let (batch, store, heads) = group.finish();
         if results.is_some() {
@@ -282,6 +284,7 @@ impl Machine {
                 level,
                 leases: self.lessor.count(),
                 attached: Arc::clone(&self.published.attached),
+                v2,
             });
         }
         self.heads = heads;
@@ -385,6 +388,7 @@ impl<'a> Work<'a> {
             cluster_version: former.cluster_version,
             downgrade: former.downgrade,
             level: former.level,
+            v2: former.v2,
             events: Vec::new(),
             compacted: None,
             compacted_before: None,

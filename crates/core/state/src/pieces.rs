@@ -15,6 +15,7 @@ use prost::Message;
 
 use crate::Command;
 use crate::command::Work;
+use crate::envelope;
 use crate::tables::{APPLIED, LEASE_KEYS, META, damaged, encode_position, read_lease};
 
 /// The memory of changes after which a group ends, and after which a command is written in pieces.
@@ -72,6 +73,10 @@ impl Work<'_> {
     pub(crate) fn finish_command(&mut self, rest: &Command) -> Result<(), Fault> {
         if let Some(request) = &rest.txn {
             self.finish_txn(request)?;
+        } else if let Some(request) = envelope::request(rest) {
+            if let Err(rejection) = self.write_v2(&request)? {
+                return Err(damaged(META, format_args!("an unfinished v2 write: {rejection:?}")));
+            }
         } else if let Err(refusal) = self.run(rest)? {
             return Err(damaged(META, format_args!("an unfinished command is refused: {refusal}")));
         }

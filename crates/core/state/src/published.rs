@@ -8,6 +8,7 @@ use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use mvcc::Snapshot;
 use units::{ConfState, Position};
+use v2store::Summary;
 
 use crate::alarm::Alarms;
 use crate::attached::Attached;
@@ -41,6 +42,7 @@ pub struct Published {
     pub leases: usize,
     /// When leases have last got a key.
     pub(crate) attached: Arc<Attached>,
+    pub(crate) v2: Summary,
 }
 
 impl Published {
@@ -58,11 +60,26 @@ impl Published {
         store.finished < store.compacted
     }
 
-    /// The size of live data, history and leases in bytes, to which the quota applies. It is the
-    /// same on every member whose compactions have made the same progress.
+    /// The size of live data, history, leases and v2 nodes in bytes, to which the quota applies. It
+    /// is the same on every member whose compactions have made the same progress.
     #[must_use]
     pub fn size(&self) -> u64 {
-        quota::size(self.snapshot.store(), self.leases)
+        quota::size(self.snapshot.store(), self.leases, self.v2)
+    }
+
+    /// The index and the size of the store of the v2 API. This does not read the engine.
+    #[must_use]
+    pub fn v2_summary(&self) -> Summary {
+        self.v2
+    }
+
+    /// The store of the v2 API.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn v2(&self) -> Result<v2store::Store<'_>, Fault> {
+        v2store::Store::open(&**self.snapshot.view())
     }
 }
 

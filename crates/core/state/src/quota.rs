@@ -3,8 +3,10 @@
 use mvcc::Store;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use v2store::Summary;
 
 use crate::Command;
+use crate::envelope::Envelope;
 
 /// Bytes of a put besides key and value, by etcd's estimate.
 const PUT_OVERHEAD: u64 = 256;
@@ -32,9 +34,9 @@ impl Quota {
     }
 }
 
-/// The size of a state with this keyspace and this number of leases.
-pub(crate) fn size(store: &Store, leases: usize) -> u64 {
-    BASE_BYTES + store.size + leases as u64 * LEASE_COST
+/// The size of a state with this keyspace, this number of leases and this v2 store.
+pub(crate) fn size(store: &Store, leases: usize, v2: Summary) -> u64 {
+    BASE_BYTES + store.size + leases as u64 * LEASE_COST + v2.bytes
 }
 
 /// The maximum number of bytes that a command adds, by etcd's estimate.
@@ -47,7 +49,7 @@ pub fn cost(command: &Command) -> u64 {
     } else if command.lease_grant.is_some() {
         LEASE_COST
     } else {
-        0
+        Envelope::of(command).map_or(0, Envelope::cost)
     }
 }
 

@@ -6,6 +6,7 @@ use core::mem;
 use backend::{Fault, Step};
 use bytes::Bytes;
 use mvcc::{Crc32c, HashScope, Interval, Usage};
+use proto::V2_PROBE_REVISION;
 use proto::etcdserverpb::{HashKvResponse, RangeRequest, TxnRequest};
 use proto::inspectpb::{UsageRequest, UsageResponse};
 use proto::spliced::{RangeResponse, TxnResponse};
@@ -78,6 +79,7 @@ pub fn is_answer_too_large(published: &Published, request: &TxnRequest) -> Resul
 }
 
 /// Hashes the keyspace up to a revision, for comparing members. Reads the whole keyspace.
+/// [`V2_PROBE_REVISION`] asks for the index of the v2 store instead.
 ///
 /// # Errors
 ///
@@ -86,6 +88,13 @@ pub fn hash_kv(
     published: &Published,
     revision: Revision,
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
+    if revision.0 == V2_PROBE_REVISION && published.v2.is_used {
+        return Ok(Ok(HashKvResponse {
+            header: header(published.snapshot.revision()),
+            hash_revision: published.v2.index.cast_signed(),
+            ..HashKvResponse::default()
+        }));
+    }
     hash(published, HashScope::Revision(revision))
 }
 
@@ -100,9 +109,9 @@ fn hash(published: &Published, scope: HashScope) -> Result<Result<HashKvResponse
 }
 
 /// Hashes everything that is stored: the keyspace and its compacted revision, leases, members,
-/// alarms, versions, users and roles. Members that have applied the same entries have the same
-/// hash. The applied position is left out, as in etcd, because an entry that changes nothing moves
-/// it. Reads everything.
+/// alarms, versions, users, roles and the v2 store. Members that have applied the same entries have
+/// the same hash. The applied position is left out, as in etcd, because an entry that changes
+/// nothing moves it. Reads everything.
 ///
 /// # Errors
 ///

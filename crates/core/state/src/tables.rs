@@ -14,6 +14,7 @@
 //!   auth             "authEnabled" → one byte, "authRevision" → u64 BE, as in etcd's file
 //!   authRoles        name → authpb.Role, as in etcd's file
 //!   authUsers        name → authpb.User, as in etcd's file
+//!   v2               see the crate `v2store`
 //! ```
 
 use alloc::format;
@@ -38,7 +39,7 @@ pub(crate) const AUTH_ROLES: Table = Table { id: 13, name: "authRoles" };
 pub(crate) const AUTH_USERS: Table = Table { id: 14, name: "authUsers" };
 
 /// The tables of this crate.
-pub(crate) const STATE_TABLES: [Table; 10] = [
+pub(crate) const STATE_TABLES: [Table; 11] = [
     META,
     LEASES,
     LEASE_KEYS,
@@ -49,10 +50,11 @@ pub(crate) const STATE_TABLES: [Table; 10] = [
     AUTH,
     AUTH_ROLES,
     AUTH_USERS,
+    v2store::TABLE,
 ];
 
 /// The tables that the first release does not have.
-pub(crate) const LATER_TABLES: [Table; 3] = [AUTH, AUTH_ROLES, AUTH_USERS];
+pub(crate) const LATER_TABLES: [Table; 4] = [AUTH, AUTH_ROLES, AUTH_USERS, v2store::TABLE];
 
 pub(crate) const APPLIED: &[u8] = b"applied";
 pub(crate) const CONF_STATE: &[u8] = b"conf-state";

@@ -15,5 +15,6 @@ mod retention;
 mod streams;
 mod txns;
 mod users;
+mod v2;
 mod words;
 mod world;

@@ -50,4 +50,4 @@ pub use generated::{
 pub use method::Method;
 pub use nesting::NESTING_MAX;
 pub use reason::Reason;
-pub use version::ETCD_VERSION;
+pub use version::{ETCD_VERSION, V2_PROBE_REVISION};

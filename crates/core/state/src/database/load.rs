@@ -22,7 +22,7 @@ use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
-    BUCKETS, CONF_STATE, FINISHED, KEY, MEMBERS, MEMBERS_REMOVED, META, Origin, SCHEDULED,
+    BUCKETS, CONF_STATE, FINISHED, KEY, MEMBERS, MEMBERS_REMOVED, META, Origin, SCHEDULED, V2,
 };
 use crate::keys::attach;
 use crate::{CommonVersion, Export, Level, Member, Members, Version, tables};
@@ -143,9 +143,9 @@ impl File<'_> {
     }
 }
 
-/// Replaces the content of `into` with the keys, leases, users, roles and alarms of a file. The new
-/// state has no members until [`set_members`] is called. `scratch` must be empty, and can be
-/// removed afterwards.
+/// Replaces the content of `into` with the keys, leases, users, roles, alarms and the v2 store of a
+/// file. The new state has no members until [`set_members`] is called. `scratch` must be empty, and
+/// can be removed afterwards.
 ///
 /// # Errors
 ///
@@ -169,7 +169,21 @@ pub fn load(file: &File<'_>, scratch: &dyn Backend, into: &dyn Backend) -> Resul
             loading.count(bytes)?;
         }
     }
+    for record in (file.bucket)(V2)? {
+        let (number, record) = record?;
+        let malformed = || file.damaged(V2, &number, "it is malformed");
+        let (key, value) = split_v2(&record).ok_or_else(malformed)?;
+        loading.group.tables_mut().put(v2store::TABLE, key.to_vec(), value.to_vec());
+        loading.count(record.len())?;
+    }
     into.replace(&mut loading)
+}
+
+/// The key and the value in a record of the bucket [`V2`].
+fn split_v2(record: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = record.split_first_chunk()?;
+    let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+    rest.split_at_checked(length).filter(|_| (1..=backend::KEY_BYTES_MAX).contains(&length))
 }
 
 /// Sets the members and the applied position of a state that was just [loaded](load).

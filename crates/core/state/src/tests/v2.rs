@@ -1,0 +1,154 @@
+//! The v2 store in the machine: levels, alarms, permissions, crashes and snapshots.
+
+use alloc::format;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::num::NonZeroUsize;
+
+use backend::{Backend, MemBackend, MemDisk};
+use proto::etcdserverpb::RequestHeader;
+use units::Revision;
+
+use super::database::{dumped, loaded};
+use super::users::secured;
+use super::world::{CONFIG, World, bytes};
+use crate::v2::{self, Code, Event, Method, Path, Rejection, Request, Scope};
+use crate::{Command, Config, Export, Level, Machine, Refusal, describe, read};
+
+fn set(key: &str, value: &str) -> Request {
+    let mut request = Request::new(Method::Put, &Path::key(key.as_bytes()));
+    request.value = bytes(value);
+    request
+}
+
+fn remove(key: &str) -> Request {
+    let mut request = Request::new(Method::Delete, &Path::key(key.as_bytes()));
+    request.is_recursive = true;
+    request
+}
+
+fn ready(config: Config) -> World {
+    let mut world = World::with(config);
+    world.raise(Level::V2);
+    world
+}
+
+fn run(world: &mut World, request: &Request) -> Result<Event, Rejection> {
+    let outcome = world.run(v2::command(request)).expect("it is not refused");
+    v2::answer(&outcome).expect("a write has an answer")
+}
+
+fn records(machine: &Machine) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let (view, mut all) = (machine.published().snapshot.view(), Vec::new());
+    let read = crate::tables::each(&**view, v2store::TABLE, &mut |key, value| {
+        all.push((key.to_vec(), value.to_vec()));
+        Ok(())
+    });
+    read.expect("no faults");
+    all
+}
+
+#[test]
+fn a_write_needs_its_level_and_is_invisible_to_v3() {
+    let mut world = World::new();
+    let command = v2::command(&set("/k", "secret"));
+    assert!(!describe::command(&command).contains("secret"));
+    assert_eq!(world.run(command.clone()), Err(Refusal::Unsupported));
+    world.raise(Level::V2);
+    let before = Arc::clone(world.published());
+    let applied = world.apply(command);
+    let after = &applied.published;
+    assert!(applied.events.is_empty());
+    assert_eq!((after.v2_summary().index, world.revision()), (4, 1));
+    assert_eq!(read::hash_kv(&before, Revision(0)), read::hash_kv(after, Revision(0)));
+    assert_ne!(read::hash_all(&before), read::hash_all(after));
+    assert!(after.size() > before.size());
+    let probe = Revision(proto::V2_PROBE_REVISION);
+    assert_eq!(read::hash_kv(&before, probe), Ok(Err(Refusal::Future)));
+    assert_eq!(read::hash_kv(after, probe).unwrap().unwrap().hash_revision, 4);
+    assert_eq!(run(&mut world, &set("/k/l", "")).unwrap_err().code(), Code::NotADirectory);
+}
+
+#[test]
+fn a_full_store_accepts_only_removals() {
+    let mut world = ready(Config { quota_bytes: Some(10_000), ..CONFIG });
+    let applied = world.apply(v2::command(&set("/k", &"v".repeat(10_000))));
+    assert_eq!(applied.completions[0].result, Err(Refusal::NoSpace));
+    world.run(applied.proposals[0].clone()).expect("the alarm is raised");
+    assert_eq!(world.run(v2::command(&set("/other", ""))), Err(Refusal::NoSpace));
+    run(&mut world, &remove("/k")).expect("it exists");
+    assert_eq!(world.published().v2_summary().bytes, 0);
+}
+
+#[test]
+fn only_root_opens_the_store_while_v3_has_authentication() {
+    let mut world = secured();
+    let mut enable = Request::new(Method::Put, &Path::auth(b"/enabled"));
+    enable.value = bytes("true");
+    let by = |user: &str, request: &Request| {
+        let header = RequestHeader { username: user.into(), ..RequestHeader::default() };
+        Command { header: Some(header), ..v2::command(request) }
+    };
+    for user in ["", "ann"] {
+        assert!(matches!(v2::permit(world.published(), user), Ok(Err(Refusal::Auth(_)))));
+        for request in [&enable, &set("/k", ""), &remove("/k")] {
+            assert!(matches!(world.run(by(user, request)), Err(Refusal::Auth(_))));
+        }
+    }
+    world.run(by("", &Request::sync(1))).expect("nodes expire");
+    world.run(by("root", &enable)).expect("root is permitted");
+    run(&mut world, &set("/k", "")).expect("the users of v2 decide");
+}
+
+#[test]
+fn a_large_removal_survives_a_crash_after_any_piece() {
+    let prepared = || {
+        let mut world = ready(CONFIG);
+        for number in 0..6 {
+            let mut request = set(&format!("/{}/{number}", number % 2), "v");
+            request.expiry_ns = 10 + number;
+            run(&mut world, &request).expect("it is set");
+        }
+        world
+    };
+    for last in [remove("/0"), Request::sync(13)] {
+        let mut whole = prepared();
+        whole.apply(v2::command(&last));
+        for lost in 0..4 {
+            let world = prepared();
+            let machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
+            let mut world = World { machine, ..world };
+            let before = world.disk.unsynced();
+            world.apply(v2::command(&last));
+            let batches = world.disk.unsynced();
+            assert!(batches >= before + 3, "the removal has pieces");
+            let world = world.restart(batches - lost);
+            assert_eq!(records(&world.machine), records(&whole.machine), "{last:?} {lost}");
+            assert_eq!(world.published().v2_summary(), whole.published().v2_summary());
+        }
+    }
+}
+
+#[test]
+fn snapshots_and_their_files_contain_the_store() {
+    let mut world = ready(CONFIG);
+    assert!(!dumped(&world).contains_key(crate::database::V2));
+    let key = format!("/d/{}", "k".repeat(70_000));
+    run(&mut world, &set(&key, "v")).expect("it is set");
+
+    let backend = MemBackend::open(&MemDisk::new()).expect("the disk is new");
+    backend.replace(&mut Export::new(world.published())).expect("no faults");
+    let installed = Machine::open(Arc::new(backend), CONFIG).expect("no faults");
+    let mut buckets = dumped(&world);
+    let restored = loaded(&buckets).expect("it is valid").machine;
+    for machine in [installed, restored] {
+        assert_eq!(records(&machine), records(&world.machine));
+        assert_eq!(machine.published().size(), world.published().size());
+        let store = machine.published().v2().expect("no faults");
+        let listing = store.get(&Path::key(b"/d"), Scope::Node).unwrap().unwrap();
+        assert_eq!(listing.children[0].node.key(), key.as_bytes());
+    }
+
+    buckets.get_mut(crate::database::V2).expect("the store is used")[0].1.truncate(3);
+    assert!(loaded(&buckets).is_err());
+}
