@@ -10,6 +10,10 @@ use serde_json::Value;
 /// The version of the manifests and data files that this crate reads and writes.
 const FORMAT: u32 = 1;
 
+/// The version for a cluster with data of the v2 API. Programs that do not know it would add
+/// backups without the changes of that data.
+const FORMAT_WITH_V2: u32 = 2;
+
 /// Describes one backup.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Manifest {
@@ -63,6 +67,8 @@ pub enum BackupKind {
     Compacted,
     /// The cluster does not continue the history of the previous backup.
     NewHistory,
+    /// The data of the v2 API had changed. Only snapshots contain it.
+    V2Changed,
 }
 
 /// The chain that ends with a backup. With it, a new backup needs only the newest manifest.
@@ -85,6 +91,9 @@ pub(crate) struct Origin {
     pub(crate) raft_index: u64,
     /// Whether authentication is enabled, and the revision of users and roles.
     pub(crate) auth: Option<(bool, u64)>,
+    /// The index of the store of the v2 API, if that is used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) v2_index: Option<i64>,
 }
 
 /// A key that was written recently, and the digest of its record at the revision of the backup. A
@@ -110,15 +119,20 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let envelope = Envelope { format: FORMAT, backup: self, sha256: sha256(self.to_json()) };
+        let has_v2 = self.origin.v2_index.is_some() || self.kind == BackupKind::V2Changed;
+        let format = if has_v2 { FORMAT_WITH_V2 } else { FORMAT };
+        let envelope = Envelope { format, backup: self, sha256: sha256(self.to_json()) };
         serde_json::to_vec(&envelope).expect("a manifest contains no map")
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let invalid = |error| format!("not a valid manifest: {error}");
         let any: Value = serde_json::from_slice(bytes).map_err(invalid)?;
-        if let Some(format) = any["format"].as_u64().filter(|format| *format != u64::from(FORMAT)) {
-            return Err(format!("it has format {format}, and this program reads format {FORMAT}"));
+        let known = [FORMAT, FORMAT_WITH_V2].map(u64::from);
+        if let Some(format) = any["format"].as_u64().filter(|format| !known.contains(format)) {
+            return Err(format!(
+                "it has format {format}, and this program reads format {FORMAT} or {FORMAT_WITH_V2}"
+            ));
         }
         let envelope: Envelope<Self> = serde_json::from_slice(bytes).map_err(invalid)?;
         if envelope.sha256 != sha256(envelope.backup.to_json()) {
@@ -140,6 +154,7 @@ impl fmt::Display for BackupKind {
             Self::AuthUnknown => "full (the server is older than etcd 3.5)",
             Self::Compacted => "full (the changes are compacted)",
             Self::NewHistory => "full (the cluster was restored or replaced)",
+            Self::V2Changed => "full (data of the v2 API has changed)",
         })
     }
 }

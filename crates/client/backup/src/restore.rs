@@ -95,10 +95,17 @@ pub(crate) async fn merge(
             b"auth" if auth == Auth::Disabled => Some((&b"authEnabled"[..], vec![0])),
             _ => None,
         };
+        let Some((name, replaced)) = replacement else {
+            for record in snapshot.reader.records(&bucket)? {
+                let (key, value) = record?;
+                output.put(&key, &value).await?;
+            }
+            continue;
+        };
         // These buckets are small: a member keeps them in memory.
         let mut records =
             snapshot.reader.records(&bucket)?.collect::<Result<BTreeMap<_, _>, _>>()?;
-        records.extend(replacement.map(|(key, value)| (Bytes::from(key), Bytes::from(value))));
+        records.insert(Bytes::from(name), Bytes::from(replaced));
         for (key, value) in records {
             output.put(&key, &value).await?;
         }

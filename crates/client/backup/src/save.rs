@@ -126,6 +126,8 @@ fn next_kind(
         BackupKind::AuthUnknown
     } else if source.origin.auth != previous.origin.auth {
         BackupKind::AuthChanged
+    } else if source.origin.v2_index != previous.origin.v2_index {
+        BackupKind::V2Changed
     } else if age(chain.began) >= options.full_every {
         BackupKind::Due
     } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_BYTES_ALLOWED) {

@@ -8,6 +8,7 @@ use client::{Client, Code, Download, Get, Keys, Reason, Watch};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use prost::Message;
+use proto::V2_PROBE_REVISION;
 use proto::etcdserverpb::HashKvResponse;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
@@ -75,8 +76,13 @@ impl Source {
         if alarms.any(|alarm| alarm.contains(&own) || !alarm.contains("memberID:")) {
             return Err(Error("the alarm CORRUPT is active for this member's data".to_owned()));
         }
-        let raft_index = status.raft_index;
-        let origin = Origin { cluster_id: format!("{:x}", header.cluster_id), raft_index, auth };
+        let v2_index = match client.hash_kv(V2_PROBE_REVISION).await {
+            Ok(answer) => Some(answer.hash_revision),
+            Err(error) if error.reason() == Reason::FutureRevision => None,
+            Err(error) => return Err(error.into()),
+        };
+        let (cluster_id, raft_index) = (format!("{:x}", header.cluster_id), status.raft_index);
+        let origin = Origin { cluster_id, raft_index, auth, v2_index };
         Ok(Self { client, revision: header.revision, origin })
     }
 
