@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use backend::{Backend, Fault};
 use bolt::{Reader, Writer};
-use state::database::{self, Bucket, Item, KEY, META, STORAGE_VERSION};
-use state::{Published, Version};
+use state::database::{self, Bucket, Item, KEY, META, STORAGE_VERSION, V2};
+use state::{CommonVersion, Level, Published, Version};
 
 use crate::directory::refused;
 use crate::progress::{TOLD_EVERY, Tell};
@@ -28,6 +28,8 @@ pub(super) const NEWEST: Version = release(7);
 pub(crate) struct Database {
     path: PathBuf,
     pub(crate) reader: Reader,
+    /// Whether the bucket of the v2 store counts as empty.
+    skips_v2: bool,
 }
 
 impl Database {
@@ -56,12 +58,26 @@ impl Database {
                 )));
             }
         }
-        Ok(Self { path: path.to_owned(), reader })
+        Ok(Self { path: path.to_owned(), reader, skips_v2: false })
     }
 
-    /// A version that is stored as text.
+    /// The database of a member of etcd. If that was restored from a snapshot of etcdd, it has a
+    /// bucket with the v2 store, which etcd has never served.
+    pub(super) fn without_v2(self) -> Self {
+        Self { skips_v2: true, ..self }
+    }
+
+    /// A version that is stored as text. A level may follow it, if this program knows that.
     pub(super) fn version(&self, bucket: &str, key: &[u8]) -> Result<Option<Version>, Error> {
-        Ok(self.file().value(bucket, key, |text| str::from_utf8(text).ok()?.parse().ok())?)
+        let parse = |text: &[u8]| CommonVersion::read(str::from_utf8(text).ok()?);
+        let common = self.file().value(bucket, key, parse)?;
+        if let Some(common) = common.filter(|common| common.level > Level::NEWEST) {
+            return Err(Error::DataDir(format!(
+                "{} has the version {common}, which needs a newer version of etcdd",
+                self.path.display()
+            )));
+        }
+        Ok(common.map(|common| common.version))
     }
 
     /// The buckets, for the crate `state`.
@@ -76,6 +92,9 @@ impl Database {
             error: error.to_string(),
         };
         let bucket = move |name: &str| -> Result<Bucket<'a>, Fault> {
+            if name == V2 && self.skips_v2 {
+                return Ok(Box::new(std::iter::empty()));
+            }
             let records = self.reader.records(name.as_bytes()).map_err(fault)?;
             let records = records.map(move |record| record.map_err(fault));
             Ok(if name == KEY {

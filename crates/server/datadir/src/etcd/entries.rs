@@ -14,7 +14,7 @@ use state::{Auth, Command, Level, Published};
 use units::{Entry, EntryKind, Index};
 
 use super::snap;
-use super::v2::V2Request;
+use super::v2::{V2Request, attributes_of};
 use crate::Error;
 
 /// Why an entry whose [effect depends on the version](depends_on_version) is not converted.
@@ -80,7 +80,11 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
     }
     let mut command = command(&entry, log)?;
     // etcd 3.4 does not know this command, and members of etcd publish their names at each start.
-    if command.cluster_member_attr_set.is_some() || is_about_the_program(&command) {
+    // A request of the v2 API has nothing to remove, because the conversion needs an empty store.
+    if command.cluster_member_attr_set.is_some()
+        || is_about_the_program(&command)
+        || state::v2::request(&command).is_some()
+    {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }
     // etcd 3.4 would ignore the hash, and set an empty password.
@@ -104,8 +108,7 @@ fn of_v2(request: &V2Request) -> Result<Command, &'static str> {
         return Ok(command);
     }
     let path = String::from_utf8_lossy(&request.path);
-    let id = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
-    if let Some(id) = id {
+    if let Some(id) = attributes_of(&path) {
         let member = snap::member(id, &[&String::from_utf8_lossy(&request.value)]);
         let member = member.ok_or("the attributes of a member are malformed")?;
         let set = command.cluster_member_attr_set.get_or_insert_default();

@@ -20,7 +20,7 @@ use units::{Entry, Index, Position, Time};
 
 use super::database::{Database, release, write};
 use super::exchange::names;
-use super::v2::V2Keys;
+use super::v2::{V2Log, V2Store};
 use super::{DB, WAL, entries, snap, snap_folder};
 use crate::convert::site;
 use crate::directory::{log_folder, refused, sync};
@@ -36,8 +36,8 @@ pub(crate) struct Import {
     machine: Machine,
     /// The last index whose effect the database has.
     stored: Index,
-    /// The keys of the v2 API at the machine's first position.
-    v2_keys: V2Keys,
+    /// Follows the v2 store through the entries that are translated.
+    v2: V2Log,
     /// The directory of etcd's log, for errors.
     log: PathBuf,
 }
@@ -58,11 +58,12 @@ impl Import {
             let text = "has not joined its cluster yet: remove it, and start again";
             return Err(Error::DataDir(format!("the member in {} {text}", root.display())));
         }
-        let (members, v2_keys, position) = members(&database, &folder, &opened, stored)?;
+        let (members, v2_store, position) = members(&database, &folder, &opened, stored)?;
         let backend = database.load(chosen, target, tell)?;
         database::set_members(&*backend, &members, position)?;
+        let v2 = V2Log::begin(v2_store, &*backend, members, learners_max)?;
         let machine = machine::open(&backend, learners_max)?;
-        Ok(Self { opened, backend, machine, stored, v2_keys, log: source.log().to_owned() })
+        Ok(Self { opened, backend, machine, stored, v2, log: source.log().to_owned() })
     }
 
     /// Applies the committed entries, and writes the target's log with the others.
@@ -73,17 +74,13 @@ impl Import {
     ) -> Result<(), Error> {
         // etcd does not sync a new commit index, but it applies only committed entries.
         let commit = self.opened.hard_state.commit.max(self.stored);
-        log::each_chunk(&self.opened, self.machine.published().applied.index, &mut |chunk| {
-            chunk.iter().for_each(|entry| self.v2_keys.follow(entry, commit));
-            Ok(())
-        })?;
-        self.v2_keys.check_none(&self.log)?;
         self.apply_up_to(commit)?;
         self.backend.sync()?;
         let published = self.machine.published();
         let folder = target.member.join(log_folder(&chosen.names.log));
         let new = chosen.log.create(&site(&folder), self.opened.identity)?;
-        let translate = &mut |entry| translate(entry, self.stored, published, &self.log);
+        let translate =
+            &mut |entry| translate(entry, self.stored, published, &mut self.v2, &self.log);
         log::copy(&self.opened, new, &machine::marker(published), translate)?;
         take_last_name(&self.log, &folder, published.applied.index)
     }
@@ -95,11 +92,11 @@ impl Import {
     }
 
     fn apply_up_to(&mut self, last: Index) -> Result<(), Error> {
-        let Self { opened, machine, stored, log, .. } = self;
+        let Self { opened, machine, stored, v2, log, .. } = self;
         log::each_chunk(opened, machine.published().applied.index, &mut |chunk| {
             // The translation of an entry depends on the state before it.
             for entry in chunk.into_iter().take_while(|entry| entry.index <= last) {
-                let entry = translate(entry, *stored, machine.published(), log)?;
+                let entry = translate(entry, *stored, machine.published(), v2, log)?;
                 machine.apply(Time::default(), &[entry])?;
             }
             Ok(())
@@ -108,7 +105,17 @@ impl Import {
     }
 }
 
-fn translate(entry: Entry, stored: Index, state: &Published, log: &Path) -> Result<Entry, Error> {
+/// Each entry must be translated once, in the order of the log.
+fn translate(
+    entry: Entry,
+    stored: Index,
+    state: &Published,
+    v2: &mut V2Log,
+    log: &Path,
+) -> Result<Entry, Error> {
+    if let Some(command) = v2.follow(&entry, state, log)? {
+        return Ok(Entry { data: state::encode(&command), ..entry });
+    }
     entries::with_result_of_etcd(entries::of_etcd(entry, stored, &state.auth, log)?, state, log)
 }
 
@@ -166,7 +173,7 @@ fn open_log(source: &Source, copy: PathBuf, tell: Tell<'_>) -> Result<Opened, Er
 /// Opens the database that belongs to the log. Also returns the last index whose effect it has.
 fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Database, Index), Error> {
     let open = |path: &Path| -> Result<_, Error> {
-        let database = Database::open(path)?;
+        let database = Database::open(path)?.without_v2();
         let parse = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
         let index = database.file().value(META, CONSISTENT_INDEX, parse)?;
         Ok((database, Index(index.unwrap_or(0))))
@@ -210,22 +217,21 @@ fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Databas
     )))
 }
 
-/// The members and the keys of the v2 API at some position of the log. The entries after it must
-/// be applied.
+/// The members and the v2 store at some position of the log. The entries after it must be applied.
 fn members(
     database: &Database,
     folder: &Path,
     log: &Opened,
     stored: Index,
-) -> Result<(Members, V2Keys, Position), Error> {
+) -> Result<(Members, V2Store, Position), Error> {
     let marker = log.marker.position;
     // Before etcd 3.6, the list in the database can lack changes, or have members of the cluster
     // from which a snapshot was restored.
     if database.version(CLUSTER, CLUSTER_VERSION)? < Some(release(6)) {
-        let (members, v2_keys) = snap::read(folder, marker)?;
-        return Ok((members, v2_keys, marker));
+        let (members, v2_store) = snap::read(folder, marker)?;
+        return Ok((members, v2_store, marker));
     }
     let run = log.runs.iter().rfind(|run| run.first <= stored);
     let term = run.map_or(marker.term, |run| run.term);
-    Ok((database.file().members()?, V2Keys::default(), Position { term, index: stored }))
+    Ok((database.file().members()?, V2Store::default(), Position { term, index: stored }))
 }

@@ -40,6 +40,7 @@ impl Conversion {
             if published.applied.index == Index(0) {
                 return Err(Error::DataDir(format!("{} holds no data", stopped.root.display())));
             }
+            check_no_v2(&opened, &published, &stopped.root)?;
             let folder = snap_folder(&self.output_dir);
             let records = write_state(&folder, &published, tell)?;
             let new = wal.create(&site(&wal_folder(&self.output_dir)), opened.identity)?;
@@ -80,6 +81,27 @@ fn apply_committed(opened: &Opened, backend: &Arc<dyn Backend>) -> Result<Arc<Pu
     })?;
     machine::compact(&mut machine)?;
     Ok(Arc::clone(machine.published()))
+}
+
+/// Fails if the state has data of the v2 API, or if an entry after it may create some.
+fn check_no_v2(opened: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
+    let mut has_data = published.v2()?.has_data()?;
+    log::each_chunk(opened, published.applied.index, &mut |chunk| {
+        let entries = chunk.into_iter().filter(|entry| entry.kind == EntryKind::Normal);
+        has_data |= entries
+            .filter_map(|entry| state::v2::request(&state::decode(entry.data).ok()?))
+            .any(|request| request.stored_bytes().is_some());
+        Ok(())
+    })?;
+    if !has_data {
+        return Ok(());
+    }
+    Err(Error::DataDir(format!(
+        "{} cannot be converted: it has keys, directories, users or roles of the v2 API; delete \
+         them, or move without them by etcdutl snapshot save --data-dir and etcd's own etcdutl \
+         snapshot restore",
+        root.display()
+    )))
 }
 
 fn adds_learner(entry: &Entry) -> bool {

@@ -5,11 +5,11 @@ use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
 use raftlog::Identity;
-use state::{Member, Members, database};
-use units::{HardState, Index, NodeId, Position, Term};
+use state::{CommonVersion, Level, Machine, Member, Members, database};
+use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use urls::{Url, Urls, ids};
 
-use super::database::Database;
+use super::database::{Database, NEWEST};
 use super::inspect::check_digest;
 use crate::convert::{check_keeps, site};
 use crate::directory::log_folder;
@@ -106,12 +106,18 @@ impl Restore {
         let backend = database.load(chosen, target, tell)?;
         // As in etcd, the log continues as if one entry had added each member.
         let applied = Position { term: Term(1), index: Index(members.current.len() as u64) };
-        database::set_members(&*backend, members, applied)?;
+        // With a v2 store, the last of these entries raises the level instead.
+        let has_v2 = v2store::Store::open(&*backend.view())?.summary().is_used;
+        let index = Index(applied.index.0 - u64::from(has_v2));
+        database::set_members(&*backend, members, Position { index, ..applied })?;
         if self.bump > 0 && database::bump(&*backend, self.bump)?.is_none() {
             let text = format!("--bump-revision={}: the revision would be too large", self.bump);
             return Err(Error::DataDir(text));
         }
         let mut machine = machine::open(&backend, 0)?;
+        if has_v2 {
+            raise_to_v2(&mut machine, applied)?;
+        }
         machine::compact(&mut machine)?;
         backend.sync()?;
         let in_member = || target.member.join(log_folder(&chosen.names.log));
@@ -161,6 +167,13 @@ impl Restore {
         let identity = Identity { node, cluster: ids::cluster(current.keys().copied()) };
         Ok((identity, Members { current, removed: BTreeSet::new() }))
     }
+}
+
+/// Applies an entry that raises the level, so that programs without the v2 API refuse the member.
+fn raise_to_v2(machine: &mut Machine, Position { term, index }: Position) -> Result<(), Error> {
+    let data = state::encode(&CommonVersion { version: NEWEST, level: Level::V2 }.command());
+    machine.apply(Time::default(), &[Entry { kind: EntryKind::Normal, term, index, data }])?;
+    Ok(())
 }
 
 /// Whether two URLs are equal, literally or after their host names are resolved.

@@ -6,6 +6,7 @@
 //!   /0/members/ID/attributes       {"name": …, "clientURLs": […]}
 //!   /0/removed_members/ID          empty
 //!   /1/…                           the keys of the v2 API
+//!   /2/…                           its users and roles
 //! ```
 
 use std::fs;
@@ -18,8 +19,9 @@ use proto::{raftpb, snappb};
 use serde_json::{Map, Value, json};
 use state::{Member, Members, Published};
 use units::{NodeId, Position};
+use v2store::Node;
 
-use super::v2::V2Keys;
+use super::v2::V2Store;
 use crate::Error;
 use crate::directory::refused;
 use crate::target::create;
@@ -28,8 +30,8 @@ fn path_of(folder: &Path, position: Position) -> PathBuf {
     folder.join(format!("{:016x}-{:016x}.snap", position.term.0, position.index.0))
 }
 
-/// Reads the members and the keys of the v2 API at a marker of the log.
-pub(super) fn read(folder: &Path, position: Position) -> Result<(Members, V2Keys), Error> {
+/// Reads the members and the v2 store at a marker of the log.
+pub(super) fn read(folder: &Path, position: Position) -> Result<(Members, V2Store), Error> {
     if position == Position::default() {
         return Ok(Default::default());
     }
@@ -40,9 +42,8 @@ pub(super) fn read(folder: &Path, position: Position) -> Result<(Members, V2Keys
     let top = &store["Root"]["Children"];
     let members = members(&top["0"]["Children"]);
     let members = members.ok_or_else(|| failed("its members are malformed"))?;
-    let mut keys = V2Keys::default();
-    collect_keys(&top["1"], &mut keys);
-    Ok((members.with_learners(&learners), keys))
+    let v2 = v2_store(&store).ok_or_else(|| failed("its keys of the v2 API are malformed"))?;
+    Ok((members.with_learners(&learners), v2))
 }
 
 /// The store, and the learners of the raft configuration.
@@ -57,16 +58,46 @@ fn children(node: &Value) -> impl Iterator<Item = (&String, &Value)> {
     node["Children"].as_object().into_iter().flatten()
 }
 
-/// Adds the keys below a directory of the store.
-fn collect_keys(directory: &Value, keys: &mut V2Keys) {
-    for (_, child) in children(directory) {
-        let text = |name: &str| child[name].as_str().unwrap_or_default();
-        if child["Children"].is_null() {
-            keys.add(text("Path"), text("Value"), text("ExpireTime"));
-        } else {
-            collect_keys(child, keys);
-        }
+/// The part of the store that belongs to clients.
+pub(super) fn v2_store(store: &Value) -> Option<V2Store> {
+    let top = &store["Root"]["Children"];
+    let mut nodes = Vec::new();
+    for (_, node) in children(&top["1"]) {
+        collect_nodes(node, &mut nodes)?;
     }
+    if !top["2"].is_null() {
+        collect_nodes(&top["2"], &mut nodes)?;
+    }
+    let events = store["WatcherHub"]["EventHistory"]["Queue"]["Events"].as_array();
+    let writes = events.into_iter().flatten().filter_map(|event| {
+        v2store::Path::stored(event["node"]["key"].as_str()?.as_bytes())?;
+        event["node"]["modifiedIndex"].as_u64()
+    });
+    let index = store["CurrentIndex"].as_u64()?;
+    Some(V2Store {
+        nodes,
+        index,
+        // Without such an event, changes of members have filled the whole history.
+        last_write: writes.max().unwrap_or(index),
+        version: top["0"]["Children"]["version"]["Value"].as_str().and_then(|v| v.parse().ok()),
+    })
+}
+
+/// Adds a node and those below it. The JSON parser limits the depth.
+fn collect_nodes(json: &Value, nodes: &mut Vec<Node>) -> Option<()> {
+    let path = v2store::Path::stored(json["Path"].as_str()?.as_bytes())?;
+    let created = json["CreatedIndex"].as_u64()?;
+    let mut node = if json["Children"].is_null() {
+        Node::file(&path, Bytes::copy_from_slice(json["Value"].as_str()?.as_bytes()), created)
+    } else {
+        Node::directory(&path, created)
+    };
+    node.modified = json["ModifiedIndex"].as_u64()?;
+    // A node without a TTL expires in the year 1.
+    let expiry = json["ExpireTime"].as_str()?.parse::<jiff::Timestamp>().ok()?;
+    node.expiry_ns = i64::try_from(expiry.as_nanosecond()).unwrap_or(0).max(0);
+    nodes.push(node);
+    children(json).try_for_each(|(_, child)| collect_nodes(child, nodes))
 }
 
 fn members(cluster: &Value) -> Option<Members> {

@@ -1,22 +1,24 @@
-//! Follows the keys of the v2 API through a log of etcd, to find out whether any are left.
+//! Follows the v2 store through a log of etcd, and translates the requests that change it.
 //!
-//! The conditions of requests are not all evaluated. If a key may exist, it counts as existing, so
-//! a conversion never drops one.
+//! The index of the store is not in the log, and also counts changes of members. So a copy of the
+//! store in memory applies every entry, and each translated request names the index before it. The
+//! result depends only on the entries up to the request, so all members get equal logs.
 
-use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
+use backend::Backend;
 use bytes::Bytes;
+use mvcc::Overlay;
 use prost::Message;
-use units::{Entry, EntryKind, Index};
+use state::{Command, MemberChange, Members, Published, Version};
+use units::{Entry, EntryKind, NodeId};
+use v2store::{Action, Code, Method, NoRecords, Node, Request, Scope, Store};
 
 use crate::Error;
 
-/// The directory of the store that has the keys of clients.
-const TOP: &[u8] = b"/1/";
-
-/// The time of expiry of a key without a TTL.
-const NEVER: i64 = i64::MAX;
+/// From this version on, etcd refuses to update a directory.
+const FIXED_DIRECTORIES: Version = Version { major: 3, minor: 5, patch: 0 };
 
 /// A request of the v2 API. etcd 3.4 and 3.5 also publish names and versions with them.
 #[derive(Clone, Message)]
@@ -45,15 +47,25 @@ pub(super) struct V2Request {
     refresh: Option<bool>,
 }
 
-/// The keys that may exist, by their paths in the store.
+/// The v2 store in a `.snap` file.
 #[derive(Default)]
-pub(super) struct V2Keys(BTreeMap<Vec<u8>, V2Key>);
+pub(super) struct V2Store {
+    /// The keys, users and roles.
+    pub(super) nodes: Vec<Node>,
+    pub(super) index: u64,
+    /// The index of the last change of these nodes.
+    pub(super) last_write: u64,
+    /// The cluster's version.
+    pub(super) version: Option<Version>,
+}
 
-struct V2Key {
-    /// `None` if it is not known.
-    value: Option<Bytes>,
-    /// The latest time at which the key expires.
-    expiry_ns: i64,
+/// The state of etcd after the entries so far. etcd keeps all of it in memory, too.
+pub(super) struct V2Log {
+    tables: Overlay,
+    index: u64,
+    version: Option<Version>,
+    members: Arc<Members>,
+    learners_max: usize,
 }
 
 impl V2Request {
@@ -64,130 +76,134 @@ impl V2Request {
         request.ok().filter(|request| !request.method.is_empty())
     }
 
-    fn is_unconditional(&self) -> bool {
-        self.prev_value.is_empty()
-            && self.prev_index == 0
-            && self.prev_exist.is_none()
-            && self.refresh != Some(true)
+    /// The same request for the store; `None` for a read, and for a path of the cluster's own data.
+    fn for_store(&self) -> Option<Request> {
+        let method = match self.method.as_str() {
+            "PUT" => Method::Put,
+            "POST" => Method::Post,
+            "DELETE" => Method::Delete,
+            "SYNC" => return Some(Request::sync(self.time_ns)),
+            _ => return None,
+        };
+        let mut request = Request::new(method, &v2store::Path::stored(&as_in_json(&self.path))?);
+        request.value = as_in_json(&self.value);
+        request.is_directory = self.is_directory;
+        request.prev_value = as_in_json(&self.prev_value);
+        request.prev_index = self.prev_index;
+        request.prev_exist = self.prev_exist;
+        request.expiry_ns = self.expiry_ns;
+        request.is_recursive = self.is_recursive;
+        request.is_refresh = self.refresh == Some(true);
+        Some(request)
     }
 }
 
-impl V2Keys {
-    /// Adds a key of a `.snap` file, in which a key without a TTL expires in the year 1.
-    pub(super) fn add(&mut self, path: &str, value: &str, expiry: &str) {
-        let expiry = expiry.parse::<jiff::Timestamp>().ok();
-        let expiry_ns = expiry.and_then(|time| i64::try_from(time.as_nanosecond()).ok());
-        let value = Some(Bytes::copy_from_slice(value.as_bytes()));
-        self.0.insert(path.into(), V2Key { value, expiry_ns: expiry_ns.unwrap_or(NEVER) });
-    }
-
-    /// Takes the next entry into account. An entry after `commit` may be applied or be lost.
-    pub(super) fn follow(&mut self, entry: &Entry, commit: Index) {
-        let Some(request) = V2Request::of(entry) else { return };
-        let is_of_client = request.path.starts_with(TOP) || request.path == TOP[..TOP.len() - 1];
-        match request.method.as_str() {
-            "PUT" | "POST" if is_of_client && !request.is_directory => self.put(request),
-            _ if entry.index > commit => {}
-            // etcd refuses to delete the top directory.
-            "DELETE" if request.path.len() > TOP.len() => self.delete(&request),
-            "SYNC" => self.0.retain(|_, key| key.expiry_ns > request.time_ns),
-            _ => {}
+impl V2Log {
+    /// Writes the store to an engine that has none, and begins to follow it.
+    pub(super) fn begin(
+        store: V2Store,
+        backend: &dyn Backend,
+        members: Members,
+        learners_max: usize,
+    ) -> Result<Self, Error> {
+        let V2Store { nodes, index, last_write, version } = store;
+        let loaded = || {
+            let mut tables = Overlay::new(Arc::new(NoRecords));
+            v2store::load(&mut tables, &nodes, last_write);
+            tables
+        };
+        if !nodes.is_empty() {
+            backend.write(loaded().into_batch())?;
         }
+        Ok(Self { tables: loaded(), index, version, members: Arc::new(members), learners_max })
     }
 
-    /// Fails if a key may exist.
-    pub(super) fn check_none(&self, log: &Path) -> Result<(), Error> {
-        let Some(path) = self.0.keys().next() else { return Ok(()) };
-        Err(Error::DataDir(format!(
-            "the member with the raft log in {} cannot be converted: it contains keys of the v2 \
-             API, such as {:?}, which etcdd does not have; delete them with etcd, or move without \
-             them by etcdutl snapshot save --data-dir and etcdutl snapshot restore",
-            log.display(),
-            String::from_utf8_lossy(path.get(TOP.len() - 1..).unwrap_or(path))
-        )))
-    }
-
-    fn put(&mut self, request: V2Request) {
-        let mut path = request.path.to_vec();
-        let mut expiry_ns = if request.expiry_ns == 0 { NEVER } else { request.expiry_ns };
-        let is_certain = request.method == "PUT" && request.is_unconditional();
-        if request.method == "POST" {
-            // The store names such a key by a counter. One path stands for all in a directory.
-            path.push(b'/');
+    /// Takes the next entry into account. Returns its command if it changes keys, users or roles of
+    /// the v2 API. `state` can be any state of the machine.
+    pub(super) fn follow(
+        &mut self,
+        entry: &Entry,
+        state: &Published,
+        log: &Path,
+    ) -> Result<Option<Command>, Error> {
+        let Some(mut request) = V2Request::of(entry).and_then(|request| request.for_store()) else {
+            let changes = self.changes_of_cluster(entry, state);
+            self.index += changes;
+            return Ok(None);
+        };
+        if self.is_refused_by_version(&request)? {
+            return Ok(None);
         }
-        let mut value = Some(request.value);
-        if let Some(former) = self.0.get(&path).filter(|_| !is_certain) {
-            (value, expiry_ns) = (None, expiry_ns.max(former.expiry_ns));
-        }
-        self.0.insert(path, V2Key { value, expiry_ns });
-    }
-
-    fn delete(&mut self, request: &V2Request) {
-        let path = &request.path[..];
-        let has_value = |key: &V2Key| key.value.as_ref() == Some(&request.prev_value);
-        if request.is_unconditional() && request.is_recursive {
-            let below = [path, b"/"].concat();
-            self.0.retain(|other, _| other != path && !other.starts_with(&below));
-        } else if request.prev_index == 0
-            && (request.prev_value.is_empty() || self.0.get(path).is_some_and(has_value))
+        request.imported_after = Some(self.index);
+        let written = v2store::apply(&mut self.tables, &request, usize::MAX)?;
+        if let Err(rejection) = &written.answer
+            && rejection.code() == Code::InvalidField
         {
-            self.0.remove(path);
+            return Err(Error::DataDir(format!(
+                "entry {} of the raft log in {} cannot be converted: in the v2 API, {}",
+                entry.index,
+                log.display(),
+                rejection.cause
+            )));
         }
+        self.index += written.events;
+        Ok((written.events > 0).then(|| state::v2::command(&request)))
     }
+
+    fn is_refused_by_version(&self, request: &Request) -> Result<bool, Error> {
+        let applies = request.action() == Action::Update && self.version >= Some(FIXED_DIRECTORIES);
+        let Some(path) = request.path().filter(|_| applies) else { return Ok(false) };
+        let node = Store::open(&self.tables)?.node(&path)?;
+        Ok(node.is_some_and(|node| node.is_directory))
+    }
+
+    /// How often etcd changes its own part of the store for an entry.
+    fn changes_of_cluster(&mut self, entry: &Entry, state: &Published) -> u64 {
+        if let Some(change) = MemberChange::of_entry(entry) {
+            let before = Arc::clone(&self.members);
+            self.members = state::foresee(state, Arc::clone(&before), entry, self.learners_max);
+            // Members are copied if the change is admitted, even if it leaves them equal.
+            let is_admitted = !Arc::ptr_eq(&before, &self.members);
+            // A removal deletes the member, and lists it among the removed ones.
+            let changes = if matches!(change, MemberChange::Remove { .. }) { 2 } else { 1 };
+            return if is_admitted { changes } else { 0 };
+        }
+        let (version, member) = published_by(entry);
+        self.version = version.or(self.version);
+        let is_member = member.is_some_and(|id| self.members.current.contains_key(&NodeId(id)));
+        u64::from(version.is_some() || is_member)
+    }
+}
+
+/// The cluster's version that an entry sets, and the member whose attributes it sets.
+fn published_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
+    if let Some(request) = V2Request::of(entry) {
+        let text = str::from_utf8(&request.value).ok().filter(|_| request.path == "/0/version");
+        let path = String::from_utf8_lossy(&request.path);
+        let member = attributes_of(&path).and_then(|id| u64::from_str_radix(id, 16).ok());
+        return (text.and_then(|text| text.parse().ok()), member);
+    }
+    // The translation of the entry reports a malformed command.
+    let data = (entry.kind == EntryKind::Normal).then(|| entry.data.clone());
+    let command = data.and_then(|data| state::decode(data).ok()).unwrap_or_default();
+    let version = command.cluster_version_set.and_then(|set| set.ver.parse().ok());
+    (version, command.cluster_member_attr_set.map(|set| set.member_id))
+}
+
+/// The hexadecimal id in the path of a member's attributes.
+pub(super) fn attributes_of(path: &str) -> Option<&str> {
+    path.strip_prefix("/0/members/")?.strip_suffix("/attributes")
+}
+
+/// Replaces each byte that is not UTF-8, as etcd does in its answers and in `.snap` files.
+fn as_in_json(bytes: &[u8]) -> Bytes {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    text.into()
 }
 
 #[cfg(test)]
-mod tests {
-    use units::Term;
-
-    use super::*;
-
-    fn request(method: &str, path: &'static str) -> V2Request {
-        let (method, path) = (method.to_owned(), path.into());
-        V2Request { method, path, value: "v".into(), ..V2Request::default() }
-    }
-
-    /// Whether keys are left after these requests, of which the first two are committed.
-    fn are_left(mut keys: V2Keys, requests: &[&V2Request]) -> bool {
-        for (index, request) in (1..).map(Index).zip(requests) {
-            let data = request.encode_to_vec().into();
-            keys.follow(&Entry { kind: EntryKind::Normal, term: Term(2), index, data }, Index(2));
-        }
-        keys.check_none(Path::new("wal")).is_err()
-    }
-
-    #[test]
-    fn only_keys_that_may_exist_prevent_a_conversion() {
-        let (put, delete) = (request("PUT", "/1/a/b"), request("DELETE", "/1/a/b"));
-        let (post, parent) = (request("POST", "/1/a"), request("DELETE", "/1/a"));
-        let tree = V2Request { is_recursive: true, ..parent.clone() };
-        let top = V2Request { is_recursive: true, ..request("DELETE", "/1") };
-        let compared =
-            |value: &'static str| V2Request { prev_value: value.into(), ..delete.clone() };
-        let leased = V2Request { expiry_ns: 10, ..put.clone() };
-        let sync = |time_ns| V2Request { time_ns, ..request("SYNC", "") };
-        let cases: [(&[&V2Request], bool); 12] = [
-            (&[&request("PUT", "/0/version")], false),
-            (&[&put], true),
-            (&[&put, &delete], false),
-            (&[&put, &put, &delete], true),
-            (&[&put, &parent], true),
-            (&[&put, &top], true),
-            (&[&post, &parent], true),
-            (&[&post, &tree], false),
-            (&[&put, &compared("v")], false),
-            (&[&put, &compared("w")], true),
-            (&[&leased, &sync(9)], true),
-            (&[&leased, &sync(10)], false),
-        ];
-        for (requests, expected) in cases {
-            assert_eq!(are_left(V2Keys::default(), requests), expected, "{requests:?}");
-        }
-        for (expiry, expected) in [("0001-01-01T00:00:00Z", true), ("1970-01-01T00:00:01Z", false)]
-        {
-            let mut keys = V2Keys::default();
-            keys.add("/1/a/b", "v", expiry);
-            assert_eq!(are_left(keys, &[&sync(2_000_000_000)]), expected, "{expiry}");
-        }
-    }
-}
+mod tests;
