@@ -25,7 +25,8 @@
 //!
 //! # Where to start
 //!
-//! [`Services`], then [`Kv`]. [`Unsupported`] is the simplest implementation.
+//! [`Services`], then [`Kv`]. [`Unsupported`] is the simplest implementation. `suite` (feature
+//! `suite`) contains the tests that every implementation must pass.
 
 mod caller;
 mod connection;
@@ -33,6 +34,8 @@ mod contract;
 mod data;
 mod spliced;
 mod status;
+#[cfg(feature = "suite")]
+pub mod suite;
 mod trace;
 
 pub use async_trait::async_trait;

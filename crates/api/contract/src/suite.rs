@@ -1,0 +1,52 @@
+//! The tests that every implementation must pass. They panic if it does not.
+//!
+//! They use only keys below `suite/`, and make no assumption about other keys or the first
+//! revision. They compact the history, and need authentication to be disabled. They have no clock,
+//! so the caller limits their time.
+
+mod calls;
+mod leases;
+mod reads;
+mod watches;
+mod writes;
+
+use proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest};
+
+use self::calls::{delete, operation_put, put, txn};
+use crate::{Caller, Services};
+
+/// Tests an implementation that accepts writes. No other client may write meanwhile.
+pub async fn read_write(services: Services) {
+    fill(&services).await;
+    reads::check(&services).await;
+    writes::check(&services).await;
+    leases::check(&services).await;
+    watches::check(&services).await;
+}
+
+/// Writes the data that [`read_only`] expects.
+pub async fn fill(services: &Services) {
+    reads::fill(services).await;
+}
+
+/// Tests an implementation that has the data of [`fill`], and refuses every write.
+pub async fn read_only(services: Services) {
+    let (kv, lease, caller) = (&services.kv, &services.lease, &Caller::default());
+    let revision = reads::check(&services).await;
+    let (key, put_it) = ("suite/data/a", || put("suite/data/a", "changed"));
+    let nested = || txn(vec![calls::operation_txn(txn(vec![operation_put(key, "changed")]))]);
+    let compact = CompactionRequest { revision, physical: false };
+    let accepted = [
+        kv.put(caller, put_it()).await.is_ok(),
+        kv.put_spliced(caller, put_it()).await.is_ok(),
+        kv.delete_range(caller, delete(key, "")).await.is_ok(),
+        kv.delete_range_spliced(caller, delete(key, "")).await.is_ok(),
+        kv.txn(caller, nested()).await.is_ok(),
+        kv.txn_spliced(caller, nested()).await.is_ok(),
+        kv.compact(caller, compact).await.is_ok(),
+        lease.lease_grant(caller, LeaseGrantRequest { ttl: 60, id: 0 }).await.is_ok(),
+        lease.lease_revoke(caller, LeaseRevokeRequest { id: reads::LEASE }).await.is_ok(),
+    ];
+    assert_eq!(accepted, [false; 9], "every write is refused");
+    assert_eq!(reads::check(&services).await, revision);
+}

@@ -1,0 +1,104 @@
+//! Short forms of the requests and checks that all tests use.
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest,
+    RangeResponse, RequestOp, ResponseHeader, TxnRequest,
+};
+use proto::{Reason, mvccpb::KeyValue};
+use tokio::sync::mpsc;
+
+use crate::{Caller, Messages, Services, Status, status};
+
+/// The TTL of leases. None expires during a test.
+pub(super) const TTL_S: i64 = 3_600;
+
+pub(super) fn bytes(text: &str) -> Bytes {
+    Bytes::copy_from_slice(text.as_bytes())
+}
+
+pub(super) fn range(key: &str, end: &str) -> RangeRequest {
+    RangeRequest { key: bytes(key), range_end: bytes(end), ..RangeRequest::default() }
+}
+
+pub(super) fn put(key: &str, value: &str) -> PutRequest {
+    PutRequest { key: bytes(key), value: bytes(value), prev_kv: true, ..PutRequest::default() }
+}
+
+pub(super) fn delete(key: &str, end: &str) -> DeleteRangeRequest {
+    DeleteRangeRequest { key: bytes(key), range_end: bytes(end), prev_kv: true }
+}
+
+pub(super) fn txn(success: Vec<RequestOp>) -> TxnRequest {
+    TxnRequest { success, ..TxnRequest::default() }
+}
+
+pub(super) fn operation(request: Request) -> RequestOp {
+    RequestOp { request: Some(request) }
+}
+
+pub(super) fn operation_put(key: &str, value: &str) -> RequestOp {
+    operation(Request::RequestPut(put(key, value)))
+}
+
+pub(super) fn operation_txn(nested: TxnRequest) -> RequestOp {
+    operation(Request::RequestTxn(nested))
+}
+
+pub(super) fn revision(header: Option<ResponseHeader>) -> i64 {
+    header.expect("an answer has a header").revision
+}
+
+/// Records as `name=value`, separated by spaces. A name is the last level of a key.
+pub(super) fn shown<'a>(records: impl IntoIterator<Item = &'a KeyValue>) -> String {
+    let show = |record: &KeyValue| {
+        let key = String::from_utf8_lossy(&record.key);
+        assert!(key.starts_with("suite/"), "{key} is a key of the suite");
+        let name = key.rsplit('/').next().unwrap_or_default();
+        format!("{name}={}", String::from_utf8_lossy(&record.value))
+    };
+    records.into_iter().map(show).collect::<Vec<_>>().join(" ")
+}
+
+#[track_caller]
+pub(super) fn assert_refused<T>(answer: Result<T, Status>, reason: Reason) {
+    let (found, expected) = (answer.err().expect("the call is refused"), status(reason));
+    assert_eq!((found.code(), found.message()), (expected.code(), expected.message()));
+}
+
+/// Reads a range in both forms, which must agree.
+pub(super) async fn read(services: &Services, request: RangeRequest) -> RangeResponse {
+    let caller = Caller::default();
+    let plain = services.kv.range(&caller, request.clone()).await.expect("the range is valid");
+    let spliced = services.kv.range_spliced(&caller, request).await.expect("the range is valid");
+    let other = spliced.decoded().await.expect("the records are well-formed");
+    assert_eq!((&other.kvs, other.more, other.count), (&plain.kvs, plain.more, plain.count));
+    plain
+}
+
+/// Returns the revision of the put.
+pub(super) async fn write(services: &Services, request: PutRequest) -> i64 {
+    revision(services.kv.put(&Caller::default(), request).await.expect("a put succeeds").header)
+}
+
+pub(super) async fn compact(services: &Services, revision: i64) {
+    let request = CompactionRequest { revision, physical: true };
+    services.kv.compact(&Caller::default(), request).await.expect("the revision exists");
+}
+
+/// Returns the id of the lease.
+pub(super) async fn grant(services: &Services, id: i64) -> i64 {
+    let request = LeaseGrantRequest { ttl: TTL_S, id };
+    let granted = services.lease.lease_grant(&Caller::default(), request).await;
+    let granted = granted.expect("the id is free");
+    assert_eq!(granted.ttl, TTL_S);
+    granted.id
+}
+
+/// A stream of requests. A test sends only a few.
+pub(super) fn requests<T: Send + 'static>() -> (mpsc::UnboundedSender<T>, Messages<T>) {
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok).boxed())
+}

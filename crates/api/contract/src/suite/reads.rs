@@ -1,0 +1,145 @@
+//! Known data, and every way to read it.
+
+use futures_util::TryStreamExt;
+use proto::Reason;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::{
+    Compare, PutRequest, RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
+};
+
+use super::calls::{
+    assert_refused, bytes, compact, delete, grant, operation, operation_txn, put, range, read,
+    revision, shown, txn, write,
+};
+use crate::{Caller, Services, recoded};
+
+/// The lease of the key `c`.
+pub(super) const LEASE: i64 = 0x5017e;
+
+fn all() -> RangeRequest {
+    range("suite/data/", "suite/data0")
+}
+
+/// Writes six revisions. The first one is compacted.
+pub(super) async fn fill(services: &Services) {
+    assert_eq!(grant(services, LEASE).await, LEASE);
+    write(services, put("suite/data/b", "old")).await;
+    let second = write(services, put("suite/data/a", "3")).await;
+    write(services, PutRequest { lease: LEASE, ..put("suite/data/c", "1") }).await;
+    write(services, put("suite/data/d", "gone")).await;
+    write(services, put("suite/data/b", "2")).await;
+    let deleted = services.kv.delete_range(&Caller::default(), delete("suite/data/d", "")).await;
+    assert_eq!(deleted.expect("a deletion succeeds").deleted, 1);
+    compact(services, second).await;
+}
+
+/// Reads the data of [`fill`], and returns the current revision.
+pub(super) async fn check(services: &Services) -> i64 {
+    let whole = read(services, all()).await;
+    assert_eq!(shown(&whole.kvs), "a=3 b=2 c=1");
+    let first = whole.kvs[1].create_revision;
+    let facts = whole.kvs.iter().map(|it| (it.mod_revision - first, it.version, it.lease));
+    assert_eq!(facts.collect::<Vec<_>>(), [(1, 1, 0), (4, 2, 0), (2, 1, LEASE)]);
+    let current = revision(whole.header);
+    assert!(current >= first + 5, "the header has the current revision");
+    options(services, first).await;
+    errors(services, first, current).await;
+    streams(services, &whole).await;
+    transactions(services).await;
+    current
+}
+
+async fn options(services: &Services, first: i64) {
+    let sorted = |order: SortOrder, target: SortTarget| RangeRequest {
+        sort_order: order.into(),
+        sort_target: target.into(),
+        ..all()
+    };
+    let cases = [
+        (range("suite/data/b", ""), "b=2", 1),
+        (range("suite/data/d", ""), "", 0),
+        (range("suite/data/a", "suite/data/c"), "a=3 b=2", 2),
+        (range("suite/data/c", "suite/data/a"), "", 0),
+        (RangeRequest { serializable: true, ..all() }, "a=3 b=2 c=1", 3),
+        (RangeRequest { limit: 2, ..all() }, "a=3 b=2", 3),
+        (RangeRequest { keys_only: true, ..all() }, "a= b= c=", 3),
+        (RangeRequest { count_only: true, ..all() }, "", 3),
+        (RangeRequest { revision: first + 1, ..all() }, "a=3 b=old", 2),
+        (RangeRequest { revision: first + 3, ..all() }, "a=3 b=old c=1 d=gone", 4),
+        (RangeRequest { min_mod_revision: first + 2, ..all() }, "b=2 c=1", 3),
+        (RangeRequest { max_mod_revision: first + 2, ..all() }, "a=3 c=1", 3),
+        (RangeRequest { min_create_revision: first + 1, ..all() }, "a=3 c=1", 3),
+        (RangeRequest { max_create_revision: first + 1, ..all() }, "a=3 b=2", 3),
+        (sorted(SortOrder::Descend, SortTarget::Key), "c=1 b=2 a=3", 3),
+        (sorted(SortOrder::Ascend, SortTarget::Value), "c=1 b=2 a=3", 3),
+        (sorted(SortOrder::Ascend, SortTarget::Create), "b=2 a=3 c=1", 3),
+        (sorted(SortOrder::Descend, SortTarget::Mod), "b=2 c=1 a=3", 3),
+        (RangeRequest { limit: 1, ..sorted(SortOrder::Descend, SortTarget::Version) }, "b=2", 3),
+    ];
+    for (request, records, count) in cases {
+        let found = read(services, request.clone()).await;
+        let expected = (records.to_owned(), count, request.limit > 0);
+        assert_eq!((shown(&found.kvs), found.count, found.more), expected, "{request:?}");
+    }
+    let endless = read(services, RangeRequest { limit: 2, ..range("suite/data/b", "\0") }).await;
+    assert_eq!(shown(&endless.kvs), "b=2 c=1");
+}
+
+async fn errors(services: &Services, first: i64, current: i64) {
+    let caller = Caller::default();
+    for (request, reason) in [
+        (range("", ""), Reason::EmptyKey),
+        (RangeRequest { revision: first, ..all() }, Reason::Compacted),
+        (RangeRequest { revision: current + 1, ..all() }, Reason::FutureRevision),
+    ] {
+        assert_refused(services.kv.range(&caller, request.clone()).await, reason);
+        assert_refused(services.kv.range_spliced(&caller, request).await, reason);
+    }
+}
+
+async fn streams(services: &Services, whole: &RangeResponse) {
+    let caller = Caller::default();
+    let plain = services.kv.range_stream(&caller, all()).await.expect("the range is valid");
+    let plain: Vec<RangeStreamResponse> = plain.try_collect().await.expect("it has no error");
+    let spliced = services.kv.range_stream_spliced(&caller, all()).await.expect("it is valid");
+    let spliced: Vec<_> = spliced.try_collect().await.expect("it has no error");
+    let spliced = spliced.iter().map(|chunk| recoded(chunk).expect("it is well-formed")).collect();
+    for chunks in [plain, spliced] {
+        let chunks: Vec<_> = chunks.into_iter().filter_map(|chunk| chunk.range_response).collect();
+        assert!(chunks.iter().flat_map(|chunk| &chunk.kvs).eq(&whole.kvs), "{chunks:?}");
+        let (last, others) = chunks.split_last().expect("a stream has a chunk");
+        assert_eq!((revision(last.header), last.count), (revision(whole.header), 3));
+        assert!(others.iter().all(|chunk| chunk.header.is_none()));
+    }
+}
+
+async fn transactions(services: &Services) {
+    let caller = Caller::default();
+    let get = |key: &str| vec![operation(Request::RequestRange(range(key, "")))];
+    for (value, succeeded, expected) in [("0", true, "a=3"), ("1", false, "b=2")] {
+        let compare = Compare {
+            result: CompareResult::Greater.into(),
+            target: CompareTarget::Value.into(),
+            key: all().key,
+            range_end: all().range_end,
+            target_union: Some(TargetUnion::Value(bytes(value))),
+        };
+        let (success, failure) = (get("suite/data/a"), get("suite/data/b"));
+        let nested = TxnRequest { compare: vec![compare], success, failure };
+        let request = txn(vec![operation_txn(nested)]);
+        let plain = services.kv.txn(&caller, request.clone()).await.expect("it is valid");
+        let spliced = services.kv.txn_spliced(&caller, request).await.expect("it is valid");
+        for answer in [plain, recoded::<TxnResponse>(&spliced).expect("it is well-formed")] {
+            let Some(Response::ResponseTxn(nested)) = &answer.responses[0].response else {
+                panic!("{answer:?} has no nested transaction");
+            };
+            let Some(Response::ResponseRange(found)) = &nested.responses[0].response else {
+                panic!("{answer:?} has no range");
+            };
+            assert_eq!((nested.succeeded, shown(&found.kvs).as_str()), (succeeded, expected));
+        }
+    }
+}
