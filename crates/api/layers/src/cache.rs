@@ -1,0 +1,330 @@
+//! Stores the answers to ranges, for serializable ranges that ask the same.
+
+mod answers;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb::request_op::Request;
+use proto::{etcdserverpb as pb, spliced, v3electionpb as elect, v3lockpb};
+use services::{
+    Caller, Election, Kv, Lease, Lock, Messages, Services, SplicedRange, Status, async_trait,
+};
+
+use self::answers::CachedAnswers;
+use crate::counters::Counters;
+use crate::keys::KeyRange;
+use crate::upstream::check_read;
+
+/// Answers serializable ranges from a cache of 2,048 answers and 64 MiB.
+///
+/// Writes, revocations and compactions through this layer remove the answers that they can change.
+/// As in etcd's proxy, other writes do not, so an answer can be old until a linearizable range
+/// replaces it.
+///
+/// Tokens expire, permissions change and authentication is enabled without a notice to this layer.
+/// So it asks the upstream before each hit whether the caller may read the range. A hit saves
+/// reading and transferring the keys, and not the round trip.
+#[must_use]
+pub fn cache(services: Services) -> Services {
+    cache_counted(services, Arc::default())
+}
+
+/// The same as [`cache()`], and counts hits, misses and entries.
+#[must_use]
+pub fn cache_counted(mut services: Services, counters: Arc<Counters>) -> Services {
+    let answers = CachedAnswers::new(Arc::clone(&counters));
+    let layer = Arc::new(Cache { upstream: services.clone(), answers, counters });
+    services.kv = layer.clone();
+    services.lease = layer.clone();
+    services.lock = layer.clone();
+    services.election = layer;
+    services
+}
+
+struct Cache {
+    upstream: Services,
+    answers: CachedAnswers,
+    counters: Arc<Counters>,
+}
+
+#[async_trait]
+impl Kv for Cache {
+    async fn range(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        self.range_spliced(caller, request).await?.decoded().await
+    }
+
+    async fn range_spliced(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<SplicedRange, Status> {
+        let serializable = pb::RangeRequest { serializable: true, ..request.clone() };
+        let encoded = Bytes::from(serializable.encode_to_vec());
+        if request.serializable {
+            // If the check fails, the range itself gets the upstream's error.
+            if let Some(answer) = self.answers.find(&encoded)
+                && check_read(&*self.upstream.kv, caller, serializable).await.is_ok()
+            {
+                self.counters.hits.add(1);
+                return Ok(Arc::unwrap_or_clone(answer).into());
+            }
+            self.counters.misses.add(1);
+        }
+        let read = self.answers.begin_read(KeyRange::new(&request.key, &request.range_end));
+        let answer = self.upstream.kv.range_spliced(caller, request).await?;
+        read.end(encoded, answer.rest.is_none().then_some(&answer.first));
+        Ok(answer)
+    }
+
+    async fn range_stream(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<Messages<pb::RangeStreamResponse>, Status> {
+        self.upstream.kv.range_stream(caller, request).await
+    }
+
+    async fn range_stream_spliced(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<Messages<spliced::RangeStreamResponse>, Status> {
+        self.upstream.kv.range_stream_spliced(caller, request).await
+    }
+
+    async fn put(
+        &self,
+        caller: &Caller,
+        request: pb::PutRequest,
+    ) -> Result<pb::PutResponse, Status> {
+        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &[])]);
+        self.upstream.kv.put(caller, request).await.inspect(|answer| write.end(answer.header))
+    }
+
+    async fn put_spliced(
+        &self,
+        caller: &Caller,
+        request: pb::PutRequest,
+    ) -> Result<spliced::PutResponse, Status> {
+        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &[])]);
+        self.upstream
+            .kv
+            .put_spliced(caller, request)
+            .await
+            .inspect(|answer| write.end(answer.header))
+    }
+
+    async fn delete_range(
+        &self,
+        caller: &Caller,
+        request: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, Status> {
+        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &request.range_end)]);
+        self.upstream
+            .kv
+            .delete_range(caller, request)
+            .await
+            .inspect(|answer| write.end(answer.header))
+    }
+
+    async fn delete_range_spliced(
+        &self,
+        caller: &Caller,
+        request: pb::DeleteRangeRequest,
+    ) -> Result<spliced::DeleteRangeResponse, Status> {
+        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &request.range_end)]);
+        self.upstream
+            .kv
+            .delete_range_spliced(caller, request)
+            .await
+            .inspect(|answer| write.end(answer.header))
+    }
+
+    async fn txn(
+        &self,
+        caller: &Caller,
+        request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, Status> {
+        let write = self.answers.begin_write(written_by(&request));
+        self.upstream.kv.txn(caller, request).await.inspect(|answer| write.end(answer.header))
+    }
+
+    async fn txn_spliced(
+        &self,
+        caller: &Caller,
+        request: pb::TxnRequest,
+    ) -> Result<spliced::TxnResponse, Status> {
+        let write = self.answers.begin_write(written_by(&request));
+        self.upstream
+            .kv
+            .txn_spliced(caller, request)
+            .await
+            .inspect(|answer| write.end(answer.header))
+    }
+
+    async fn compact(
+        &self,
+        caller: &Caller,
+        request: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, Status> {
+        let write = self.answers.begin_write(vec![KeyRange::all()]);
+        self.upstream.kv.compact(caller, request).await.inspect(|answer| write.end(answer.header))
+    }
+}
+
+#[async_trait]
+impl Lease for Cache {
+    async fn lease_grant(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseGrantRequest,
+    ) -> Result<pb::LeaseGrantResponse, Status> {
+        self.upstream.lease.lease_grant(caller, request).await
+    }
+
+    async fn lease_revoke(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseRevokeRequest,
+    ) -> Result<pb::LeaseRevokeResponse, Status> {
+        // The lease can have any keys.
+        let write = self.answers.begin_write(vec![KeyRange::all()]);
+        self.upstream
+            .lease
+            .lease_revoke(caller, request)
+            .await
+            .inspect(|answer| write.end(answer.header))
+    }
+
+    async fn lease_keep_alive(
+        &self,
+        caller: &Caller,
+        requests: Messages<pb::LeaseKeepAliveRequest>,
+    ) -> Result<Messages<pb::LeaseKeepAliveResponse>, Status> {
+        self.upstream.lease.lease_keep_alive(caller, requests).await
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+        self.upstream.lease.lease_time_to_live(caller, request).await
+    }
+
+    async fn lease_leases(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseLeasesRequest,
+    ) -> Result<pb::LeaseLeasesResponse, Status> {
+        self.upstream.lease.lease_leases(caller, request).await
+    }
+}
+
+#[async_trait]
+impl Lock for Cache {
+    async fn lock(
+        &self,
+        caller: &Caller,
+        request: v3lockpb::LockRequest,
+    ) -> Result<v3lockpb::LockResponse, Status> {
+        let write = self.answers.begin_write(vec![KeyRange::below(&request.name)]);
+        self.upstream.lock.lock(caller, request).await.inspect(|answer| write.end(answer.header))
+    }
+
+    async fn unlock(
+        &self,
+        caller: &Caller,
+        request: v3lockpb::UnlockRequest,
+    ) -> Result<v3lockpb::UnlockResponse, Status> {
+        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &[])]);
+        self.upstream.lock.unlock(caller, request).await.inspect(|answer| write.end(answer.header))
+    }
+}
+
+#[async_trait]
+impl Election for Cache {
+    async fn campaign(
+        &self,
+        caller: &Caller,
+        request: elect::CampaignRequest,
+    ) -> Result<elect::CampaignResponse, Status> {
+        let write = self.answers.begin_write(vec![KeyRange::below(&request.name)]);
+        self.upstream
+            .election
+            .campaign(caller, request)
+            .await
+            .inspect(|answer| write.end(answer.header))
+    }
+
+    async fn proclaim(
+        &self,
+        caller: &Caller,
+        request: elect::ProclaimRequest,
+    ) -> Result<elect::ProclaimResponse, Status> {
+        let write = self.answers.begin_write(key_of(request.leader.as_ref()));
+        self.upstream
+            .election
+            .proclaim(caller, request)
+            .await
+            .inspect(|answer| write.end(answer.header))
+    }
+
+    async fn leader(
+        &self,
+        caller: &Caller,
+        request: elect::LeaderRequest,
+    ) -> Result<elect::LeaderResponse, Status> {
+        self.upstream.election.leader(caller, request).await
+    }
+
+    async fn observe(
+        &self,
+        caller: &Caller,
+        request: elect::LeaderRequest,
+    ) -> Result<Messages<elect::LeaderResponse>, Status> {
+        self.upstream.election.observe(caller, request).await
+    }
+
+    async fn resign(
+        &self,
+        caller: &Caller,
+        request: elect::ResignRequest,
+    ) -> Result<elect::ResignResponse, Status> {
+        let write = self.answers.begin_write(key_of(request.leader.as_ref()));
+        self.upstream
+            .election
+            .resign(caller, request)
+            .await
+            .inspect(|answer| write.end(answer.header))
+    }
+}
+
+/// The keys that any branch of a transaction writes.
+fn written_by(txn: &pb::TxnRequest) -> Vec<KeyRange> {
+    let mut ranges = Vec::new();
+    for operation in txn.success.iter().chain(&txn.failure) {
+        match &operation.request {
+            Some(Request::RequestPut(put)) => ranges.push(KeyRange::new(&put.key, &[])),
+            Some(Request::RequestDeleteRange(delete)) => {
+                ranges.push(KeyRange::new(&delete.key, &delete.range_end));
+            }
+            Some(Request::RequestTxn(nested)) => ranges.extend(written_by(nested)),
+            Some(Request::RequestRange(_)) | None => {}
+        }
+    }
+    ranges
+}
+
+fn key_of(leader: Option<&elect::LeaderKey>) -> Vec<KeyRange> {
+    leader.iter().map(|leader| KeyRange::new(&leader.key, &[])).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,76 @@
+//! Ranges of keys, in the form of etcd's requests.
+
+use bytes::Bytes;
+
+/// The lowest key. As the end of a range, it means that the range has no end.
+pub(crate) const LOWEST: Bytes = Bytes::from_static(&[0]);
+
+/// A key and a range end.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(crate) struct KeyRange {
+    pub(crate) key: Bytes,
+    pub(crate) end: Bytes,
+}
+
+impl KeyRange {
+    /// Copies the keys, so that they do not keep the buffer of a request.
+    pub(crate) fn new(key: &[u8], end: &[u8]) -> Self {
+        Self { key: Bytes::copy_from_slice(key), end: Bytes::copy_from_slice(end) }
+    }
+
+    pub(crate) fn all() -> Self {
+        Self { key: Bytes::new(), end: LOWEST }
+    }
+
+    /// The keys that begin with `prefix`.
+    pub(crate) fn below(prefix: &[u8]) -> Self {
+        let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(LOWEST, |last| {
+            prefix[..last].iter().copied().chain([prefix[last] + 1]).collect()
+        });
+        Self { key: Bytes::copy_from_slice(prefix), end }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.ends_after(&self.key)
+    }
+
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.ends_after(&other.key) && other.ends_after(&self.key)
+    }
+
+    fn ends_after(&self, key: &[u8]) -> bool {
+        match &self.end[..] {
+            [] => key <= &self.key[..],
+            [0] => true,
+            end => key < end,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_ends_at_the_first_key_without_it() {
+        assert_eq!(KeyRange::below(b"a/"), KeyRange::new(b"a/", b"a0"));
+        assert_eq!(KeyRange::below(b"a\xff"), KeyRange::new(b"a\xff", b"b"));
+        assert_eq!(KeyRange::below(b"\xff\xff"), KeyRange::new(b"\xff\xff", b"\0"));
+    }
+
+    #[test]
+    fn ranges_overlap_if_they_share_a_key() {
+        let range = KeyRange::new(b"b", b"d");
+        for (key, end, expected) in [
+            ("a", "", false),
+            ("b", "", true),
+            ("d", "", false),
+            ("a", "b", false),
+            ("a", "\0", true),
+            ("d", "\0", false),
+        ] {
+            let other = KeyRange::new(key.as_bytes(), end.as_bytes());
+            assert_eq!([range.overlaps(&other), other.overlaps(&range)], [expected; 2]);
+        }
+    }
+}

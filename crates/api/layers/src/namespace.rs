@@ -1,0 +1,387 @@
+//! Confines clients to the keys with one prefix.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::mvccpb::KeyValue;
+use proto::{Reason, etcdserverpb as pb, inspectpb, v3electionpb as elect, v3lockpb};
+use services::{
+    Caller, Election, Inspect, Kv, Lease, Lock, Messages, Services, Status, Watch, async_trait,
+    status,
+};
+
+use crate::keys::{KeyRange, LOWEST};
+
+/// Adds `prefix` to each key of a request, and removes it from each key of an answer. This covers
+/// ranges, transactions, watches, the keys of leases, locks, elections and `Inspect`.
+///
+/// As in etcd, all namespaces share the rest: revisions and compaction, leases, users and roles,
+/// members, and maintenance. So a client that revokes a lease deletes its keys in all namespaces,
+/// permissions name keys with their prefix, and a snapshot contains all keys.
+#[must_use]
+pub fn namespace(mut services: Services, prefix: Bytes) -> Services {
+    if !prefix.is_empty() {
+        let prefix = Prefix(KeyRange::below(&prefix));
+        let layer = Arc::new(Namespace { upstream: services.clone(), prefix });
+        services.kv = layer.clone();
+        services.watch = layer.clone();
+        services.lease = layer.clone();
+        services.lock = layer.clone();
+        services.election = layer.clone();
+        services.inspect = layer;
+    }
+    services
+}
+
+struct Namespace {
+    upstream: Services,
+    prefix: Prefix,
+}
+
+/// The range of all keys with the prefix. Its first key is the prefix, and does not belong to the
+/// namespace, because a key is never empty.
+#[derive(Clone)]
+struct Prefix(KeyRange);
+
+impl Prefix {
+    fn add(&self, name: &mut Bytes) {
+        *name = [&self.0.key[..], &name[..]].concat().into();
+    }
+
+    fn add_to_key(&self, key: &mut Bytes) -> Result<(), Status> {
+        if key.is_empty() {
+            return Err(status(Reason::EmptyKey));
+        }
+        self.add(key);
+        Ok(())
+    }
+
+    fn add_to_range(&self, key: &mut Bytes, end: &mut Bytes) -> Result<(), Status> {
+        if end[..] == [0] {
+            *end = self.0.end.clone();
+        } else if !end.is_empty() {
+            self.add(end);
+        }
+        self.add_to_key(key)
+    }
+
+    fn add_to_txn(&self, txn: &mut pb::TxnRequest) -> Result<(), Status> {
+        for compare in &mut txn.compare {
+            self.add_to_range(&mut compare.key, &mut compare.range_end)?;
+        }
+        for operation in txn.success.iter_mut().chain(&mut txn.failure) {
+            match &mut operation.request {
+                Some(Request::RequestRange(range)) => {
+                    self.add_to_range(&mut range.key, &mut range.range_end)?;
+                }
+                Some(Request::RequestPut(put)) => self.add_to_key(&mut put.key)?,
+                Some(Request::RequestDeleteRange(delete)) => {
+                    self.add_to_range(&mut delete.key, &mut delete.range_end)?;
+                }
+                Some(Request::RequestTxn(nested)) => self.add_to_txn(nested)?,
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn add_to_leader(&self, leader: Option<&mut elect::LeaderKey>) -> Result<(), Status> {
+        leader.map_or(Ok(()), |leader| {
+            self.add(&mut leader.name);
+            self.add_to_key(&mut leader.key)
+        })
+    }
+
+    fn removed(&self, key: &Bytes) -> Option<Bytes> {
+        key.starts_with(&self.0.key).then(|| key.slice(self.0.key.len()..))
+    }
+
+    fn remove(&self, key: &mut Bytes) -> Result<(), Status> {
+        let outside = || Status::internal("the cluster has sent a key outside the namespace");
+        *key = self.removed(key).ok_or_else(outside)?;
+        Ok(())
+    }
+
+    fn remove_from<'a>(
+        &self,
+        records: impl IntoIterator<Item = &'a mut KeyValue>,
+    ) -> Result<(), Status> {
+        records.into_iter().try_for_each(|record| self.remove(&mut record.key))
+    }
+
+    fn remove_from_txn(&self, txn: &mut pb::TxnResponse) -> Result<(), Status> {
+        txn.responses.iter_mut().try_for_each(|operation| match &mut operation.response {
+            Some(Response::ResponseRange(range)) => self.remove_from(&mut range.kvs),
+            Some(Response::ResponsePut(put)) => self.remove_from(&mut put.prev_kv),
+            Some(Response::ResponseDeleteRange(delete)) => self.remove_from(&mut delete.prev_kvs),
+            Some(Response::ResponseTxn(nested)) => self.remove_from_txn(nested),
+            None => Ok(()),
+        })
+    }
+
+    /// Changes each message of a stream. The stream ends after its first error.
+    fn each<T: Send + 'static>(
+        &self,
+        messages: Messages<T>,
+        change: fn(&Self, &mut T) -> Result<(), Status>,
+    ) -> Messages<T> {
+        let state = (messages, self.clone());
+        let changed = stream::try_unfold(state, move |(mut messages, prefix)| async move {
+            let Some(mut message) = messages.try_next().await? else { return Ok(None) };
+            change(&prefix, &mut message)?;
+            Ok::<_, Status>(Some((message, (messages, prefix))))
+        });
+        changed.boxed()
+    }
+}
+
+#[async_trait]
+impl Kv for Namespace {
+    async fn range(
+        &self,
+        caller: &Caller,
+        mut request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        self.prefix.add_to_range(&mut request.key, &mut request.range_end)?;
+        let mut response = self.upstream.kv.range(caller, request).await?;
+        self.prefix.remove_from(&mut response.kvs)?;
+        Ok(response)
+    }
+
+    async fn range_stream(
+        &self,
+        caller: &Caller,
+        mut request: pb::RangeRequest,
+    ) -> Result<Messages<pb::RangeStreamResponse>, Status> {
+        self.prefix.add_to_range(&mut request.key, &mut request.range_end)?;
+        let chunks = self.upstream.kv.range_stream(caller, request).await?;
+        Ok(self.prefix.each(chunks, |prefix, chunk| {
+            prefix.remove_from(chunk.range_response.iter_mut().flat_map(|range| &mut range.kvs))
+        }))
+    }
+
+    async fn put(
+        &self,
+        caller: &Caller,
+        mut request: pb::PutRequest,
+    ) -> Result<pb::PutResponse, Status> {
+        self.prefix.add_to_key(&mut request.key)?;
+        let mut response = self.upstream.kv.put(caller, request).await?;
+        self.prefix.remove_from(&mut response.prev_kv)?;
+        Ok(response)
+    }
+
+    async fn delete_range(
+        &self,
+        caller: &Caller,
+        mut request: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, Status> {
+        self.prefix.add_to_range(&mut request.key, &mut request.range_end)?;
+        let mut response = self.upstream.kv.delete_range(caller, request).await?;
+        self.prefix.remove_from(&mut response.prev_kvs)?;
+        Ok(response)
+    }
+
+    async fn txn(
+        &self,
+        caller: &Caller,
+        mut request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, Status> {
+        self.prefix.add_to_txn(&mut request)?;
+        let mut response = self.upstream.kv.txn(caller, request).await?;
+        self.prefix.remove_from_txn(&mut response)?;
+        Ok(response)
+    }
+
+    async fn compact(
+        &self,
+        caller: &Caller,
+        request: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, Status> {
+        self.upstream.kv.compact(caller, request).await
+    }
+}
+
+#[async_trait]
+impl Watch for Namespace {
+    async fn watch(
+        &self,
+        caller: &Caller,
+        requests: Messages<pb::WatchRequest>,
+    ) -> Result<Messages<pb::WatchResponse>, Status> {
+        let requests = self.prefix.each(requests, |prefix, request| {
+            let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union else {
+                return Ok(());
+            };
+            if create.key.is_empty() {
+                create.key = LOWEST;
+            }
+            prefix.add_to_range(&mut create.key, &mut create.range_end)
+        });
+        let responses = self.upstream.watch.watch(caller, requests).await?;
+        Ok(self.prefix.each(responses, |prefix, response| {
+            let events = response.events.iter_mut();
+            prefix.remove_from(events.flat_map(|it| it.kv.iter_mut().chain(&mut it.prev_kv)))
+        }))
+    }
+}
+
+#[async_trait]
+impl Lease for Namespace {
+    async fn lease_grant(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseGrantRequest,
+    ) -> Result<pb::LeaseGrantResponse, Status> {
+        self.upstream.lease.lease_grant(caller, request).await
+    }
+
+    async fn lease_revoke(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseRevokeRequest,
+    ) -> Result<pb::LeaseRevokeResponse, Status> {
+        self.upstream.lease.lease_revoke(caller, request).await
+    }
+
+    async fn lease_keep_alive(
+        &self,
+        caller: &Caller,
+        requests: Messages<pb::LeaseKeepAliveRequest>,
+    ) -> Result<Messages<pb::LeaseKeepAliveResponse>, Status> {
+        self.upstream.lease.lease_keep_alive(caller, requests).await
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+        let mut response = self.upstream.lease.lease_time_to_live(caller, request).await?;
+        let keys = response.keys.iter().filter_map(|key| self.prefix.removed(key));
+        response.keys = keys.filter(|key| !key.is_empty()).collect();
+        Ok(response)
+    }
+
+    async fn lease_leases(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseLeasesRequest,
+    ) -> Result<pb::LeaseLeasesResponse, Status> {
+        self.upstream.lease.lease_leases(caller, request).await
+    }
+}
+
+#[async_trait]
+impl Lock for Namespace {
+    async fn lock(
+        &self,
+        caller: &Caller,
+        mut request: v3lockpb::LockRequest,
+    ) -> Result<v3lockpb::LockResponse, Status> {
+        self.prefix.add(&mut request.name);
+        let mut response = self.upstream.lock.lock(caller, request).await?;
+        self.prefix.remove(&mut response.key)?;
+        Ok(response)
+    }
+
+    async fn unlock(
+        &self,
+        caller: &Caller,
+        mut request: v3lockpb::UnlockRequest,
+    ) -> Result<v3lockpb::UnlockResponse, Status> {
+        self.prefix.add_to_key(&mut request.key)?;
+        self.upstream.lock.unlock(caller, request).await
+    }
+}
+
+#[async_trait]
+impl Election for Namespace {
+    async fn campaign(
+        &self,
+        caller: &Caller,
+        mut request: elect::CampaignRequest,
+    ) -> Result<elect::CampaignResponse, Status> {
+        self.prefix.add(&mut request.name);
+        let mut response = self.upstream.election.campaign(caller, request).await?;
+        if let Some(leader) = &mut response.leader {
+            self.prefix.remove(&mut leader.name)?;
+            self.prefix.remove(&mut leader.key)?;
+        }
+        Ok(response)
+    }
+
+    async fn proclaim(
+        &self,
+        caller: &Caller,
+        mut request: elect::ProclaimRequest,
+    ) -> Result<elect::ProclaimResponse, Status> {
+        self.prefix.add_to_leader(request.leader.as_mut())?;
+        self.upstream.election.proclaim(caller, request).await
+    }
+
+    async fn leader(
+        &self,
+        caller: &Caller,
+        mut request: elect::LeaderRequest,
+    ) -> Result<elect::LeaderResponse, Status> {
+        self.prefix.add(&mut request.name);
+        let mut response = self.upstream.election.leader(caller, request).await?;
+        self.prefix.remove_from(&mut response.kv)?;
+        Ok(response)
+    }
+
+    async fn observe(
+        &self,
+        caller: &Caller,
+        mut request: elect::LeaderRequest,
+    ) -> Result<Messages<elect::LeaderResponse>, Status> {
+        self.prefix.add(&mut request.name);
+        let leaders = self.upstream.election.observe(caller, request).await?;
+        Ok(self.prefix.each(leaders, |prefix, leader| prefix.remove_from(&mut leader.kv)))
+    }
+
+    async fn resign(
+        &self,
+        caller: &Caller,
+        mut request: elect::ResignRequest,
+    ) -> Result<elect::ResignResponse, Status> {
+        self.prefix.add_to_leader(request.leader.as_mut())?;
+        self.upstream.election.resign(caller, request).await
+    }
+}
+
+#[async_trait]
+impl Inspect for Namespace {
+    async fn usage(
+        &self,
+        caller: &Caller,
+        mut request: inspectpb::UsageRequest,
+    ) -> Result<inspectpb::UsageResponse, Status> {
+        self.prefix.add_to_range(&mut request.key, &mut request.range_end)?;
+        self.upstream.inspect.usage(caller, request).await
+    }
+
+    /// Reports no clients, because their traffic includes that of other namespaces.
+    async fn top(
+        &self,
+        caller: &Caller,
+        mut request: inspectpb::TopRequest,
+    ) -> Result<Messages<inspectpb::TopResponse>, Status> {
+        if let (&[separator], 1..) = (&request.separator[..], request.depth) {
+            // A separator at the beginning of a key does not end a level.
+            let levels = self.prefix.0.key.iter().skip(1).filter(|byte| **byte == separator);
+            request.depth = levels.fold(request.depth, |depth, _| depth.saturating_add(1));
+        }
+        let reports = self.upstream.inspect.top(caller, request).await?;
+        Ok(self.prefix.each(reports, |prefix, report| {
+            report.clients.clear();
+            report.prefixes.retain(|source| prefix.removed(&source.name).is_some());
+            report.prefixes.iter_mut().try_for_each(|source| prefix.remove(&mut source.name))
+        }))
+    }
+}

@@ -1,0 +1,65 @@
+//! The calls that layers make on their own.
+
+use std::sync::Arc;
+
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
+use services::{Caller, Code, Connection, Kv, Status};
+
+/// Asks whether the caller may read this range at its revision, and returns the upstream's header.
+/// The header has the cluster's revision, unless the request is serializable.
+///
+/// The range is in the branch of a transaction that is not executed. The upstream checks the
+/// permissions of both branches, so the cost does not depend on the number of keys.
+pub(crate) async fn check_read(
+    kv: &dyn Kv,
+    caller: &Caller,
+    range: RangeRequest,
+) -> Result<ResponseHeader, Status> {
+    let operation = |range| RequestOp { request: Some(Request::RequestRange(range)) };
+    // Only an executed range fails if its revision is compacted.
+    let first_key = (range.revision > 0).then(|| RangeRequest {
+        key: range.key.clone(),
+        revision: range.revision,
+        serializable: range.serializable,
+        count_only: true,
+        ..RangeRequest::default()
+    });
+    let request = TxnRequest {
+        compare: Vec::new(),
+        success: first_key.into_iter().map(operation).collect(),
+        failure: vec![operation(range)],
+    };
+    let header = kv.txn(caller, request).await?.header;
+    header.ok_or_else(|| Status::internal("the cluster's answer has no header"))
+}
+
+/// A caller with the same credentials, for a call that serves several clients. It has neither the
+/// deadline nor the memory budget of one of them.
+pub(crate) fn detached(caller: &Caller) -> Caller {
+    let mut detached = Caller::default();
+    detached.connection = Arc::new(Connection {
+        address: caller.connection.address,
+        certificate: caller.connection.certificate.clone(),
+        is_secure: caller.connection.is_secure,
+        ..Connection::default()
+    });
+    detached.token.clone_from(&caller.token);
+    detached.requires_leader = caller.requires_leader;
+    detached.is_forwarded = caller.is_forwarded;
+    detached
+}
+
+/// The status for clients whose shared call has failed. They resume after `Unavailable`, which is
+/// useless only if the upstream does not have the call.
+pub(crate) fn broken(status: Status) -> Status {
+    match status.code() {
+        Code::Unavailable | Code::Unimplemented => status,
+        _ => Status::unavailable(format!("a call to the cluster failed: {}", status.message())),
+    }
+}
+
+/// The status if the upstream ends a stream without an error.
+pub(crate) fn ended() -> Status {
+    Status::unavailable("the cluster has ended the stream")
+}

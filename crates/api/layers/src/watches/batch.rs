@@ -1,0 +1,157 @@
+//! The events of one upstream response, and the responses that a watcher gets of them.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb::watch_create_request::FilterType;
+use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest};
+use proto::mvccpb::{self, event::EventType};
+use proto::spliced::{Records, WatchResponse};
+use tokio::time::Instant;
+
+/// A fragment is smaller than this, unless it has one event. It is etcd's default.
+const FRAGMENT_BYTES_MAX: usize = 2 << 20;
+
+/// About the memory that an event takes besides its encoding.
+const EVENT_OVERHEAD_BYTES: usize = 256;
+
+/// The upstream reports progress only while a range has no events. A watcher whose filters drop
+/// all events gets a report after this time, which is etcd's default.
+const FILTERED_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The events of one or more whole revisions.
+pub(super) struct EventBatch {
+    header: ResponseHeader,
+    events: Vec<EncodedEvent>,
+    pub(super) first: i64,
+    pub(super) last: i64,
+    pub(super) bytes: usize,
+    is_sent: AtomicBool,
+}
+
+struct EncodedEvent {
+    revision: i64,
+    is_put: bool,
+    with_previous: Bytes,
+    /// The beginning of `with_previous`, because `prev_kv` is the last field of an event.
+    plain: Bytes,
+}
+
+impl EventBatch {
+    /// Returns `None` if there are no events.
+    pub(super) fn new(header: ResponseHeader, events: Vec<mvccpb::Event>) -> Option<Self> {
+        let encode = |mut event: mvccpb::Event| {
+            let with_previous = Bytes::from(event.encode_to_vec());
+            event.prev_kv = None;
+            EncodedEvent {
+                revision: event.kv.as_ref().map_or(0, |kv| kv.mod_revision),
+                is_put: event.r#type == i32::from(EventType::Put),
+                plain: with_previous.slice(..event.encoded_len()),
+                with_previous,
+            }
+        };
+        let events: Vec<_> = events.into_iter().map(encode).collect();
+        let (first, last) = (events.first()?.revision, events.last()?.revision);
+        let bytes = events.iter().map(|it| it.with_previous.len() + EVENT_OVERHEAD_BYTES).sum();
+        Some(Self { header, events, first, last, bytes, is_sent: AtomicBool::new(false) })
+    }
+
+    /// Records that a watcher gets this batch, and returns whether another one has got it before.
+    pub(super) fn mark_sent(&self) -> bool {
+        self.is_sent.load(Ordering::Relaxed) || self.is_sent.swap(true, Ordering::Relaxed)
+    }
+}
+
+/// A watcher of a client.
+pub(super) struct ClientWatcher {
+    /// The watcher needs no event before this revision.
+    pub(super) next: i64,
+    puts: bool,
+    deletes: bool,
+    previous: bool,
+    fragment: bool,
+    progress: bool,
+    last_response: Instant,
+}
+
+impl ClientWatcher {
+    pub(super) fn new(request: &WatchCreateRequest, next: i64) -> Self {
+        let passes = |filter: FilterType| !request.filters.contains(&i32::from(filter));
+        Self {
+            next,
+            puts: passes(FilterType::Noput),
+            deletes: passes(FilterType::Nodelete),
+            previous: request.prev_kv,
+            fragment: request.fragment,
+            progress: request.progress_notify,
+            last_response: Instant::now(),
+        }
+    }
+
+    /// Queues the events that this watcher needs, and returns whether there are any.
+    pub(super) fn send(
+        &mut self,
+        id: i64,
+        batch: &EventBatch,
+        now: Instant,
+        out: &mut VecDeque<WatchResponse>,
+    ) -> bool {
+        if batch.last < self.next {
+            return false;
+        }
+        let next = mem::replace(&mut self.next, batch.last + 1);
+        let mut response = envelope(id, batch.header);
+        let overhead = || WatchResponse { fragment: true, ..envelope(id, batch.header) };
+        let overhead = if self.fragment { overhead().encoded_len() } else { 0 };
+        let mut bytes = overhead;
+        for event in &batch.events {
+            let passes = if event.is_put { self.puts } else { self.deletes };
+            if event.revision < next || !passes {
+                continue;
+            }
+            let encoded = if self.previous { &event.with_previous } else { &event.plain };
+            let field = Records::encoded_len_of(encoded.len());
+            if self.fragment && !response.events.is_empty() && bytes + field >= FRAGMENT_BYTES_MAX {
+                let full = mem::replace(&mut response, envelope(id, batch.header));
+                out.push_back(WatchResponse { fragment: true, ..full });
+                bytes = overhead;
+            }
+            response.events.push(encoded.clone());
+            bytes += field;
+        }
+        let has_events = !response.events.is_empty();
+        if has_events {
+            out.push_back(response);
+            self.last_response = now;
+        } else if now.duration_since(self.last_response) >= FILTERED_PROGRESS_INTERVAL {
+            self.report(id, ResponseHeader { revision: batch.last, ..batch.header }, now, out);
+        }
+        has_events
+    }
+
+    /// Queues a progress response if the watcher wants one, and has begun by that revision.
+    pub(super) fn report(
+        &mut self,
+        id: i64,
+        header: ResponseHeader,
+        now: Instant,
+        out: &mut VecDeque<WatchResponse>,
+    ) {
+        if self.progress && self.next - 1 <= header.revision {
+            out.push_back(envelope(id, header));
+            self.last_response = now;
+        }
+    }
+}
+
+/// The watcher's id in a response that belongs to no single watcher.
+pub(super) const NO_WATCHER: i64 = -1;
+
+/// A response without events.
+pub(super) fn envelope(watch_id: i64, header: ResponseHeader) -> WatchResponse {
+    WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }
+}

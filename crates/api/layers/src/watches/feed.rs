@@ -1,0 +1,274 @@
+//! The watchers of the upstream.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::future::ready;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use services::{Caller, Messages, Services, Status};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::{AbortHandle, yield_now};
+use tokio::time::{Instant, sleep_until};
+
+use super::batch::{EventBatch, NO_WATCHER};
+use super::ring::{EventRing, FeedEnd};
+use crate::counters::Counters;
+use crate::keys::KeyRange;
+use crate::upstream::{broken, ended};
+
+/// etcd ignores a progress request while a watcher catches up, which it does at this interval.
+const PROGRESS_RETRY: Duration = Duration::from_millis(100);
+
+/// All feeds of a layer.
+pub(super) struct Feeds {
+    pub(super) upstream: Services,
+    pub(super) counters: Arc<Counters>,
+    /// The feeds of each topic, the oldest first. Lock this before a ring.
+    listed: Mutex<HashMap<Topic, Vec<Listed>>>,
+    /// Numbers feeds and streams.
+    count: AtomicU64,
+}
+
+/// What the watchers of a feed have in common.
+#[derive(Clone, Eq, Hash, PartialEq)]
+struct Topic {
+    range: KeyRange,
+    requires_leader: bool,
+}
+
+/// The ring can be examined without the feed, which must not be dropped while the list is locked.
+struct Listed {
+    id: u64,
+    ring: Arc<Mutex<EventRing>>,
+    feed: Weak<Feed>,
+}
+
+/// Where a watcher starts.
+#[derive(Clone, Copy)]
+pub(super) enum Start {
+    /// After this revision of the cluster, or after any later one.
+    After(i64),
+    /// At revision `next`. The cluster has reached revision `known`.
+    At { next: i64, known: i64 },
+    /// At a revision that is compacted. A ring may have it, but the watcher must be canceled.
+    Compacted(i64),
+}
+
+/// One watcher of the upstream. Dropping it cancels the watcher.
+pub(super) struct Feed {
+    pub(super) id: u64,
+    pub(super) ring: Arc<Mutex<EventRing>>,
+    feeds: Arc<Feeds>,
+    topic: Topic,
+    /// Makes the task send a progress request.
+    asked: Arc<Notify>,
+    /// Its sender is dropped when the upstream has created the watcher, or has failed.
+    opening: watch::Receiver<()>,
+    /// Whether the topic may have an older feed. It saves locking the list for each event.
+    has_older: AtomicBool,
+    task: AbortHandle,
+}
+
+impl Feeds {
+    pub(super) fn new(upstream: Services, counters: Arc<Counters>) -> Self {
+        Self { upstream, counters, listed: Mutex::default(), count: AtomicU64::new(0) }
+    }
+
+    pub(super) fn number(&self) -> u64 {
+        self.count.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Finds or opens a feed, and returns it with the first revision of the watcher. The caller
+    /// must be permitted to read the range.
+    pub(super) fn find(
+        self: &Arc<Self>,
+        caller: &Caller,
+        range: &KeyRange,
+        start: Start,
+    ) -> (Arc<Feed>, i64) {
+        let topic = Topic { range: range.clone(), requires_leader: caller.requires_leader };
+        let (next, floor) = match start {
+            Start::After(revision) => (revision + 1, revision),
+            Start::At { next, known } => (next, known.min(next - 1)),
+            Start::Compacted(next) => (next, next - 1),
+        };
+        let mut listed = self.listed.lock();
+        let others = listed.entry(topic.clone()).or_default();
+        for other in others.iter() {
+            let next = match (other.floor(), start) {
+                (Some(floor), Start::After(_)) => next.max(floor + 1),
+                (Some(floor), Start::At { .. }) if floor < next => next,
+                _ => continue,
+            };
+            if let Some(feed) = other.feed.upgrade() {
+                return (feed, next);
+            }
+        }
+        let id = self.number();
+        let (ring, asked) =
+            (Arc::new(Mutex::new(EventRing::new(id, floor))), Arc::new(Notify::new()));
+        let (opened, opening) = watch::channel(());
+        let task =
+            FeedTask { ring: Arc::clone(&ring), asked: Arc::clone(&asked), opened: Some(opened) };
+        let create = WatchCreateRequest {
+            key: range.key.clone(),
+            range_end: range.end.clone(),
+            start_revision: floor + 1,
+            prev_kv: true,
+            progress_notify: true,
+            ..WatchCreateRequest::default()
+        };
+        let task = tokio::spawn(task.run(self.upstream.clone(), caller.clone(), create));
+        let feed = Arc::new(Feed {
+            id,
+            ring: Arc::clone(&ring),
+            feeds: Arc::clone(self),
+            topic,
+            asked,
+            opening,
+            has_older: AtomicBool::new(!others.is_empty()),
+            task: task.abort_handle(),
+        });
+        others.push(Listed { id, ring, feed: Arc::downgrade(&feed) });
+        self.counters.feeds.add(1);
+        (feed, next)
+    }
+}
+
+impl Listed {
+    /// The floor of the ring; `None` if the feed has ended.
+    fn floor(&self) -> Option<i64> {
+        let ring = self.ring.lock();
+        ring.end.is_none().then_some(ring.floor)
+    }
+}
+
+impl Feed {
+    pub(super) fn range(&self) -> &KeyRange {
+        &self.topic.range
+    }
+
+    /// Waits until the upstream has created the watcher, or has failed.
+    pub(super) async fn opened(&self) {
+        let mut opening = self.opening.clone();
+        while opening.changed().await.is_ok() {}
+    }
+
+    /// Wakes a stream, and again until the ring has all events up to this revision.
+    pub(super) fn want(&self, stream: u64, revision: i64) {
+        if self.ring.lock().want(stream, revision) {
+            self.asked.notify_one();
+        }
+    }
+
+    /// An older feed of the topic that has all events after this revision.
+    pub(super) fn older(&self, revision: i64) -> Option<Arc<Self>> {
+        if !self.has_older.load(Ordering::Relaxed) {
+            return None;
+        }
+        let listed = self.feeds.listed.lock();
+        let all = listed.get(&self.topic)?;
+        self.has_older.store(all[0].id != self.id, Ordering::Relaxed);
+        all.iter()
+            .take_while(|other| other.id != self.id)
+            .filter(|other| other.floor().is_some_and(|floor| floor <= revision))
+            .find_map(|other| other.feed.upgrade())
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.task.abort();
+        self.feeds.counters.feeds.subtract(1);
+        let mut listed = self.feeds.listed.lock();
+        if let Some(all) = listed.get_mut(&self.topic) {
+            all.retain(|other| other.id != self.id);
+            if all.is_empty() {
+                listed.remove(&self.topic);
+            }
+        }
+    }
+}
+
+/// Reads an upstream watcher into a ring. It never waits for a client.
+struct FeedTask {
+    ring: Arc<Mutex<EventRing>>,
+    asked: Arc<Notify>,
+    opened: Option<watch::Sender<()>>,
+}
+
+impl FeedTask {
+    async fn run(mut self, upstream: Services, caller: Caller, create: WatchCreateRequest) {
+        let Err(end) = self.follow(&upstream, &caller, create).await;
+        self.ring.lock().close(end);
+    }
+
+    async fn follow(
+        &mut self,
+        upstream: &Services,
+        caller: &Caller,
+        create: WatchCreateRequest,
+    ) -> Result<Infallible, FeedEnd> {
+        let failed = |status: Status| FeedEnd::Broken(broken(status));
+        let (ask, requests) = requests(create);
+        let mut responses = upstream.watch.watch(caller, requests).await.map_err(failed)?;
+        let mut retry = Instant::now();
+        loop {
+            let lacks_progress = self.ring.lock().lacks_progress();
+            let response = tokio::select! {
+                response = responses.next() => Some(response.unwrap_or_else(|| Err(ended()))),
+                () = self.asked.notified() => None,
+                () = sleep_until(retry), if lacks_progress => None,
+            };
+            if let Some(response) = response {
+                self.receive(response.map_err(failed)?)?;
+                // The streams must get a turn before a burst fills the ring.
+                yield_now().await;
+            } else {
+                // If the channel is full, a request is about to be sent. If it is closed, the
+                // responses report the reason.
+                ask.try_send(()).ok();
+                retry = Instant::now() + PROGRESS_RETRY;
+            }
+        }
+    }
+
+    fn receive(&mut self, response: WatchResponse) -> Result<(), FeedEnd> {
+        if response.compact_revision > 0 {
+            return Err(FeedEnd::Compacted(response.compact_revision));
+        }
+        if response.canceled {
+            let message = format!("the cluster has canceled a watcher: {}", response.cancel_reason);
+            return Err(FeedEnd::Broken(Status::unavailable(message)));
+        }
+        let header = response.header.unwrap_or_default();
+        let batch = EventBatch::new(header, response.events);
+        let mut ring = self.ring.lock();
+        ring.describe(header);
+        if response.created {
+            self.opened = None;
+        }
+        match batch {
+            Some(batch) => ring.publish(batch)?,
+            None if response.created => {}
+            None if response.watch_id == NO_WATCHER => ring.advance(header.revision),
+            None => ring.report(header.revision),
+        }
+        Ok(())
+    }
+}
+
+/// The requests of a feed: one that creates the watcher, and a progress request for each message.
+fn requests(create: WatchCreateRequest) -> (mpsc::Sender<()>, Messages<WatchRequest>) {
+    let (ask, mut asked) = mpsc::channel(1);
+    let progress = stream::poll_fn(move |context| asked.poll_recv(context));
+    let progress = progress.map(|()| RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    let all = stream::once(ready(RequestUnion::CreateRequest(create))).chain(progress);
+    (ask, all.map(|request| Ok(WatchRequest { request_union: Some(request) })).boxed())
+}

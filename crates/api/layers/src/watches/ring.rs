@@ -1,0 +1,246 @@
+//! The recent events of one upstream watcher, and how far each stream has read them.
+
+use std::collections::{HashMap, VecDeque};
+use std::mem;
+use std::sync::Arc;
+use std::task::Waker;
+
+use parking_lot::Mutex;
+use proto::etcdserverpb::ResponseHeader;
+use services::Status;
+
+use super::batch::EventBatch;
+
+/// Above this size, a ring drops events that slow streams have not read. A stream that reads
+/// is behind by much less, because each event wakes it.
+pub(super) const RING_BYTES_MAX: usize = 8 << 20;
+
+/// A ring keeps this much of the events that all streams have read, for watchers that start a
+/// moment ago. It is little, because each of many thousand ranges has a ring.
+const READ_BYTES_MAX: usize = 32 << 10;
+
+/// A stream takes no further batch at once beyond this size. A slow client keeps these batches.
+const TAKEN_BYTES_MAX: usize = 16 << 10;
+
+/// The feeds that have news for a stream, each at most once.
+#[derive(Default)]
+pub(super) struct FeedInbox(Mutex<(VecDeque<u64>, Option<Waker>)>);
+
+impl FeedInbox {
+    /// The next feed. If there is none, the next one wakes the stream.
+    pub(super) fn pop(&self, waker: &Waker) -> Option<u64> {
+        let mut inbox = self.0.lock();
+        let feed = inbox.0.pop_front();
+        if feed.is_none() {
+            inbox.1 = Some(waker.clone());
+        }
+        feed
+    }
+
+    fn push(&self, feed: u64) {
+        let mut inbox = self.0.lock();
+        inbox.0.push_back(feed);
+        let waker = inbox.1.take();
+        drop(inbox);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+}
+
+/// Why a stream gets no more events from a feed.
+#[derive(Clone)]
+pub(super) enum FeedEnd {
+    /// The stream reads too slowly. Its watchers have all events before this revision.
+    Behind(i64),
+    /// The upstream has no events before this revision.
+    Compacted(i64),
+    Broken(Status),
+}
+
+/// What a stream takes from a ring.
+pub(super) struct News {
+    pub(super) batches: Vec<Arc<EventBatch>>,
+    /// With these batches, the stream has all events up to the revision in this header.
+    pub(super) reached: ResponseHeader,
+    /// Whether watchers with `progress_notify` get a response after the batches.
+    pub(super) reports: bool,
+    pub(super) end: Option<FeedEnd>,
+}
+
+pub(super) struct EventRing {
+    feed: u64,
+    batches: VecDeque<Arc<EventBatch>>,
+    bytes: usize,
+    /// The ring has all events after this revision. The cluster has reached it.
+    pub(super) floor: i64,
+    /// The upstream has sent all events up to the revision in this header.
+    position: ResponseHeader,
+    /// The highest revision that a stream needs for a progress request.
+    wanted: i64,
+    pub(super) end: Option<FeedEnd>,
+    readers: HashMap<u64, RingReader>,
+}
+
+/// A stream that reads a ring.
+struct RingReader {
+    inbox: Arc<FeedInbox>,
+    /// The watchers of the stream have all events before this revision. `None` if they have all.
+    unread: Option<i64>,
+    wanted: i64,
+    reports: bool,
+    is_woken: bool,
+}
+
+impl RingReader {
+    fn wake(&mut self, feed: u64) {
+        if !mem::replace(&mut self.is_woken, true) {
+            self.inbox.push(feed);
+        }
+    }
+}
+
+impl EventRing {
+    pub(super) fn new(feed: u64, floor: i64) -> Self {
+        Self {
+            feed,
+            batches: VecDeque::new(),
+            bytes: 0,
+            floor,
+            position: ResponseHeader { revision: floor, ..ResponseHeader::default() },
+            wanted: 0,
+            end: None,
+            readers: HashMap::new(),
+        }
+    }
+
+    /// Adds events. The error means that the ring is full of events that no stream has read. The
+    /// feed must end then: an upstream stream that is not read would block its whole connection.
+    pub(super) fn publish(&mut self, batch: EventBatch) -> Result<(), FeedEnd> {
+        let (mut slowest, mut fastest) = (batch.first, 0_i64);
+        for reader in self.readers.values_mut() {
+            let unread = *reader.unread.get_or_insert(batch.first);
+            (slowest, fastest) = (slowest.min(unread), fastest.max(unread));
+            reader.wake(self.feed);
+        }
+        // Without a reader, the first watcher has not joined yet, and needs everything.
+        let slowest = slowest.min(fastest);
+        let next = batch.last + 1;
+        self.position.revision = self.position.revision.max(batch.last);
+        self.bytes += batch.bytes;
+        self.batches.push_back(Arc::new(batch));
+        while self.batches.len() > 1 {
+            let (last, bytes) = (self.batches[0].last, self.batches[0].bytes);
+            let bytes_max = if last < slowest { READ_BYTES_MAX } else { RING_BYTES_MAX };
+            if self.bytes <= bytes_max {
+                break;
+            }
+            if last >= fastest {
+                return Err(FeedEnd::Behind(next));
+            }
+            self.batches.pop_front();
+            (self.floor, self.bytes) = (last, self.bytes - bytes);
+        }
+        Ok(())
+    }
+
+    /// Records the cluster, the member and the term of the upstream.
+    pub(super) fn describe(&mut self, header: ResponseHeader) {
+        self.position = ResponseHeader { revision: self.position.revision, ..header };
+    }
+
+    /// Records the answer to a progress request.
+    pub(super) fn advance(&mut self, revision: i64) {
+        let before = self.position.revision;
+        self.position.revision = before.max(revision);
+        for reader in self.readers.values_mut().filter(|reader| reader.wanted > before) {
+            reader.wake(self.feed);
+        }
+    }
+
+    /// Passes a periodic progress response on.
+    pub(super) fn report(&mut self, revision: i64) {
+        self.position.revision = self.position.revision.max(revision);
+        for reader in self.readers.values_mut() {
+            reader.reports = true;
+            reader.wake(self.feed);
+        }
+    }
+
+    pub(super) fn close(&mut self, end: FeedEnd) {
+        self.end = Some(end);
+        for reader in self.readers.values_mut() {
+            reader.wake(self.feed);
+        }
+    }
+
+    /// Whether a stream waits for a revision that the upstream has not confirmed.
+    pub(super) fn lacks_progress(&self) -> bool {
+        self.wanted > self.position.revision
+    }
+
+    /// Lets a stream read from revision `next` on, besides what it reads already.
+    pub(super) fn join(&mut self, stream: u64, inbox: &Arc<FeedInbox>, next: i64) {
+        let reader = self.readers.entry(stream).or_insert_with(|| RingReader {
+            inbox: Arc::clone(inbox),
+            unread: None,
+            wanted: 0,
+            reports: false,
+            is_woken: false,
+        });
+        if next <= self.batches.back().map_or(self.floor, |batch| batch.last) {
+            reader.unread = Some(reader.unread.map_or(next, |unread| unread.min(next)));
+        }
+        if reader.unread.is_some() || self.end.is_some() {
+            reader.wake(self.feed);
+        }
+    }
+
+    pub(super) fn leave(&mut self, stream: u64) {
+        self.readers.remove(&stream);
+    }
+
+    /// Wakes a stream, and again with each progress up to this revision. Returns whether the
+    /// upstream must be asked for that.
+    pub(super) fn want(&mut self, stream: u64, revision: i64) -> bool {
+        if let Some(reader) = self.readers.get_mut(&stream) {
+            reader.wanted = revision;
+            reader.wake(self.feed);
+        }
+        let is_new = revision > self.wanted;
+        self.wanted = self.wanted.max(revision);
+        is_new && self.lacks_progress()
+    }
+
+    /// Takes the next batches of a stream that begin at revision `limit` or before.
+    pub(super) fn take(&mut self, stream: u64, limit: i64) -> News {
+        let reader = self.readers.get_mut(&stream).expect("the stream has joined");
+        reader.is_woken = false;
+        let mut news =
+            News { batches: Vec::new(), reached: self.position, reports: false, end: None };
+        if let Some(unread) = reader.unread.take() {
+            if unread <= self.floor {
+                news.reached.revision = unread - 1;
+                news.end = Some(FeedEnd::Behind(unread));
+                return news;
+            }
+            let mut bytes = 0;
+            for batch in self.batches.range(self.batches.partition_point(|it| it.last < unread)..) {
+                if batch.first > limit || bytes >= TAKEN_BYTES_MAX {
+                    let unread = batch.first.max(unread);
+                    reader.unread = Some(unread);
+                    news.reached.revision = unread - 1;
+                    if batch.first <= limit {
+                        reader.wake(self.feed);
+                    }
+                    return news;
+                }
+                bytes += batch.bytes;
+                news.batches.push(Arc::clone(batch));
+            }
+        }
+        news.reports = self.position.revision <= limit && mem::take(&mut reader.reports);
+        news.end.clone_from(&self.end);
+        news
+    }
+}

@@ -1,0 +1,196 @@
+//! The stream of one client: its requests, and the answers to its progress requests.
+
+use std::mem;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt};
+use proto::etcdserverpb::{ResponseHeader, WatchRequest};
+use proto::spliced::WatchResponse;
+use services::{Caller, Messages, Status, WatchPiece};
+use tokio::time::{Sleep, sleep};
+
+use super::batch::{NO_WATCHER, envelope};
+use super::feed::Feeds;
+use super::request::{Prepared, check, prepare};
+use super::subscriptions::{RESPONSES_MAX, Subscriptions};
+use crate::upstream::broken;
+
+/// Requests of a stream that are prepared at once, and executed between two rounds. A client that
+/// reconnects asks for all of its watchers. Further requests wait in its flow control.
+const REQUESTS_MAX: usize = 128;
+
+/// After so many steps without a response, other tasks get a turn. Each can visit all watchers.
+const STEPS_MAX: usize = 16;
+
+/// How long a progress request holds events back for a watcher that is behind. Events then pass
+/// for the same time, before the next attempt. It allows for several retries of a feed.
+const HOLD: Duration = Duration::from_millis(500);
+
+/// The responses for one client.
+pub(super) struct ClientStream {
+    /// `None` when the client sends no more, which does not end the stream.
+    requests: Option<Messages<Prepared>>,
+    watchers: Subscriptions,
+    progress: ProgressStep,
+    /// The progress requests that `progress` answers, and those that have arrived later.
+    answering: usize,
+    asked: usize,
+    /// The error that follows the queued responses.
+    error: Option<Status>,
+    has_ended: bool,
+}
+
+enum ProgressStep {
+    Idle,
+    /// Reads the cluster's revision.
+    Reading(BoxFuture<'static, Result<ResponseHeader, Status>>),
+    Holding(Pin<Box<Sleep>>),
+    Pausing(Pin<Box<Sleep>>),
+}
+
+impl ClientStream {
+    pub(super) fn new(feeds: Arc<Feeds>, caller: Caller, requests: Messages<WatchRequest>) -> Self {
+        let watchers = Subscriptions::new(Arc::clone(&feeds), caller.clone());
+        // Boxed, because the queue of a stream keeps room for one such future.
+        let prepared = requests
+            .map_ok(move |request| Box::pin(prepare(Arc::clone(&feeds), caller.clone(), request)));
+        Self {
+            requests: Some(prepared.try_buffered(REQUESTS_MAX).boxed()),
+            watchers,
+            progress: ProgressStep::Idle,
+            answering: 0,
+            asked: 0,
+            error: None,
+            has_ended: false,
+        }
+    }
+
+    /// Does some work, and returns whether there may be more. If not, the task is woken later.
+    fn step(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
+        let mut is_busy = true;
+        if !self.watchers.is_in_round() {
+            is_busy = self.execute_requests(context)?;
+            is_busy |= self.answer_progress(context)?;
+            is_busy |= self.watchers.begin_round(context.waker());
+        }
+        self.watchers.continue_round()?;
+        Ok(is_busy)
+    }
+
+    fn execute_requests(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
+        for _ in 0..REQUESTS_MAX {
+            let Some(requests) = &mut self.requests else { return Ok(false) };
+            match requests.poll_next_unpin(context) {
+                Poll::Ready(Some(request)) => self.execute(request?),
+                Poll::Ready(None) => self.requests = None,
+                Poll::Pending => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    fn execute(&mut self, request: Prepared) {
+        let watchers = &mut self.watchers;
+        let response = match request {
+            Prepared::Create { id, watcher, feed, header } => {
+                watchers.learn(header);
+                let duplicate = "mvcc: duplicate watch ID provided on the WatchStream";
+                match watchers.add(id, watcher, &feed) {
+                    Some(id) => WatchResponse { created: true, ..envelope(id, header) },
+                    None => refusal(duplicate.to_owned(), header),
+                }
+            }
+            Prepared::Refuse { reason, header } => {
+                refusal(reason, header.unwrap_or(watchers.header))
+            }
+            Prepared::Cancel(id) => {
+                if !watchers.remove(id) {
+                    return;
+                }
+                WatchResponse { canceled: true, ..envelope(id, watchers.header) }
+            }
+            Prepared::Progress => {
+                // etcd also drops progress responses for which its queue has no room.
+                self.asked = RESPONSES_MAX.min(self.asked + 1);
+                return;
+            }
+            Prepared::Nothing => return,
+        };
+        watchers.out.push_back(response);
+    }
+
+    /// Takes one step towards the answer to progress requests, and returns whether it could.
+    fn answer_progress(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
+        let watchers = &mut self.watchers;
+        self.progress = match &mut self.progress {
+            ProgressStep::Idle if self.asked == 0 => return Ok(false),
+            ProgressStep::Idle => {
+                self.answering = mem::take(&mut self.asked);
+                let Some(range) = watchers.any_range() else { return Ok(false) };
+                let (feeds, caller) = (Arc::clone(&watchers.feeds), watchers.caller.clone());
+                ProgressStep::Reading(
+                    async move { check(&feeds, &caller, &range, 0).await }.boxed(),
+                )
+            }
+            ProgressStep::Reading(read) => {
+                let Poll::Ready(header) = read.poll_unpin(context) else { return Ok(false) };
+                // If its token has expired, the client resumes with a new one.
+                watchers.learn(header.map_err(broken)?);
+                ProgressStep::Holding(Box::pin(sleep(HOLD)))
+            }
+            ProgressStep::Holding(timer) => {
+                if watchers.hold() {
+                    // As in etcd, there is no answer while a watcher starts in the future.
+                    let count = if watchers.have_all_begun() { self.answering } else { 0 };
+                    let answer = envelope(NO_WATCHER, watchers.header);
+                    watchers.out.extend(std::iter::repeat_n(answer, count));
+                    watchers.release();
+                    ProgressStep::Idle
+                } else if timer.poll_unpin(context).is_ready() {
+                    watchers.release();
+                    ProgressStep::Pausing(Box::pin(sleep(HOLD)))
+                } else {
+                    return Ok(false);
+                }
+            }
+            ProgressStep::Pausing(timer) => {
+                if timer.poll_unpin(context).is_pending() {
+                    return Ok(false);
+                }
+                ProgressStep::Holding(Box::pin(sleep(HOLD)))
+            }
+        };
+        Ok(true)
+    }
+}
+
+impl Stream for ClientStream {
+    type Item = Result<WatchPiece, Status>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        for _ in 0..STEPS_MAX {
+            if let Some(response) = this.watchers.out.pop_front() {
+                return Poll::Ready(Some(Ok(response.into())));
+            }
+            if this.has_ended {
+                return Poll::Ready(this.error.take().map(Err));
+            }
+            match this.step(context) {
+                Ok(false) if this.watchers.out.is_empty() => return Poll::Pending,
+                Ok(_) => {}
+                Err(status) => (this.error, this.has_ended) = (Some(status), true),
+            }
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+fn refusal(cancel_reason: String, header: ResponseHeader) -> WatchResponse {
+    WatchResponse { created: true, canceled: true, cancel_reason, ..envelope(NO_WATCHER, header) }
+}

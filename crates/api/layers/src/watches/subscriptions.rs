@@ -1,0 +1,273 @@
+//! The watchers of one client's stream, by the feeds that they read.
+
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::task::Waker;
+
+use proto::etcdserverpb::ResponseHeader;
+use proto::spliced::WatchResponse;
+use services::{Caller, Status};
+use tokio::time::Instant;
+
+use super::batch::{ClientWatcher, envelope};
+use super::feed::{Feed, Feeds, Start};
+use super::ring::{FeedEnd, FeedInbox, News};
+use crate::keys::KeyRange;
+
+/// No further watcher gets its responses while so many wait for the client. More would save
+/// nothing, because a step costs as much as one response.
+pub(super) const RESPONSES_MAX: usize = 64;
+
+pub(super) struct Subscriptions {
+    pub(super) feeds: Arc<Feeds>,
+    pub(super) caller: Caller,
+    /// The responses that wait for the client.
+    pub(super) out: VecDeque<WatchResponse>,
+    /// The newest revision that the stream has learned or sent.
+    pub(super) header: ResponseHeader,
+    stream: u64,
+    inbox: Arc<FeedInbox>,
+    by_feed: HashMap<u64, Subscription>,
+    /// The feed of each id in use. As in etcd, a compacted watcher keeps its id until the client
+    /// cancels it.
+    ids: HashMap<i64, Option<u64>>,
+    next_id: i64,
+    /// While it exists, no watcher is added or removed.
+    round: Option<DeliveryRound>,
+    barrier: Option<Barrier>,
+}
+
+struct Subscription {
+    feed: Arc<Feed>,
+    watchers: BTreeMap<i64, ClientWatcher>,
+}
+
+/// The delivery of news to all watchers of one feed.
+struct DeliveryRound {
+    feed: u64,
+    news: News,
+    /// The watchers that have not got the news.
+    rest: Bound<i64>,
+    began: Instant,
+}
+
+/// Holds later events back until all watchers have those up to one revision. A client resumes from
+/// the revision of a progress response, so it must not be older than an event that was sent.
+struct Barrier {
+    revision: i64,
+    /// The feeds that have not reached the revision.
+    behind: HashSet<u64>,
+}
+
+impl Subscriptions {
+    pub(super) fn new(feeds: Arc<Feeds>, caller: Caller) -> Self {
+        Self {
+            stream: feeds.number(),
+            feeds,
+            caller,
+            out: VecDeque::new(),
+            header: ResponseHeader::default(),
+            inbox: Arc::default(),
+            by_feed: HashMap::new(),
+            ids: HashMap::new(),
+            next_id: 0,
+            round: None,
+            barrier: None,
+        }
+    }
+
+    pub(super) fn learn(&mut self, header: ResponseHeader) {
+        if header.revision >= self.header.revision {
+            self.header = header;
+        }
+    }
+
+    /// Adds a watcher with this id, or with a free one for 0. Returns `None` if the id is in use.
+    pub(super) fn add(&mut self, id: i64, watcher: ClientWatcher, feed: &Arc<Feed>) -> Option<i64> {
+        let id = match id {
+            0 => {
+                let free = (self.next_id..i64::MAX).find(|id| !self.ids.contains_key(id))?;
+                self.next_id = free + 1;
+                free
+            }
+            id if self.ids.contains_key(&id) => return None,
+            id => id,
+        };
+        self.feeds.counters.watchers.add(1);
+        self.attach(id, watcher, feed);
+        Some(id)
+    }
+
+    /// Removes a watcher, and returns whether the id was in use.
+    pub(super) fn remove(&mut self, id: i64) -> bool {
+        let Some(feed) = self.ids.remove(&id) else { return false };
+        if let Some(feed) = feed {
+            self.feeds.counters.watchers.subtract(1);
+            let watchers = &mut self.by_feed.get_mut(&feed).expect("it has a watcher").watchers;
+            watchers.remove(&id);
+            if watchers.is_empty() {
+                self.detach(feed);
+            }
+        }
+        true
+    }
+
+    /// The range of any watcher.
+    pub(super) fn any_range(&self) -> Option<KeyRange> {
+        self.by_feed.values().next().map(|subscription| subscription.feed.range().clone())
+    }
+
+    /// Whether there are watchers, and none of them starts after the next revision.
+    pub(super) fn have_all_begun(&self) -> bool {
+        let mut watchers = self.by_feed.values().flat_map(|it| it.watchers.values());
+        !self.by_feed.is_empty() && watchers.all(|it| it.next - 1 <= self.header.revision)
+    }
+
+    /// Holds back the events after the revision of the stream, and returns whether all watchers
+    /// have the events up to it.
+    pub(super) fn hold(&mut self) -> bool {
+        let revision = self.header.revision;
+        if self.barrier.as_ref().is_none_or(|barrier| barrier.revision < revision) {
+            self.by_feed.values().for_each(|it| it.feed.want(self.stream, revision));
+            let behind = self.by_feed.keys().copied().collect();
+            self.barrier = Some(Barrier { revision, behind });
+        }
+        self.barrier.as_ref().is_some_and(|barrier| barrier.behind.is_empty())
+    }
+
+    /// Lets the events pass that were held back.
+    pub(super) fn release(&mut self) {
+        self.barrier = None;
+        self.by_feed.values().for_each(|it| it.feed.want(self.stream, 0));
+    }
+
+    pub(super) fn is_in_round(&self) -> bool {
+        self.round.is_some()
+    }
+
+    /// Takes the news of one feed. Returns `false` if there are none; the next ones wake the task.
+    pub(super) fn begin_round(&mut self, waker: &Waker) -> bool {
+        let limit = self.barrier.as_ref().map_or(i64::MAX, |barrier| barrier.revision);
+        while let Some(feed) = self.inbox.pop(waker) {
+            if let Some(subscription) = self.by_feed.get(&feed) {
+                let news = subscription.feed.ring.lock().take(self.stream, limit);
+                let sent = news.batches.last().map(|batch| batch.last);
+                if let Some(revision) = news.reports.then_some(news.reached.revision).or(sent) {
+                    self.learn(ResponseHeader { revision, ..news.reached });
+                }
+                let (rest, began) = (Bound::Unbounded, Instant::now());
+                self.round = Some(DeliveryRound { feed, news, rest, began });
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Queues the responses of some watchers.
+    ///
+    /// # Errors
+    ///
+    /// When the feed is broken. The queued responses precede the error.
+    pub(super) fn continue_round(&mut self) -> Result<(), Status> {
+        let Some(mut round) = self.round.take() else { return Ok(()) };
+        let subscription = self.by_feed.get_mut(&round.feed).expect("no watcher was removed");
+        let (mut shared, mut is_complete) = (0, true);
+        for (&id, watcher) in subscription.watchers.range_mut((round.rest, Bound::Unbounded)) {
+            if self.out.len() >= RESPONSES_MAX {
+                (round.rest, is_complete) = (Bound::Included(id), false);
+                break;
+            }
+            for batch in &round.news.batches {
+                let is_sent = watcher.send(id, batch, round.began, &mut self.out);
+                shared += usize::from(is_sent && batch.mark_sent());
+            }
+            if round.news.reports {
+                watcher.report(id, round.news.reached, round.began, &mut self.out);
+            }
+        }
+        self.feeds.counters.shared_responses.add(shared);
+        if is_complete {
+            return self.end_round(round.feed, round.news);
+        }
+        self.round = Some(round);
+        Ok(())
+    }
+
+    fn end_round(&mut self, feed: u64, news: News) -> Result<(), Status> {
+        if let Some(barrier) = &mut self.barrier
+            && news.reached.revision >= barrier.revision
+        {
+            barrier.behind.remove(&feed);
+        }
+        match news.end {
+            Some(FeedEnd::Broken(status)) => return Err(status),
+            Some(FeedEnd::Behind(next)) => self.resume(feed, next, 0),
+            Some(FeedEnd::Compacted(revision)) => self.resume(feed, 0, revision),
+            None => {
+                if let Some(batch) = news.batches.last()
+                    && let Some(older) = self.by_feed[&feed].feed.older(batch.last)
+                {
+                    for (id, watcher) in self.detach(feed).watchers {
+                        self.attach(id, watcher, &older);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the watchers of a feed to other feeds. They have all events before revision `next`.
+    /// Cancels those that need a revision before `compacted`.
+    fn resume(&mut self, feed: u64, next: i64, compacted: i64) {
+        let Subscription { feed, watchers } = self.detach(feed);
+        let known = self.header.revision.max(next - 1).max(compacted);
+        self.header.revision = known;
+        let mut watchers: Vec<_> = watchers.into_iter().collect();
+        // The feed of the first watcher then serves all others.
+        watchers.sort_by_key(|(_, watcher)| watcher.next);
+        for (id, mut watcher) in watchers {
+            watcher.next = watcher.next.max(next);
+            if watcher.next < compacted {
+                self.ids.insert(id, None);
+                self.feeds.counters.watchers.subtract(1);
+                let response = envelope(id, ResponseHeader { revision: 0, ..self.header });
+                let compact_revision = compacted;
+                self.out.push_back(WatchResponse { canceled: true, compact_revision, ..response });
+            } else {
+                let start = Start::At { next: watcher.next, known };
+                let (other, _) = self.feeds.find(&self.caller, feed.range(), start);
+                self.attach(id, watcher, &other);
+            }
+        }
+    }
+
+    fn attach(&mut self, id: i64, watcher: ClientWatcher, feed: &Arc<Feed>) {
+        feed.ring.lock().join(self.stream, &self.inbox, watcher.next);
+        if let Some(barrier) = &mut self.barrier {
+            barrier.behind.insert(feed.id);
+            feed.want(self.stream, barrier.revision);
+        }
+        let new = || Subscription { feed: Arc::clone(feed), watchers: BTreeMap::new() };
+        self.by_feed.entry(feed.id).or_insert_with(new).watchers.insert(id, watcher);
+        self.ids.insert(id, Some(feed.id));
+    }
+
+    fn detach(&mut self, feed: u64) -> Subscription {
+        let subscription = self.by_feed.remove(&feed).expect("the stream reads this feed");
+        subscription.feed.ring.lock().leave(self.stream);
+        if let Some(barrier) = &mut self.barrier {
+            barrier.behind.remove(&feed);
+        }
+        subscription
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        for subscription in self.by_feed.values() {
+            subscription.feed.ring.lock().leave(self.stream);
+            self.feeds.counters.watchers.subtract(subscription.watchers.len());
+        }
+    }
+}

@@ -1,0 +1,234 @@
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures_util::{FutureExt, StreamExt};
+use harness::soon;
+use proto::Reason;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use proto::mvccpb::{Event, KeyValue};
+use services::{Caller, Code, Messages, Services, Status, status};
+use tokio::sync::mpsc;
+
+use super::merge_watches;
+use super::ring::RING_BYTES_MAX;
+use crate::scripted::{Call, Scripted, channel, header, scripted};
+
+type FeedCall = Call<WatchRequest, WatchResponse>;
+
+struct Client {
+    requests: mpsc::UnboundedSender<Result<WatchRequest, Status>>,
+    responses: Messages<WatchResponse>,
+}
+
+impl Client {
+    async fn new(services: &Services) -> Self {
+        let (requests, received) = channel();
+        let responses = services.watch.watch(&Caller::default(), received).await.unwrap();
+        Self { requests, responses }
+    }
+
+    fn send(&self, request: RequestUnion) {
+        self.requests.send(Ok(WatchRequest { request_union: Some(request) })).unwrap();
+    }
+
+    async fn next(&mut self) -> WatchResponse {
+        soon(self.responses.next()).await.unwrap().unwrap()
+    }
+
+    async fn revisions(&mut self) -> Vec<i64> {
+        self.next().await.events.iter().map(|it| it.kv.as_ref().unwrap().mod_revision).collect()
+    }
+
+    /// Creates a watcher that joins a feed.
+    async fn join(&mut self, request: WatchCreateRequest) -> WatchResponse {
+        self.send(RequestUnion::CreateRequest(request));
+        self.next().await
+    }
+
+    /// Creates a watcher that needs a new feed.
+    async fn open(
+        &mut self,
+        upstream: &Scripted,
+        request: WatchCreateRequest,
+        start: i64,
+    ) -> FeedCall {
+        let (created, call) = tokio::join!(self.join(request), accept(upstream, start));
+        assert!(created.created && !created.canceled);
+        call
+    }
+}
+
+async fn accept(upstream: &Scripted, start: i64) -> FeedCall {
+    let mut call = upstream.watches.accept().await;
+    let Some(RequestUnion::CreateRequest(create)) = call.request().await.request_union else {
+        panic!("a feed begins with its watcher");
+    };
+    assert_eq!(create.start_revision, start);
+    call.answer(Ok(WatchResponse { created: true, ..WatchResponse::default() }));
+    call
+}
+
+/// A layer over a cluster at revision 10.
+fn merged() -> (Arc<Scripted>, Services) {
+    let (upstream, services) = scripted();
+    upstream.revision.store(10, Ordering::Relaxed);
+    (upstream, merge_watches(services))
+}
+
+fn of(key: &'static str) -> WatchCreateRequest {
+    WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() }
+}
+
+fn events(revisions: &[i64], bytes: usize) -> Result<WatchResponse, Status> {
+    let event = |revision: &i64| {
+        let value = vec![0_u8; bytes].into();
+        let kv = Some(KeyValue { mod_revision: *revision, value, ..KeyValue::default() });
+        Event { kv, ..Event::default() }
+    };
+    let (header, events) = (header(revisions[revisions.len() - 1]), revisions.iter().map(event));
+    Ok(WatchResponse { header, events: events.collect(), ..WatchResponse::default() })
+}
+
+#[tokio::test]
+async fn many_watchers_cause_one_that_ends_with_the_last_of_them() {
+    let (upstream, services) = merged();
+    let (mut one, mut other) = (Client::new(&services).await, Client::new(&services).await);
+    let feed = one.open(&upstream, of("a"), 11).await;
+    for id in 0..1_000 {
+        assert_eq!(other.join(of("a")).await.watch_id, id);
+    }
+    feed.answer(events(&[11], 1));
+    assert_eq!(one.revisions().await, [11]);
+    for id in 0..1_000 {
+        assert_eq!(other.next().await.watch_id, id);
+    }
+    assert!(upstream.watches.is_empty().await);
+    drop((one, other));
+    feed.dropped().await;
+}
+
+#[tokio::test]
+async fn a_new_watcher_is_checked_and_gets_no_earlier_write() {
+    let (upstream, services) = merged();
+    let (mut one, mut late) = (Client::new(&services).await, Client::new(&services).await);
+    let feed = one.open(&upstream, of("a"), 11).await;
+    upstream.denies.store(true, Ordering::Relaxed);
+    let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+    assert_eq!(late.join(of("a")).await.cancel_reason, denied);
+    upstream.denies.store(false, Ordering::Relaxed);
+    upstream.revision.store(11, Ordering::Relaxed);
+    assert_eq!(late.join(of("a")).await.header, header(11));
+    feed.answer(events(&[11, 12], 1));
+    assert_eq!(one.revisions().await, [11, 12]);
+    assert_eq!(late.revisions().await, [12]);
+}
+
+#[tokio::test]
+async fn a_watcher_from_the_past_joins_the_others() {
+    let (upstream, services) = merged();
+    let (mut one, mut past) = (Client::new(&services).await, Client::new(&services).await);
+    let feed = one.open(&upstream, of("a"), 11).await;
+    let own = past.open(&upstream, WatchCreateRequest { start_revision: 5, ..of("a") }, 5).await;
+    feed.answer(events(&[11], 1));
+    feed.answer(events(&[12], 1));
+    own.answer(events(&[7, 11], 1));
+    assert_eq!(past.revisions().await, [7, 11]);
+    assert_eq!(past.revisions().await, [12]);
+    own.dropped().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_follows_the_events_of_all_watchers_and_precedes_later_ones() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let busy = client.open(&upstream, of("a"), 11).await;
+    let mut quiet = client.open(&upstream, of("b"), 11).await;
+    upstream.revision.store(12, Ordering::Relaxed);
+    client.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    assert!(client.responses.next().now_or_never().is_none());
+    busy.answer(events(&[13], 1));
+    // The upstream ignores the first request.
+    for _ in 0..2 {
+        let request = quiet.request().await.request_union;
+        assert!(matches!(request, Some(RequestUnion::ProgressRequest(_))));
+    }
+    assert!(client.responses.next().now_or_never().is_none());
+    quiet.answer(events(&[11], 1));
+    quiet.answer(Ok(WatchResponse { header: header(13), watch_id: -1, ..Default::default() }));
+    assert_eq!(client.revisions().await, [11]);
+    let progress = client.next().await;
+    assert_eq!((progress.watch_id, progress.header), (-1, header(12)));
+    assert_eq!(client.revisions().await, [13]);
+}
+
+#[tokio::test]
+async fn a_slow_client_delays_only_itself_and_loses_nothing() {
+    let (upstream, services) = merged();
+    let (mut fast, mut slow) = (Client::new(&services).await, Client::new(&services).await);
+    let feed = fast.open(&upstream, of("a"), 11).await;
+    slow.join(of("a")).await;
+    for revision in [20, 21] {
+        feed.answer(events(&[revision], RING_BYTES_MAX / 2));
+        assert_eq!(fast.revisions().await, [revision]);
+    }
+    assert!(slow.responses.next().now_or_never().is_none());
+    let own = accept(&upstream, 20).await;
+    own.answer(events(&[20], 1));
+    assert_eq!(slow.revisions().await, [20]);
+    assert_eq!(slow.revisions().await, [21]);
+    own.dropped().await;
+}
+
+#[tokio::test]
+async fn a_feed_that_no_client_reads_ends_and_is_resumed() {
+    let (upstream, services) = merged();
+    let mut slow = Client::new(&services).await;
+    let feed = slow.open(&upstream, of("a"), 11).await;
+    feed.answer(events(&[11], RING_BYTES_MAX));
+    feed.answer(events(&[12], 1));
+    feed.dropped().await;
+    assert_eq!(slow.revisions().await, [11]);
+    assert_eq!(slow.revisions().await, [12]);
+    accept(&upstream, 13).await;
+}
+
+#[tokio::test]
+async fn fragments_are_for_the_watchers_that_ask() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let feed = client.open(&upstream, WatchCreateRequest { fragment: true, ..of("a") }, 11).await;
+    client.join(of("a")).await;
+    feed.answer(events(&[11, 11], 1 << 20));
+    for expected in [(0, true, 1), (0, false, 1), (1, false, 2)] {
+        let response = client.next().await;
+        assert_eq!((response.watch_id, response.fragment, response.events.len()), expected);
+    }
+}
+
+#[tokio::test]
+async fn periodic_progress_is_for_the_watchers_that_ask() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let feed = client.open(&upstream, of("a"), 11).await;
+    client.join(WatchCreateRequest { progress_notify: true, ..of("a") }).await;
+    feed.answer(Ok(WatchResponse { header: header(15), ..WatchResponse::default() }));
+    let progress = client.next().await;
+    assert_eq!((progress.watch_id, progress.header), (1, header(15)));
+}
+
+#[tokio::test]
+async fn a_broken_upstream_ends_the_stream_after_its_events() {
+    for (error, text) in [(status(Reason::NoLeader), "no leader"), (Status::internal("cut"), "cut")]
+    {
+        let (upstream, services) = merged();
+        let mut client = Client::new(&services).await;
+        let feed = client.open(&upstream, of("a"), 11).await;
+        feed.answer(events(&[11], 1));
+        feed.answer(Err(error));
+        assert_eq!(client.revisions().await, [11]);
+        let error = soon(client.responses.next()).await.unwrap().unwrap_err();
+        assert!(error.code() == Code::Unavailable && error.message().ends_with(text), "{error}");
+        assert!(client.responses.next().await.is_none());
+    }
+}

@@ -1,0 +1,158 @@
+//! The layers over a running member.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use harness::{MemberSetup, soon};
+use layers::{Counters, cache, cache_counted, merge_keep_alives, merge_watches, namespace};
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::{Reason, authpb, etcdserverpb as pb, inspectpb, v3electionpb as elect, v3lockpb};
+use server::{Config, Member};
+use services::{Caller, Services, Status, suite};
+
+/// Runs a test on the services of a new member.
+async fn with_member(test: impl AsyncFnOnce(Services)) {
+    let setup = MemberSetup::new("one");
+    let flags = setup.flags(&setup.listing());
+    let more = ["--backend=memory", "--raft-log=memory", "--bcrypt-cost=4"];
+    let config = Config::from_flags(flags.iter().map(String::as_str).chain(more));
+    let member = soon(Member::start(config.expect("the flags are valid"))).await;
+    let member = member.expect("the member starts");
+    soon(test(member.services())).await;
+    soon(member.stop()).await.expect("the member stops");
+}
+
+async fn put(services: &Services, key: &[u8], lease: i64) {
+    let request = pb::PutRequest { key: Bytes::copy_from_slice(key), lease, ..Default::default() };
+    services.kv.put(&Caller::default(), request).await.expect("a put succeeds");
+}
+
+async fn grant(services: &Services) -> i64 {
+    let request = pb::LeaseGrantRequest { ttl: 3_600, id: 0 };
+    services.lease.lease_grant(&Caller::default(), request).await.expect("it is granted").id
+}
+
+async fn keys(services: &Services) -> Vec<Bytes> {
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let found = services.kv.range(&Caller::default(), all).await.expect("the range is valid");
+    found.kvs.into_iter().map(|record| record.key).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_layer_and_all_together_pass_the_suite() {
+    let layers: [fn(Services) -> Services; 6] = [
+        |member| member,
+        |member| namespace(member, "a/".into()),
+        cache,
+        merge_watches,
+        merge_keep_alives,
+        |member| merge_keep_alives(merge_watches(cache(namespace(member, "a/".into())))),
+    ];
+    for layer in layers {
+        with_member(async |member: Services| suite::read_write(layer(member)).await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_namespace_hides_and_keeps_the_keys_around_it() {
+    with_member(async |member: Services| {
+        let (caller, lease) = (&Caller::default(), grant(&member).await);
+        let outside: [&[u8]; 5] = [b"a", b"a\xff", b"b", b"\xff\xfe", b"\xff\xff"];
+        for key in outside {
+            put(&member, key, lease).await;
+        }
+        for prefix in [b"a\xff", b"\xff\xff"] {
+            let inside = namespace(member.clone(), Bytes::from_static(prefix));
+            put(&inside, b"k", lease).await;
+            assert_eq!(keys(&inside).await, ["k"]);
+            let request = pb::LeaseTimeToLiveRequest { id: lease, keys: true };
+            assert_eq!(inside.lease.lease_time_to_live(caller, request).await.unwrap().keys, ["k"]);
+            let (key, range_end) = (Bytes::from("\0"), Bytes::from("\0"));
+            let all = inspectpb::UsageRequest { key, range_end, revision: 0 };
+            assert_eq!(inside.inspect.usage(caller, all.clone()).await.unwrap().keys, 1);
+            let (key, range_end) = (all.key, all.range_end);
+            let all = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
+            assert_eq!(inside.kv.delete_range(caller, all).await.unwrap().deleted, 1);
+        }
+        assert_eq!(keys(&member).await, outside);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_and_elections_are_inside_the_namespace() {
+    with_member(async |member: Services| {
+        let (caller, lease) = (&Caller::default(), grant(&member).await);
+        let inside = namespace(member.clone(), "a/".into());
+        let lock = v3lockpb::LockRequest { name: "l".into(), lease };
+        let key = inside.lock.lock(caller, lock).await.unwrap().key;
+        let campaign = elect::CampaignRequest { name: "e".into(), lease, value: "v".into() };
+        let leader = inside.election.campaign(caller, campaign).await.unwrap().leader;
+        assert_eq!(keys(&member).await, [format!("a/e/{lease:x}"), format!("a/l/{lease:x}")]);
+        let found = inside.election.leader(caller, elect::LeaderRequest { name: "e".into() }).await;
+        assert_eq!(found.unwrap().kv.unwrap().key, format!("e/{lease:x}"));
+        inside.lock.unlock(caller, v3lockpb::UnlockRequest { key }).await.unwrap();
+        inside.election.resign(caller, elect::ResignRequest { leader }).await.unwrap();
+        assert!(keys(&member).await.is_empty());
+    })
+    .await;
+}
+
+/// Adds a user with a role of the same name.
+async fn add_user(member: &Services, name: &str) {
+    let (auth, caller) = (&member.auth, &Caller::default());
+    let user =
+        pb::AuthUserAddRequest { name: name.into(), password: "p".into(), ..Default::default() };
+    auth.user_add(caller, user).await.expect("the user is new");
+    auth.role_add(caller, pb::AuthRoleAddRequest { name: name.into() }).await.expect("it is new");
+    let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
+    auth.user_grant_role(caller, grant).await.expect("both exist");
+}
+
+async fn log_in(member: &Services, name: &str) -> Caller {
+    let request = pb::AuthenticateRequest { name: name.into(), password: "p".into() };
+    let mut caller = Caller::default();
+    let answer = member.auth.authenticate(&caller, request).await.expect("the password is right");
+    caller.token = Some(answer.token.into());
+    caller
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_cluster_refuses_is_neither_read_nor_watched() {
+    with_member(async |member: Services| {
+        let (counters, anonymous) = (Arc::new(Counters::default()), Caller::default());
+        let proxy = merge_watches(cache_counted(member.clone(), Arc::clone(&counters)));
+        let read = async |caller: &Caller| {
+            let range =
+                pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+            proxy.kv.range(caller, range).await.err().map(|status| Reason::of(status.message()))
+        };
+        add_user(&member, "root").await;
+        add_user(&member, "reader").await;
+        let perm = Some(authpb::Permission { key: "k".into(), ..Default::default() });
+        let permit = pb::AuthRoleGrantPermissionRequest { name: "reader".into(), perm };
+        member.auth.role_grant_permission(&anonymous, permit).await.unwrap();
+        assert_eq!(read(&anonymous).await, None);
+
+        member.auth.auth_enable(&anonymous, pb::AuthEnableRequest {}).await.unwrap();
+        assert_eq!(read(&anonymous).await, Some(Reason::UserEmpty));
+        let (root, reader) = (log_in(&member, "root").await, log_in(&member, "reader").await);
+        assert_eq!((read(&reader).await, counters.cache_hits()), (None, 1));
+        let revoke = pb::AuthUserRevokeRoleRequest { name: "reader".into(), role: "reader".into() };
+        member.auth.user_revoke_role(&root, revoke).await.unwrap();
+        assert_eq!(read(&reader).await, Some(Reason::PermissionDenied));
+
+        let mut streams = Vec::new();
+        for (caller, is_refused) in [(&root, false), (&reader, true), (&anonymous, true)] {
+            let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+            let request =
+                pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+            let requests = stream::iter([Ok::<_, Status>(request)]).boxed();
+            let mut responses = proxy.watch.watch(caller, requests).await.unwrap();
+            assert_eq!(responses.next().await.unwrap().unwrap().canceled, is_refused);
+            streams.push(responses);
+        }
+    })
+    .await;
+}
