@@ -478,6 +478,7 @@ const LAYERS: &[Layer] = &[
         ],
         &["crates/consensus/raft"],
     ),
+    layer("crates/api/layers", &["crates/api/contract", "crates/etcd/proto"], &["crates/server/embed"]),
 ];
 
 pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
