@@ -478,7 +478,11 @@ const LAYERS: &[Layer] = &[
         ],
         &["crates/consensus/raft"],
     ),
-    layer("crates/api/layers", &["crates/api/contract", "crates/etcd/proto"], &["crates/server/embed"]),
+    layer(
+        "crates/api/layers",
+        &["crates/api/contract", "crates/etcd/proto"],
+        &["crates/server/embed"],
+    ),
 ];
 
 pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {

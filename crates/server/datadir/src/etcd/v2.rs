@@ -13,7 +13,7 @@ use mvcc::Overlay;
 use prost::Message;
 use state::{Command, MemberChange, Members, Published, Version};
 use units::{Entry, EntryKind, NodeId};
-use v2store::{Action, Code, Method, NoRecords, Node, Request, Scope, Store};
+use v2store::{Action, Code, Method, NoRecords, Node, Request, Store};
 
 use crate::Error;
 
