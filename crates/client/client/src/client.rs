@@ -138,6 +138,20 @@ impl Client {
         Ok(Self { unfinished: self.unfinished.clone(), timeout: self.timeout, ..client })
     }
 
+    /// Sends the further calls of this client and of its clones to other endpoints of the same
+    /// cluster. Open streams keep their connections. [`Client::endpoints`] does not change. A
+    /// client from [`Client::over`] ignores the endpoints.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::new`]. The client then keeps its endpoints.
+    pub fn redirect(&self, endpoints: Vec<String>) -> Result<(), Error> {
+        if !self.options.endpoints.is_empty() {
+            self.pool.replace(Pool::new(&Options { endpoints, ..(*self.options).clone() })?);
+        }
+        Ok(())
+    }
+
     /// The endpoints, as they were given.
     pub fn endpoints(&self) -> &[String] {
         &self.options.endpoints

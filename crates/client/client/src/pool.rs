@@ -42,7 +42,6 @@ const HEADER_BYTES_MAX: u32 = 16 << 20;
 /// The members in the order of their endpoints. Each has one connection, or runs in this process.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    links: Vec<Arc<Link>>,
     turns: Mutex<Turns>,
     /// The caller that the client's own calls begin with. They share its connection.
     anonymous: Caller,
@@ -50,6 +49,7 @@ pub(crate) struct Pool {
 
 #[derive(Debug)]
 struct Turns {
+    links: Vec<Arc<Link>>,
     next: usize,
     /// Until when to avoid each member, if it has failed.
     avoided_until: Vec<Option<Instant>>,
@@ -98,12 +98,17 @@ impl Pool {
     }
 
     fn of(links: Vec<Arc<Link>>) -> Self {
-        let turns = Turns { next: 0, avoided_until: vec![None; links.len()] };
-        Self { links, turns: Mutex::new(turns), anonymous: Caller::default() }
+        let turns = Turns { next: 0, avoided_until: vec![None; links.len()], links };
+        Self { turns: Mutex::new(turns), anonymous: Caller::default() }
+    }
+
+    /// Takes the members of another pool instead of its own.
+    pub(crate) fn replace(&self, other: Self) {
+        *self.turns.lock() = other.turns.into_inner();
     }
 
     pub(crate) fn members(&self) -> usize {
-        self.links.len()
+        self.turns.lock().links.len()
     }
 
     /// A caller without a token, a timeout and requirements.
@@ -116,7 +121,7 @@ impl Pool {
     pub(crate) fn pick(&self) -> Arc<Link> {
         let now = Instant::now();
         let mut turns = self.turns.lock();
-        let members = self.links.len();
+        let members = turns.links.len();
         let first = turns.next;
         let in_turn = (first..first + members).map(|position| position % members);
         // `None` is less than every time, so members that are not avoided come first.
@@ -124,17 +129,24 @@ impl Pool {
         // `min_by_key` returns the first of several equal members, so they take turns.
         let member = in_turn.min_by_key(avoided).expect("a pool has at least one member");
         turns.next = (member + 1) % members;
-        Arc::clone(&self.links[member])
+        Arc::clone(&turns.links[member])
     }
 
     /// Records that a member has answered.
     pub(crate) fn record_success(&self, member: usize) {
-        self.turns.lock().avoided_until[member] = None;
+        self.avoid(member, None);
     }
 
     /// Records a failure that may not happen at other members.
     pub(crate) fn record_failure(&self, member: usize) {
-        self.turns.lock().avoided_until[member] = Some(Instant::now() + AVOIDED_FOR);
+        self.avoid(member, Some(Instant::now() + AVOIDED_FOR));
+    }
+
+    fn avoid(&self, member: usize, until: Option<Instant>) {
+        // A call can end after the members were replaced by fewer ones.
+        if let Some(avoided) = self.turns.lock().avoided_until.get_mut(member) {
+            *avoided = until;
+        }
     }
 }
 

@@ -36,7 +36,19 @@ impl Client {
     /// The [guide](crate::guide) describes timeouts and streams.
     #[must_use]
     pub fn remote(&self) -> Services {
-        Services::of(Arc::new(Remote { pool: Arc::clone(&self.pool), timeout: self.timeout }))
+        self.remote_with(self.timeout)
+    }
+
+    /// The same as [`Client::remote`], except that a call connects and makes further attempts only
+    /// for this time. A member that it has reached may take the client's whole timeout to answer.
+    #[must_use]
+    pub fn remote_retrying_for(&self, retrying: Duration) -> Services {
+        self.remote_with(Some(retrying.min(self.timeout.unwrap_or(TIMEOUT_MAX))))
+    }
+
+    fn remote_with(&self, retrying: Option<Duration>) -> Services {
+        let pool = Arc::clone(&self.pool);
+        Services::of(Arc::new(Remote { pool, timeout: self.timeout, retrying }))
     }
 }
 
@@ -45,6 +57,8 @@ pub(crate) struct Remote {
     pool: Arc<Pool>,
     /// The client's timeout.
     timeout: Option<Duration>,
+    /// How long a call makes further attempts. It is not longer than the timeout.
+    retrying: Option<Duration>,
 }
 
 impl Remote {
@@ -144,7 +158,7 @@ impl Remote {
         let of_caller = caller.timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX));
         let of_client = self.timeout.map(|timeout| now + timeout);
         let deadlines = Deadlines {
-            attempts: of_caller.into_iter().chain(of_client).min(),
+            attempts: of_caller.into_iter().chain(self.retrying.map(|time| now + time)).min(),
             answer: match wait {
                 Wait::Short => of_caller.or(of_client),
                 Wait::Unlimited => of_caller,

@@ -22,10 +22,28 @@ pub enum Service {
     Peers,
 }
 
+/// The URL that a record stands for, and how much it is preferred (RFC 2782).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WeightedUrl {
+    /// The URL.
+    pub url: String,
+    /// URLs with a lower number are used first.
+    pub priority: u16,
+    /// Its share among the URLs of its priority.
+    pub weight: u16,
+}
+
 impl Domain {
     /// Looks up the URLs with `https`, and those with `http`. Each list is sorted by priority, and
     /// is not empty. The errors have Go's words.
     pub fn urls(&self, service: Service) -> [Result<Vec<String>, String>; 2] {
+        let urls = |records: Vec<WeightedUrl>| records.into_iter().map(|one| one.url).collect();
+        self.records(service).map(|found| found.map(urls))
+    }
+
+    /// The same as [`urls`](Self::urls), with priorities and weights.
+    pub fn records(&self, service: Service) -> [Result<Vec<WeightedUrl>, String>; 2] {
         let resolver = Resolver::configured();
         let stem = match service {
             Service::Clients => "etcd-client",
@@ -43,7 +61,8 @@ impl Domain {
                 // etcd's clients keep the final dot of a name, and its members drop it.
                 let is_name = record.host.parse::<Ipv4Addr>().is_err();
                 let dot = if is_name && service == Service::Clients { "." } else { "" };
-                format!("{scheme}://{}{dot}:{}", record.host, record.port)
+                let url = format!("{scheme}://{}{dot}:{}", record.host, record.port);
+                WeightedUrl { url, priority: record.priority, weight: record.weight }
             });
             Ok(urls.collect())
         })

@@ -11,4 +11,4 @@
 mod domain;
 mod resolver;
 
-pub use domain::{Domain, Service};
+pub use domain::{Domain, Service, WeightedUrl};

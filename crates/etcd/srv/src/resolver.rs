@@ -29,10 +29,11 @@ const DATAGRAMS_MAX: usize = 4;
 /// An SRV record. The order of the fields is the order of preference.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Record {
-    priority: u16,
+    pub(crate) priority: u16,
     /// The target, without a final dot.
     pub(crate) host: String,
     pub(crate) port: u16,
+    pub(crate) weight: u16,
 }
 
 /// Name servers, and how they are asked.
@@ -179,7 +180,8 @@ fn records(answer: &Packet<'_>) -> io::Result<Vec<Record>> {
         }
         // The root as a target means that the service does not exist (RFC 2782).
         if !host.is_empty() {
-            records.push(Record { priority: srv.priority, host, port: srv.port });
+            let (priority, port, weight) = (srv.priority, srv.port, srv.weight);
+            records.push(Record { priority, host, port, weight });
         }
     }
     records.sort();

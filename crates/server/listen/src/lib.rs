@@ -35,7 +35,7 @@ mod streams;
 mod workers;
 
 pub use guard::Handshaker;
-pub use serve::{Bound, Client, Keepalive, Listening, Options, for_all_clients};
+pub use serve::{Bound, Client, Keepalive, Listening, Options, connections_max, for_all_clients};
 pub use socket::{BindError, IncomingTunnels, Ports, Tunnel};
 pub use workers::Workers;
 

@@ -14,6 +14,7 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use tls::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time;
@@ -220,6 +221,21 @@ impl Listening {
         self.listeners.first()?.0.tcp_address()
     }
 
+    /// The next connection to the first address, for a program that does not serve HTTP on it.
+    ///
+    /// # Panics
+    ///
+    /// When that is not an address for TCP.
+    pub async fn next_tcp(&self) -> TcpStream {
+        loop {
+            match self.listeners[0].0.accept().await {
+                Ok((Stream::Tcp(stream), _)) => return stream,
+                Ok(_) => panic!("the first address is not one for TCP"),
+                Err(error) => pause_after(error).await,
+            }
+        }
+    }
+
     /// Serves connections on the threads of `workers` until `stop` is true. `service` makes the
     /// service of each connection. After `stop`, unfinished requests have the time `drain` to
     /// complete. If the returned future is dropped, all connections end at once.
@@ -293,8 +309,7 @@ impl Endpoint {
             let Arrival { stream, from, worker, place } = match accepted {
                 Ok(arrival) => arrival,
                 Err(error) => {
-                    tracing::warn!("error" = %error, "failed to accept a connection");
-                    time::sleep(ACCEPT_PAUSE).await;
+                    pause_after(error).await;
                     continue;
                 }
             };
@@ -338,6 +353,11 @@ impl Endpoint {
         let stream = stream.move_to(&worker.runtime)?;
         Ok(Arrival { stream, from, worker, place })
     }
+}
+
+async fn pause_after(error: io::Error) {
+    tracing::warn!("error" = %error, "failed to accept a connection");
+    time::sleep(ACCEPT_PAUSE).await;
 }
 
 /// An accepted connection.
@@ -457,7 +477,9 @@ fn builder(options: &Options, streams: Streams) -> auto::Builder<Streams> {
     builder
 }
 
-fn connections_max(descriptors_kept: u64) -> usize {
+/// The most connections of this process, if it keeps so many descriptors for other uses.
+#[must_use]
+pub fn connections_max(descriptors_kept: u64) -> usize {
     let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let connections = descriptors.map_or(u64::MAX, |most| most.saturating_sub(descriptors_kept));
     usize::try_from(connections).unwrap_or(usize::MAX).clamp(1, Semaphore::MAX_PERMITS)

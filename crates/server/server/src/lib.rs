@@ -66,7 +66,7 @@ pub use parts::{
 };
 #[cfg(feature = "profile")]
 pub use profile::ProfiledAllocator;
-pub use run::{run, run_of};
+pub use run::{run, run_of, run_service};
 /// The TLS settings in [`Config`] and [`TransportSite`].
 pub use tls;
 /// The URLs that a [`TransportPart`] connects to.

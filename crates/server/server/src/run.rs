@@ -8,8 +8,9 @@ use std::sync::Arc;
 use api::secrets::without_secrets;
 use datadir::raise_descriptors_max;
 use host::Ending;
+use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
-use tracing::{Dispatch, info, warn};
+use tracing::{Dispatch, Level, info, warn};
 
 use crate::assembly::Settled;
 use crate::config::{
@@ -107,6 +108,48 @@ pub fn run_of(
     }
 }
 
+/// Runs another service than a member, such as a proxy, as the program: with the log in etcd's
+/// format on standard error, and with a notice to systemd when it is ready. The log has debug lines
+/// if `level` includes them.
+///
+/// `start` returns the future that serves. Its argument becomes true after SIGTERM or SIGINT, and
+/// that future must end then.
+///
+/// # Errors
+///
+/// When `start` fails, or when the system refuses threads or signal handlers.
+pub fn run_service<F, S>(
+    level: Level,
+    start: impl FnOnce(tokio::sync::watch::Receiver<bool>) -> F,
+) -> Result<(), String>
+where
+    F: Future<Output = Result<S, String>>,
+    S: Future<Output = ()>,
+{
+    raise_descriptors_max();
+    let level = if level >= Level::DEBUG { LogLevel::Debug } else { LogLevel::Info };
+    let log = Log::open(&LogConfig { level, ..LogConfig::default() })?;
+    // A program may have installed a log. That log is used then.
+    drop(tracing::dispatcher::set_global_default(Dispatch::new(log)));
+    runtime().map_err(|error| error.to_string())?.block_on(async {
+        let mut told_to_stop = pin!(stop_signal().map_err(|error| error.to_string())?);
+        let (stop, stopping) = tokio::sync::watch::channel(false);
+        let serving = tokio::select! {
+            started = start(stopping) => started?,
+            () = &mut told_to_stop => return Ok(()),
+        };
+        let mut serving = pin!(serving);
+        notify::ready(std::env::var(notify::VARIABLE).ok().as_deref());
+        tokio::select! {
+            () = &mut serving => return Ok(()),
+            () = told_to_stop => {}
+        }
+        stop.send_replace(true);
+        serving.await;
+        Ok(())
+    })
+}
+
 /// Writes to standard output. `print!` would panic if this fails, for example on a full disk.
 fn write_out(text: &str) -> ExitCode {
     let mut out = io::stdout().lock();
@@ -166,22 +209,10 @@ fn remark(settings: &Settings, config: &Config) {
 }
 
 fn serve(settled: Settled, notify: Option<&str>) -> Result<(), Error> {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| {
-            Error::System(format!("the threads of the runtime cannot be started: {error}"))
-        })?;
-    runtime.block_on(async {
+    runtime()?.block_on(async {
         // Without these handlers, a signal during the start would kill the process.
-        let mut terminate = handler(SignalKind::terminate())?;
-        let mut interrupt = handler(SignalKind::interrupt())?;
+        let mut told_to_stop = pin!(stop_signal()?);
         let starting = Member::assemble(settled);
-        let mut told_to_stop = pin!(async {
-            let name = tokio::select! {
-                _ = terminate.recv() => "terminated",
-                _ = interrupt.recv() => "interrupt",
-            };
-            info!("signal" = name, "received signal; shutting down");
-        });
         let member = tokio::select! {
             member = starting => member?,
             // The member serves no clients yet, so it can end at once.
@@ -193,6 +224,25 @@ fn serve(settled: Settled, notify: Option<&str>) -> Result<(), Error> {
             () = told_to_stop => {}
         }
         member.stop().await
+    })
+}
+
+fn runtime() -> Result<Runtime, Error> {
+    Builder::new_multi_thread().enable_all().build().map_err(|error| {
+        Error::System(format!("the threads of the runtime cannot be started: {error}"))
+    })
+}
+
+/// Installs the handlers for SIGTERM and SIGINT. The future waits for one of these signals.
+fn stop_signal() -> Result<impl Future<Output = ()>, Error> {
+    let mut terminate = handler(SignalKind::terminate())?;
+    let mut interrupt = handler(SignalKind::interrupt())?;
+    Ok(async move {
+        let name = tokio::select! {
+            _ = terminate.recv() => "terminated",
+            _ = interrupt.recv() => "interrupt",
+        };
+        info!("signal" = name, "received signal; shutting down");
     })
 }
 

@@ -378,6 +378,12 @@ Usage:
   etcdd [flags]
     Start a member.
 
+  etcdd gateway start [flags]
+    Forward TCP connections to the members of a cluster.
+
+  etcdd grpc-proxy start [flags]
+    Start a gRPC proxy for a cluster.
+
   etcdd --version
     Show the version.
 
