@@ -1,0 +1,283 @@
+//! Accepts connections, and copies their bytes.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use go::format_duration;
+use listen::{BindError, Bound, Listening, Ports};
+use parking_lot::Mutex;
+use tls::Connector;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::{debug, info, warn};
+use urls::Urls;
+
+use crate::rotation::{Endpoint, Rotation};
+
+/// How long connecting to an endpoint may take. This leaves time for one lost packet, and for a
+/// second endpoint within the five seconds that etcd's clients wait.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// etcd's replacement for a retry delay of 0.
+const RETRY_DELAY_FOR_ZERO: Duration = Duration::from_secs(300);
+
+/// File descriptors that connections leave for the runtime, name lookups and retries.
+const DESCRIPTORS_KEPT: u64 = 64;
+
+/// The settings of a gateway.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// `--listen-addr`, as one URL with the scheme `http`.
+    pub listen: Urls,
+    /// `--endpoints`, or the SRV records.
+    pub endpoints: Vec<Endpoint>,
+    /// `--retry-delay`: the time between two attempts to reach an inactive endpoint.
+    pub retry_delay: Duration,
+}
+
+impl Config {
+    /// The settings with these values.
+    #[must_use]
+    pub fn new(listen: Urls, endpoints: Vec<Endpoint>, retry_delay: Duration) -> Self {
+        Self { listen, endpoints, retry_delay }
+    }
+}
+
+/// Why a gateway cannot start. The texts are etcd's.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The address cannot be bound.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// The gateway would forward connections to itself.
+    #[error(
+        "SRV or endpoint ({endpoint}->{resolved}) should not resolve to the gateway listen addr \
+         ({own})"
+    )]
+    Loop {
+        /// The host and the port of the endpoint.
+        endpoint: String,
+        /// Its address.
+        resolved: SocketAddr,
+        /// The address of the gateway.
+        own: SocketAddr,
+    },
+    /// There is no endpoint.
+    #[error("no endpoints found")]
+    NoEndpoints,
+}
+
+/// Begins to listen. The returned future forwards connections until `stop` is true, and then closes
+/// all of them.
+///
+/// # Errors
+///
+/// When the address cannot be bound, when there is no endpoint, or when one is the gateway itself.
+pub async fn start(
+    config: Config,
+    mut stop: watch::Receiver<bool>,
+) -> Result<impl Future<Output = ()>, Error> {
+    let Config { listen, endpoints, retry_delay } = config;
+    if endpoints.is_empty() {
+        return Err(Error::NoEndpoints);
+    }
+    let listening = Bound::bind(&listen, Ports::Exclusive).await?.listen()?;
+    if let Some(own) = listening.address() {
+        refuse_loops(&endpoints, own).await?;
+    }
+    let members = Arc::new(Members {
+        rotation: Mutex::new(Rotation::new(&endpoints)),
+        endpoints,
+        connector: Connector::new(&tls::Settings::default(), &[])
+            .with_connect_timeout(CONNECT_TIMEOUT),
+        retry_delay: if retry_delay.is_zero() { RETRY_DELAY_FOR_ZERO } else { retry_delay },
+    });
+    Ok(async move {
+        let addresses: Vec<_> = members.endpoints.iter().map(|one| one.url.address()).collect();
+        info!("endpoints" = ?addresses, "ready to proxy client requests");
+        tokio::select! {
+            () = accept(&listening, &members) => {}
+            () = members.retry_inactive() => {}
+            _ = stop.wait_for(|stop| *stop) => {}
+        }
+    })
+}
+
+async fn refuse_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Error> {
+    for Endpoint { url, .. } in endpoints {
+        match lookup_host((url.host(), url.port())).await {
+            Ok(mut addresses) => {
+                if let Some(resolved) = addresses.find(|address| reaches(*address, own)) {
+                    return Err(Error::Loop { endpoint: url.address(), resolved, own });
+                }
+            }
+            // The name may exist later.
+            Err(error) => {
+                warn!("host" = url.host(), "error" = %error, "failed to resolve endpoint host");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether a connection to `address` arrives at a listener at `own`.
+fn reaches(address: SocketAddr, own: SocketAddr) -> bool {
+    let ip = address.ip();
+    // Only an address of this machine can be bound.
+    let is_local = || UdpSocket::bind((ip, 0)).is_ok();
+    address.port() == own.port()
+        && (ip == own.ip()
+            || ip.is_unspecified() && own.ip().is_loopback()
+            || own.ip().is_unspecified() && is_local())
+}
+
+/// Forwards connections until the future is dropped, which closes them.
+async fn accept(listening: &Listening, members: &Arc<Members>) {
+    // Each connection takes two descriptors. Further connections wait in the kernel, because an
+    // endpoint would seem to fail if no descriptor were left for it.
+    let connections_max = listen::connections_max(DESCRIPTORS_KEPT).div_ceil(2);
+    let mut connections = JoinSet::new();
+    loop {
+        // The set keeps every ended task until its result is taken.
+        while connections.try_join_next().is_some() {}
+        if connections.len() >= connections_max {
+            connections.join_next().await;
+        }
+        let client = listening.next_tcp().await;
+        connections.spawn(Arc::clone(members).forward(client));
+    }
+}
+
+/// The endpoints, and which of them answer.
+struct Members {
+    endpoints: Vec<Endpoint>,
+    rotation: Mutex<Rotation>,
+    connector: Connector,
+    retry_delay: Duration,
+}
+
+impl Members {
+    async fn forward(self: Arc<Self>, mut client: TcpStream) {
+        let Some(mut member) = self.connect_any().await else { return };
+        if let Err(error) = copy_bidirectional(&mut client, &mut member).await {
+            debug!("error" = %error, "a forwarded connection broke");
+        }
+    }
+
+    async fn connect_any(&self) -> Option<TcpStream> {
+        for _ in 0..self.endpoints.len() {
+            let position = self.rotation.lock().choose()?;
+            match self.connect(position).await {
+                Ok(stream) => return Some(stream),
+                Err(error) => {
+                    self.rotation.lock().deactivate(position);
+                    self.warn(position, &error, "deactivated endpoint");
+                }
+            }
+        }
+        None
+    }
+
+    async fn retry_inactive(&self) {
+        loop {
+            sleep(self.retry_delay).await;
+            let inactive = self.rotation.lock().inactive();
+            join_all(inactive.into_iter().map(|position| self.retry(position))).await;
+        }
+    }
+
+    async fn retry(&self, position: usize) {
+        if let Err(error) = self.connect(position).await {
+            let message = "failed to activate endpoint (stay inactive for another interval)";
+            self.warn(position, &error, message);
+        } else {
+            self.rotation.lock().activate(position);
+            info!("address" = self.endpoints[position].url.address(), "activated");
+        }
+    }
+
+    async fn connect(&self, position: usize) -> io::Result<TcpStream> {
+        let url = &self.endpoints[position].url;
+        let stream = self.connector.connect_plain(url.host(), url.port()).await?;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
+    fn warn(&self, position: usize, error: &io::Error, message: &str) {
+        warn!(
+            "address" = self.endpoints[position].url.address(),
+            "interval" = format_duration(self.retry_delay),
+            "error" = %error,
+            "{message}"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use harness::{free_address, soon};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    fn urls(address: &str) -> Urls {
+        Urls::parse(&[format!("http://{address}")]).unwrap()
+    }
+
+    fn config(own: &str, members: &[&str]) -> Config {
+        let endpoint = |address: &&str| {
+            let urls = urls(address);
+            Endpoint::new(urls.iter().next().unwrap().clone(), 0, 0)
+        };
+        Config::new(urls(own), members.iter().map(endpoint).collect(), Duration::ZERO)
+    }
+
+    #[tokio::test]
+    async fn an_answer_follows_the_end_of_the_request() {
+        let (own, absent, present) = (free_address(), free_address(), free_address());
+        let listener = TcpListener::bind(&present).await.unwrap();
+        let stop = watch::Sender::new(false);
+        let serving = start(config(&own, &[&absent, &present]), stop.subscribe()).await.unwrap();
+        let exchange = async {
+            let mut client = TcpStream::connect(&own).await.unwrap();
+            client.write_all(b"request").await.unwrap();
+            client.shutdown().await.unwrap();
+            let (mut member, _) = listener.accept().await.unwrap();
+            let mut received = String::new();
+            member.read_to_string(&mut received).await.unwrap();
+            member.write_all(b", answer").await.unwrap();
+            drop(member);
+            client.read_to_string(&mut received).await.unwrap();
+            stop.send_replace(true);
+            received
+        };
+        let ((), received) = soon(async { tokio::join!(serving, exchange) }).await;
+        assert_eq!(received, "request, answer");
+    }
+
+    #[tokio::test]
+    async fn the_gateway_needs_an_endpoint_other_than_itself() {
+        let (own, stop) = (free_address(), watch::Sender::new(false));
+        let started = start(config(&own, &[&own]), stop.subscribe()).await;
+        assert!(matches!(started, Err(Error::Loop { .. })));
+        let started = start(config(&own, &[]), stop.subscribe()).await;
+        assert!(matches!(started, Err(Error::NoEndpoints)));
+    }
+
+    #[test]
+    fn a_listener_on_all_addresses_is_reached_by_loopback() {
+        let is_loop = |to: &str, own: &str| reaches(to.parse().unwrap(), own.parse().unwrap());
+        assert!(is_loop("127.0.0.1:1", "[::]:1"));
+        assert!(!is_loop("127.0.0.1:2", "[::]:1"));
+        assert!(!is_loop("127.0.0.2:1", "127.0.0.1:1"));
+    }
+}
