@@ -1,0 +1,31 @@
+//! etcd's gRPC proxy: serves the client API of a cluster at another address.
+//!
+//! ```text
+//!   clients ─► grpc ─► member list ─► ordering ─► merged keep-alives and watches ─► cache ─┐
+//!           └► pages: health, metrics              cluster ◄─ remote client ◄─ namespace ◄─┘
+//! ```
+//!
+//! # Invariants
+//!
+//! - The proxy has no user. Each call carries the token of its caller, and the cluster decides. So
+//!   the proxy does not start with a client certificate that has a common name.
+//! - It stores nothing on disk.
+//!
+//! # What it does not know
+//!
+//! Flags, and whether the cluster runs etcdd or etcd.
+//!
+//! # Where to start
+//!
+//! [`Config`], then [`start`].
+
+mod call_log;
+mod config;
+mod members;
+mod ordering;
+mod pages;
+mod serve;
+mod upstream;
+
+pub use self::config::{Config, Error, Registration};
+pub use self::serve::start;

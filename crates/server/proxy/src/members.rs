@@ -1,0 +1,183 @@
+//! Shows proxies in the list of members, so that clients that follow the list stay with them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Client, Get, Keys, Put, Session};
+use proto::etcdserverpb as pb;
+use serde_json::{Value, json};
+use services::{Caller, Cluster, Services, Status, async_trait};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::config::Registration;
+
+/// The time between two attempts to register. etcd's value.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a proxy that stops tries to remove its key. After that, the key expires.
+const LEAVING: Duration = Duration::from_secs(1);
+
+/// This proxy, and the keys of all proxies.
+pub(crate) struct Proxies {
+    /// A client of the namespace, without a user.
+    client: Client,
+    address: String,
+    host_name: String,
+    registration: Option<Registration>,
+}
+
+impl Proxies {
+    pub(crate) fn new(client: Client, address: String, registration: Option<Registration>) -> Self {
+        let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        Self { client, address, host_name, registration }
+    }
+
+    /// The same services, whose list of members has the proxies.
+    pub(crate) fn listed_in(self: Arc<Self>, mut services: Services) -> Services {
+        services.cluster = Arc::new(ProxyList { upstream: services.cluster, proxies: self });
+        services
+    }
+
+    /// Keeps this proxy's key in the cluster until `stop` is true, if it is to have one.
+    pub(crate) async fn stay_registered(&self, mut stop: watch::Receiver<bool>) {
+        let Some(registration) = &self.registration else { return };
+        let mut session = None;
+        tokio::select! {
+            () = self.register_repeatedly(registration, &mut session) => {}
+            _ = stop.wait_for(|stop| *stop) => {}
+        }
+        if let Some(session) = session
+            && !matches!(timeout(LEAVING, session.close()).await, Ok(Ok(())))
+        {
+            warn!("addr" = self.address, "failed to deregister; the key expires with its lease");
+        }
+    }
+
+    async fn register_repeatedly(&self, registration: &Registration, held: &mut Option<Session>) {
+        loop {
+            match self.register(registration).await {
+                Ok(session) => {
+                    let session = held.insert(session);
+                    let ttl_s = registration.ttl_s;
+                    info!(
+                        "addr" = self.address,
+                        "lease-ttl" = ttl_s,
+                        "registered session with lease"
+                    );
+                    session.lost().await;
+                    *held = None;
+                    warn!("session expired; possible network partition or server restart");
+                    warn!("creating a new session to rejoin");
+                }
+                Err(error) => warn!("error" = %error, "failed to create a session"),
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn register(&self, registration: &Registration) -> Result<Session, client::Error> {
+        let session = self.client.session(registration.ttl_s).await?;
+        let key = format!("{}/{}", registration.prefix, self.address);
+        let put = Put::new(key, record(&self.address, &self.host_name));
+        self.client.put(put.lease(session.lease())).await?;
+        Ok(session)
+    }
+
+    /// The registered proxies. As in etcd, this one alone if none is known.
+    async fn list(&self) -> Vec<pb::Member> {
+        let mut members = Vec::new();
+        if let Some(Registration { prefix, .. }) = &self.registration {
+            match self.client.get(Get::new(Keys::prefix(format!("{prefix}/")))).await {
+                Ok(found) => members.extend(found.kvs.iter().filter_map(|kv| parse(&kv.value))),
+                Err(error) => {
+                    warn!("prefix" = prefix, "error" = %error, "failed to resolve prefix")
+                }
+            }
+        }
+        if members.is_empty() {
+            members.push(member(&self.address, &self.host_name));
+        }
+        members
+    }
+}
+
+/// The value of a proxy's key, which etcd's resolver for gRPC reads.
+fn record(address: &str, host_name: &str) -> String {
+    let metadata = Value::from(json!({ "name": host_name }).to_string());
+    format!(r#"{{"Op":0,"Addr":{},"Metadata":{metadata}}}"#, Value::from(address))
+}
+
+/// The proxy in such a value; `None` if another program has written the key.
+fn parse(record: &[u8]) -> Option<pb::Member> {
+    let record: Value = serde_json::from_slice(record).ok()?;
+    let metadata: Value = serde_json::from_str(record["Metadata"].as_str()?).ok()?;
+    Some(member(record["Addr"].as_str()?, metadata["name"].as_str()?))
+}
+
+fn member(address: &str, name: &str) -> pb::Member {
+    let client_urls = vec![address.to_owned()];
+    pb::Member { name: name.to_owned(), client_urls, ..pb::Member::default() }
+}
+
+struct ProxyList {
+    upstream: Arc<dyn Cluster>,
+    proxies: Arc<Proxies>,
+}
+
+#[async_trait]
+impl Cluster for ProxyList {
+    async fn member_list(
+        &self,
+        _: &Caller,
+        _: pb::MemberListRequest,
+    ) -> Result<pb::MemberListResponse, Status> {
+        Ok(pb::MemberListResponse { header: None, members: self.proxies.list().await })
+    }
+
+    async fn member_add(
+        &self,
+        caller: &Caller,
+        request: pb::MemberAddRequest,
+    ) -> Result<pb::MemberAddResponse, Status> {
+        self.upstream.member_add(caller, request).await
+    }
+
+    async fn member_remove(
+        &self,
+        caller: &Caller,
+        request: pb::MemberRemoveRequest,
+    ) -> Result<pb::MemberRemoveResponse, Status> {
+        self.upstream.member_remove(caller, request).await
+    }
+
+    async fn member_update(
+        &self,
+        caller: &Caller,
+        request: pb::MemberUpdateRequest,
+    ) -> Result<pb::MemberUpdateResponse, Status> {
+        self.upstream.member_update(caller, request).await
+    }
+
+    async fn member_promote(
+        &self,
+        caller: &Caller,
+        request: pb::MemberPromoteRequest,
+    ) -> Result<pb::MemberPromoteResponse, Status> {
+        self.upstream.member_promote(caller, request).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{member, parse, record};
+
+    #[test]
+    fn a_proxy_is_registered_in_the_format_of_etcd() {
+        let text = record("a:1", "b");
+        assert_eq!(text, r#"{"Op":0,"Addr":"a:1","Metadata":"{\"name\":\"b\"}"}"#);
+        assert_eq!(parse(text.as_bytes()), Some(member("a:1", "b")));
+        assert_eq!((parse(b"text"), parse(b"[1]"), parse(b"{}")), (None, None, None));
+    }
+}

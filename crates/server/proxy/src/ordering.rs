@@ -1,0 +1,107 @@
+//! Keeps serializable ranges from going back in time.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use futures_util::{StreamExt, TryStreamExt};
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::request_op::Request;
+use services::{Caller, Kv, Messages, Services, Status, async_trait};
+
+/// The same services, in which no range is older than an answer that `Kv` has given before.
+///
+/// A serializable range whose answer is too old is repeated as a linearizable one. Ranges in
+/// streams and in transactions are always linearizable, because they cannot be repeated.
+pub(crate) fn ordered(mut services: Services) -> Services {
+    services.kv = Arc::new(OrderedKv { upstream: services.kv, newest: Arc::default() });
+    services
+}
+
+struct OrderedKv {
+    upstream: Arc<dyn Kv>,
+    newest: Arc<NewestRevision>,
+}
+
+/// The newest revision in any answer; 0 before the first one.
+#[derive(Default)]
+struct NewestRevision(AtomicI64);
+
+impl NewestRevision {
+    fn raise(&self, header: Option<pb::ResponseHeader>) {
+        self.0.fetch_max(header.unwrap_or_default().revision, Ordering::AcqRel);
+    }
+}
+
+#[async_trait]
+impl Kv for OrderedKv {
+    async fn range(
+        &self,
+        caller: &Caller,
+        mut request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        let floor = self.newest.0.load(Ordering::Acquire);
+        // The first range is linearizable, so that the order also holds across a restart.
+        if request.serializable && floor > 0 {
+            let answer = self.upstream.range(caller, request.clone()).await?;
+            if answer.header.is_some_and(|header| header.revision >= floor) {
+                self.newest.raise(answer.header);
+                return Ok(answer);
+            }
+        }
+        request.serializable = false;
+        self.upstream.range(caller, request).await.inspect(|one| self.newest.raise(one.header))
+    }
+
+    async fn range_stream(
+        &self,
+        caller: &Caller,
+        mut request: pb::RangeRequest,
+    ) -> Result<Messages<pb::RangeStreamResponse>, Status> {
+        request.serializable = false;
+        let newest = Arc::clone(&self.newest);
+        let chunks = self.upstream.range_stream(caller, request).await?;
+        let raise = move |chunk: &pb::RangeStreamResponse| {
+            newest.raise(chunk.range_response.as_ref().and_then(|range| range.header));
+        };
+        Ok(chunks.inspect_ok(raise).boxed())
+    }
+
+    async fn put(
+        &self,
+        caller: &Caller,
+        request: pb::PutRequest,
+    ) -> Result<pb::PutResponse, Status> {
+        self.upstream.put(caller, request).await.inspect(|one| self.newest.raise(one.header))
+    }
+
+    async fn delete_range(
+        &self,
+        caller: &Caller,
+        request: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, Status> {
+        let answer = self.upstream.delete_range(caller, request).await;
+        answer.inspect(|one| self.newest.raise(one.header))
+    }
+
+    async fn txn(
+        &self,
+        caller: &Caller,
+        mut request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, Status> {
+        // A transaction is serializable only if all its operations are serializable ranges.
+        for operation in request.success.iter_mut().chain(&mut request.failure) {
+            if let Some(Request::RequestRange(range)) = &mut operation.request {
+                range.serializable = false;
+            }
+        }
+        self.upstream.txn(caller, request).await.inspect(|one| self.newest.raise(one.header))
+    }
+
+    async fn compact(
+        &self,
+        caller: &Caller,
+        request: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, Status> {
+        self.upstream.compact(caller, request).await.inspect(|one| self.newest.raise(one.header))
+    }
+}
