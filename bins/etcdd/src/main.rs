@@ -1,4 +1,14 @@
-//! The server program. It passes its arguments and environment variables to [`member::run`].
+//! The server program. It passes its arguments and environment variables to [`member::run`],
+//! unless the first argument is the command `gateway` or `grpc-proxy`.
+
+#[cfg(any(feature = "gateway", feature = "grpc-proxy"))]
+mod command;
+#[cfg(any(feature = "gateway", feature = "grpc-proxy"))]
+mod discovery;
+#[cfg(feature = "gateway")]
+mod gateway;
+#[cfg(feature = "grpc-proxy")]
+mod grpc_proxy;
 
 use std::process::ExitCode;
 
@@ -18,7 +28,16 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 fn main() -> ExitCode {
     // All flags and variables of etcd are text, so bytes that are not UTF-8 are replaced.
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-    let arguments = std::env::args_os().skip(1).map(text);
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(text).collect();
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    // Only the first argument names a command. A later one can be a value: `--name gateway`.
+    #[cfg(feature = "gateway")]
+    if let Some(code) = command::run(&gateway::COMMAND, &arguments) {
+        return code;
+    }
+    #[cfg(feature = "grpc-proxy")]
+    if let Some(code) = command::run(&grpc_proxy::COMMAND, &arguments) {
+        return code;
+    }
     member::run(arguments, variables)
 }

@@ -1,0 +1,96 @@
+//! The flags with which a gateway or a proxy finds its cluster in DNS.
+
+use std::path::PathBuf;
+
+use cmdline::flags::{Flag, FlagType, Parsed};
+use srv::{Domain, Service, WeightedUrl};
+use tls::{Connector, HANDSHAKE_TIMEOUT};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tracing::{info, warn};
+use urls::Urls;
+
+pub(crate) const SRV_NAME: Flag = Flag::new(
+    "discovery-srv-name",
+    FlagType::String,
+    "service name to query when using DNS discovery",
+);
+
+pub(crate) const INSECURE: Flag =
+    Flag::new("insecure-discovery", FlagType::Bool, "accept insecure SRV records");
+
+/// The records of `--discovery-srv`. Unless `--insecure-discovery` is set, these are only the
+/// members with a certificate for the domain from an authority in the file of `ca_flag`.
+///
+/// As in etcd, the caller uses `--endpoints` if the result is empty.
+pub(crate) async fn discover(flags: &Parsed, ca_flag: &str) -> Result<Vec<WeightedUrl>, String> {
+    let name = flags.string("discovery-srv");
+    if name.is_empty() {
+        return Ok(Vec::new());
+    }
+    let domain = Domain { name: name.to_owned(), suffix: flags.string(SRV_NAME.name).to_owned() };
+    let found = spawn_blocking(move || domain.records(Service::Clients)).await;
+    let records: Vec<WeightedUrl> = match found.map_err(|error| error.to_string())? {
+        [Err(secure), Err(plain)] => {
+            return Err(format!("dns lookup errors: {secure} and {plain}"));
+        }
+        // Most domains have only one kind of records.
+        found => found.into_iter().flatten().flatten().collect(),
+    };
+    info!("srv-server" = name, "endpoints" = ?urls_of(&records), "discovered cluster from SRV");
+    if flags.bool(INSECURE.name) {
+        return Ok(records);
+    }
+    let trusted = Some(flags.string(ca_flag)).filter(|file| !file.is_empty()).map(PathBuf::from);
+    let server_name = Some(name.to_owned());
+    let settings = tls::Settings { trusted, server_name, ..tls::Settings::default() };
+    let connector = Connector::new(&settings, &[]);
+    connector.config().map_err(|error| error.to_string())?;
+    Ok(validated(records, name, &connector).await)
+}
+
+async fn validated(
+    records: Vec<WeightedUrl>,
+    name: &str,
+    connector: &Connector,
+) -> Vec<WeightedUrl> {
+    let listed = urls_of(&records);
+    info!("srv-server" = name, "endpoints" = ?listed, "validating discovered SRV endpoints");
+    let (mut valid, mut errors) = (Vec::new(), Vec::new());
+    for record in records {
+        match validate(&record.url, connector).await {
+            Ok(()) => valid.push(record),
+            Err(error) => errors.push(error),
+        }
+    }
+    let listed = urls_of(&valid);
+    if errors.is_empty() {
+        info!(
+            "srv-server" = name,
+            "endpoints" = ?listed,
+            "using validated discovered SRV endpoints"
+        );
+    } else {
+        warn!(
+            "srv-server" = name,
+            "endpoints" = ?listed,
+            "error" = errors.join(","),
+            "failed to validate discovered endpoints"
+        );
+    }
+    valid
+}
+
+async fn validate(endpoint: &str, connector: &Connector) -> Result<(), String> {
+    let failed = |why: String| format!("{endpoint:?} failed to dial ({why})");
+    let urls = Urls::parse(&[endpoint]).map_err(|error| failed(error.to_string()))?;
+    let url = urls.iter().find(|url| url.is_secure());
+    let url = url.ok_or_else(|| format!("{endpoint:?} is insecure"))?;
+    let connected = timeout(HANDSHAKE_TIMEOUT, connector.connect(url.host(), url.port())).await;
+    let connected = connected.map_err(|late| failed(late.to_string()))?;
+    connected.map(drop).map_err(|error| failed(error.to_string()))
+}
+
+pub(crate) fn urls_of(records: &[WeightedUrl]) -> Vec<String> {
+    records.iter().map(|record| record.url.clone()).collect()
+}

@@ -1,0 +1,66 @@
+//! The command `gateway start`. Its flags and their texts are etcd's.
+
+use cmdline::command::Command;
+use cmdline::failure::Failure;
+use cmdline::flags::{Flag, FlagType, Parsed};
+use forwarder::{Config, Endpoint};
+use tracing::{Level, info};
+use urls::{Target, Urls};
+
+use crate::command::{ENDPOINTS, LISTEN_ADDR, listen_url, refusal};
+use crate::discovery::{self, discover};
+
+pub(crate) static COMMAND: Command<Parsed> =
+    Command::group("gateway", "gateway related command", &[("Available Commands:", &START)]);
+
+static START: [Command<Parsed>; 1] =
+    [Command::new("start", "", "start the gateway", start).flags(&FLAGS)];
+
+static FLAGS: [Flag; 7] = [
+    Flag::new("discovery-srv", FlagType::String, "DNS domain used to bootstrap initial cluster"),
+    discovery::SRV_NAME,
+    ENDPOINTS,
+    discovery::INSECURE,
+    LISTEN_ADDR,
+    Flag::new(
+        "retry-delay",
+        FlagType::Duration,
+        "duration of delay before retrying failed endpoints",
+    )
+    .default("1m0s"),
+    Flag::new(
+        "trusted-ca-file",
+        FlagType::String,
+        "path to the client server TLS CA file for verifying the discovered endpoints when \
+         discovery-srv is provided.",
+    ),
+];
+
+fn start(flags: &Parsed) -> Result<(), Failure> {
+    let served = member::run_service(Level::INFO, |stop| async move {
+        let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+        let words: Vec<String> = words.collect();
+        info!("args" = ?words, "Running: ");
+        let listen = listen_url(flags, "http")?;
+        let config = Config::new(listen, endpoints(flags).await?, flags.duration("retry-delay"));
+        forwarder::start(config, stop).await.map_err(|error| error.to_string())
+    });
+    served.map_err(refusal)
+}
+
+async fn endpoints(flags: &Parsed) -> Result<Vec<Endpoint>, String> {
+    let records = discover(flags, "trusted-ca-file").await?;
+    if records.is_empty() {
+        return flags.strings(ENDPOINTS.name).iter().map(|text| endpoint(text, 0, 0)).collect();
+    }
+    records.iter().map(|record| endpoint(&record.url, record.priority, record.weight)).collect()
+}
+
+fn endpoint(text: &str, priority: u16, weight: u16) -> Result<Endpoint, String> {
+    let invalid = |why: &str| format!("error parsing endpoint {text:?}: {why}");
+    let target = Target::parse(text, false).map_err(invalid)?;
+    let urls = Urls::parse(&[&target.uri]).map_err(|error| invalid(&error.to_string()))?;
+    let url = urls.iter().find(|url| target.socket.is_none() && url.port() != 0);
+    let url = url.ok_or_else(|| invalid("the gateway needs a host and a TCP port"))?;
+    Ok(Endpoint::new(url.clone(), priority, weight))
+}

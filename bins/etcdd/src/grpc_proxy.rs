@@ -1,0 +1,170 @@
+//! The command `grpc-proxy start`: turns its flags into the settings of a proxy.
+
+mod table;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cmdline::command::Command;
+use cmdline::failure::Failure;
+use cmdline::flags::Parsed;
+use member::Keepalive;
+use proxy::{Config, Registration};
+use tls::{Pair, Protocol, Settings};
+use tracing::{Level, info, warn};
+use urls::{Url, Urls};
+
+use self::table::FLAGS;
+use crate::command::{ENDPOINTS, listen_url, refusal};
+use crate::discovery::{discover, urls_of};
+
+pub(crate) static COMMAND: Command<Parsed> =
+    Command::group("grpc-proxy", "grpc-proxy related command", &[("Available Commands:", &START)]);
+
+static START: [Command<Parsed>; 1] =
+    [Command::new("start", "", "start the grpc proxy", start).flags(&FLAGS)];
+
+/// Flags that are accepted and change nothing, each with the reason.
+const IDLE: [(&str, &str); 2] = [
+    ("grpc-keepalive-min-time", "clients may send pings at any rate"),
+    ("permit-without-stream", "only connections with open calls are tested"),
+];
+
+/// Go's gRPC library sends pings at most this often.
+const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+fn start(flags: &Parsed) -> Result<(), Failure> {
+    let level = if flags.bool("debug") { Level::DEBUG } else { Level::INFO };
+    let served = member::run_service(level, |stop| async move {
+        proxy::start(config(flags).await?, stop).await.map_err(|error| error.to_string())
+    });
+    served.map_err(refusal)
+}
+
+async fn config(flags: &Parsed) -> Result<Config, String> {
+    if !flags.string("experimental-leasing-prefix").is_empty() {
+        return Err("--experimental-leasing-prefix is not supported".to_owned());
+    }
+    for (name, why) in IDLE.into_iter().filter(|(name, _)| flags.given(name)) {
+        warn!("setting" = name, "reason" = why, "this setting has no effect");
+    }
+    let registration = registration(flags)?;
+    let streams_max = unsigned(flags, "max-concurrent-streams")?;
+    let listen_metrics = text(flags, "metrics-addr").map(|url| Urls::parse(&[url])).transpose();
+    let listen_metrics =
+        listen_metrics.map_err(|error| format!("invalid metrics-addr: {error}"))?;
+    let keepalive = Keepalive {
+        interval: duration(flags, "grpc-keepalive-interval").max(PING_INTERVAL_MIN),
+        timeout: duration(flags, "grpc-keepalive-timeout"),
+    };
+    let listen_tls = listen_tls(flags)?;
+    let listen = listen_url(flags, if listen_tls.is_some() { "https" } else { "http" })?;
+
+    let mut config = Config::new(listen, keepalive, cluster(flags).await?);
+    config.listen_metrics = listen_metrics;
+    config.listen_tls = listen_tls.unwrap_or_default();
+    if streams_max > 0 {
+        config.streams_max = streams_max;
+    }
+    let interval = flags.duration("endpoints-auto-sync-interval");
+    config.sync_interval = (!interval.is_zero()).then_some(interval);
+    flags.string("namespace").clone_into(&mut config.namespace);
+    config.advertised = text(flags, "advertise-client-url").map(str::to_owned);
+    config.registration = registration;
+    config.orders_reads = flags.bool("experimental-serializable-ordering");
+    config.logs_calls = flags.bool("experimental-enable-grpc-logging");
+    config.profiles = flags.bool("enable-pprof");
+    Ok(config)
+}
+
+fn registration(flags: &Parsed) -> Result<Option<Registration>, String> {
+    match (flags.string("resolver-prefix"), flags.int("resolver-ttl")) {
+        ("", ..=0) => Ok(None),
+        ("", _) => Err("invalid resolver-prefix \"\"".to_owned()),
+        (_, ttl_s @ ..=0) => Err(format!("invalid resolver-ttl {ttl_s}")),
+        _ if flags.string("advertise-client-url").is_empty() => {
+            Err("invalid advertise-client-url \"\"".to_owned())
+        }
+        (prefix, ttl_s) => Ok(Some(Registration::new(prefix.to_owned(), ttl_s))),
+    }
+}
+
+/// How the proxy reaches its cluster.
+async fn cluster(flags: &Parsed) -> Result<client::Options, String> {
+    let mut endpoints = urls_of(&discover(flags, "cacert").await?);
+    if endpoints.is_empty() {
+        endpoints = flags.strings(ENDPOINTS.name).to_vec();
+    }
+    let mut options = client::Options::new(endpoints);
+    options.keep_alive_every = flags.duration("dial-keepalive-time");
+    options.keep_alive_timeout = duration(flags, "dial-keepalive-timeout");
+    let limit = |name: &str| usize::try_from(flags.int(name)).ok().filter(|bytes| *bytes > 0);
+    options.send_bytes_max = limit("max-send-bytes").unwrap_or(options.send_bytes_max);
+    options.receive_bytes_max = limit("max-recv-bytes").unwrap_or(options.receive_bytes_max);
+    options.tls = tls_files(flags, ["cacert", "cert", "key"])?;
+    if flags.bool("insecure-skip-tls-verify") {
+        options.tls.get_or_insert_default().trusts_any_server = true;
+        warn!(
+            "--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of \
+             etcd server TLS certificates. This option should be enabled only for testing purposes."
+        );
+    }
+    if let Some(settings) = &options.tls {
+        info!("tls-info" = %settings, "gRPC proxy client TLS");
+    }
+    Ok(options)
+}
+
+/// The settings for the proxy's clients, if these use TLS.
+fn listen_tls(flags: &Parsed) -> Result<Option<Settings>, String> {
+    let (min, max) = (flags.string("tls-min-version"), flags.string("tls-max-version"));
+    Protocol::of(min, "", &[]).map_err(|error| format!("tls-min-version is invalid: {error}"))?;
+    Protocol::of("", max, &[]).map_err(|error| format!("tls-max-version is invalid: {error}"))?;
+    let protocol = Protocol::of(min, max, flags.strings("listen-cipher-suites"));
+    let protocol = protocol.map_err(|error| error.to_string())?;
+    let files = match tls_files(flags, ["trusted-ca-file", "cert-file", "key-file"])? {
+        Some(files) => files,
+        None if flags.bool("auto-tls") => {
+            Settings { own: Some(self_made(flags)?), ..Settings::default() }
+        }
+        None => return Ok(None),
+    };
+    let revoked = text(flags, "client-crl-file").map(PathBuf::from);
+    let settings = Settings { revoked, protocol, ..files };
+    info!("tls-info" = %settings, "gRPC proxy server TLS");
+    Ok(Some(settings))
+}
+
+fn self_made(flags: &Parsed) -> Result<Pair, String> {
+    let years = unsigned(flags, "self-signed-cert-validity")?;
+    if years == 0 {
+        return Err("selfSignedCertValidity is invalid,it should be greater than 0".to_owned());
+    }
+    let urls = listen_url(flags, "https")?;
+    let hosts: Vec<&str> = urls.iter().map(Url::host).collect();
+    let directory = Path::new(flags.string("data-dir")).join("fixtures").join("proxy");
+    tls::self_made(&directory, &hosts, years).map_err(|error| error.to_string())
+}
+
+/// The settings with the files of these flags; `None` if all three are empty.
+fn tls_files(flags: &Parsed, [ca, cert, key]: [&str; 3]) -> Result<Option<Settings>, String> {
+    let own = Pair::of(flags.string(cert), flags.string(key)).map_err(|error| error.to_string())?;
+    let trusted = text(flags, ca).map(PathBuf::from);
+    let is_set = own.is_some() || trusted.is_some();
+    Ok(is_set.then(|| Settings { own, trusted, ..Settings::default() }))
+}
+
+fn text<'a>(flags: &'a Parsed, name: &str) -> Option<&'a str> {
+    Some(flags.string(name)).filter(|text| !text.is_empty())
+}
+
+fn unsigned(flags: &Parsed, name: &str) -> Result<u32, String> {
+    let value = flags.int(name);
+    u32::try_from(value).map_err(|_| format!("invalid {name} {value}: value out of range"))
+}
+
+/// A duration for pings. As in Go's gRPC library, 0 stands for the default.
+fn duration(flags: &Parsed, name: &str) -> Duration {
+    let value = flags.duration(name);
+    if value.is_zero() { Parsed::new(&FLAGS).duration(name) } else { value }
+}
