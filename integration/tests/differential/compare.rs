@@ -8,6 +8,7 @@ use proto::etcdserverpb::LeaseRevokeRequest;
 
 use crate::answer::Answer;
 use crate::known::{self, Known};
+use crate::route::Route;
 use crate::script::{Script, Step};
 use crate::session::Session;
 
@@ -97,6 +98,17 @@ impl Reference {
         ours: &[Answer],
         theirs: &[Answer],
     ) -> Result<(), Box<Difference>> {
+        self.compare_answers_by(Route::chosen(), script, ours, theirs)
+    }
+
+    /// The same, if etcdd has answered by this route.
+    pub(crate) fn compare_answers_by(
+        self,
+        route: Route,
+        script: &Script,
+        ours: &[Answer],
+        theirs: &[Answer],
+    ) -> Result<(), Box<Difference>> {
         assert_eq!(ours.len(), theirs.len(), "each step has an answer");
         for (at, (ours, theirs)) in ours.iter().zip(theirs).enumerate() {
             let step = script.steps.get(at);
@@ -109,7 +121,7 @@ impl Reference {
             let (mut left, mut right) = (ours.clone(), theirs.clone());
             if let Some(step) = step {
                 // The differences between etcdd and 3.7 also apply to the other reference.
-                for known in known::ETCDD_AND_3_7.iter().chain(self.known()) {
+                for known in route.known().iter().chain(&known::ETCDD_AND_3_7).chain(self.known()) {
                     known.level(step, &mut left, &mut right);
                 }
             }

@@ -132,6 +132,39 @@ pub(crate) const ETCDD_AND_3_7: [Known; 10] = [
     },
 ];
 
+/// The differences between the proxy and the member behind it.
+pub(crate) const PROXY_AND_MEMBER: [Known; 3] = [
+    Known {
+        what: "the revision in the header of a serializable range",
+        reason: "an answer from the cache has the revision at which it was read",
+        measure: Measure::Level(|step, ours, theirs| {
+            if step.calls("KV.Range") && step.request::<RangeRequest>().serializable {
+                clear(ours, "ResponseHeader", &["revision"]);
+                clear(theirs, "ResponseHeader", &["revision"]);
+            }
+        }),
+    },
+    Known {
+        what: "the headers of responses to watchers, and how events are grouped",
+        reason: "watchers share the responses of one watcher of the member, and the proxy answers \
+                 some requests with the newest revision that it has seen",
+        measure: Measure::Level(|step, ours, theirs| {
+            if matches!(step, Step::Settle { .. } | Step::Watch { .. }) {
+                for answer in [ours, theirs] {
+                    clear(answer, "WatchResponse", &["header"]);
+                    join_events(answer);
+                }
+            }
+        }),
+    },
+    Known {
+        what: "callers with certificates",
+        reason: "the member sees only the certificate of the proxy, so these scripts go directly \
+                 to the member",
+        measure: Measure::Avoid,
+    },
+];
+
 /// The differences between etcd 3.7 and 3.5.1. etcdd behaves like 3.7.
 pub(crate) const ETCD_3_7_AND_3_5: [Known; 14] = [
     Known {

@@ -19,6 +19,7 @@
 //! sets the length of the scripts. If there is a difference, the test shortens the script and
 //! writes it to a file. Once the difference is fixed, add this file to `scripts/`.
 //! `ETCDD_DIFFERENTIAL_SCRIPTS=<folder>` runs the scripts of another folder.
+//! `ETCDD_DIFFERENTIAL_PROXY=1` sends the requests of all scripts to etcdd through its gRPC proxy.
 
 mod answer;
 mod callers;
@@ -30,6 +31,7 @@ mod generator;
 mod known;
 mod large;
 mod permissions;
+mod route;
 mod script;
 mod session;
 mod shrink;
@@ -47,6 +49,7 @@ use crate::compare::{Difference, Reference};
 use crate::generator::{Audience, Generator};
 use crate::known::Known;
 use crate::permissions::Proof;
+use crate::route::Route;
 use crate::script::Script;
 use crate::session::Session;
 use crate::shrink::Shrink;
@@ -60,6 +63,11 @@ const STEPS: usize = 1_000;
 /// The seeds of scripts with users, and the number of steps of each.
 const SEEDS_WITH_ACCOUNTS: Range<u64> = 0..3;
 const STEPS_WITH_ACCOUNTS: usize = 600;
+
+/// The kept scripts that always run through the proxy too, and the steps of a generated one.
+const SCRIPTS_FOR_PROXY: [&str; 4] =
+    ["elections", "lease_keeps_keys", "locks_are_held_in_order", "permissions_of_roles"];
+const STEPS_FOR_PROXY: usize = 300;
 
 /// A script with this line does not run on etcd 3.5.1, because of a known difference.
 const NEWEST_ONLY: &str = "# 3.7 only";
@@ -122,13 +130,37 @@ fn large_things_have_the_same_answers() {
 /// The scripts in `scripts/`. Some have found a difference before, and some are written by hand.
 #[test]
 fn kept_scripts_have_the_same_answers() {
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/scripts");
-    let dir = env::var_os("ETCDD_DIFFERENTIAL_SCRIPTS").map_or(kept, PathBuf::from);
+    let dir = env::var_os("ETCDD_DIFFERENTIAL_SCRIPTS").map_or_else(kept_scripts, PathBuf::from);
     let entries = fs::read_dir(dir).expect("the folder of the scripts can be read");
     let mut paths: Vec<_> =
         entries.map(|entry| entry.expect("the folder can be read").path()).collect();
     paths.sort();
     for_each(paths, |path| try_script(&path));
+}
+
+#[test]
+fn scripts_have_the_same_answers_through_the_proxy() {
+    let (reference, route) = (Reference::Etcd37, Route::Proxy);
+    let check = |name: &str, script: &Script, theirs: &[Answer]| {
+        let ours = Session::run_by(route, Server::under_test(), script);
+        let compared = reference.compare_answers_by(route, script, &ours, theirs);
+        compared.map_err(|difference| format!("{name}, through the proxy: {difference}"))
+    };
+    for_each(SCRIPTS_FOR_PROXY, |name| {
+        let text = fs::read_to_string(kept_scripts().join(name)).expect("scripts are text");
+        let script = Script::parse(&text).unwrap_or_else(|why| panic!("{name}: {why}"));
+        check(name, &script, &Session::run(&reference.server(), &script))
+    });
+    let generator = Generator::new(SEEDS.start, STEPS_FOR_PROXY, Audience::Newest);
+    let (script, theirs) = invent(generator, Vec::new());
+    check("the generated script", &script, &theirs).unwrap_or_else(|why| panic!("{why}"));
+    for Known { what, reason, .. } in route.known() {
+        println!("not compared through the proxy: {what}: {reason}");
+    }
+}
+
+fn kept_scripts() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/scripts")
 }
 
 /// Processes the items, a few at the same time. After an error, some of the others may be left out.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use integration::{Cluster, PATIENCE, Server, eventually};
+use integration::{Cluster, PATIENCE, Relay, Server, eventually};
 use prost::Message;
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, StatusRequest};
@@ -21,6 +21,7 @@ use crate::answer::{Addresses, Answer, Refusal};
 use crate::callers::{Caller, Callers};
 use crate::calls::StartedCall;
 use crate::certificates::{CLIENT_CERTIFICATES, Certificates};
+use crate::route::{Route, start_proxy};
 use crate::script::{Script, Step};
 use crate::streams::WatchStream;
 
@@ -45,6 +46,8 @@ const FIRST_SAFE_TO_KILL: (u32, u32, u32) = (3, 5, 3);
 /// A running server, a connection to it, and the watch streams on it.
 pub(crate) struct Session {
     cluster: Cluster,
+    /// The proxy to which requests are sent, if they take that route.
+    proxy: Option<Relay>,
     runtime: Runtime,
     channel: Channel,
     callers: Callers,
@@ -62,6 +65,10 @@ pub(crate) struct Session {
 impl Session {
     /// Starts a server without data, with these additional flags.
     pub(crate) fn start(server: &Server, flags: &[String]) -> Self {
+        Self::start_by(Route::to(server), server, flags)
+    }
+
+    fn start_by(route: Route, server: &Server, flags: &[String]) -> Self {
         let flags: Vec<&str> = FLAGS.into_iter().chain(flags.iter().map(String::as_str)).collect();
         let mut cluster = Cluster::prepare(server, 1, &flags);
         let certificates =
@@ -73,9 +80,14 @@ impl Session {
         let addresses =
             Addresses { client_url: member.client_url.clone(), peer_url: member.peer_url.clone() };
         await_cluster_version(&cluster);
-        let channel = connect(&runtime, &addresses.client_url);
+        // A proxy cannot pass the certificates of its clients on.
+        let proxy = (route == Route::Proxy && certificates.is_none())
+            .then(|| start_proxy(&addresses.client_url));
+        let url = proxy.as_ref().map_or(&addresses.client_url, |proxy| &proxy.url);
+        let channel = connect(&runtime, url);
         Self {
             cluster,
+            proxy,
             runtime,
             channel,
             callers: Callers::default(),
@@ -91,7 +103,12 @@ impl Session {
     /// Runs a whole script on a new server. Returns one answer per step. An additional answer at
     /// the end contains the messages of watch streams that no step has received.
     pub(crate) fn run(server: &Server, script: &Script) -> Vec<Answer> {
-        let mut session = Self::start(server, &script.flags);
+        Self::run_by(Route::to(server), server, script)
+    }
+
+    /// The same, by this route.
+    pub(crate) fn run_by(route: Route, server: &Server, script: &Script) -> Vec<Answer> {
+        let mut session = Self::start_by(route, server, &script.flags);
         let mut answers: Vec<Answer> =
             script.steps.iter().map(|step| session.answer(step, None)).collect();
         answers.push(session.finish());
@@ -219,7 +236,11 @@ impl Session {
             member.terminate();
         }
         member.start();
-        self.channel = connect(&self.runtime, &self.addresses.client_url);
+        let direct = &self.addresses.client_url;
+        // The first write on a connection that the killed member has left could fail.
+        self.proxy = self.proxy.take().map(|_| start_proxy(direct));
+        let url = self.proxy.as_ref().map_or(direct, |proxy| &proxy.url);
+        self.channel = connect(&self.runtime, url);
     }
 }
 
