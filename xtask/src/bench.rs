@@ -9,6 +9,7 @@
 //!   they build much faster, and the checks are the same.
 //! - `growth` measures one member with 1, 10 and 50 million keys.
 //! - `checks` measures how much corruption checks delay puts.
+//! - `proxy` compares the gRPC proxies of etcdd and etcd, with 10,000 watchers of one prefix.
 //! - `snapshot` saves and restores 10 GiB with etcd and with etcdd.
 //! - `profile` shows where a put, or another request, spends its instructions.
 //! - `counts` shows how many system calls and similar events a request causes.
@@ -28,6 +29,7 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     matrix [--quick] …: compare the parts of etcdd; \
     kubernetes …: half an hour of a control plane's load; \
     growth …: up to 50 million keys; checks …: puts during corruption checks; \
+    proxy …: many watchers behind the gRPC proxy; \
     snapshot …: save and restore a large database; \
     profile [put|get]: instructions by function; counts [put|get]: system calls and other events";
 
@@ -37,6 +39,7 @@ bench versus [arguments of etcdd-load versus]
        cargo xtask bench kubernetes [--dev] [arguments of etcdd-load]
        cargo xtask bench snapshot [--mebibytes=N] [--alone]
        cargo xtask bench checks [--alone]
+       cargo xtask bench proxy [--watchers=N] [--rate=N] [--seconds=N]
        cargo xtask bench growth [--keys=N,…]
        cargo xtask bench profile [put|get|serializable-get|txn|…]
        cargo xtask bench counts [put|get|… [PROGRAM]]";
@@ -48,6 +51,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         "matrix" => matrix(arguments),
         "kubernetes" => kubernetes(arguments),
         "snapshot" | "checks" => with_tools(arguments),
+        "proxy" => {
+            let programs = build(packages(arguments), &[])?;
+            finish(Command::new(programs.join("etcdd-load")).args(arguments))
+        }
         "profile" => profile::run(&build(&["etcdd-load", "etcdd"], &[])?, rest),
         "counts" => counts::run(&build(&["etcdd-load", "etcdd"], &[])?, rest),
         _ => usage(USAGE),

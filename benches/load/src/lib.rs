@@ -48,6 +48,7 @@ mod pace;
 mod plan;
 mod plot;
 mod pool;
+pub mod proxy;
 mod recorder;
 mod report;
 mod request;

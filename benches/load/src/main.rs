@@ -74,6 +74,13 @@ usage: etcdd-load versus [OPTION]…
              --mebibytes=N            size of the data; default: 10240
        etcdd-load checks [--bin=[NAME=]PATH] [--alone]
            Prints the p99 of puts to three members with and without corruption checks.
+       etcdd-load proxy [OPTION]…
+           Watches one prefix through the gRPC proxy of etcd 3.7, and then through that of the
+           server to test. Prints the watchers that reach the member, and the proxies' CPU time.
+             --bin=[NAME=]PATH        the server to test; default: the etcdd beside this program
+             --watchers=N             a multiple of 100; default: 10000
+             --rate=N                 puts per second; default: 5
+             --seconds=N              duration of each measurement; default: 20
        etcdd-load growth [OPTION]…
            Grows one member of etcd 3.7 and one of etcdd, and measures start, memory, latencies,
            compaction and a snapshot at each size. TMPDIR needs 400 bytes for each key.
@@ -101,6 +108,7 @@ fn main() -> ExitCode {
         Some((name, rest)) if name == "kubernetes" => kubernetes(rest),
         Some((name, rest)) if name == "snapshot" => snapshot(rest),
         Some((name, rest)) if name == "checks" => checks(rest),
+        Some((name, rest)) if name == "proxy" => proxy(rest),
         Some((name, rest)) if name == "growth" => growth(rest),
         Some((name, rest)) => drive(name, rest),
         None => Err("a command is missing".to_owned()),
@@ -192,6 +200,16 @@ fn beside_etcd(options: Options<'_>) -> Result<Vec<Side>, String> {
 fn checks(arguments: &[String]) -> Result<ExitCode, String> {
     let sides = beside_etcd(Options::parse(arguments, &["--alone", "--bin"])?)?;
     print!("{}", load::checks::compare(&sides).map_err(|error| error.to_string())?);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn proxy(arguments: &[String]) -> Result<ExitCode, String> {
+    let options = Options::parse(arguments, &["--bin", "--rate", "--seconds", "--watchers"])?;
+    let (watchers, rate) = (options.number("--watchers", 10_000)?, options.number("--rate", 5)?);
+    let measured = Duration::from_secs(options.number("--seconds", 20)?);
+    let (reference, tested) = (side("3.7")?, side(&candidate(options)?)?);
+    let table = load::proxy::compare(&reference, &tested, watchers, rate, measured);
+    print!("{}", table.map_err(|error| error.to_string())?);
     Ok(ExitCode::SUCCESS)
 }
 
