@@ -37,6 +37,8 @@ mod status;
 #[cfg(feature = "suite")]
 pub mod suite;
 mod trace;
+#[cfg(feature = "v2")]
+pub mod v2;
 
 pub use async_trait::async_trait;
 pub use tonic::{Code, Status};
