@@ -5,6 +5,7 @@ mod handover;
 mod leases;
 mod members;
 pub(crate) mod own_proposals;
+pub(crate) mod v2_expiry;
 mod watches;
 
 use std::sync::Arc;

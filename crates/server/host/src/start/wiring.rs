@@ -19,7 +19,9 @@ use crate::metrics_page::MetricsPage;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
-use crate::requests::{Answers, Handover, Leases, MemberChanges, Requests, own_proposals};
+use crate::requests::{
+    Answers, Handover, Leases, MemberChanges, Requests, own_proposals, v2_expiry,
+};
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
 use crate::threads::{Effects, OwnProposal, Threads};
@@ -82,6 +84,8 @@ impl Foundation {
 
         let threads = Threads::start(&effects, space);
         effects.shutdown.spawn(own_proposals::run(Arc::clone(&upkeep.requests), proposals));
+        let expiry = v2_expiry::run(Arc::clone(&upkeep.requests), Arc::clone(&effects.reads));
+        effects.shutdown.spawn(expiry);
         self.spawn_tasks(&effects, Arc::clone(&upkeep.handover));
         let teardown = wire!(Teardown {
             self: [latest, queues, stores, runtime],

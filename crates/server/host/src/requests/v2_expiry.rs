@@ -1,0 +1,47 @@
+//! Removes the expired keys of the v2 API. The state machine has no calendar time, so the leader
+//! proposes its own. It does so even if it does not serve that API, because other members may, and
+//! because converted and restored data can have TTLs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hosting::unix_ms;
+use node::Urgency;
+use state::Published;
+use state::v2::{Request, command};
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::{Proposer, Requests};
+use crate::disks::Reads;
+
+/// The pause between two checks. etcd's value.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// Proposes the time whenever a key has expired. Returns when the member has stopped.
+pub(crate) async fn run(requests: Arc<Requests>, reads: Arc<Reads>) {
+    let (mut read_at, mut next_ns, mut failure) = (None, None, None);
+    loop {
+        sleep(CHECK_EVERY).await;
+        let store = requests.latest.peek(|state| state.v2_summary());
+        if store.bytes == 0 || !requests.latest.leads() {
+            continue;
+        }
+        if read_at != Some(store) {
+            let read = reads.read(|state: &Published| state.v2()?.next_expiry_ns()).await;
+            let Ok(read) = read else { return };
+            (read_at, next_ns) = (Some(store), read);
+        }
+        let now_ns = i64::try_from(unix_ms().saturating_mul(1_000_000)).unwrap_or(i64::MAX);
+        if next_ns.is_none_or(|next_ns: i64| next_ns > now_ns) {
+            continue;
+        }
+        let sync = command(&Request::sync(now_ns));
+        let failed = requests.propose(sync, Urgency::Urgent, Proposer::AnyLeader).await.err();
+        // An alarm can refuse each attempt for a long time.
+        if let Some(error) = failed.filter(|_| failed != failure) {
+            warn!("error" = %error, "failed to remove expired keys of the v2 API; retrying");
+        }
+        failure = failed;
+    }
+}
