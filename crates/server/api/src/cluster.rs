@@ -116,7 +116,7 @@ impl Service {
 }
 
 /// All members, by id.
-fn listed(members: &Members) -> Vec<Member> {
+pub(crate) fn listed(members: &Members) -> Vec<Member> {
     members.current.values().map(message).collect()
 }
 

@@ -13,6 +13,7 @@
 //! # Invariants
 //!
 //! - Every call passes the checks of its row in `calls.rs`, whichever front end it comes from.
+//!   `v2/rights.rs` has the checks of the v2 API.
 //! - A request is checked before the member receives it, in etcd's order.
 //! - Reads that may wait for the disk run on threads for blocking calls. Only reads of a few
 //!   records run on the connection's thread.
@@ -55,6 +56,7 @@ mod service;
 mod slow;
 mod snapshot;
 mod users;
+mod v2;
 mod watch;
 
 pub use calls::{Permission, needed};

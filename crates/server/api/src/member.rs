@@ -18,6 +18,7 @@ use crate::identify::Logins;
 use crate::metrics_page::ProgramInfo;
 use crate::raft_status::raft_status;
 use crate::service::{Options, Service};
+use crate::v2::MemberStore;
 use crate::{activity, http};
 
 /// The API of a member. Cheap to clone.
@@ -63,6 +64,13 @@ impl Api {
     #[must_use]
     pub fn services(&self) -> Services {
         self.table(Origin::Client)
+    }
+
+    /// The member as the store of the v2 API. It checks each call and its permission. This must be
+    /// called on a runtime.
+    #[must_use]
+    pub fn v2_store(&self) -> Arc<dyn services::v2::Store> {
+        Arc::new(MemberStore::new(self.0.clone()))
     }
 
     /// The hooks for the member's front ends. They count the traffic of clients for `etcdctl top`.

@@ -209,7 +209,11 @@ impl Service {
         Ok(STANDARD.encode(hash))
     }
 
-    async fn check_password(&self, name: &str, password: &Password) -> Result<(), Status> {
+    pub(crate) async fn check_password(
+        &self,
+        name: &str,
+        password: &Password,
+    ) -> Result<(), Status> {
         let hash = self.handle.published().auth.password(name).cloned();
         let passwords = &self.logins.passwords;
         let matches = match hash {
@@ -233,7 +237,7 @@ impl Service {
     }
 
     /// Creates a token for a user whose password was checked at this revision.
-    async fn token(&self, name: &str, revision: u64) -> Result<String, Status> {
+    pub(crate) async fn token(&self, name: &str, revision: u64) -> Result<String, Status> {
         match &self.logins.tokens {
             AuthToken::Simple => {
                 let authenticate = Some(InternalAuthenticateRequest {

@@ -1,0 +1,132 @@
+//! Watches of the v2 API. Each is a position in the store's history, and has no queue.
+
+use std::mem;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use metrics::Gauge;
+use services::Caller;
+use services::v2::{Event, Events, Failure, Query};
+use state::Published;
+use state::v2::Watch;
+use tokio::sync::watch;
+
+use super::rights::permitted;
+use crate::ends::StreamEnd;
+use crate::error;
+use crate::service::Service;
+
+/// A watch that is at most this many events behind reads them on the connection's thread. One write
+/// wakes all watches, and they would exceed the limit of long reads.
+const GLANCED_EVENTS_MAX: u64 = 16;
+
+/// What the watches of a member share.
+#[derive(Clone)]
+pub(super) struct Watchers {
+    service: Service,
+    /// The index of the store. A write of the v3 API does not change it, and so wakes no watch.
+    index: watch::Receiver<u64>,
+    open: Arc<Gauge>,
+}
+
+/// An open watch.
+struct Waiting {
+    all: Watchers,
+    v3_user: String,
+    position: Watch,
+    /// The event that the client gets next.
+    found: Option<Event>,
+    end: StreamEnd,
+}
+
+impl Watchers {
+    /// Follows the index of the store as long as this or a clone exists.
+    pub(super) fn new(service: &Service) -> Self {
+        let mut published = service.handle.watch_published();
+        let (sender, index) = watch::channel(0_u64);
+        tokio::spawn(async move {
+            loop {
+                let index = published.borrow_and_update().v2_summary().index;
+                sender.send_if_modified(|known| mem::replace(known, index) != index);
+                let goes_on = tokio::select! {
+                    changed = published.changed() => changed.is_ok(),
+                    () = sender.closed() => false,
+                };
+                if !goes_on {
+                    break;
+                }
+            }
+        });
+        Self { service: service.clone(), index, open: Arc::default() }
+    }
+
+    /// The number of open watches.
+    pub(super) fn count(&self) -> i64 {
+        self.open.get()
+    }
+
+    /// Opens a watch. Also returns the index of the store.
+    pub(super) async fn begin(
+        &self,
+        caller: &Caller,
+        v3_user: &str,
+        query: &Query,
+        wait_index: u64,
+    ) -> Result<(Events, u64), Failure> {
+        let index = self.service.handle.peek(Published::v2_summary).index;
+        self.open.add(1);
+        let mut waiting = Waiting {
+            all: self.clone(),
+            v3_user: v3_user.to_owned(),
+            position: Watch::new(query.path.clone(), query.scope, wait_index, index),
+            found: None,
+            end: self.service.ends.of(caller),
+        };
+        // An index before the history is reported in the status of the answer.
+        waiting.examine().await?;
+        Ok((stream::try_unfold(waiting, Waiting::next).boxed(), index))
+    }
+}
+
+impl Waiting {
+    /// Waits for the next event.
+    async fn next(mut self) -> Result<Option<(Event, Self)>, Failure> {
+        loop {
+            if let Some(event) = self.found.take() {
+                return Ok(Some((event, self)));
+            }
+            let (next, index) = (self.position.next_index(), &mut self.all.index);
+            let reached = async move { index.wait_for(|index| *index >= next).await.is_ok() };
+            let ended = tokio::select! {
+                biased;
+                status = self.end.wait() => Some(status),
+                is_reached = reached => (!is_reached).then(error::stopped),
+            };
+            if let Some(status) = ended {
+                return Err(status.into());
+            }
+            self.examine().await?;
+        }
+    }
+
+    /// Examines the history up to the next matching event.
+    async fn examine(&mut self) -> Result<(), Failure> {
+        let (mut position, user) = (self.position.clone(), self.v3_user.clone());
+        let service = &self.all.service;
+        let index = service.handle.peek(Published::v2_summary).index;
+        let is_near = index.saturating_sub(position.next_index()) < GLANCED_EVENTS_MAX;
+        let poll = move |state: &Published| {
+            permitted(state, &user, move |store| Ok((position.poll(store)?, position)))
+        };
+        let (found, position) =
+            if is_near { service.glance(poll)? } else { service.read(poll).await? };
+        (self.found, self.position) = (found?, position);
+        Ok(())
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.all.open.add(-1);
+    }
+}
