@@ -1,0 +1,68 @@
+//! Answers in JSON, and the errors of all paths except those of keys.
+
+use std::time::SystemTime;
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use jiff::Timestamp;
+use port::{JSON, failure};
+use serde::Serialize;
+use serde_json::json;
+use services::v2::Failure;
+
+/// An error that is sent as `{"message":…}`.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    status: StatusCode,
+    message: String,
+}
+
+impl Problem {
+    pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self { status, message: message.into() }
+    }
+
+    pub(crate) fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub(crate) fn into_answer(self) -> Response {
+        with_json(self.status, text(&json!({ "message": self.message })))
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        let status = match failure {
+            Failure::Denied => StatusCode::UNAUTHORIZED,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, failure.to_string())
+    }
+}
+
+/// The JSON of a value.
+pub(crate) fn text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("the keys of all maps are strings")
+}
+
+/// The JSON of a value, and a newline.
+pub(crate) fn line(value: &impl Serialize) -> String {
+    text(value) + "\n"
+}
+
+/// An answer with the content type of JSON.
+pub(crate) fn with_json(status: StatusCode, body: impl IntoResponse) -> Response {
+    (status, [(header::CONTENT_TYPE, JSON)], body).into_response()
+}
+
+/// The answer to a method that a path does not have.
+pub(crate) fn not_allowed() -> Response {
+    failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned())
+}
+
+/// A time as in RFC 3339. An unknown one is Go's zero time.
+pub(crate) fn time_text(time: Option<SystemTime>) -> String {
+    let time = time.and_then(|time| Timestamp::try_from(time).ok());
+    time.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |time| time.to_string())
+}

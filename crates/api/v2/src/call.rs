@@ -1,0 +1,140 @@
+//! A request that has arrived completely, and its credentials.
+
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody};
+use axum::http::{HeaderMap, Method as Verb, Request, header};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::StreamExt;
+use services::v2::{Basic, Failure, Session, Store};
+use services::{Caller, Connection};
+
+/// Go's text for a form that is too long.
+const TOO_LONG: &str = "http: POST too large";
+
+/// Go's text for a body that is cut off.
+const CUT_OFF: &str = "unexpected EOF";
+
+/// A request, and the store that answers it.
+pub(crate) struct Call {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) caller: Caller,
+    basic: Option<Basic>,
+    pub(crate) verb: Verb,
+    pub(crate) query: String,
+    /// The content type in lower case and without parameters; empty if there is none.
+    pub(crate) media_type: String,
+    /// The body, or the reason why it cannot be used.
+    body: Result<Vec<u8>, String>,
+}
+
+impl Call {
+    /// Reads a request whose body may have `bytes_max` bytes.
+    pub(crate) async fn read(
+        store: &Arc<dyn Store>,
+        connection: &Arc<Connection>,
+        request: Request<Body>,
+        bytes_max: usize,
+    ) -> Self {
+        let (mut head, body) = request.into_parts();
+        let basic = take_basic(&mut head.headers);
+        let content_type = head.headers.get(header::CONTENT_TYPE);
+        let content_type = content_type.map_or(&[][..], |value| value.as_bytes());
+        let content_type = String::from_utf8_lossy(content_type).to_lowercase();
+        let body = bytes_of(body, bytes_max, connection).await;
+        Self {
+            store: Arc::clone(store),
+            caller: Caller::new(connection, &head.headers),
+            basic,
+            query: head.uri.query().unwrap_or_default().to_owned(),
+            verb: head.method,
+            media_type: content_type.split(';').next().unwrap_or_default().trim().to_owned(),
+            body,
+        }
+    }
+
+    /// The body, or the reason why it cannot be used.
+    pub(crate) fn body(&self) -> Result<&[u8], &str> {
+        self.body.as_deref().map_err(String::as_str)
+    }
+
+    /// Passes the credentials to the store.
+    pub(crate) async fn log_in(&self) -> Result<Box<dyn Session>, Failure> {
+        self.store.log_in(&self.caller, self.basic.as_ref()).await
+    }
+}
+
+/// Removes the credentials of Basic authentication from the headers. Any other authorization stays
+/// there, and counts as a token.
+fn take_basic(headers: &mut HeaderMap) -> Option<Basic> {
+    let value = headers.get(header::AUTHORIZATION)?.as_bytes();
+    let basic = parse_basic(value);
+    if basic.is_some() || value.is_empty() {
+        headers.remove(header::AUTHORIZATION);
+    }
+    basic
+}
+
+fn parse_basic(value: &[u8]) -> Option<Basic> {
+    let (scheme, encoded) = str::from_utf8(value).ok()?.split_once(' ')?;
+    let decoded = STANDARD.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
+    let name = String::from_utf8_lossy(&decoded[..colon]).into_owned();
+    Some(Basic { name, password: decoded[colon + 1..].to_vec() })
+}
+
+/// Reads a body. One that arrives in several pieces takes room in the connection's budget.
+async fn bytes_of(
+    body: Body,
+    bytes_max: usize,
+    connection: &Connection,
+) -> Result<Vec<u8>, String> {
+    let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+    let expected = announced.unwrap_or(bytes_max).min(bytes_max);
+    // A client that is still sending would miss its answer, so the rest of a long body is skipped.
+    let skipped_max = bytes_max.saturating_mul(2);
+    let mut pieces = body.into_data_stream();
+    let (mut kept, mut length, mut room) = (Vec::new(), 0, None);
+    while length <= skipped_max
+        && let Some(piece) = pieces.next().await
+    {
+        let piece = piece.map_err(|_| CUT_OFF.to_owned())?;
+        length += piece.len();
+        if length <= bytes_max {
+            kept.extend_from_slice(&piece);
+        }
+        if room.is_none() && length < expected {
+            let taken = connection.budget.for_a_message(expected).await;
+            room = Some(taken.map_err(|status| status.message().to_owned())?);
+        }
+    }
+    if length > bytes_max { Err(TOO_LONG.to_owned()) } else { Ok(kept) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use futures_util::{FutureExt, stream};
+
+    use super::*;
+
+    #[test]
+    fn only_basic_credentials_are_parsed() {
+        let parsed = |text: &str| parse_basic(text.as_bytes()).map(|one| (one.name, one.password));
+        assert_eq!(parsed("bASIC YTpiOmM="), Some(("a".to_owned(), b"b:c".to_vec())));
+        for other in ["Bearer YTpiOmM=", "Basic YQ==", "Basic !", "token.7"] {
+            assert_eq!(parsed(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn long_bodies_and_bodies_that_are_cut_off_are_not_used() {
+        let read = |body| bytes_of(body, 4, &Connection::default()).now_or_never().unwrap();
+        assert_eq!(read(Body::from("four")), Ok(b"four".to_vec()));
+        assert_eq!(read(Body::from("longer")), Err(TOO_LONG.to_owned()));
+        let pieces = stream::iter([Ok("a"), Err(io::Error::other("reset"))]);
+        assert_eq!(read(Body::from_stream(pieces)), Err(CUT_OFF.to_owned()));
+    }
+}

@@ -1,0 +1,115 @@
+//! The JSON of nodes and their changes.
+
+use std::borrow::Cow;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde::Serialize;
+use services::v2::{Event, Listing, Node};
+
+use crate::answer::{line, time_text};
+
+/// About the length of a node's JSON without its key and its value.
+const NODE_BYTES: usize = 64;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ShownEvent<'a> {
+    action: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<ShownNode<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prev_node: Option<ShownNode<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ShownNode<'a> {
+    #[serde(skip_serializing_if = "is_default")]
+    key: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    dir: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiration: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    ttl: i64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    nodes: Vec<ShownNode<'a>>,
+    #[serde(skip_serializing_if = "is_default")]
+    modified_index: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    created_index: u64,
+}
+
+/// The time in nanoseconds since 1970.
+pub(crate) fn now_ns() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
+}
+
+/// The line for a change.
+pub(crate) fn event_line(event: &Event) -> String {
+    let now_ns = now_ns();
+    line(&ShownEvent {
+        action: event.action().name(),
+        node: Some(shown(&event.node, &[], now_ns)),
+        prev_node: event.previous.as_ref().map(|node| shown(node, &[], now_ns)),
+    })
+}
+
+/// The line for a change, without its nodes.
+pub(crate) fn action_line(event: &Event) -> String {
+    line(&ShownEvent { action: event.action().name(), node: None, prev_node: None })
+}
+
+/// The line for a read.
+pub(crate) fn listing_line(listing: &Listing) -> String {
+    let node = Some(shown(&listing.node, &listing.children, now_ns()));
+    line(&ShownEvent { action: "get", node, prev_node: None })
+}
+
+/// About the length of [`listing_line`].
+pub(crate) fn listing_bytes(Listing { node, children, .. }: &Listing) -> usize {
+    let own = NODE_BYTES + node.key().len() + node.value.as_ref().map_or(0, |value| value.len());
+    own + children.iter().map(listing_bytes).sum::<usize>()
+}
+
+fn shown<'a>(node: &'a Node, children: &'a [Listing], now_ns: i64) -> ShownNode<'a> {
+    let expiry = || UNIX_EPOCH.checked_add(Duration::from_nanos(node.expiry_ns.unsigned_abs()));
+    ShownNode {
+        key: String::from_utf8_lossy(node.key()),
+        value: node.value.as_deref().map(String::from_utf8_lossy),
+        dir: node.is_directory,
+        expiration: (node.expiry_ns > 0).then(|| time_text(expiry())),
+        ttl: node.ttl_s(now_ns).unwrap_or(0).max(0),
+        nodes: children.iter().map(|child| shown(&child.node, &child.children, now_ns)).collect(),
+        modified_index: node.modified,
+        created_index: node.created,
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[cfg(test)]
+mod tests {
+    use services::v2::Path;
+
+    use super::*;
+    use crate::answer::text;
+
+    #[test]
+    fn nodes_have_the_fields_of_etcd() {
+        let mut node = Node::file(&Path::key(b"a"), "".into(), 4);
+        node.expiry_ns = 2_500_000_000;
+        let expected = concat!(
+            r#"{"key":"/a","value":"","expiration":"1970-01-01T00:00:02.5Z","ttl":2,"#,
+            r#""modifiedIndex":4,"createdIndex":4}"#
+        );
+        assert_eq!(text(&shown(&node, &[], 1_000_000_000)), expected);
+        let root = Node::directory(&Path::key(b"/"), 0);
+        assert_eq!(text(&shown(&root, &[], 0)), r#"{"dir":true}"#);
+    }
+}

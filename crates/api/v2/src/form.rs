@@ -1,0 +1,109 @@
+//! The fields of a request, from its body and its query, by the rules of Go's HTTP server.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use percent_encoding::percent_decode;
+
+/// The fields that are kept. Others are checked and dropped.
+const NAMES: [&str; 14] = [
+    "dir",
+    "noValueOnSuccess",
+    "prevExist",
+    "prevIndex",
+    "prevValue",
+    "quorum",
+    "recursive",
+    "refresh",
+    "sorted",
+    "stream",
+    "ttl",
+    "value",
+    "wait",
+    "waitIndex",
+];
+
+/// The first value of each field.
+#[derive(Debug, Default)]
+pub(crate) struct Form(BTreeMap<&'static str, Bytes>);
+
+impl Form {
+    /// Adds the fields of a query or a body. Earlier values take precedence. The error is Go's.
+    pub(crate) fn add(&mut self, text: &[u8]) -> Result<(), String> {
+        for pair in text.split(|byte| *byte == b'&') {
+            if pair.contains(&b';') {
+                return Err("invalid semicolon separator in query".to_owned());
+            }
+            let spaced: Vec<u8> =
+                pair.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+            let mut parts = spaced.splitn(2, |byte| *byte == b'=');
+            let name = unescaped(parts.next().unwrap_or_default())?;
+            let value = unescaped(parts.next().unwrap_or_default())?;
+            if let Some(name) = NAMES.into_iter().find(|known| known.as_bytes() == name) {
+                self.0.entry(name).or_insert_with(|| value.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The value of a field, if it is given.
+    pub(crate) fn get(&self, name: &str) -> Option<&Bytes> {
+        self.0.get(name)
+    }
+
+    /// The value of a field; empty if it is not given.
+    pub(crate) fn value(&self, name: &str) -> Bytes {
+        self.get(name).cloned().unwrap_or_default()
+    }
+}
+
+/// Whether a body of this media type is a form. The error is Go's.
+pub(crate) fn is_form(media_type: &str) -> Result<bool, String> {
+    let is_token = |c: char| c.is_ascii_graphic() && !"()<>@,;:\\\"/[]?=".contains(c);
+    let rest = media_type.trim_start_matches(is_token);
+    let complaint = match rest.strip_prefix('/') {
+        _ if rest.is_empty() => return Ok(false),
+        _ if rest == media_type => "no media type",
+        None => "expected slash after first token",
+        Some(subtype) if !subtype.starts_with(is_token) => "expected token after slash",
+        Some(subtype) if !subtype.chars().all(is_token) => "unexpected content after media subtype",
+        Some(_) => return Ok(media_type == "application/x-www-form-urlencoded"),
+    };
+    Err(format!("mime: {complaint}"))
+}
+
+/// Decodes the escapes of a URL. The error is Go's.
+pub(crate) fn unescaped(text: &[u8]) -> Result<Vec<u8>, String> {
+    for at in (0..text.len()).filter(|at| text[*at] == b'%') {
+        let escape = &text[at..text.len().min(at + 3)];
+        if escape.len() < 3 || !escape[1..].iter().all(u8::is_ascii_hexdigit) {
+            return Err(format!("invalid URL escape {}", go::quote(escape)));
+        }
+    }
+    Ok(percent_decode(text).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_value_of_a_field_counts() {
+        let mut form = Form::default();
+        form.add(b"other=1&value=a+%2B=%ff&&value=b&dir").unwrap();
+        form.add(b"value=c&ttl=1").unwrap();
+        assert_eq!(form.value("value"), &b"a +=\xff"[..]);
+        assert_eq!((form.get("dir"), form.get("other")), (Some(&Bytes::new()), None));
+        assert_eq!(form.value("ttl"), "1");
+    }
+
+    #[test]
+    fn malformed_forms_get_the_errors_of_go() {
+        let error = |text: &str| Form::default().add(text.as_bytes()).unwrap_err();
+        assert_eq!(error("other=%zzz"), "invalid URL escape \"%zz\"");
+        assert_eq!(error("value=1%"), "invalid URL escape \"%\"");
+        assert_eq!(error("a=1;b=2"), "invalid semicolon separator in query");
+        assert_eq!(is_form("a/"), Err("mime: expected token after slash".to_owned()));
+        assert_eq!((is_form(""), is_form("text/plain")), (Ok(false), Ok(false)));
+    }
+}

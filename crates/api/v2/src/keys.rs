@@ -1,0 +1,271 @@
+//! `/v2/keys`: reads, writes and watches.
+
+use std::convert::Infallible;
+use std::future::ready;
+
+use axum::body::Body;
+use axum::http::{HeaderName, HeaderValue, Method as Verb, StatusCode};
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use go::Base;
+use port::on_suitable_thread;
+use serde::Serialize;
+use services::v2::{Action, Failure, Method, Path, Query, Request, Scope, Session, Suffix};
+use services::{PayloadKind, Unsent};
+use tracing::debug;
+
+use crate::answer::{line, with_json};
+use crate::call::Call;
+use crate::events::{action_line, event_line, listing_bytes, listing_line, now_ns};
+use crate::form::{Form, is_form};
+
+const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
+const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
+const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
+
+const SECOND_NS: i64 = 1_000_000_000;
+
+// The error codes that do not come from the store.
+const UNAUTHORIZED: i32 = 110;
+const PREV_VALUE_REQUIRED: i32 = 201;
+const TTL_NOT_A_NUMBER: i32 = 202;
+const INDEX_NOT_A_NUMBER: i32 = 203;
+const INVALID_FIELD: i32 = 209;
+const INVALID_FORM: i32 = 210;
+const REFRESH_WITH_VALUE: i32 = 211;
+const REFRESH_WITHOUT_TTL: i32 = 212;
+const INTERNAL: i32 = 300;
+
+/// An error with one of etcd's codes.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct KeyError {
+    error_code: i32,
+    message: &'static str,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    cause: String,
+    index: u64,
+}
+
+/// The checked fields of a request.
+#[derive(Debug)]
+struct Fields {
+    query: Query,
+    /// `None` for a read or a watch.
+    write: Option<Request>,
+    /// `None` unless the request is a watch.
+    wait_index: Option<u64>,
+    is_stream: bool,
+    omits_nodes: bool,
+}
+
+/// A text that counts against the budget of its connection until it is sent.
+struct Counted {
+    text: String,
+    _unsent: Option<Unsent>,
+}
+
+/// Answers a request for a key.
+pub(crate) async fn answer(call: &Call, key: &[u8]) -> Response {
+    attempt(call, key).await.unwrap_or_else(|error| {
+        let mut response = with_json(described(error.error_code).0, line(&error));
+        response.headers_mut().insert(ETCD_INDEX, HeaderValue::from(error.index));
+        response
+    })
+}
+
+async fn attempt(call: &Call, key: &[u8]) -> Result<Response, KeyError> {
+    let form = form_of(call).map_err(|cause| KeyError::new(INVALID_FORM, cause))?;
+    let fields = Fields::of(&form, &call.verb, key)?;
+    let session = call.log_in().await?;
+    let (status, body, index) = match (&fields.write, fields.wait_index) {
+        (Some(request), _) => write(call, &*session, request, &fields).await?,
+        (None, Some(wait_index)) => watch(&*session, &fields, wait_index).await?,
+        (None, None) => read(call, &*session, &fields.query).await?,
+    };
+    let (mut response, position) = (with_json(status, body), call.store.position());
+    for (name, number) in
+        [(ETCD_INDEX, index), (RAFT_INDEX, position.raft_index), (RAFT_TERM, position.raft_term)]
+    {
+        response.headers_mut().insert(name, HeaderValue::from(number));
+    }
+    Ok(response)
+}
+
+/// The status and the body of an answer, and the index of the store.
+type Answer = (StatusCode, Body, u64);
+
+async fn write(
+    call: &Call,
+    session: &dyn Session,
+    request: &Request,
+    fields: &Fields,
+) -> Result<Answer, Failure> {
+    let event = session.apply(request, fields.query.suffix).await?;
+    let is_new = matches!(event.action(), Action::Create | Action::Set) && event.previous.is_none();
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let is_short = fields.omits_nodes && request.method() != Method::Delete;
+    let text = if is_short { action_line(&event) } else { event_line(&event) };
+    Ok((status, counted(call, text), event.node.modified))
+}
+
+async fn read(call: &Call, session: &dyn Session, query: &Query) -> Result<Answer, Failure> {
+    let _room = call.caller.connection.budget.for_a_long_answer().await;
+    let (listing, index) = session.get(query).await?;
+    let bytes = listing_bytes(&listing);
+    let text = on_suitable_thread(bytes, move || Ok(listing_line(&listing))).await?;
+    Ok((StatusCode::OK, counted(call, text), index))
+}
+
+/// The headers are sent at once. If the watch fails afterwards, the body ends without an event, and
+/// the client repeats its request.
+async fn watch(session: &dyn Session, fields: &Fields, wait_index: u64) -> Result<Answer, Failure> {
+    let (events, index) = session.watch(&fields.query, wait_index).await?;
+    let lines = events.take(if fields.is_stream { usize::MAX } else { 1 }).filter_map(|event| {
+        let event = event.inspect_err(|error| debug!("error" = %error, "ended a v2 watch"));
+        ready(event.ok().map(|event| Ok::<String, Infallible>(event_line(&event))))
+    });
+    Ok((StatusCode::OK, Body::from_stream(lines), index))
+}
+
+fn counted(call: &Call, text: String) -> Body {
+    let _unsent = Unsent::new(&call.caller.connection, PayloadKind::Answer, text.len());
+    Body::from(Bytes::from_owner(Counted { text, _unsent }))
+}
+
+fn form_of(call: &Call) -> Result<Form, String> {
+    let mut form = Form::default();
+    if [Verb::PUT, Verb::POST].contains(&call.verb) && is_form(&call.media_type)? {
+        form.add(call.body()?)?;
+    }
+    form.add(call.query.as_bytes())?;
+    Ok(form)
+}
+
+impl Fields {
+    /// Checks the fields in etcd's order, which decides the error if several are wrong.
+    fn of(form: &Form, verb: &Verb, key: &[u8]) -> Result<Self, KeyError> {
+        let prev_index = number(form, "prevIndex", INDEX_NOT_A_NUMBER)?;
+        let wait_index = number(form, "waitIndex", INDEX_NOT_A_NUMBER)?;
+        let is_set = |name: &str| flag(form, name).map(|given| given == Some(true));
+        let is_recursive = is_set("recursive")?;
+        // Listings are always sorted.
+        is_set("sorted")?;
+        let (waits, is_directory) = (is_set("wait")?, is_set("dir")?);
+        let (is_linearizable, is_stream) = (is_set("quorum")?, is_set("stream")?);
+        if waits && *verb != Verb::GET {
+            let cause = "\"wait\" can only be used with GET requests";
+            return Err(KeyError::new(INVALID_FIELD, cause));
+        }
+        if form.get("prevValue").is_some_and(Bytes::is_empty) {
+            return Err(KeyError::new(PREV_VALUE_REQUIRED, "\"prevValue\" cannot be empty"));
+        }
+        let omits_nodes = is_set("noValueOnSuccess")?;
+        let has_ttl = !form.value("ttl").is_empty();
+        let ttl_s = has_ttl.then(|| number(form, "ttl", TTL_NOT_A_NUMBER)).transpose()?;
+        let prev_exist = flag(form, "prevExist")?;
+        let is_refresh = is_set("refresh")?;
+        if is_refresh && !form.value("value").is_empty() {
+            return Err(KeyError::new(REFRESH_WITH_VALUE, "A value was provided on a refresh"));
+        }
+        if is_refresh && !has_ttl {
+            return Err(KeyError::new(REFRESH_WITHOUT_TTL, "No TTL value set"));
+        }
+
+        let mut query = Query::new(Path::key(key));
+        query.suffix = if key.ends_with(b"/") { Suffix::Slash } else { Suffix::Name };
+        query.scope = if is_recursive { Scope::Tree } else { Scope::Node };
+        query.is_linearizable = is_linearizable;
+        let write = method_of(verb).map(|method| {
+            let mut request = Request::new(method, &query.path);
+            (request.value, request.prev_value) = (form.value("value"), form.value("prevValue"));
+            (request.prev_index, request.prev_exist) = (prev_index, prev_exist);
+            (request.is_directory, request.is_recursive) = (is_directory, is_recursive);
+            (request.is_refresh, request.expiry_ns) = (is_refresh, ttl_s.map_or(0, expiry_ns));
+            request
+        });
+        // As in etcd, a linearizable read does not wait.
+        let wait_index = (waits && !is_linearizable).then_some(wait_index);
+        Ok(Self { query, write, wait_index, is_stream, omits_nodes })
+    }
+}
+
+fn method_of(verb: &Verb) -> Option<Method> {
+    match *verb {
+        Verb::PUT => Some(Method::Put),
+        Verb::POST => Some(Method::Post),
+        Verb::DELETE => Some(Method::Delete),
+        _ => None,
+    }
+}
+
+fn expiry_ns(ttl_s: u64) -> i64 {
+    now_ns().saturating_add(i64::try_from(ttl_s).unwrap_or(i64::MAX).saturating_mul(SECOND_NS))
+}
+
+/// The value of a field; 0 if it is not given.
+fn number(form: &Form, name: &str, code: i32) -> Result<u64, KeyError> {
+    let Some(value) = form.get(name) else { return Ok(0) };
+    go::parse_uint(&String::from_utf8_lossy(value), Base::Ten).map_err(|_| invalid(code, name))
+}
+
+fn flag(form: &Form, name: &str) -> Result<Option<bool>, KeyError> {
+    let parsed = form.get(name).map(|value| go::parse_bool(&String::from_utf8_lossy(value)));
+    parsed.transpose().map_err(|_| invalid(INVALID_FIELD, name))
+}
+
+/// etcd quotes the names of all fields but two.
+fn invalid(code: i32, name: &str) -> KeyError {
+    let quote = if ["prevExist", "refresh"].contains(&name) { "" } else { "\"" };
+    KeyError::new(code, format!("invalid value for {quote}{name}{quote}"))
+}
+
+impl KeyError {
+    fn new(code: i32, cause: impl Into<String>) -> Self {
+        Self { error_code: code, message: described(code).1, cause: cause.into(), index: 0 }
+    }
+}
+
+impl From<Failure> for KeyError {
+    fn from(failure: Failure) -> Self {
+        let cause = failure.to_string();
+        match failure {
+            Failure::Denied => Self::new(UNAUTHORIZED, cause),
+            Failure::Rejected(rejection) => {
+                Self { index: rejection.index, ..Self::new(i32::from(rejection.code()), cause) }
+            }
+            _ => Self::new(INTERNAL, cause),
+        }
+    }
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+/// etcd's status and message for an error code.
+fn described(code: i32) -> (StatusCode, &'static str) {
+    let invalid = StatusCode::BAD_REQUEST;
+    match code {
+        100 => (StatusCode::NOT_FOUND, "Key not found"),
+        101 => (StatusCode::PRECONDITION_FAILED, "Compare failed"),
+        102 => (StatusCode::FORBIDDEN, "Not a file"),
+        104 => (invalid, "Not a directory"),
+        105 => (StatusCode::PRECONDITION_FAILED, "Key already exists"),
+        107 => (invalid, "Root is read only"),
+        108 => (StatusCode::FORBIDDEN, "Directory not empty"),
+        UNAUTHORIZED => (StatusCode::UNAUTHORIZED, "The request requires user authentication"),
+        PREV_VALUE_REQUIRED => (invalid, "PrevValue is Required in POST form"),
+        TTL_NOT_A_NUMBER => (invalid, "The given TTL in POST form is not a number"),
+        INDEX_NOT_A_NUMBER => (invalid, "The given index in POST form is not a number"),
+        INVALID_FIELD => (invalid, "Invalid field"),
+        INVALID_FORM => (invalid, "Invalid POST form"),
+        REFRESH_WITH_VALUE => (invalid, "Value provided on refresh"),
+        REFRESH_WITHOUT_TTL => (invalid, "A TTL must be provided on refresh"),
+        401 => (invalid, "The event in requested index is outdated and cleared"),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, "Raft Internal Error"),
+    }
+}

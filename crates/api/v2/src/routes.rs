@@ -1,0 +1,190 @@
+//! The paths below `/v2/`, and their methods.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{HeaderName, HeaderValue, Method as Verb, Request, StatusCode, header};
+use axum::response::Response;
+use port::{FrontEnd, Options, failure, not_found, skip_body};
+use services::v2::Store;
+use services::{Connection, PayloadKind, Services, async_trait};
+
+use crate::answer::{Problem, not_allowed};
+use crate::call::Call;
+use crate::form::unescaped;
+use crate::{accounts, keys, members, stats};
+
+const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+
+/// The length of the escape for one byte in a form.
+const ESCAPE_BYTES: usize = 3;
+
+/// The front end for the paths below `/v2/`.
+pub struct V2 {
+    store: Arc<dyn Store>,
+    services: Services,
+    body_bytes_max: usize,
+}
+
+/// What a path names. Texts are the rest of the path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Route<'a> {
+    Keys(&'a [u8]),
+    Members(&'a str),
+    Machines,
+    OwnStats,
+    LeaderStats,
+    StoreStats,
+    Enable,
+    Users,
+    User(&'a str),
+    Roles,
+    Role(&'a str),
+    /// A user or a role whose name is not valid.
+    Invalid,
+}
+
+#[async_trait]
+impl FrontEnd for V2 {
+    fn has(&self, path: &str) -> bool {
+        path.starts_with("/v2/")
+    }
+
+    async fn answer(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
+        let Ok(path) = unescaped(request.uri().path().as_bytes()) else {
+            skip_body(request).await;
+            return failure(StatusCode::BAD_REQUEST, "400 Bad Request".to_owned());
+        };
+        let Some(route) = Route::of(&path) else { return not_found(request).await };
+        if !route.verbs().split(',').any(|verb| verb == request.method().as_str()) {
+            skip_body(request).await;
+            let mut response = not_allowed();
+            response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(route.verbs()));
+            return response;
+        }
+        let call = Call::read(&self.store, connection, request, self.body_bytes_max).await;
+        connection.budget.to_send(PayloadKind::Answer).await;
+        let mut response = self.pass(route, &call).await.unwrap_or_else(Problem::into_answer);
+        if route.names_cluster(response.status()) {
+            let id = HeaderValue::from_str(&format!("{:x}", self.store.position().cluster_id));
+            response.headers_mut().insert(CLUSTER_ID, id.expect("digits are valid in a header"));
+        }
+        if call.verb == Verb::HEAD {
+            *response.body_mut() = Body::empty();
+        }
+        response
+    }
+}
+
+impl V2 {
+    /// A front end for this store. It changes members through `services`.
+    #[must_use]
+    pub fn new(store: Arc<dyn Store>, services: Services, options: &Options) -> Self {
+        let body_bytes_max = options.message_bytes_max.saturating_mul(ESCAPE_BYTES);
+        Self { store, services, body_bytes_max }
+    }
+
+    async fn pass(&self, route: Route<'_>, call: &Call) -> Result<Response, Problem> {
+        match route {
+            Route::Keys(key) => Ok(keys::answer(call, key).await),
+            Route::Members(name) => members::answer(call, &self.services, name).await,
+            Route::Machines => members::machines(call).await,
+            Route::OwnStats => stats::of_member(call).await,
+            Route::LeaderStats => stats::of_leader(call).await,
+            Route::StoreStats => stats::of_store(call).await,
+            Route::Enable => accounts::enable(call).await,
+            Route::Users => accounts::users(call).await,
+            Route::User(name) => accounts::user(call, name).await,
+            Route::Roles => accounts::roles(call).await,
+            Route::Role(name) => accounts::role(call, name).await,
+            Route::Invalid => Err(Problem::bad_request("Invalid path")),
+        }
+    }
+}
+
+impl<'a> Route<'a> {
+    /// The route of a decoded path.
+    fn of(path: &'a [u8]) -> Option<Self> {
+        if let Some(key) = path.strip_prefix(b"/v2/keys") {
+            return (key.is_empty() || key.starts_with(b"/")).then_some(Self::Keys(key));
+        }
+        let path = str::from_utf8(path).ok()?;
+        let below = |top: &str| -> Option<&'a str> {
+            let rest = path.strip_prefix(top)?;
+            if rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
+        };
+        if let Some(name) = below("/v2/auth/users") {
+            return Some(Self::account(name, Self::Users, Self::User));
+        }
+        if let Some(name) = below("/v2/auth/roles") {
+            return Some(Self::account(name, Self::Roles, Self::Role));
+        }
+        match path {
+            "/v2/auth/enable" => Some(Self::Enable),
+            "/v2/machines" => Some(Self::Machines),
+            "/v2/stats/leader" => Some(Self::LeaderStats),
+            "/v2/stats/self" => Some(Self::OwnStats),
+            "/v2/stats/store" => Some(Self::StoreStats),
+            _ => below("/v2/members").map(Self::Members),
+        }
+    }
+
+    /// The route of all users or roles, or that of one. A name must not lead to another record.
+    fn account(name: &'a str, all: Self, one: impl FnOnce(&'a str) -> Self) -> Self {
+        match name.trim_end_matches('/') {
+            "" => all,
+            "." | ".." => Self::Invalid,
+            name if name.contains('/') => Self::Invalid,
+            name => one(name),
+        }
+    }
+
+    /// The value of the header `Allow`.
+    fn verbs(self) -> &'static str {
+        match self {
+            Self::Keys(_) => "HEAD,GET,PUT,POST,DELETE",
+            Self::Members(_) => "GET,POST,DELETE,PUT",
+            Self::Machines => "GET,HEAD",
+            Self::Enable | Self::User(_) | Self::Role(_) | Self::Invalid => "GET,PUT,DELETE",
+            Self::OwnStats | Self::LeaderStats | Self::StoreStats | Self::Users | Self::Roles => {
+                "GET"
+            }
+        }
+    }
+
+    /// Whether etcd's answer has the id of the cluster.
+    fn names_cluster(self, status: StatusCode) -> bool {
+        match self {
+            Self::Keys(_) => true,
+            Self::Machines
+            | Self::OwnStats
+            | Self::LeaderStats
+            | Self::StoreStats
+            | Self::Invalid => false,
+            _ => status != StatusCode::UNAUTHORIZED,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Route;
+
+    #[test]
+    fn paths_have_routes() {
+        for (path, route) in [
+            ("/v2/keys", Some(Route::Keys(b""))),
+            ("/v2/keys/a/", Some(Route::Keys(b"/a/"))),
+            ("/v2/keysa", None),
+            ("/v2/members/", Some(Route::Members(""))),
+            ("/v2/members/leader", Some(Route::Members("leader"))),
+            ("/v2/auth/users/", Some(Route::Users)),
+            ("/v2/auth/roles/guest/", Some(Route::Role("guest"))),
+            ("/v2/auth/users/..", Some(Route::Invalid)),
+            ("/v2/auth/users/../enabled", Some(Route::Invalid)),
+            ("/v2/stats", None),
+        ] {
+            assert_eq!(Route::of(path.as_bytes()), route, "{path}");
+        }
+    }
+}
