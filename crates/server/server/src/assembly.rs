@@ -64,14 +64,16 @@ impl Assembly {
 }
 
 /// Refuses a setting that asks for a front end that is not compiled in.
-fn check_front_ends(Config { http, diagnostics, .. }: &Config) -> Result<(), BadConfig> {
+fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Result<(), BadConfig> {
     let lacks_gateway = http.enable_grpc_gateway && !cfg!(feature = "front-gateway");
     let lacks_profiles = diagnostics.profiles && !cfg!(feature = "profile");
     let lacks_call_log = diagnostics.call_log && !cfg!(feature = "front-debug");
+    let lacks_v2 = cluster.enable_v2 && !cfg!(feature = "front-v2");
     for (is_lacking, what, feature) in [
         (lacks_gateway, "--enable-grpc-gateway: the JSON gateway", "front-gateway"),
         (lacks_profiles, "--enable-pprof: /debug/pprof/", "profile"),
         (lacks_call_log, "/debug/requests", "front-debug"),
+        (lacks_v2, "--enable-v2: the v2 API", "front-v2"),
     ] {
         if is_lacking {
             let text = format!("{what} is not compiled in: build with the feature {feature}");

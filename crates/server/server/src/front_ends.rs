@@ -17,18 +17,25 @@ pub(crate) struct FrontEnds {
     pub(crate) options: Options,
     /// `--enable-grpc-gateway`
     pub(crate) has_gateway: bool,
+    /// `--enable-v2`
+    pub(crate) has_v2: bool,
 }
 
 impl FrontEnds {
     /// The API with the locks and the metrics of the front ends, and the port that serves it.
     #[cfg_attr(
-        not(feature = "front-gateway"),
+        not(all(feature = "front-gateway", feature = "front-v2")),
         expect(unused_variables, reason = "some settings are for front ends that are left out")
     )]
     pub(crate) fn serve(self, api: Api) -> (Api, ClientPort) {
-        let Self { access, options, has_gateway } = self;
+        let Self { access, options, has_gateway, has_v2 } = self;
         #[cfg(feature = "front-locks")]
         let api = api.with_locks(concurrency::over);
+        #[cfg(feature = "front-v2")]
+        let v2 = has_v2.then(|| {
+            tracing::info!("serving the v2 API at the client URLs");
+            v2::V2::new(api.v2_store(), api.services(), &options)
+        });
 
         // The gateway makes gRPC calls, even if the port does not offer them.
         #[cfg(any(feature = "front-gateway", feature = "front-grpc"))]
@@ -41,6 +48,11 @@ impl FrontEnds {
         let port = if has_gateway { port.with(gateway::Gateway::new(calls.clone())) } else { port };
         #[cfg(any(feature = "front-gateway", feature = "front-grpc"))]
         let api = api.with_metrics(move |page| calls.show(page));
+        #[cfg(feature = "front-v2")]
+        let port = match v2 {
+            Some(v2) => port.with(v2),
+            None => port,
+        };
 
         #[cfg(feature = "front-debug")]
         let port = port.with_router(vars_page(api.clone()));

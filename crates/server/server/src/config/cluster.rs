@@ -22,6 +22,8 @@ pub struct ClusterConfig {
     pub auto_promote_learners: bool,
     /// `--auto-repair`
     pub auto_repair: bool,
+    /// `--enable-v2`: whether this member serves the v2 API. All members store its data.
+    pub enable_v2: bool,
     /// `--force-new-cluster`
     pub force_new: bool,
     /// `--corrupt-check-time`; `None` disables the check.
@@ -52,6 +54,7 @@ impl ClusterConfig {
         Ok(Self {
             auto_promote_learners: settings.bool("auto-promote-learners"),
             auto_repair: settings.bool("auto-repair"),
+            enable_v2: settings.bool("enable-v2"),
             force_new: settings.bool("force-new-cluster"),
             corrupt_check_interval: interval(settings, "corrupt-check-time")?,
             compact_hash_check: settings.gates().is_on("CompactHashCheck"),

@@ -100,7 +100,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 119] = [
+pub(crate) static FLAGS: [Flag; 120] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -445,6 +445,13 @@ pub(crate) static FLAGS: [Flag; 119] = [
         "false",
         Group::Monitoring,
         "serve CPU and heap profiles below /debug/pprof/ at the client URLs",
+    ),
+    ours(
+        "enable-v2",
+        SettingType::Bool,
+        "false",
+        Group::Member,
+        "serve the v2 API of etcd 3.4 below /v2/",
     ),
     ours(
         "feature-gates",
@@ -798,7 +805,7 @@ pub(crate) static FLAGS: [Flag; 119] = [
         ]),
         "",
         Group::Clustering,
-        "there is no v2 store",
+        "only enable-v2 decides whether the v2 API is served",
     ),
     ours("version", SettingType::Bool, "false", Group::Command, "print version and exit"),
     ours(

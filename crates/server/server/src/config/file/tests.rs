@@ -83,8 +83,8 @@ socket-options: {reuse-port: false}
 fn unknown_keys_are_listed() {
     let text = "cert-file: x\nclient-crl-file: x\nenable-v2: true\nproxy: 'off'\nname: a\n";
     let file = read(text);
-    assert_eq!(file.unknown, ["cert-file", "client-crl-file", "enable-v2", "proxy"]);
-    assert_eq!(file.values, [("name", "a".to_owned())]);
+    assert_eq!(file.unknown, ["cert-file", "client-crl-file", "proxy"]);
+    assert_eq!(file.values, [("enable-v2", "true".to_owned()), ("name", "a".to_owned())]);
 }
 
 #[test]
