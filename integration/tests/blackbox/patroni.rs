@@ -1,5 +1,5 @@
 //! Patroni, which keeps PostgreSQL available. It elects the primary server by a key with a lease,
-//! over etcd's JSON gateway.
+//! over etcd's JSON gateway, or by a key with a TTL, over the v2 API.
 
 use std::fs;
 use std::path::PathBuf;
@@ -25,19 +25,32 @@ const KILL_POSTGRES: &str = "copy (select) to program 'kill -9 $(head -n 1 postm
 #[test]
 fn patroni_replaces_a_crashed_database() {
     // Patroni gives up its key, and starts the database again as a replica.
-    fail_over(|node| drop(node.run(KILL_POSTGRES)));
+    fail_over(Api::V3, |node| drop(node.run(KILL_POSTGRES)));
 }
 
 /// This takes more than 20 s, because the key of the lost machine must expire.
 #[test]
 fn patroni_replaces_a_lost_machine() {
-    fail_over(Node::crash);
+    fail_over(Api::V3, Node::crash);
+}
+
+#[test]
+fn patroni_replaces_a_crashed_database_over_the_v2_api() {
+    fail_over(Api::V2, |node| drop(node.run(KILL_POSTGRES)));
+}
+
+/// The API of etcd that Patroni uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Api {
+    V2,
+    V3,
 }
 
 /// Lets the primary crash while a member of the cluster is down.
-fn fail_over(crash: impl FnOnce(&mut Node)) {
-    let mut cluster = Cluster::start(3);
-    let mut nodes = ["first", "second"].map(|name| Node::new(name, &cluster));
+fn fail_over(store: Api, crash: impl FnOnce(&mut Node)) {
+    let flags: &[&str] = if store == Api::V2 { &["--enable-v2"] } else { &[] };
+    let mut cluster = Cluster::start_with(3, flags);
+    let mut nodes = ["first", "second"].map(|name| Node::new(name, &cluster, store));
     nodes[0].start();
     eventually(START_TIMEOUT, "a primary", || nodes[0].is("primary"));
     nodes[1].start();
@@ -73,12 +86,13 @@ struct Node {
     dir: PathBuf,
     log: PathBuf,
     members: Vec<String>,
+    store: Api,
     process: Option<Process>,
 }
 
 impl Node {
     /// A machine that has not been started. Its files are in the folder of the cluster.
-    fn new(name: &'static str, cluster: &Cluster) -> Self {
+    fn new(name: &'static str, cluster: &Cluster, store: Api) -> Self {
         let dir = cluster.path().join(name);
         fs::create_dir(&dir).expect("the folder of the cluster is writable");
         let members = cluster.endpoints().into_iter();
@@ -89,6 +103,7 @@ impl Node {
             dir,
             log: cluster.path().join(format!("{name}.log")),
             members: members.map(|url| url.replace("http://", "")).collect(),
+            store,
             process: None,
         }
     }
@@ -114,10 +129,11 @@ impl Node {
     }
 
     fn settings(&self) -> Value {
+        let section = if self.store == Api::V2 { "etcd" } else { "etcd3" };
         json!({
             "scope": "pair",
             "name": self.name,
-            "etcd3": { "hosts": self.members },
+            (section): { "hosts": self.members },
             "restapi": { "listen": self.api, "connect_address": self.api },
             "bootstrap": {
                 "dcs": {

@@ -187,24 +187,27 @@ pub(super) fn crash_everywhere(host: &mut Host, keys: &Keys, directories: &[&Pat
 }
 
 #[test]
-fn a_deleted_key_of_the_v2_api_does_not_prevent_the_move() {
+fn keys_of_the_v2_api_move_with_the_directory() {
     let (ours, theirs) = (Programs::ours(), Programs::of("3.4.23"));
-    let (mut host, keys) = after_etcd("3.4.23", &[]);
-    for command in [&["set", "old", "value"][..], &["rm", "old"]] {
-        host.member().add_flag("--enable-v2".to_owned());
-        host.serve(&theirs, &keys);
-        let endpoints = format!("--endpoints={}", host.member().client_url);
+    let (mut host, keys) = after_etcd("3.4.23", &["--enable-v2"]);
+    host.serve(&theirs, &keys);
+    let endpoints = format!("--endpoints={}", host.member().client_url);
+    for command in ["set dir/kept value", "mkdir empty", "set old value", "rm old"] {
         let mut etcdctl = Command::new(&theirs.etcdctl);
-        succeed(etcdctl.env_clear().env("ETCDCTL_API", "2").arg(endpoints).args(command));
-        // The commit index becomes durable with the next entry.
-        eventually(PATIENCE, "a put", || host.member().client().put("other", ""));
-        host.member().terminate();
-        host.member().remove_flags("--enable-v2");
-        if command[0] == "set" {
-            host.refuse(&ours, "keys of the v2 API");
-        }
+        etcdctl
+            .env_clear()
+            .env("ETCDCTL_API", "2")
+            .args([endpoints.as_str(), "--total-timeout=1m"]);
+        succeed(etcdctl.args(command.split(' ')));
     }
+    // The commit index becomes durable with the next entry.
+    eventually(PATIENCE, "a put", || host.member().client().put("other", ""));
+    let all = "v2/keys/?recursive=true&sorted=true";
+    let expected = host.member().client().page(all).expect("etcd answers");
+    assert!(expected.1.contains("/dir/kept"), "{expected:?}");
+    host.member().terminate();
     host.serve(&ours, &keys);
+    assert_eq!(host.member().client().page(all), Ok(expected));
 }
 
 #[test]
