@@ -43,4 +43,5 @@ mod tcp_gateway;
 mod traces;
 mod turns;
 mod upgrade;
+mod v2;
 mod websockets;

@@ -32,7 +32,7 @@ const ROWS: [(&str, &str); 15] = [
     ("    host: ticket, waiter, work for the node", "host/src/requests.rs:"),
     ("order: node and raft", "pipeline/src/order.rs:"),
     ("keep: the log", "pipeline/src/log.rs:"),
-    ("apply: state, keyspace, watchers", "pipeline::apply::Applier::apply"),
+    ("apply: state, keyspace, watchers", "pipeline/src/apply.rs:"),
     ("  mvcc: what a key held, and what it holds now", "mvcc::group::Group::put"),
     ("    looked up in the engine", "<backend_lsm::view::LsmView as backend::contract::View>::get"),
     ("  the batch into the engine's memory", "backend_lsm::tree::Tree::write"),

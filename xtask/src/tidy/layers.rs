@@ -45,17 +45,17 @@ const LAYERS: &[Layer] = &[
     layer("crates/raftlog/contract", &[UNITS], &[]),
     layer("crates/transport/contract", &[UNITS], &[]),
     layer("crates/consensus/contract", &[UNITS, "crates/raftlog/contract"], &[]),
-    layer("crates/api/contract", &["crates/etcd/proto"], &[]),
+    layer("crates/core/mvcc", &[UNITS, "crates/etcd/proto", "crates/backend/contract"], &[]),
+    layer("crates/core/v2", &["crates/backend/contract", "crates/core/mvcc"], &[]),
+    layer("crates/api/contract", &["crates/core/v2", "crates/etcd/proto"], &[]),
     // Deterministic state machines.
     layer("crates/core/auth", &[UNITS, "crates/etcd/proto"], &[]),
     layer("crates/core/lease", &[UNITS], &[]),
-    layer("crates/core/mvcc", &[UNITS, "crates/etcd/proto", "crates/backend/contract"], &[]),
     layer(
         "crates/core/node",
         &[UNITS, "crates/etcd/proto", "crates/consensus/contract"],
         &["crates/consensus/raft"],
     ),
-    layer("crates/core/v2", &["crates/backend/contract", "crates/core/mvcc"], &[]),
     layer(
         "crates/core/state",
         &[
@@ -349,6 +349,17 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     layer(
+        "crates/api/v2",
+        &[
+            "crates/api/contract",
+            "crates/api/port",
+            "crates/etcd/go",
+            "crates/etcd/proto",
+            "crates/etcd/urls",
+        ],
+        &[],
+    ),
+    layer(
         "crates/server/server",
         &[
             UNITS,
@@ -358,6 +369,7 @@ const LAYERS: &[Layer] = &[
             "crates/api/gateway",
             "crates/api/grpc",
             "crates/api/port",
+            "crates/api/v2",
             "crates/backend/contract",
             "crates/client/client",
             "crates/consensus/contract",
@@ -385,7 +397,48 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
-    layer("bins/etcdd", &["crates/server/server"], &[]),
+    layer(
+        "crates/server/forwarder",
+        &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls", "crates/server/listen"],
+        &[],
+    ),
+    layer(
+        "crates/api/layers",
+        &["crates/api/contract", "crates/etcd/proto"],
+        &["crates/server/embed"],
+    ),
+    layer(
+        "crates/server/proxy",
+        &[
+            "crates/api/contract",
+            "crates/api/debug",
+            "crates/api/grpc",
+            "crates/api/layers",
+            "crates/api/port",
+            "crates/client/client",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/etcd/urls",
+            "crates/server/listen",
+            "crates/server/metrics",
+            "crates/server/profile",
+        ],
+        &[],
+    ),
+    layer(
+        "bins/etcdd",
+        &[
+            "crates/client/client",
+            "crates/client/cmdline",
+            "crates/etcd/srv",
+            "crates/etcd/tls",
+            "crates/etcd/urls",
+            "crates/server/forwarder",
+            "crates/server/proxy",
+            "crates/server/server",
+        ],
+        &[],
+    ),
     layer(
         "crates/api/files",
         &[
@@ -477,11 +530,6 @@ const LAYERS: &[Layer] = &[
             "crates/transport/contract",
         ],
         &["crates/consensus/raft"],
-    ),
-    layer(
-        "crates/api/layers",
-        &["crates/api/contract", "crates/etcd/proto"],
-        &["crates/server/embed"],
     ),
 ];
 

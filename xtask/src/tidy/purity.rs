@@ -29,6 +29,8 @@ const PURE: &[Pure] = &[
     // `once_cell`: computes the keys that a user can access when they are first needed.
     pure("crates/core/auth", &["bytes", "once_cell"]),
     pure("crates/core/lease", &[]),
+    pure("crates/machine/contract", &["bytes"]),
+    pure("crates/machine/etcd", &[]),
     // `sha2`: a hash stands for the end of a long key.
     pure("crates/core/mvcc", &["bytes", "prost", "sha2"]),
     pure("crates/core/node", &["bytes", "prost"]),
@@ -44,6 +46,7 @@ const PURE: &[Pure] = &[
     pure("crates/core/units", &["bytes"]),
     // `tracing`: log lines, on which nothing depends. `crc32c`: the digest of a repair.
     pure("crates/core/upkeep", &["bytes", "crc32c", "prost", "tracing"]),
+    pure("crates/core/v2", &["bytes", "prost"]),
     pure("crates/core/watch", &["bytes"]),
 ];
 
