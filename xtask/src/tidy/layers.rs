@@ -28,7 +28,7 @@ const UNITS: &str = "crates/core/units";
 const HARNESS: &str = "crates/harness";
 
 /// The lowest layer comes first. To allow another dependency is a design decision: describe it in
-/// `ARCHITECTURE.md` first. Only `server` and `datadir` depend on the crates of parts, and `sim` on
+/// `ARCHITECTURE.md` first. Only `member` and `datadir` depend on the crates of parts, and `sim` on
 /// the parts that it runs.
 const LAYERS: &[Layer] = &[
     layer(HARNESS, &[], &[]),
@@ -40,15 +40,14 @@ const LAYERS: &[Layer] = &[
     layer("crates/etcd/tls", &["crates/etcd/go"], &[]),
     layer("crates/etcd/urls", &[UNITS, "crates/etcd/go"], &[]),
     layer("crates/etcd/locks", &["crates/etcd/proto"], &[]),
-    // Contracts. `consensus` reads the log through the types of `raftlog`.
-    layer("crates/backend/contract", &[UNITS], &[]),
+    // Contracts of the parts. `consensus` reads the log through the types of `raftlog`.
+    layer("crates/backend/contract", &[], &[]),
     layer("crates/raftlog/contract", &[UNITS], &[]),
     layer("crates/transport/contract", &[UNITS], &[]),
     layer("crates/consensus/contract", &[UNITS, "crates/raftlog/contract"], &[]),
-    layer("crates/core/mvcc", &[UNITS, "crates/etcd/proto", "crates/backend/contract"], &[]),
+    // Deterministic state machines, and their contract.
+    layer("crates/core/mvcc", &[UNITS, "crates/backend/contract"], &["crates/etcd/proto"]),
     layer("crates/core/v2", &["crates/backend/contract", "crates/core/mvcc"], &[]),
-    layer("crates/api/contract", &["crates/core/v2", "crates/etcd/proto"], &[]),
-    // Deterministic state machines.
     layer("crates/core/auth", &[UNITS, "crates/etcd/proto"], &[]),
     layer("crates/core/lease", &[UNITS], &[]),
     layer(
@@ -98,6 +97,22 @@ const LAYERS: &[Layer] = &[
             "crates/transport/contract",
         ],
         &[],
+    ),
+    layer(
+        "crates/machine/etcd",
+        &[
+            UNITS,
+            "crates/backend/contract",
+            "crates/core/mvcc",
+            "crates/core/node",
+            "crates/core/pipeline",
+            "crates/core/state",
+            "crates/core/upkeep",
+            "crates/core/watch",
+            "crates/machine/contract",
+            "crates/raftlog/contract",
+        ],
+        &["crates/etcd/proto"],
     ),
     // Code that several parts share.
     layer("crates/storage/home", &["crates/backend/contract"], &[]),
@@ -163,25 +178,38 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
-    // Servers, clients and the simulator.
+    // Code that servers share, and data directories.
     layer("crates/server/metrics", &[], &[]),
     layer("crates/server/profile", &[], &[]),
+    layer("crates/server/identity", &["crates/etcd/go"], &[]),
+    layer("crates/server/listen", &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls"], &[]),
     layer(
-        "crates/machine/etcd",
+        "crates/server/datadir",
         &[
             UNITS,
             "crates/backend/contract",
+            "crates/backend/fjall",
+            "crates/backend/lsm",
+            "crates/backend/redb",
+            "crates/backend/rocksdb",
+            "crates/backend/sled",
+            "crates/consensus/contract",
             "crates/core/mvcc",
-            "crates/core/node",
-            "crates/core/pipeline",
             "crates/core/state",
-            "crates/core/upkeep",
-            "crates/core/watch",
-            "crates/machine/contract",
+            "crates/core/v2",
+            "crates/etcd/bolt",
+            "crates/etcd/go",
+            "crates/etcd/proto",
+            "crates/etcd/urls",
             "crates/raftlog/contract",
+            "crates/raftlog/rocksdb",
+            "crates/raftlog/sled",
+            "crates/raftlog/wal",
+            "crates/storage/home",
         ],
-        &["crates/etcd/proto"],
+        &[],
     ),
+    // Crates that run the pipeline: with threads, or in a simulation.
     layer(
         "crates/machine/hosting",
         &[
@@ -195,6 +223,21 @@ const LAYERS: &[Layer] = &[
             "crates/transport/contract",
         ],
         &[],
+    ),
+    layer(
+        "crates/machine/replica",
+        &[
+            UNITS,
+            "crates/backend/contract",
+            "crates/consensus/contract",
+            "crates/core/node",
+            "crates/core/pipeline",
+            "crates/machine/contract",
+            "crates/machine/hosting",
+            "crates/raftlog/contract",
+            "crates/transport/contract",
+        ],
+        &["crates/consensus/raft"],
     ),
     layer(
         "crates/server/host",
@@ -243,86 +286,9 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
-    layer(
-        "crates/client/client",
-        &[
-            "crates/api/contract",
-            "crates/etcd/bolt",
-            "crates/etcd/locks",
-            "crates/etcd/proto",
-            "crates/etcd/tls",
-            "crates/etcd/urls",
-        ],
-        &[],
-    ),
-    layer(
-        "crates/client/backup",
-        &[
-            "crates/client/client",
-            "crates/etcd/bolt",
-            "crates/etcd/go",
-            "crates/etcd/proto",
-            "crates/etcd/tls",
-            "crates/storage/home",
-        ],
-        &[],
-    ),
-    layer("crates/client/cmdline", &["crates/etcd/go"], &[]),
-    layer("crates/server/identity", &["crates/etcd/go"], &[]),
+    // The contract of the client API, its front ends, and its implementations besides `client`.
+    layer("crates/api/contract", &["crates/core/v2", "crates/etcd/proto"], &[]),
     layer("crates/api/port", &["crates/api/contract", "crates/etcd/proto"], &[]),
-    layer(
-        "crates/server/api",
-        &[
-            UNITS,
-            "crates/api/contract",
-            "crates/api/port",
-            "crates/core/state",
-            "crates/core/watch",
-            "crates/etcd/go",
-            "crates/etcd/proto",
-            "crates/etcd/urls",
-            "crates/server/host",
-            "crates/server/identity",
-            "crates/server/metrics",
-        ],
-        &[
-            "crates/api/concurrency",
-            "crates/api/gateway",
-            "crates/api/grpc",
-            "crates/backend/contract",
-            "crates/consensus/raft",
-            "crates/core/mvcc",
-            "crates/raftlog/contract",
-            "crates/transport/contract",
-        ],
-    ),
-    layer("crates/server/listen", &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls"], &[]),
-    layer(
-        "crates/server/datadir",
-        &[
-            UNITS,
-            "crates/backend/contract",
-            "crates/backend/fjall",
-            "crates/backend/lsm",
-            "crates/backend/redb",
-            "crates/backend/rocksdb",
-            "crates/backend/sled",
-            "crates/consensus/contract",
-            "crates/core/mvcc",
-            "crates/core/state",
-            "crates/core/v2",
-            "crates/etcd/bolt",
-            "crates/etcd/go",
-            "crates/etcd/proto",
-            "crates/etcd/urls",
-            "crates/raftlog/contract",
-            "crates/raftlog/rocksdb",
-            "crates/raftlog/sled",
-            "crates/raftlog/wal",
-            "crates/storage/home",
-        ],
-        &[],
-    ),
     layer(
         "crates/api/concurrency",
         &["crates/api/contract", "crates/etcd/locks", "crates/etcd/proto"],
@@ -359,6 +325,88 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
+    layer(
+        "crates/api/layers",
+        &["crates/api/contract", "crates/etcd/proto"],
+        &["crates/server/embed"],
+    ),
+    layer(
+        "crates/api/files",
+        &[
+            UNITS,
+            "crates/api/contract",
+            "crates/core/state",
+            "crates/etcd/proto",
+            "crates/server/datadir",
+        ],
+        &["crates/server/embed"],
+    ),
+    layer(
+        "crates/server/api",
+        &[
+            UNITS,
+            "crates/api/contract",
+            "crates/api/port",
+            "crates/core/state",
+            "crates/core/watch",
+            "crates/etcd/go",
+            "crates/etcd/proto",
+            "crates/etcd/urls",
+            "crates/server/host",
+            "crates/server/identity",
+            "crates/server/metrics",
+        ],
+        &[
+            "crates/api/concurrency",
+            "crates/api/gateway",
+            "crates/api/grpc",
+            "crates/backend/contract",
+            "crates/consensus/raft",
+            "crates/core/mvcc",
+            "crates/raftlog/contract",
+            "crates/transport/contract",
+        ],
+    ),
+    // Clients.
+    layer(
+        "crates/client/client",
+        &[
+            "crates/api/contract",
+            "crates/etcd/bolt",
+            "crates/etcd/locks",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/etcd/urls",
+        ],
+        &[],
+    ),
+    layer(
+        "crates/client/backup",
+        &[
+            "crates/client/client",
+            "crates/etcd/bolt",
+            "crates/etcd/go",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/storage/home",
+        ],
+        &[],
+    ),
+    layer(
+        "crates/client/tools",
+        &[
+            "crates/client/client",
+            "crates/etcd/go",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/etcd/urls",
+        ],
+        &[],
+    ),
+    layer("crates/client/v2", &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls"], &[]),
+    layer("crates/client/objects", &[], &[]),
+    layer("crates/client/cmdline", &["crates/etcd/go"], &[]),
+    // Servers. The first row is the crate `member`, and the second one is the crate `server`.
     layer(
         "crates/server/server",
         &[
@@ -398,14 +446,17 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     layer(
-        "crates/server/forwarder",
-        &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls", "crates/server/listen"],
-        &[],
-    ),
-    layer(
-        "crates/api/layers",
-        &["crates/api/contract", "crates/etcd/proto"],
-        &["crates/server/embed"],
+        "crates/server/embed",
+        &["crates/etcd/proto", "crates/server/profile", "crates/server/server"],
+        &[
+            "crates/api/contract",
+            "crates/backend/contract",
+            "crates/client/client",
+            "crates/core/state",
+            "crates/etcd/tls",
+            "crates/server/host",
+            "crates/transport/contract",
+        ],
     ),
     layer(
         "crates/server/proxy",
@@ -426,6 +477,12 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     layer(
+        "crates/server/forwarder",
+        &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls", "crates/server/listen"],
+        &[],
+    ),
+    // Programs.
+    layer(
         "bins/etcdd",
         &[
             "crates/client/client",
@@ -439,30 +496,6 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
-    layer(
-        "crates/api/files",
-        &[
-            UNITS,
-            "crates/api/contract",
-            "crates/core/state",
-            "crates/etcd/proto",
-            "crates/server/datadir",
-        ],
-        &["crates/server/embed"],
-    ),
-    layer("crates/client/objects", &[], &[]),
-    layer(
-        "crates/client/tools",
-        &[
-            "crates/client/client",
-            "crates/etcd/go",
-            "crates/etcd/proto",
-            "crates/etcd/tls",
-            "crates/etcd/urls",
-        ],
-        &[],
-    ),
-    layer("crates/client/v2", &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls"], &[]),
     layer(
         "bins/etcdctl",
         &[
@@ -503,34 +536,6 @@ const LAYERS: &[Layer] = &[
     layer("integration", &[HARNESS, "crates/etcd/proto"], &["crates/etcd/tls"]),
     layer("benches/load", &["crates/etcd/proto", "integration"], &[]),
     layer("xtask", &[], &[]),
-    layer(
-        "crates/server/embed",
-        &["crates/etcd/proto", "crates/server/profile", "crates/server/server"],
-        &[
-            "crates/api/contract",
-            "crates/backend/contract",
-            "crates/client/client",
-            "crates/core/state",
-            "crates/etcd/tls",
-            "crates/server/host",
-            "crates/transport/contract",
-        ],
-    ),
-    layer(
-        "crates/machine/replica",
-        &[
-            UNITS,
-            "crates/backend/contract",
-            "crates/consensus/contract",
-            "crates/core/node",
-            "crates/core/pipeline",
-            "crates/machine/contract",
-            "crates/machine/hosting",
-            "crates/raftlog/contract",
-            "crates/transport/contract",
-        ],
-        &["crates/consensus/raft"],
-    ),
 ];
 
 pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
