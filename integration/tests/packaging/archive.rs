@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 40] = [
+const CONTENTS: [&str; 44] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -39,14 +39,18 @@ const CONTENTS: [&str; 40] = [
     "docs/decisions.md",
     "docs/diagnostics.md",
     "docs/embedding.md",
+    "docs/front-ends.md",
     "docs/inspecting.md",
     "docs/install.md",
     "docs/kubernetes.md",
     "docs/operations.md",
     "docs/performance.md",
+    "docs/proxy.md",
+    "docs/state-machines.md",
     "docs/storage-and-transport.md",
     "docs/testing.md",
     "docs/tls.md",
+    "docs/v2.md",
     "etcd",
     "etcdctl",
     "etcdd",
