@@ -19,7 +19,9 @@ use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time;
@@ -30,7 +32,7 @@ use crate::reloading::Reloading;
 use crate::secured::Secured;
 use crate::verify::{OfServers, Refusal, Rules};
 use crate::words::{Failure, in_words};
-use crate::{Error, Handshake, Refused, Settings, read};
+use crate::{Error, Handshake, Pair, Refused, Settings, read};
 
 /// The default ports of URLs.
 const HTTP_PORT: u16 = 80;
@@ -69,6 +71,9 @@ enum Route {
     UnixSocket(PathBuf),
 }
 
+/// Reads the certificate that a connector presents, and its key.
+type ReadIdentity = fn(&Pair, &CryptoProvider) -> Result<Arc<SingleCertAndKey>, Error>;
+
 /// A connection: TCP or a Unix socket, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -79,11 +84,23 @@ impl Connector {
     /// does not read the files yet. [`config`](Self::config) tells whether they are usable.
     #[must_use]
     pub fn new(settings: &Settings, protocols: &[&[u8]]) -> Self {
+        Self::presenting(read::identity, settings, protocols)
+    }
+
+    /// The same as [`new`](Self::new), but it never presents a certificate with a common name,
+    /// which members take for the name of a user. Such a certificate makes the files unusable, also
+    /// if it replaces another one.
+    #[must_use]
+    pub fn anonymous(settings: &Settings, protocols: &[&[u8]]) -> Self {
+        Self::presenting(read::anonymous_identity, settings, protocols)
+    }
+
+    fn presenting(identity: ReadIdentity, settings: &Settings, protocols: &[&[u8]]) -> Self {
         let files = settings.files_of_clients();
         let server_name = settings.server_name.clone();
         let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
-        let make = move || Prepared::read(&settings, &protocols);
+        let make = move || Prepared::read(identity, &settings, &protocols);
         let prepared = Arc::new(Reloading::new(files, make));
         Self {
             prepared,
@@ -312,13 +329,17 @@ struct Prepared {
 }
 
 impl Prepared {
-    fn read(settings: &Settings, application_protocols: &[Vec<u8>]) -> Result<Self, Error> {
+    fn read(
+        identity: ReadIdentity,
+        settings: &Settings,
+        application_protocols: &[Vec<u8>],
+    ) -> Result<Self, Error> {
         let provider = settings.protocol.provider();
         let algorithms = provider.signature_verification_algorithms;
         let rules = || Rules::read(settings, algorithms).map(Arc::new);
         let servers = (!settings.trusts_any_server).then(rules).transpose()?;
         let own = settings.client.as_ref().or(settings.own.as_ref());
-        let own = own.map(|pair| read::identity(pair, &provider)).transpose()?;
+        let own = own.map(|pair| identity(pair, &provider)).transpose()?;
         // `configure` replaces this verifier for each handshake, to find out why it refuses a
         // certificate.
         let verifier = OfServers::new(servers.as_ref(), algorithms, &Refusal::default());

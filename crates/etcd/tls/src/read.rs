@@ -13,7 +13,7 @@ use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 
 use crate::x509::{Authorities, Certificate, Reader, SEQUENCE, significant};
-use crate::{Error, Pair};
+use crate::{Error, Names, Pair};
 
 /// The beginning of each PEM block.
 const PEM_BEGIN: &[u8] = b"-----BEGIN";
@@ -26,7 +26,30 @@ pub(crate) fn identity(
     pair: &Pair,
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, Error> {
+    with_key(certificates(&pair.certificate)?, pair, provider)
+}
+
+/// The same, for a certificate that must not have a common name. The error has etcd's text.
+pub(crate) fn anonymous_identity(
+    pair: &Pair,
+    provider: &CryptoProvider,
+) -> Result<Arc<SingleCertAndKey>, Error> {
+    // The file is read once, so the certificate that is checked is the one that is presented.
     let certificates = certificates(&pair.certificate)?;
+    let names = Names::of(&certificates[0]).map_err(|why| Error::content(&pair.certificate, why));
+    let (name, file) = (names?.common_name, pair.certificate.display());
+    if !name.is_empty() {
+        return Err(Error::Tls(format!("cert has non empty Common Name ({name}): {file}")));
+    }
+    with_key(certificates, pair, provider)
+}
+
+/// Adds the key of a pair to its certificates.
+fn with_key(
+    certificates: Vec<CertificateDer<'static>>,
+    pair: &Pair,
+    provider: &CryptoProvider,
+) -> Result<Arc<SingleCertAndKey>, Error> {
     let wrong = |why| Error::content(&pair.certificate, why);
     let own = Certificate::read(&certificates[0]).map_err(wrong)?;
     let key = private_key(&pair.key, provider)?;

@@ -223,6 +223,24 @@ async fn certificates_can_be_replaced_and_unusable_ones_are_ignored() {
 }
 
 #[tokio::test]
+async fn an_anonymous_connector_never_presents_a_common_name() {
+    let world = World::new();
+    let allowed = Allowed::CommonNames(vec!["root".to_owned()]);
+    let of_all = acceptor(&world.ordinary("server"));
+    let of_root = acceptor(&Settings { allowed, ..world.ordinary("other") });
+    let client = world.settings(Some(world.certify("client", Subject::here(""))));
+    let anonymous = Connector::anonymous(&client, &[b"h2"]);
+    assert_eq!(shake(&of_all, &anonymous).await, ACCEPTED);
+
+    world.certify("client", Subject::here("root"));
+    assert_eq!(shake(&of_root, &connector(&client)).await, ACCEPTED);
+    assert!(shake(&of_root, &anonymous).await.0.is_err());
+    assert_eq!(shake(&of_all, &anonymous).await, ACCEPTED, "the former one is still in use");
+    let error = Connector::anonymous(&client, &[]).config().expect_err("it has a name");
+    assert!(error.to_string().starts_with("cert has non empty Common Name (root)"), "{error}");
+}
+
+#[tokio::test]
 async fn only_enabled_versions_are_used() {
     let world = World::new();
     let at_least = |min: &str, max: &str| Settings {
