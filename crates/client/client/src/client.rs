@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::pool::Pool;
+use crate::pool::{CommonName, Pool};
 use crate::tokens::{Credentials, Token, Tokens};
 use crate::watch::Sessions;
 
@@ -81,7 +81,18 @@ impl Client {
     /// When there is no endpoint, when an endpoint is invalid, or when the TLS files or the
     /// credentials cannot be used. Members check credentials later.
     pub fn new(options: Options) -> Result<Self, Error> {
-        Self::of(Arc::new(Pool::new(&options)?), options)
+        Self::connecting(options, CommonName::Allowed)
+    }
+
+    /// Creates a client for [`Client::remote`]. It never presents a certificate with a common name,
+    /// and neither do the clients that are made from it. If such a certificate replaces its own, it
+    /// logs that and keeps the former one.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::new`], and when the certificate has a common name.
+    pub fn for_proxy(options: Options) -> Result<Self, Error> {
+        Self::connecting(options, CommonName::Refused)
     }
 
     /// Creates a client that calls an implementation of the contract, without a socket: for example
@@ -92,6 +103,10 @@ impl Client {
     pub fn over(services: Services) -> Self {
         Self::of(Arc::new(Pool::over(services)), Options::new(Vec::<String>::new()))
             .expect("only credentials can be invalid, and there are none")
+    }
+
+    fn connecting(options: Options, common_name: CommonName) -> Result<Self, Error> {
+        Self::of(Arc::new(Pool::new(&options, common_name)?), options)
     }
 
     fn of(pool: Arc<Pool>, options: Options) -> Result<Self, Error> {
@@ -131,7 +146,7 @@ impl Client {
         let client = if options.endpoints.is_empty() {
             Self::of(Arc::clone(&self.pool), options)?
         } else {
-            Self::new(Options { endpoints, ..options })?
+            Self::connecting(Options { endpoints, ..options }, self.pool.common_name)?
         };
         // All members accept the same tokens.
         client.tokens.adopt(&self.tokens);
@@ -147,7 +162,8 @@ impl Client {
     /// As [`Client::new`]. The client then keeps its endpoints.
     pub fn redirect(&self, endpoints: Vec<String>) -> Result<(), Error> {
         if !self.options.endpoints.is_empty() {
-            self.pool.replace(Pool::new(&Options { endpoints, ..(*self.options).clone() })?);
+            let options = Options { endpoints, ..(*self.options).clone() };
+            self.pool.replace(Pool::new(&options, self.pool.common_name)?);
         }
         Ok(())
     }

@@ -45,6 +45,15 @@ pub(crate) struct Pool {
     turns: Mutex<Turns>,
     /// The caller that the client's own calls begin with. They share its connection.
     anonymous: Caller,
+    /// The rule for its certificate. Pools that are made from this one keep it.
+    pub(crate) common_name: CommonName,
+}
+
+/// Whether the client's certificate may have a common name, which members take for its user.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CommonName {
+    Allowed,
+    Refused,
 }
 
 #[derive(Debug)]
@@ -70,15 +79,19 @@ impl Pool {
     ///
     /// When there is no endpoint, when an endpoint is invalid, or when the TLS files cannot be
     /// used.
-    pub(crate) fn new(options: &Options) -> Result<Self, Error> {
+    pub(crate) fn new(options: &Options, common_name: CommonName) -> Result<Self, Error> {
         if options.endpoints.is_empty() {
             return Err(Error::Endpoint {
                 endpoint: String::new(),
                 why: "at least one endpoint is needed",
             });
         }
-        let connector = Connector::new(&options.tls.clone().unwrap_or_default(), &[b"h2"])
-            .with_connect_timeout(options.connect_timeout);
+        let settings = options.tls.clone().unwrap_or_default();
+        let connector = match common_name {
+            CommonName::Allowed => Connector::new(&settings, &[b"h2"]),
+            CommonName::Refused => Connector::anonymous(&settings, &[b"h2"]),
+        };
+        let connector = connector.with_connect_timeout(options.connect_timeout);
         if options.tls.is_some() {
             // This reports unusable files at once. Otherwise only the first call would fail.
             connector.config().map_err(Error::Tls)?;
@@ -89,17 +102,17 @@ impl Pool {
             .enumerate()
             .map(|(member, endpoint)| link(member, endpoint, options, &connector).map(Arc::new))
             .collect::<Result<_, _>>()?;
-        Ok(Self::of(links))
+        Ok(Self::of(links, common_name))
     }
 
     /// A pool whose only member is an implementation of the contract.
     pub(crate) fn over(services: Services) -> Self {
-        Self::of(vec![Arc::new(Link { member: 0, services, sockets: None })])
+        Self::of(vec![Arc::new(Link { member: 0, services, sockets: None })], CommonName::Allowed)
     }
 
-    fn of(links: Vec<Arc<Link>>) -> Self {
+    fn of(links: Vec<Arc<Link>>, common_name: CommonName) -> Self {
         let turns = Turns { next: 0, avoided_until: vec![None; links.len()], links };
-        Self { turns: Mutex::new(turns), anonymous: Caller::default() }
+        Self { turns: Mutex::new(turns), anonymous: Caller::default(), common_name }
     }
 
     /// Takes the members of another pool instead of its own.

@@ -31,7 +31,7 @@ impl Client {
     ///
     /// Each call has the token of its caller, and never this client's credentials. **But members
     /// may take the common name in this client's TLS certificate for the user of a caller without a
-    /// token.** A proxy must therefore use a certificate without a common name.
+    /// token.** A proxy must therefore create its client with [`Client::for_proxy`].
     ///
     /// The [guide](crate::guide) describes timeouts and streams.
     #[must_use]
