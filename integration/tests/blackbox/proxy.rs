@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use futures_util::stream;
-use harness::soon;
+use harness::{own_host, soon};
 use integration::{
     Client, Cluster, Consistency, Etcdctl, PATIENCE, Process, Relay, Server, Tools, eventually,
     free_address,
@@ -222,6 +222,29 @@ fn pages_and_calls_tell_whether_the_cluster_is_reachable() {
 }
 
 #[test]
+fn the_cache_the_list_and_existing_watchers_need_no_leader() {
+    let mut cluster = Cluster::start(2);
+    let flags = ["--resolver-prefix=proxies", "--resolver-ttl=600"];
+    let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints()[..1], &flags);
+    let (mut client, mut direct) = (proxy.client(), cluster.members[0].client());
+    let other = r#"{"Addr":"other:1","Metadata":"{\"name\":\"other\"}"}"#;
+    eventually(PATIENCE, "a put", || direct.put("proxies/other:1", other));
+    let mut watchers = Watchers::create(&proxy.url, 1);
+    eventually(PATIENCE, "a read", || client.get("proxies/other:1", Consistency::Linearizable));
+
+    cluster.members[1].kill();
+    wait_for_metric(&direct, "metrics", "etcd_server_has_leader 0");
+    assert_eq!(value(&mut client, "proxies/other:1", Consistency::Serializable), other);
+    wait_for_metric(&client, "proxy/metrics", "etcd_grpc_proxy_cache_hits_total 1");
+    let etcdctl = cluster.etcdctl("3.7").to(std::slice::from_ref(&proxy.url));
+    assert!(etcdctl.run(&["member", "list"]).contains("other:1"));
+
+    cluster.members[1].start();
+    eventually(PATIENCE, "a put", || direct.put("w/a", "1"));
+    assert_eq!(watchers.receive().events.len(), 1);
+}
+
+#[test]
 fn proxies_list_each_other_until_they_stop() {
     let cluster = Cluster::start(1);
     let flags = ["--resolver-prefix=proxies", "--resolver-ttl=600"];
@@ -262,12 +285,14 @@ fn clients_reach_a_proxy_with_its_own_certificate() {
 }
 
 #[test]
-fn the_proxy_reaches_a_cluster_that_requires_certificates() {
-    let mut cluster = Cluster::prepare_secured(Server::under_test(), 1, &[]);
+fn the_certificate_of_the_proxy_never_names_a_user() {
+    let mut cluster = Cluster::prepare_secured(Server::under_test(), 1, &["--bcrypt-cost=4"]);
     let (authority, folder) = (Authority::new("ca"), cluster.path().to_owned());
     let ca = folder.join("ca.pem");
     fs::write(&ca, authority.certificate()).expect("it can be written");
-    authority.certify(Subject::here("member")).write(&folder, "member");
+    let host = own_host();
+    let member = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("member") };
+    authority.certify(member).write(&folder, "member");
     for flag in harness::member_tls_flags(&folder, "member") {
         cluster.members[0].add_flag(flag);
     }
@@ -275,8 +300,22 @@ fn the_proxy_reaches_a_cluster_that_requires_certificates() {
     let nameless = authority.certify(Subject::here("")).write(&folder, "proxy");
     let flags = [("cacert", ca), ("cert", nameless.certificate), ("key", nameless.key)]
         .map(|(name, file)| format!("--{name}={}", file.display()));
-    let (proxy, _) = start(&cluster, &flags.each_ref().map(String::as_str));
+    let (proxy, etcdctl) = start(&cluster, &flags.each_ref().map(String::as_str));
     proxy.client().put("a", "1").expect("the member accepts the proxy");
+    etcdctl.run(&["user", "add", "root:r"]);
+    etcdctl.run(&["auth", "enable"]);
+
+    // The proxy reads the renewed files for its next connection.
+    authority.certify(Subject::here("root")).write(&folder, "proxy");
+    cluster.members[0].restart();
+    eventually(PATIENCE, "a refusal", || match proxy.client().put("a", "2") {
+        Ok(_) => panic!("a client without a token is root"),
+        Err(failure) if failure.says("permission denied") || failure.says("user name is empty") => {
+            Ok(())
+        }
+        Err(failure) => Err(failure),
+    });
+    proxy.wait_for_log("cert has non empty Common Name (root)");
     wait_for_metric(&proxy.client(), "metrics", "etcd_server_has_leader 1");
 }
 

@@ -1,6 +1,5 @@
 //! The settings of a proxy, and why it can fail to start.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use listen::{BindError, Keepalive};
@@ -86,18 +85,10 @@ pub enum Error {
     /// An address cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// An endpoint is invalid, or the TLS files for the cluster cannot be used.
+    /// An endpoint is invalid, or the TLS files for the cluster cannot be used, for example because
+    /// the certificate has a common name.
     #[error(transparent)]
     Cluster(#[from] client::Error),
-    /// Members would take the name in the proxy's certificate for the user of each client that has
-    /// no token. The text is etcd's.
-    #[error("cert has non empty Common Name ({name}): {}", .file.display())]
-    CommonName {
-        /// The common name.
-        name: String,
-        /// The file with the certificate.
-        file: PathBuf,
-    },
     /// Profiles are configured, but the program does not contain them.
     #[error("--enable-pprof is not compiled in: build with the feature profile")]
     NoProfiles,

@@ -8,7 +8,7 @@
 //! # Invariants
 //!
 //! - The proxy has no user. Each call carries the token of its caller, and the cluster decides. So
-//!   the proxy does not start with a client certificate that has a common name.
+//!   the proxy never presents a client certificate that has a common name.
 //! - It stores nothing on disk.
 //!
 //! # What it does not know

@@ -89,7 +89,9 @@ impl Proxies {
     async fn list(&self) -> Vec<pb::Member> {
         let mut members = Vec::new();
         if let Some(Registration { prefix, .. }) = &self.registration {
-            match self.client.get(Get::new(Keys::prefix(format!("{prefix}/")))).await {
+            // Clients also ask for the list while the cluster has no leader.
+            let get = Get::new(Keys::prefix(format!("{prefix}/"))).serializable();
+            match self.client.get(get).await {
                 Ok(found) => members.extend(found.kvs.iter().filter_map(|kv| parse(&kv.value))),
                 Err(error) => {
                     warn!("prefix" = prefix, "error" = %error, "failed to resolve prefix")

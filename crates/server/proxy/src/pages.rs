@@ -45,8 +45,10 @@ pub(crate) struct Pages {
     pub(crate) cluster: Client,
     /// A client whose requests pass all layers of the proxy.
     pub(crate) proxy: Client,
-    /// The settings with which pages of members are requested.
-    pub(crate) tls: Option<tls::Settings>,
+    /// Opens the connections on which pages of members are requested.
+    pub(crate) connector: Connector,
+    /// Whether endpoints without a scheme use TLS.
+    pub(crate) has_tls: bool,
     pub(crate) calls: Grpc,
     pub(crate) counters: Arc<Counters>,
 }
@@ -97,7 +99,7 @@ fn health(checked: Result<(), String>) -> Response {
 /// The metrics of the first member that answers.
 async fn cluster_metrics(State(pages): State<Arc<Pages>>) -> Response {
     for endpoint in pages.cluster.endpoints() {
-        let error = match timeout(FETCHING, fetch(endpoint, pages.tls.as_ref())).await {
+        let error = match timeout(FETCHING, fetch(&pages, endpoint)).await {
             Ok(Ok(text)) => {
                 return ([(header::CONTENT_TYPE, METRICS_FORMAT)], text).into_response();
             }
@@ -109,11 +111,11 @@ async fn cluster_metrics(State(pages): State<Arc<Pages>>) -> Response {
     failure(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error\n".to_owned())
 }
 
-async fn fetch(endpoint: &str, tls: Option<&tls::Settings>) -> Result<Bytes, BoxError> {
-    let Target { uri, socket } = Target::parse(endpoint, tls.is_some())?;
+async fn fetch(pages: &Pages, endpoint: &str) -> Result<Bytes, BoxError> {
+    let Target { uri, socket } = Target::parse(endpoint, pages.has_tls)?;
     let uri: Uri = uri.parse()?;
     let host = uri.authority().ok_or("the endpoint has no host")?.to_string();
-    let mut connector = Connector::new(&tls.cloned().unwrap_or_default(), &[b"http/1.1"]);
+    let mut connector = pages.connector.clone();
     if let Some(path) = socket {
         connector = connector.with_unix_socket(path);
     }

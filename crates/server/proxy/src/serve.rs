@@ -37,6 +37,7 @@ pub async fn start(
     stop: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()>, Error> {
     let cluster = upstream::client(config.cluster.clone())?;
+    let connector = upstream::page_connector(&config.cluster)?;
     let profiles = if config.profiles { profile_pages()? } else { Router::new() };
     let (listening, options) = listen_at(&config.listen, &config).await?;
     let address = config.listen.iter().map(Url::address).collect::<Vec<_>>().join(",");
@@ -54,8 +55,15 @@ pub async fn start(
         front.tracers.push(Arc::new(CallLines));
     }
     let (proxy, calls) = (Client::over(services.clone()), Grpc::new(services, front));
-    let tls = config.cluster.tls.clone();
-    let pages = Pages { cluster: cluster.clone(), proxy, tls, calls: calls.clone(), counters };
+    let has_tls = config.cluster.tls.is_some();
+    let pages = Pages {
+        cluster: cluster.clone(),
+        proxy,
+        connector,
+        has_tls,
+        calls: calls.clone(),
+        counters,
+    };
     let pages = pages.router();
     let port = Port::new(calls, Access::default()).with_router(pages.clone().merge(profiles));
     let service = move |listen::Client { address, certificate, is_secure }| {

@@ -1,13 +1,10 @@
 //! The connections to the cluster.
 
 use std::future::pending;
-use std::path::Path;
 use std::time::Duration;
 
 use client::{Client, Consistency, Options};
-use tls::Names;
-use tls::rustls::pki_types::CertificateDer;
-use tls::rustls::pki_types::pem::PemObject;
+use tls::Connector;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -19,25 +16,19 @@ pub(crate) const RETRYING: Duration = Duration::from_secs(3);
 
 /// Creates the client of the cluster. It connects when it is first used.
 pub(crate) fn client(mut options: Options) -> Result<Client, Error> {
-    let pair = options.tls.as_ref().and_then(|tls| tls.client.as_ref().or(tls.own.as_ref()));
-    let certificate = pair.map(|pair| pair.certificate.clone());
     // The front end limits requests. A namespace makes them longer, once for each key.
     options.send_bytes_max = i32::MAX as usize;
-    let client = Client::new(options)?;
-    if let Some(file) = certificate {
-        let name = common_name(&file)?;
-        if !name.is_empty() {
-            return Err(Error::CommonName { name, file });
-        }
-    }
-    Ok(client)
+    Ok(Client::for_proxy(options)?)
 }
 
-fn common_name(file: &Path) -> Result<String, tls::Error> {
-    let unusable = |why: String| tls::Error::Content { path: file.to_owned(), why };
-    let certificate =
-        CertificateDer::from_pem_file(file).map_err(|why| unusable(why.to_string()))?;
-    Ok(Names::of(&certificate).map_err(unusable)?.common_name)
+/// Creates the connector with which pages of members are requested.
+pub(crate) fn page_connector(options: &Options) -> Result<Connector, Error> {
+    let connector = Connector::anonymous(&options.tls.clone().unwrap_or_default(), &[b"http/1.1"]);
+    if options.tls.is_some() {
+        // These contents of the files stay in use if later ones are refused.
+        connector.config()?;
+    }
+    Ok(connector)
 }
 
 /// Makes the client URLs of the voters the client's endpoints, after each interval. Never returns.
