@@ -11,12 +11,12 @@ use hosting::{
     entropy, read_entries, unix_ms,
 };
 use machine::kit::{Command, founding_entries};
-use node::{Event, Marker, Node, ReadTicket, Ticket, Urgency};
+use node::{Event, Marker, Node, ReadTicket, Ticket, Urgency, decode_change};
 use parking_lot::Mutex;
 use pipeline::{
     Applier, LogWriter, OrderWork, Orderer, StateWork, run_applier, run_log_writer, run_orderer,
 };
-use raftlog::Opened;
+use raftlog::{LogReader, Opened};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use transport::{Sink, Transport};
@@ -26,6 +26,9 @@ use crate::config::Config;
 use crate::environment::{BasicMachine, OldEntries, Shared};
 use crate::error::{RequestError, StopReason};
 use crate::inbox::Inbox;
+
+/// More than the founding entries of any cluster. There are at most 65,536, of 15 bytes each.
+const FOUNDING_BYTES_MAX: usize = 1 << 20;
 
 /// A running member. Its futures need a Tokio runtime with timers.
 ///
@@ -220,10 +223,6 @@ fn prepare(
     applied: &Marker,
 ) -> Result<(Spool, consensus::Start), StopReason> {
     let voters = config.voters(log.identity.node)?;
-    if let Some(voter) = applied.conf_state.voters.iter().find(|voter| !voters.contains(voter)) {
-        let problem = format!("the list of members lacks {voter}, a voter of the cluster");
-        return Err(StopReason::Config(problem));
-    }
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(StopReason::io("opening the folder for snapshots"))?;
     // Founding sets term 1, so this also completes a first start that a crash has interrupted.
@@ -234,7 +233,29 @@ fn prepare(
         let (first, last) = (log.marker.position.index.next(), log.last.index);
         StopReason::LogAndMachineMismatch { applied: applied.position.index, first, last }
     })?;
+    // Members that are only added to the list would found a second cluster with the same id, and
+    // its leader would mix its entries into this log.
+    let founders = founders(&*log.log.reader(), applied)?;
+    if founders != voters {
+        let ids = founders.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let problem = format!("the list of members must have the ids of the first start: {ids}");
+        return Err(StopReason::Config(problem));
+    }
     // Until here, the file explains why the state machine is ahead of the log.
     spool.installed().map_err(StopReason::io("removing an installed snapshot"))?;
     Ok((spool, start))
+}
+
+/// The sorted ids of the members with which the cluster was founded.
+fn founders(log: &dyn LogReader, applied: &Marker) -> Result<Vec<NodeId>, StopReason> {
+    let mut founders = applied.conf_state.voters.clone();
+    // The state machine may lack founding entries. Only they have term 1.
+    let (first, (_, last)) = (applied.position.index.next(), log.bounds());
+    if applied.position.term <= Term(1) && first <= last {
+        let entries = read_entries(log, first, last, FOUNDING_BYTES_MAX)?;
+        let founding = entries.iter().take_while(|entry| entry.term == Term(1));
+        let changes = founding.filter_map(|entry| decode_change(entry.kind, &entry.data).ok());
+        founders.extend(changes.flat_map(|change| change.steps).map(|step| step.node));
+    }
+    Ok(founders)
 }

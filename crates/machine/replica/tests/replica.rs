@@ -71,3 +71,26 @@ fn an_invalid_list_of_members_is_rejected() {
         assert!(matches!(Disks::new().start(members), Err(StopReason::Config(_))), "{members:?}");
     }
 }
+
+#[tokio::test]
+async fn a_later_start_with_other_members_is_rejected_and_changes_nothing() {
+    let is_rejected =
+        |disks: &Disks, members: &[u64]| matches!(disks.start(members), Err(StopReason::Config(_)));
+    let disks = Disks::new();
+    let replica = disks.start(&[1]).expect("the member starts");
+    soon(replica.propose(b"first")).await.expect("the command is applied");
+    drop(replica);
+    // After this crash, only the log knows the members.
+    disks.engine.crash(0);
+    assert!(is_rejected(&disks, &[1, 2]));
+    let replica = disks.start(&[1]).expect("the member starts again");
+    assert_eq!(soon(replica.propose(b"second")).await, Ok("first".into()));
+    drop(replica);
+    assert!(is_rejected(&disks, &[1, 2]));
+
+    let disks = Disks::new();
+    drop(disks.start(&[2, 1]).expect("the member starts"));
+    disks.engine.crash(0);
+    assert!(is_rejected(&disks, &[1]) && is_rejected(&disks, &[1, 3]));
+    assert!(disks.start(&[1, 2]).is_ok());
+}
