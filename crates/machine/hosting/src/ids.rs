@@ -25,6 +25,14 @@ impl Ids {
         Self { prefix: member.0 << COUNTED_BITS, counted: AtomicU64::new(unix_ms << 8) }
     }
 
+    /// Ids that count up from a random number instead of the time. A member can then restart within
+    /// a millisecond, or after its clock was set back.
+    pub fn random(member: NodeId) -> Self {
+        // The highest bit stays clear, so that the counter does not overflow.
+        let counted = entropy() >> (u64::BITS - COUNTED_BITS + 1);
+        Self { counted: AtomicU64::new(counted), ..Self::new(member, 0) }
+    }
+
     /// The next id. It is never 0, which stands for no id.
     pub fn draw(&self) -> u64 {
         loop {
@@ -53,6 +61,13 @@ mod tests {
         let ids = Ids::new(NodeId(0xffff_ffff_ffff_1234), 0x0abb_ccdd_eeff);
         assert_eq!(ids.draw(), 0x1234_bbcc_ddee_ff01);
         assert_eq!(ids.draw(), 0x1234_bbcc_ddee_ff02);
+    }
+
+    #[test]
+    fn random_ids_name_their_member_and_differ_between_starts() {
+        let ids = [(); 3].map(|()| Ids::random(NodeId(0x1234)).draw());
+        assert!(ids.iter().all(|id| id >> COUNTED_BITS == 0x1234), "{ids:x?}");
+        assert!(ids[0] != ids[1] && ids[1] != ids[2], "{ids:x?}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consensus::Consensus;
 use hosting::{
     BlockingQueue, CLIENT_WORK_MAX, Clock, Ids, STATE_WORK_MAX, Spool, Waiters, catch_panic,
-    entropy, read_entries, unix_ms,
+    entropy, read_entries,
 };
 use machine::kit::{Command, founding_entries};
 use node::{Event, Marker, Node, ReadTicket, Ticket, Urgency, decode_change};
@@ -60,7 +60,8 @@ impl<M: BasicMachine> Replica<M> {
     ) -> Result<Self, StopReason> {
         let (id, applied) = (log.identity.node, machine.marker());
         let (spool, start) = prepare(&config, &mut log, &applied)?;
-        let (clock, ids) = (Clock::start(), Ids::new(id, unix_ms()));
+        // An entry that is applied again must not answer a new request that has the same id.
+        let (clock, ids) = (Clock::start(), Ids::random(id));
         let consensus = consensus(clock.now(), config.consensus(id, entropy()), start);
         let node = Node::new(
             node::Config { id, first_read: ReadTicket(ids.draw()), trim: config.trim },
