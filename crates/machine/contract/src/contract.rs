@@ -135,7 +135,8 @@ pub trait BasicContext {
     /// Sends the outcome of a command to its caller, if that waits at this member.
     fn answer(&self, request: u64, outcome: Bytes);
 
-    /// Proposes a command if this member still leads the term. The command can be lost.
+    /// Proposes a command if this member still leads the term. The command can be lost. It is
+    /// always lost if it exceeds the member's limit for commands.
     fn propose(&self, term: Term, command: &[u8]);
 
     /// Reports that the state up to this index survives a crash. The log keeps all later entries.

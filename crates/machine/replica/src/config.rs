@@ -26,7 +26,8 @@ pub struct Config {
     pub election_timeout: Duration,
     /// How long a request may take; 7 s by default.
     pub request_timeout: Duration,
-    /// The largest command; 1 MiB by default. The transport must carry frames of 2 MiB more.
+    /// The largest command, also from the state machine; 1 MiB by default. The transport must carry
+    /// frames of 2 MiB more.
     pub command_bytes_max: usize,
     /// The largest snapshot that is accepted from a peer; 16 GiB by default.
     pub snapshot_bytes_max: u64,

@@ -48,6 +48,7 @@ impl Owner for OldEntries {
 pub(crate) struct Shared<M: BasicMachine> {
     pub(crate) clock: Clock,
     pub(crate) ids: Ids,
+    pub(crate) command_bytes_max: usize,
     pub(crate) orderer: BlockingQueue<Orderer<M>>,
     pub(crate) log_writer: BlockingQueue<LogWriter>,
     pub(crate) old_entries: BlockingQueue<OldEntries>,
@@ -181,6 +182,10 @@ impl<M: BasicMachine> BasicContext for Shared<M> {
     }
 
     fn propose(&self, term: Term, command: &[u8]) {
+        // No frame could carry its entry, so no later entry would be committed.
+        if command.len() > self.command_bytes_max {
+            return;
+        }
         let ticket = Ticket(self.ids.draw());
         let (command, urgency) = (Command::encode(ticket.0, command), Urgency::Ordinary);
         let event = Event::Propose { ticket, command, urgency, by_leader_of: Some(term) };

@@ -71,6 +71,7 @@ impl<M: BasicMachine> Replica<M> {
         let shared = Arc::new(Shared {
             clock,
             ids,
+            command_bytes_max: config.command_bytes_max,
             orderer: BlockingQueue::new(Orderer::new(node), clock),
             old_entries: BlockingQueue::new(OldEntries(log.log.reader()), clock),
             log_writer: BlockingQueue::new(LogWriter::new(log.log), clock),

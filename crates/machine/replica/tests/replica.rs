@@ -1,18 +1,20 @@
 //! Runs a register on one member in memory. `integration/custom` has a cluster of three.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use backend::{Fault, MemBackend, MemDisk};
-use harness::soon;
-use machine::Register;
+use backend::{Fault, MemBackend, MemDisk, Records, Table};
+use harness::{soon, until};
+use machine::{BasicContext, Marker, Register, Snapshot, StateMachine, Verdicts};
 use raft::Raft;
 use raftlog::Identity;
 use raftlog::memory::Disk;
-use replica::{Config, Replica, RequestError, StopReason};
+use replica::{BasicMachine, Config, Replica, RequestError, StopReason};
 use tempfile::TempDir;
 use transport::Peer;
 use transport::memory::Network;
-use units::{ClusterId, NodeId};
+use units::{ClusterId, Entry, Index, NodeId, Term};
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(2) };
 
@@ -29,15 +31,93 @@ impl Disks {
     }
 
     fn start(&self, members: &[u64]) -> Result<Replica<Register>, StopReason> {
+        self.start_with(members, |register| register)
+    }
+
+    fn start_with<M: BasicMachine>(
+        &self,
+        members: &[u64],
+        wrap: impl FnOnce(Register) -> M,
+    ) -> Result<Replica<M>, StopReason> {
         let members = members.iter().map(|id| Peer { id: NodeId(*id), urls: Vec::new() });
         let mut config = Config::new(members.collect(), self.spool.path().into());
         (config.command_bytes_max, config.request_timeout) = (8, harness::PATIENCE);
         let register = Register::open(Arc::new(MemBackend::open(&self.engine)?))?;
         let log = self.log.create(IDENTITY).or_else(|_| self.log.open())?;
-        Replica::start(config, register, log, Raft::new, |sink| {
+        Replica::start(config, wrap(register), log, Raft::new, |sink| {
             Arc::new(Network::default().join(IDENTITY.cluster, IDENTITY.node, sink))
         })
     }
+}
+
+/// A register that proposes a short and a long command when it leads.
+struct Proposer {
+    register: Register,
+    has_proposed: Arc<AtomicBool>,
+}
+
+impl StateMachine for Proposer {
+    type Context = dyn BasicContext;
+    type Error = Fault;
+    type Group = <Register as StateMachine>::Group;
+    type Request = Infallible;
+
+    const TABLES: &'static [Table] = Register::TABLES;
+
+    fn applied(&self) -> Index {
+        self.register.applied()
+    }
+
+    fn marker(&self) -> Marker {
+        self.register.marker()
+    }
+
+    fn apply(
+        &mut self,
+        context: &Self::Context,
+        entries: &[Entry],
+        verdicts: &mut Verdicts,
+    ) -> Result<Self::Group, Fault> {
+        self.register.apply(context, entries, verdicts)
+    }
+
+    fn publish(&mut self, context: &Self::Context, group: Self::Group) -> Result<(), Fault> {
+        self.register.publish(context, group)
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        self.register.snapshot()
+    }
+
+    fn install(
+        &mut self,
+        context: &Self::Context,
+        records: &mut dyn Records,
+    ) -> Result<Self::Group, Fault> {
+        self.register.install(context, records)
+    }
+
+    fn handle(&mut self, _: &Self::Context, request: Infallible) -> Result<(), Fault> {
+        match request {}
+    }
+
+    fn set_leading(&mut self, context: &Self::Context, term: Option<Term>) -> Result<(), Fault> {
+        if let Some(term) = term {
+            context.propose(term, b"own");
+            context.propose(term, b"far too long");
+            self.has_proposed.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_leading_machine_proposes_commands_unless_they_are_too_large() {
+    let (disks, has_proposed) = (Disks::new(), Arc::new(AtomicBool::new(false)));
+    let wrap = |register| Proposer { register, has_proposed: Arc::clone(&has_proposed) };
+    let replica = disks.start_with(&[1], wrap).expect("the member starts");
+    until("the machine's proposals", || has_proposed.load(Ordering::Acquire));
+    assert_eq!(soon(replica.propose(b"next")).await, Ok("own".into()));
 }
 
 #[tokio::test]
