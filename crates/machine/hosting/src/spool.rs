@@ -131,6 +131,8 @@ impl Spool {
         let path = self.installing(index);
         fs::rename(self.received(spool), &path)?;
         self.sync()?;
+        // `open` may have created the directory. If a crash loses its name, the file is lost, too.
+        self.folder.parent().map_or(Ok(()), home::sync_names)?;
         self.state.lock().installing = Some(index);
         let file = File::open(&path)?;
         Ok(Import::new(path.display().to_string(), BufReader::new(file), tables))
