@@ -10,7 +10,7 @@ use raftlog_wal::files::{Call, Files, HiddenFailures, SimulatedDisk};
 
 use crate::checks::Violation;
 use crate::engine::{Engine, Rot};
-use crate::machine::{Records, Sent};
+use crate::machine::{Records, Spooled};
 use crate::random::Random;
 use crate::stop::{MemberStop, fault};
 use crate::tally::Tally;
@@ -144,7 +144,7 @@ impl Disk {
     pub(crate) fn adopt(&mut self, records: &Records) {
         (self.engine, self.needs_repair) = (MemDisk::new(), false);
         let engine = MemBackend::open(&self.engine).expect("a new disk is not in use");
-        engine.replace(&mut Sent(records.iter())).expect("a new disk does not fail");
+        engine.replace(&mut Spooled::new(records)).expect("a new disk does not fail");
         if self.full {
             self.engine.fill();
         }

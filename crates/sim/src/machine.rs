@@ -170,7 +170,7 @@ impl Machine {
 
     /// Replaces the engine's content with these records, and opens the state machine again.
     pub(crate) fn replace(&self, records: &Records) -> Result<state::Machine, state::Halt> {
-        self.engine.replace(&mut Sent(records.iter()))?;
+        self.engine.replace(&mut Spooled::new(records))?;
         let machine = state::Machine::open(self.engine.clone(), self.config)?;
         Ok(machine.with_batch_bytes_max(self.batch_bytes_max))
     }
@@ -244,7 +244,7 @@ pub(crate) fn load(
     config: state::Config,
 ) -> Result<state::Machine, state::Halt> {
     let engine = MemBackend::open(&MemDisk::new())?;
-    engine.replace(&mut Sent(records.iter()))?;
+    engine.replace(&mut Spooled::new(records))?;
     state::Machine::open(Arc::new(engine), config)
 }
 
@@ -281,19 +281,16 @@ fn add_table(trace: &mut Trace, view: &dyn View, table: Table) -> Result<(), Mem
     }))
 }
 
-/// The records of a received snapshot.
-pub(crate) struct Sent<'a>(pub(crate) std::slice::Iter<'a, (Table, Bytes, Bytes)>);
-
-impl backend::Records for Sent<'_> {
-    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
-        Ok(self.0.next().cloned())
-    }
-}
-
 /// Reads the records of a received snapshot.
 pub(crate) struct Spooled {
-    pub(crate) records: Records,
-    pub(crate) next: usize,
+    records: Records,
+    next: usize,
+}
+
+impl Spooled {
+    pub(crate) fn new(records: &Records) -> Self {
+        Self { records: Arc::clone(records), next: 0 }
+    }
 }
 
 impl backend::Records for Spooled {

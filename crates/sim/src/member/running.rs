@@ -586,10 +586,7 @@ impl Environment for Running {
             ));
         }
         self.facts.note(Fact::InstallBegins(index));
-        Ok(Box::new(Spooled {
-            records: records.expect("an installed snapshot was received"),
-            next: 0,
-        }))
+        Ok(Box::new(Spooled::new(&records.expect("an installed snapshot was received"))))
     }
 }
 
