@@ -5,17 +5,15 @@ use futures_util::{StreamExt, stream};
 use prost::Message;
 use proto::{etcdserverpb as pb, spliced};
 use services::{Caller, Data, Kv, Messages, SplicedRange, Status, async_trait, recoded};
-use state::{ANSWER_BYTES_MAX, RangeRest, RangeStream, check, read};
+use state::{RangeRest, RangeStream, check, read};
 
 use crate::error::{of_invalid, of_stream};
 use crate::store::Store;
+use crate::txn;
 
 /// The size of a chunk of a stream, and of a piece of a long range. It is etcd's default limit for
 /// requests, which clients accept in any case.
 const CHUNK_BYTES: usize = 3 << 19;
-
-/// The operations in one list of a transaction: the default of `--max-txn-ops`.
-const TXN_OPS_MAX: usize = 128;
 
 #[async_trait]
 impl Kv for Store {
@@ -65,19 +63,7 @@ impl Kv for Store {
     }
 
     async fn txn(&self, _: &Caller, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        check::txn(&request, TXN_OPS_MAX).map_err(of_invalid)?;
-        if !state::is_read_only(&request) {
-            let refusal = self.read_only();
-            let text = format!("{}: a transaction can contain only ranges", refusal.message());
-            return Err(Status::new(refusal.code(), text));
-        }
-        let response = self.read(move |state| read::txn(state, &request)).await?;
-        let mut response = response.ok_or_else(|| {
-            let limit = ANSWER_BYTES_MAX >> 20;
-            Status::resource_exhausted(format!("the answer would be larger than {limit} MiB"))
-        })?;
-        response.header = self.header();
-        recoded(&response)
+        txn::answer(self, request).await
     }
 
     async fn put(&self, _: &Caller, _: pb::PutRequest) -> Result<pb::PutResponse, Status> {

@@ -14,7 +14,8 @@
 //! - Each call that would change data fails with `FailedPrecondition`, and names the source.
 //! - No permissions are checked, because a caller who can read the source has all of its data.
 //! - Only the user of this process can read the copy. It is removed when the services and their
-//!   streams are dropped. If the process ends earlier, the next opening removes it.
+//!   streams are dropped, or by [`remove_copies_and_exit`]. If the process is killed, the next
+//!   opening removes it.
 //!
 //! # What it does not know
 //!
@@ -30,6 +31,10 @@ mod kv;
 mod open;
 mod scratch;
 mod store;
+mod txn;
+
+pub use datadir::raise_descriptors_max;
 
 pub use self::error::Error;
 pub use self::open::{directory, directory_with_log, snapshot};
+pub use self::scratch::remove_copies_and_exit;

@@ -27,8 +27,8 @@ pub fn snapshot(file: &Path) -> Result<Services, Error> {
 ///
 /// # Errors
 ///
-/// A member uses the directory, it has no data or is damaged, its parts are not compiled in, or the
-/// temporary directory has no room for a copy.
+/// A member uses the directory, it has no data or is damaged, its log is missing or older than its
+/// engine, its parts are not compiled in, or the temporary directory has no room for a copy.
 pub fn directory(root: &Path) -> Result<Services, Error> {
     open(root, |parts, scratch| StateCopy::of_directory(parts, root, None, scratch))
 }

@@ -1,13 +1,14 @@
 //! The temporary directory of a copy.
 //!
-//! A copy can be large and contain secrets, and a process that is interrupted cannot remove it. So
-//! each directory has a locked file while it is in use, and abandoned ones are removed later.
+//! A copy can be large and contain secrets, and a process that is killed cannot remove it. So each
+//! directory has a locked file while it is in use, and abandoned ones are removed later.
 
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use tracing::warn;
 
 /// The beginning of each directory's name.
@@ -19,6 +20,21 @@ const DATA: &str = "data";
 /// The file that is locked while its directory is in use.
 const LOCK: &str = "in-use";
 
+/// A removal fails if another thread creates a file meanwhile. Engines create few files in a
+/// second, so a failure that repeats this often has another cause.
+const REMOVALS_MAX: usize = 16;
+
+/// The directories of this process. The lock is held while one is created or removed.
+static IN_USE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+/// Removes all temporary copies of this process, and exits with this code. A program calls it when
+/// it receives a signal. Other threads can be opening or reading a source meanwhile.
+pub fn remove_copies_and_exit(code: i32) -> ! {
+    let in_use = IN_USE.lock();
+    in_use.iter().for_each(|path| remove(path));
+    std::process::exit(code)
+}
+
 /// A directory that only its owner can read. It is removed when this is dropped.
 pub(crate) struct Scratch {
     path: PathBuf,
@@ -28,6 +44,7 @@ pub(crate) struct Scratch {
 impl Scratch {
     /// Creates a directory in `parent`, and removes the abandoned ones of the same user there.
     pub(crate) fn create(parent: &Path) -> io::Result<Self> {
+        let mut in_use = IN_USE.lock();
         let private = Permissions::from_mode(0o700);
         let folder =
             tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(parent)?;
@@ -41,7 +58,9 @@ impl Scratch {
         if let Err(error) = remove_abandoned(parent, lock.metadata()?.uid()) {
             warn!("error" = %error, "failed to look for abandoned temporary directories");
         }
-        Ok(Self { path: folder.keep(), _lock: lock })
+        let path = folder.keep();
+        in_use.push(path.clone());
+        Ok(Self { path, _lock: lock })
     }
 
     /// The place for the copy. It does not exist at first.
@@ -52,7 +71,9 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
+        let mut in_use = IN_USE.lock();
         remove(&self.path);
+        in_use.retain(|path| *path != self.path);
     }
 }
 
@@ -73,7 +94,8 @@ fn remove_abandoned(parent: &Path, user: u32) -> io::Result<()> {
 /// The data goes first, so that an interrupted removal leaves a directory that looks abandoned.
 fn remove(path: &Path) {
     for path in [path.join(DATA).as_path(), path] {
-        if let Err(error) = fs::remove_dir_all(path)
+        let attempt = || fs::remove_dir_all(path);
+        if let Err(error) = (1..REMOVALS_MAX).fold(attempt(), |last, _| last.or_else(|_| attempt()))
             && error.kind() != io::ErrorKind::NotFound
         {
             warn!("path" = %path.display(), "error" = %error, "failed to remove a temporary copy");

@@ -37,6 +37,17 @@ fn write(setup: &MemberSetup, name: &str, bytes: &[u8]) -> PathBuf {
     path
 }
 
+/// Copies the segments of a log to a new directory.
+fn copy_log(log: &Path, copy: &Path) {
+    fs::create_dir(copy).expect("there is room");
+    for entry in fs::read_dir(log).expect("there is a log") {
+        let name = entry.expect("it is readable").file_name();
+        if name.to_string_lossy().ends_with(".wal") {
+            fs::copy(log.join(&name), copy.join(&name)).expect("there is room");
+        }
+    }
+}
+
 /// The time of the last change and a checksum, for a path and for everything below it.
 fn contents(path: &Path) -> BTreeMap<PathBuf, (SystemTime, u32)> {
     let modified = path.metadata().and_then(|about| about.modified()).expect("the path exists");
@@ -105,20 +116,37 @@ async fn entries_that_are_only_in_the_log_are_visible() {
     let (member, root) = (start(&setup).await, setup.data_dir());
     suite::fill(&member.services()).await;
     // A crash can leave an engine without any of the entries. This copy has only the member's log.
-    let (log, crashed) = (root.join("member/wal"), setup.folder.path().join("crashed"));
-    for folder in ["member/lsm", "member/wal"] {
-        fs::create_dir_all(crashed.join(folder)).expect("there is room");
-    }
+    let crashed = setup.folder.path().join("crashed");
+    fs::create_dir_all(crashed.join("member/lsm")).expect("there is room");
     fs::copy(root.join("member/parts"), crashed.join("member/parts")).expect("there is room");
-    for entry in fs::read_dir(&log).expect("there is a log") {
-        let name = entry.expect("it is readable").file_name();
-        if name.to_string_lossy().ends_with(".wal") {
-            let copy = crashed.join("member/wal").join(&name);
-            fs::copy(log.join(name), copy).expect("there is room");
-        }
-    }
+    copy_log(&root.join("member/wal"), &crashed.join("member/wal"));
     within("the stop", member.stop()).await.expect("the member stops");
     check(&crashed, files::directory).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_separate_log_is_read_and_a_missing_or_old_one_is_refused() {
+    let (setup, caller) = (MemberSetup::new("one"), Caller::default());
+    let (root, log) = (setup.data_dir(), setup.folder.path().join("log"));
+    let member = start(&setup).await;
+    let old = setup.folder.path().join("old");
+    copy_log(&root.join("member/wal"), &old);
+    suite::fill(&member.services()).await;
+    // A defragmentation writes all data to the engine's files.
+    let defragment = pb::DefragmentRequest::default();
+    member.services().maintenance.defragment(&caller, defragment).await.expect("there is room");
+    within("the stop", member.stop()).await.expect("the member stops");
+    eventually(PATIENCE, "the files are closed", || files::directory(&root).map(drop));
+
+    let assert_refused = |why: &str| {
+        let error = files::directory(&root).expect_err("the log is elsewhere").to_string();
+        assert!(error.contains(why) && error.contains("--wal-dir"), "{error}");
+    };
+    fs::rename(root.join("member/wal"), &log).expect("the log exists");
+    assert_refused("is missing");
+    fs::rename(&old, root.join("member/wal")).expect("the copy exists");
+    assert_refused("does not contain entry");
+    suite::read_only(files::directory_with_log(&root, &log).expect("the log fits")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,15 +7,18 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use bolt::digest;
+use consensus::Start;
 use home::Lockable;
 use raftlog::Identity;
 use state::Machine;
 use state::database::{CONSISTENT_INDEX, META, TERM, set_members};
-use units::{Index, Position, Term};
+use units::{Index, Position, Term, Time};
 
 use crate::convert::{Stopped, check_keeps};
 use crate::directory::refused;
 use crate::etcd::{Database, Import, check_digest, hold, is_used_by_etcd, wal_folder};
+use crate::log::each_chunk;
+use crate::source::Source;
 use crate::target::Target;
 use crate::{ChosenStores, Error, Parts, machine};
 
@@ -69,7 +72,7 @@ impl StateCopy {
     /// # Errors
     ///
     /// [`Error::InUse`] if a server uses the directory. Otherwise it has no data or is damaged, its
-    /// parts are not available, or the disk fails.
+    /// log does not fit its engine, its parts are not available, or the disk fails.
     pub fn of_directory(
         parts: &Parts,
         root: &Path,
@@ -90,13 +93,39 @@ impl StateCopy {
             let stopped = Stopped::find(parts, root, wal_dir)?;
             let source = stopped.hold()?;
             let target = Target::begin(scratch, &[&stopped.root.join("member"), source.log()])?;
-            stopped.last_state(&source, LEARNERS_MAX, &target, &mut |_| {})?
+            last_state(&stopped, &source, &target)?
         };
         if machine.published().applied.index == Index(0) {
             return Err(Error::DataDir(format!("{} holds no data", root.display())));
         }
         Ok(Self { machine, identity: Some(identity) })
     }
+}
+
+/// Like [`Stopped::last_state`], but refuses an engine that is newer than the log. Such a log may
+/// be left over from before the member got a `--wal-dir`, and the last writes are in that one.
+fn last_state(
+    stopped: &Stopped,
+    source: &Source,
+    target: &Target,
+) -> Result<(Machine, Identity), Error> {
+    let (opened, backend) = stopped.open_copy(source, target, &mut |_| {})?;
+    let mut machine = machine::open(&backend, LEARNERS_MAX)?;
+    let applied = machine::marker(machine.published());
+    if Start::of(&opened, &applied).is_err() {
+        return Err(Error::DataDir(format!(
+            "the raft log in {} does not contain entry {}, the last one that the engine has \
+             applied: if the member's log is in another directory, set --wal-dir to that; for a \
+             copy of a running member, read the file that etcdutl snapshot save writes from it",
+            source.log().display(),
+            applied.position.index
+        )));
+    }
+    each_chunk(&opened, applied.position.index, &mut |chunk| {
+        machine.apply(Time::default(), &chunk)?;
+        Ok(())
+    })?;
+    Ok((machine, opened.identity))
 }
 
 /// The default parts. They must store data on disk, because the state may not fit into memory.

@@ -1,0 +1,83 @@
+//! Transactions that only read.
+//!
+//! A member sends a nested transaction through its log, so [`read::txn`] answers only flat ones.
+//! This module chooses all branches first, reads their ranges in one flat transaction, and nests
+//! the answers again. So the limit for the size of an answer applies to the whole.
+
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::{RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
+use services::{Status, recoded};
+use state::{ANSWER_BYTES_MAX, Fault, Published, check, read};
+
+use crate::error::of_invalid;
+use crate::store::Store;
+
+/// The default of `--max-txn-ops`. It also limits the depth of nested transactions.
+const OPERATIONS_MAX: usize = 128;
+
+pub(crate) async fn answer(store: &Store, request: TxnRequest) -> Result<TxnResponse, Status> {
+    check::txn(&request, OPERATIONS_MAX).map_err(of_invalid)?;
+    if !only_reads(&request) {
+        return Err(store.read_only());
+    }
+    let reading = store.read(move |state| {
+        let mut flat = TxnRequest::default();
+        let outline = choose(state, request, &mut flat.success)?;
+        Ok(read::txn(state, &flat)?.map(|ranges| (outline, ranges)))
+    });
+    let (mut response, ranges) = reading.await?;
+    let ranges = ranges.ok_or_else(|| {
+        let limit = ANSWER_BYTES_MAX >> 20;
+        Status::resource_exhausted(format!("the answer would be larger than {limit} MiB"))
+    })?;
+    fill(&mut response, &mut recoded::<TxnResponse>(&ranges)?.responses.into_iter());
+    response.header = store.header();
+    Ok(response)
+}
+
+/// Whether no branch of the transaction writes.
+fn only_reads(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
+        Some(Request::RequestRange(_)) => true,
+        Some(Request::RequestTxn(nested)) => only_reads(nested),
+        Some(Request::RequestDeleteRange(_) | Request::RequestPut(_)) | None => false,
+    })
+}
+
+/// Appends the ranges of the chosen branches to `ranges`. The answer has an empty place for each.
+fn choose(
+    state: &Published,
+    txn: TxnRequest,
+    ranges: &mut Vec<RequestOp>,
+) -> Result<TxnResponse, Fault> {
+    // Only operations can be refused or have too large an answer.
+    let comparisons = TxnRequest { compare: txn.compare, ..TxnRequest::default() };
+    let succeeded = matches!(read::txn(state, &comparisons)?, Ok(Some(answer)) if answer.succeeded);
+    let mut responses = Vec::new();
+    for operation in if succeeded { txn.success } else { txn.failure } {
+        let response = match operation.request {
+            Some(Request::RequestTxn(nested)) => {
+                Some(Response::ResponseTxn(choose(state, nested, ranges)?))
+            }
+            request => {
+                ranges.push(RequestOp { request });
+                None
+            }
+        };
+        responses.push(ResponseOp { response });
+    }
+    // As in etcd, the header of a nested transaction is empty.
+    Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses })
+}
+
+/// Puts the answers to the ranges into the places that [`choose`] has left.
+fn fill(txn: &mut TxnResponse, ranges: &mut impl Iterator<Item = ResponseOp>) {
+    for place in &mut txn.responses {
+        if let Some(Response::ResponseTxn(nested)) = &mut place.response {
+            fill(nested, ranges);
+        } else {
+            *place = ranges.next().expect("a transaction answers each of its operations");
+        }
+    }
+}
