@@ -12,7 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::flags::Parsed;
 use crate::global::Settings;
 use crate::password;
-use crate::print::{Answer, Format, Printer};
+use crate::print::{Answer, Printer};
 
 /// The call of a command.
 ///
@@ -144,12 +144,6 @@ impl Session {
         });
         let settings = Settings::read(flags, variables, password::ask)?;
         settings.remarks.iter().for_each(|remark| eprintln!("{remark}"));
-        // The printer would refuse the format only after a request has changed something.
-        if settings.format == Format::Yaml && flags.command != ["get"] {
-            return Err(Failure::feature(
-                "yaml not supported as output format; only get prints it",
-            ));
-        }
         let has_cluster = settings.offline.is_none();
         if has_cluster && settings.endpoints.is_empty() {
             let message = "etcdclient: no available endpoints";

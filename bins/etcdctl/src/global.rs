@@ -81,8 +81,8 @@ pub(crate) static FLAGS: [Flag; 21] = [
     .default("simple"),
 ];
 
-/// Variables with the prefix `ETCDCTL_` that replace no flag. `main` and `watch` read them.
-const OTHER_VARIABLES: [&str; 3] = ["ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
+/// Variables with the prefix `ETCDCTL_` that replace no flag. The command `watch` reads them.
+const OTHER_VARIABLES: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
 /// The largest message that Go's gRPC library accepts.
 const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
@@ -123,7 +123,10 @@ impl Settings {
         let offline = Offline::named(flags, "")?;
         let mut flags = flags.clone();
         let mut remarks = take_variables(&mut flags, variables)?;
-        let format = Format::parse(flags.string("write-out"))?;
+        let format = match flags.string("write-out") {
+            "yaml" if flags.command == ["get"] => Format::Yaml,
+            name => Format::parse(name)?,
+        };
         refuse_empty(&flags)?;
         if flags.bool("debug") {
             remarks.extend(
@@ -186,7 +189,8 @@ fn take_variables(
 ) -> Result<Vec<String>, Failure> {
     let mut remarks = Vec::new();
     for (name, value) in variables {
-        if !name.starts_with("ETCDCTL_") || OTHER_VARIABLES.contains(&&*name) {
+        let is_this_api = name == "ETCDCTL_API" && value == "3";
+        if !name.starts_with("ETCDCTL_") || is_this_api || OTHER_VARIABLES.contains(&&*name) {
             continue;
         }
         let Some(flag) = FLAGS.iter().find(|flag| variable(flag) == name) else {
@@ -233,23 +237,33 @@ fn discovered(flags: &Parsed, remarks: &mut Vec<String>) -> Result<Option<Vec<St
     if name.is_empty() {
         return Ok(None);
     }
-    let [mut endpoints, plain] = match (Domain { name, suffix }).urls(Service::Clients) {
+    let endpoints = look_up(&Domain { name, suffix }, flags.bool("insecure-discovery"), remarks);
+    let endpoints = endpoints.map_err(|message| Failure::new(Exit::Error, message))?;
+    // As in etcd, `--endpoints` applies if no record is left.
+    Ok((!endpoints.is_empty()).then_some(endpoints))
+}
+
+/// The client URLs in a domain's SRV records. Each one that is left out gets a remark.
+pub(crate) fn look_up(
+    domain: &Domain,
+    accepts_insecure: bool,
+    remarks: &mut Vec<String>,
+) -> Result<Vec<String>, String> {
+    let [mut endpoints, plain] = match domain.urls(Service::Clients) {
         [Err(secure), Err(plain)] => {
-            let message = format!("dns lookup errors: {secure} and {plain}");
-            return Err(Failure::new(Exit::Error, message));
+            return Err(format!("dns lookup errors: {secure} and {plain}"));
         }
         // Most domains have only one kind of record.
         found => found.map(Result::unwrap_or_default),
     };
-    if flags.bool("insecure-discovery") {
+    if accepts_insecure {
         endpoints.extend(plain);
     } else {
         remarks.extend(
             plain.iter().map(|url| format!("ignoring discovered insecure endpoint {url:?}")),
         );
     }
-    // As in etcd, `--endpoints` applies if no record is left.
-    Ok((!endpoints.is_empty()).then_some(endpoints))
+    Ok(endpoints)
 }
 
 /// The value of a flag for `--debug`, without passwords and tokens.

@@ -38,18 +38,14 @@ mod v2;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
-use cmdline::failure::{Exit, Failure};
 use cmdline::{command, failure, flags, help};
 
 fn main() -> ExitCode {
     let arguments: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
-    let api = std::env::var_os("ETCDCTL_API").unwrap_or_default();
-    let outcome = match &*api.to_string_lossy() {
-        "" | "3" => command::run(&tree::ROOT, &arguments).map_err(offline::with_reason),
-        "2" if features::V2.is_on => return v2::run(&arguments),
-        "2" => Err(features::V2.missing()),
-        // The words of etcd 3.4, without `Error:` before them.
-        other => Err(Failure::logged(Exit::Error, format!("unsupported API version {other}"))),
+    let outcome = match std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2") {
+        true if features::V2.is_on => return v2::run(&arguments),
+        true => Err(features::V2.missing()),
+        false => command::run(&tree::ROOT, &arguments).map_err(offline::with_reason),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -12,19 +12,24 @@ use tokio::runtime::Runtime;
 use crate::failure::Failure;
 use crate::features::FILES;
 use crate::flags::{Flag, FlagType, Parsed};
+use crate::signals;
 
-pub(crate) static FLAGS: [Flag; 2] = [
+pub(crate) static FLAGS: [Flag; 3] = [
     Flag::new("data-dir", FlagType::String, "read a stopped member's directory, not a cluster"),
     Flag::new("snapshot", FlagType::String, "read a snapshot file, not a cluster"),
+    Flag::new("wal-dir", FlagType::String, "directory of the raft log, if not in --data-dir"),
 ];
 
 /// The flags that name a source of keys. Those of files come first.
 const SOURCES: [&str; 4] = ["snapshot", "data-dir", "endpoints", "discovery-srv"];
 
+/// The commands that had these flags in etcd 3.5, for what `etcdutl` does with a directory.
+const MOVED_TO_ETCDUTL: [&str; 2] = ["defrag", "snapshot"];
+
 /// Keys that are read without a server.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Offline {
-    Directory(PathBuf),
+    Directory { path: PathBuf, wal_dir: Option<PathBuf> },
     Snapshot(PathBuf),
 }
 
@@ -32,12 +37,18 @@ impl Offline {
     /// The source that the flags name, if it is not a cluster. The name of each flag begins with
     /// `side`. Variables must not be applied yet, because a file overrides `ETCDCTL_ENDPOINTS`.
     pub(crate) fn named(flags: &Parsed, side: &str) -> Result<Option<Self>, Failure> {
-        let [snapshot, directory, endpoints, domain] = SOURCES.map(|name| {
+        let given = |name: &str| {
             Some(format!("{side}{name}")).filter(|name| flags.has(name) && flags.given(name))
-        });
-        let (flag, other, source): (_, _, fn(PathBuf) -> Self) = match (snapshot, directory) {
-            (Some(flag), other) => (flag, other, Self::Snapshot),
-            (None, Some(flag)) => (flag, None, Self::Directory),
+        };
+        let ([snapshot, directory, endpoints, domain], log) =
+            (SOURCES.map(given), given("wal-dir"));
+        if let (Some(log), None) = (&log, &directory) {
+            return Err(Failure::arguments(format!("--{log} needs --{side}data-dir")));
+        }
+        let is_snapshot = snapshot.is_some();
+        let (flag, other) = match (snapshot, directory) {
+            (Some(flag), other) => (flag, other),
+            (None, Some(flag)) => (flag, None),
             (None, None) => return Ok(None),
         };
         if let Some(other) = other.or(endpoints).or(domain) {
@@ -49,15 +60,17 @@ impl Offline {
             return Err(Failure::arguments(why));
         }
         // An empty name usually comes from an unset variable in a script.
-        match flags.string(&flag) {
+        let path_of = |flag: String| match flags.string(&flag) {
             "" => Err(Failure::arguments(format!("empty string is passed to --{flag} option"))),
-            path => Ok(Some(source(path.into()))),
-        }
+            path => Ok(PathBuf::from(path)),
+        };
+        let (path, wal_dir) = (path_of(flag)?, log.map(path_of).transpose()?);
+        Ok(Some(if is_snapshot { Self::Snapshot(path) } else { Self::Directory { path, wal_dir } }))
     }
 
     /// The path, for messages.
     pub(crate) fn name(&self) -> String {
-        let (Self::Directory(path) | Self::Snapshot(path)) = self;
+        let (Self::Directory { path, .. } | Self::Snapshot(path)) = self;
         path.display().to_string()
     }
 
@@ -66,9 +79,13 @@ impl Offline {
         if !FILES.is_on {
             return Err(FILES.missing());
         }
+        signals::on_fatal(files::remove_copies_and_exit)?;
+        // All files of a directory are open while it is copied.
+        files::raise_descriptors_max();
         let _on_runtime = runtime.enter();
         let services = match self {
-            Self::Directory(path) => files::directory(path)?,
+            Self::Directory { path, wal_dir: None } => files::directory(path)?,
+            Self::Directory { path, wal_dir: Some(log) } => files::directory_with_log(path, log)?,
             Self::Snapshot(path) => files::snapshot(path)?,
         };
         Ok(Client::over(services).with_timeout(None))
@@ -77,7 +94,10 @@ impl Offline {
 
 /// Adds the reason to the failure of a command that has rejected one of these flags.
 pub(crate) fn with_reason(mut failure: Failure) -> Failure {
-    if let Some(message) = &mut failure.message
+    // A usage begins with `Usage:`, the program and the command.
+    let command = failure.usage.as_deref().and_then(|usage| usage.split_whitespace().nth(2));
+    if command.is_some_and(|command| !MOVED_TO_ETCDUTL.contains(&command))
+        && let Some(message) = &mut failure.message
         && let Some(name) = message.strip_prefix("unknown flag: --")
         && FLAGS.iter().any(|flag| flag.name == name)
     {

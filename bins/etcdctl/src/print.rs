@@ -113,7 +113,6 @@ impl Format {
             "protobuf" => Ok(Self::Protobuf),
             "simple" => Ok(Self::Simple),
             "table" => Ok(Self::Table),
-            "yaml" => Ok(Self::Yaml),
             _ => Err(Failure::feature("unsupported output format")),
         }
     }

@@ -1,7 +1,10 @@
 //! Lets commands clean up when the process is asked to end.
 
-use std::io;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::{fs, io, thread};
 
+use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::{Exit, Failure};
@@ -11,6 +14,41 @@ pub(crate) async fn until_signal<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     Signals::new()?.or(work).await.ok_or_else(canceled)?
+}
+
+/// Calls `exit` on a thread of its own when SIGHUP, SIGINT, SIGQUIT or SIGTERM arrives, with the
+/// code that a shell reports for the signal. This also works while the command blocks.
+pub(crate) fn on_fatal(exit: fn(i32) -> !) -> io::Result<()> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let mut streams = Vec::new();
+    for kind in
+        [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()]
+    {
+        if !is_ignored(kind) {
+            let _on_runtime = runtime.enter();
+            streams.push((kind.as_raw_value(), signal(kind)?));
+        }
+    }
+    let first = poll_fn(move |context| {
+        for (number, stream) in &mut streams {
+            if stream.poll_recv(context).is_ready() {
+                return Poll::Ready(*number);
+            }
+        }
+        Poll::Pending
+    });
+    let waiting = thread::Builder::new().spawn(move || {
+        exit(128 + runtime.block_on(first));
+    });
+    waiting.map(drop)
+}
+
+/// Whether the process ignores a signal, as it does after `nohup`. Only Linux reports this.
+fn is_ignored(kind: SignalKind) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (kind.as_raw_value() - 1)) != 0)
 }
 
 /// The failure of a command that a signal has interrupted.

@@ -3,12 +3,13 @@
 use std::env;
 use std::io::{self, IsTerminal, stdin};
 
-use srv::{Domain, Service};
+use srv::Domain;
 use tokio::runtime::{Builder, Runtime};
 use v2client::{Client, Error, Members, Options};
 
 use super::failure::{Exit, Failure, print};
 use super::flags::Parsed;
+use crate::global::look_up;
 use crate::signals::Signals;
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
@@ -140,20 +141,11 @@ impl Call {
     fn discovered(&self) -> Result<Vec<String>, Failure> {
         let Some(name) = self.setting("discovery-srv") else { return Ok(Vec::new()) };
         let suffix = self.setting("discovery-srv-name").unwrap_or_default();
-        let [mut endpoints, plain] = match (Domain { name, suffix }).urls(Service::Clients) {
-            [Err(secure), Err(plain)] => {
-                return Err(Failure::plain(format!("dns lookup errors: {secure} and {plain}")));
-            }
-            found => found.map(Result::unwrap_or_default),
-        };
-        for url in plain {
-            if self.accepts_insecure_records() {
-                endpoints.push(url);
-            } else {
-                eprintln!("ignoring discovered insecure endpoint {url:?}");
-            }
-        }
-        Ok(endpoints)
+        let mut remarks = Vec::new();
+        let found =
+            look_up(&Domain { name, suffix }, self.accepts_insecure_records(), &mut remarks);
+        remarks.iter().for_each(|remark| eprintln!("{remark}"));
+        found.map_err(Failure::plain)
     }
 
     fn accepts_insecure_records(&self) -> bool {

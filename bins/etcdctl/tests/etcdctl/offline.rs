@@ -1,7 +1,11 @@
 //! Tests of `--snapshot` and `--data-dir`.
 
 use std::fs;
+use std::io::Read;
+use std::process::Stdio;
 
+use harness::{PATIENCE, eventually};
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::program::{Member, run};
@@ -66,6 +70,42 @@ fn the_directory_of_a_stopped_member_is_read() {
     assert_eq!(member.out(&["--data-dir", &directory, "get", "/a/", "--prefix"]), "/a/kept\n1\n");
     let diff = member.out(&["diff", "--snapshot", file, "--to-data-dir", &directory]);
     assert_eq!(diff, "- /a/lost  [2 B]\n");
+
+    let log = saved.folder.path().join("log").display().to_string();
+    fs::rename(format!("{directory}/member/wal"), &log).expect("the log exists");
+    let refused = member.ours(&["--data-dir", &directory, "get", "/a/kept"]);
+    assert!(refused.code == Some(1) && refused.err.contains("--wal-dir"), "{refused:?}");
+    let old = ["--data-dir", directory.as_str(), "--wal-dir", log.as_str(), "diff", "--from-rev=3"];
+    let new = ["--to-data-dir", directory.as_str(), "--to-wal-dir", log.as_str()];
+    assert_eq!(member.out(&[&old[..], &new[..]].concat()), diff);
+}
+
+#[test]
+fn the_temporary_copy_is_removed_after_every_end() {
+    let Saved { member, file, .. } = &Saved::new();
+    // This value does not fit into a pipe, so a command that prints it waits for the reader.
+    assert_eq!(run(member.command(&["put", "large"]), &"x".repeat(1_200_000)).code, Some(0));
+    member.out(&["snapshot", "save", file]);
+    let temporary = TempDir::new().expect("TMPDIR is writable");
+    let copies = || fs::read_dir(temporary.path()).expect("the folder exists").count();
+    let get = |arguments: &[&str]| {
+        let mut command = member.command(&["--snapshot", file, "get"]);
+        command.args(arguments).env("TMPDIR", temporary.path());
+        command
+    };
+    assert_eq!((run(get(&["/a/kept"]), "").code, copies()), (Some(0), 0));
+    assert_eq!((run(get(&["/a/kept", "--rev=99"]), "").code, copies()), (Some(1), 0));
+    for (signal, code) in [(None, 6), (Some(Signal::TERM), 143)] {
+        let mut child = get(&["large"]).stdout(Stdio::piped()).spawn().expect("etcdctl starts");
+        child.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("there is output");
+        assert_eq!(copies(), 1);
+        match signal {
+            Some(signal) => kill_process(Pid::from_child(&child), signal).expect("it runs"),
+            None => child.stdout = None,
+        }
+        eventually(PATIENCE, "the end", || child.try_wait().expect("it is a child").ok_or("runs"));
+        assert_eq!((child.wait().expect("it has ended").code(), copies()), (Some(code), 0));
+    }
 }
 
 #[test]
@@ -77,7 +117,6 @@ fn a_write_to_a_file_changes_neither_the_file_nor_the_cluster() {
         &["del", "/a/kept"],
         &["import", "-"],
         &["user", "get", "root"],
-        &["snapshot", "restore", "x.db"],
     ] {
         for flag in ["--snapshot", "--data-dir"] {
             let outcome = member.ours(&[&[flag, file.as_str()][..], command].concat());
@@ -85,6 +124,8 @@ fn a_write_to_a_file_changes_neither_the_file_nor_the_cluster() {
             assert!(outcome.err.contains("are read-only"), "{}", outcome.err);
         }
     }
+    let restore = member.ours(&["snapshot", "restore", file, "--data-dir", file]);
+    assert!(restore.err.starts_with("Error: unknown flag: --data-dir\nUsage:"), "{restore:?}");
     assert_eq!(member.out(&["get", "/a/kept"]), "/a/kept\n1\n");
     assert!(fs::read(file).expect("the snapshot exists") == before);
 }
@@ -119,6 +160,8 @@ fn a_side_has_one_source_and_only_flags_name_a_file() {
         &["get", "k", "--snapshot", file, "--data-dir", file][..],
         &["get", "k", "--snapshot", file, "--endpoints", endpoint],
         &["get", "k", "--snapshot="],
+        &["get", "k", "--wal-dir", file],
+        &["get", "k", "--data-dir", file, "--wal-dir="],
         &["diff", "--to-snapshot", file, "--to-endpoints", endpoint],
         &["diff", "--to-snapshot", file, "--to-user=root:x"],
     ] {

@@ -95,7 +95,7 @@ fn variables_set_flags_that_are_not_given() {
 }
 
 #[test]
-fn api_version_3_is_silent_and_an_unknown_one_is_refused() {
+fn api_version_3_is_silent_and_an_unknown_one_gets_a_warning() {
     let member = Member::start();
     let put = |version: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
@@ -103,12 +103,9 @@ fn api_version_3_is_silent_and_an_unknown_one_is_refused() {
         command.args(["--endpoints", member.endpoint.as_str(), "put", "k", "v"]);
         run(command, "")
     };
-    for version in ["3", ""] {
-        let expected = Outcome { code: Some(0), out: b"OK\n".to_vec(), err: String::new() };
-        assert_eq!(put(version), expected);
-    }
-    let err = "unsupported API version 4\n".to_owned();
-    assert_eq!(put("4"), Outcome { code: Some(1), out: Vec::new(), err });
+    assert_eq!(put("3"), Outcome { code: Some(0), out: b"OK\n".to_vec(), err: String::new() });
+    let other = put("v3");
+    assert!(other.code == Some(0) && other.err.contains("\"ETCDCTL_API=v3\""), "{other:?}");
 }
 
 #[test]

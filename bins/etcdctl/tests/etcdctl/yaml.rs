@@ -58,7 +58,7 @@ fn other_commands_refuse_yaml_before_they_change_anything() {
     let member = Member::start();
     for command in [&["put", "k", "v"][..], &["user", "get", "root"], &["du"]] {
         let outcome = member.ours(&[command, &["-w", "yaml"]].concat());
-        let why = "Error: yaml not supported as output format; only get prints it\n";
+        let why = "Error: unsupported output format\n";
         assert_eq!((outcome.code, &*outcome.err), (Some(4), why));
     }
     assert_eq!(member.out(&["get", "k"]), "");

@@ -13,7 +13,7 @@ use crate::global::{self, Settings};
 use crate::offline::Offline;
 use crate::password;
 
-pub(crate) static FLAGS: [Flag; 13] = [
+pub(crate) static FLAGS: [Flag; 14] = [
     Flag::new("exit-code", FlagType::Bool, "exit with 1 if there are differences"),
     Flag::new("from-rev", FlagType::Int, "revision of the old side; 0 means the current one"),
     Flag::new("ignore-leases", FlagType::Bool, "compare only keys and values"),
@@ -26,6 +26,7 @@ pub(crate) static FLAGS: [Flag; 13] = [
     Flag::new("to-rev", FlagType::Int, "revision of the new side; 0 means the current one"),
     Flag::new("to-snapshot", FlagType::String, "snapshot file of the new side"),
     Flag::new("to-user", FlagType::String, "like --user, for --to-endpoints"),
+    Flag::new("to-wal-dir", FlagType::String, "like --wal-dir, for --to-data-dir"),
     Flag::new("values", FlagType::Bool, "also print the old and the new value"),
 ];
 
