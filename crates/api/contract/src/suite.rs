@@ -19,6 +19,7 @@ use crate::{Caller, Services};
 pub async fn read_write(services: Services) {
     fill(&services).await;
     reads::check(&services).await;
+    reads::transactions(&services, reads::Nesting::Nested).await;
     writes::check(&services).await;
     leases::check(&services).await;
     watches::check(&services).await;

@@ -19,6 +19,14 @@ use crate::{Caller, Services, recoded};
 /// The lease of the key `c`.
 pub(super) const LEASE: i64 = 0x5017e;
 
+/// Where a transaction has its comparison and its ranges.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Nesting {
+    Flat,
+    /// In a further transaction. etcd treats that as a write, even if it only reads.
+    Nested,
+}
+
 fn all() -> RangeRequest {
     range("suite/data/", "suite/data0")
 }
@@ -48,7 +56,7 @@ pub(super) async fn check(services: &Services) -> i64 {
     options(services, first).await;
     errors(services, first, current).await;
     streams(services, &whole).await;
-    transactions(services).await;
+    transactions(services, Nesting::Flat).await;
     current
 }
 
@@ -116,7 +124,7 @@ async fn streams(services: &Services, whole: &RangeResponse) {
     }
 }
 
-async fn transactions(services: &Services) {
+pub(super) async fn transactions(services: &Services, nesting: Nesting) {
     let caller = Caller::default();
     let get = |key: &str| vec![operation(Request::RequestRange(range(key, "")))];
     for (value, succeeded, expected) in [("0", true, "a=3"), ("1", false, "b=2")] {
@@ -128,18 +136,22 @@ async fn transactions(services: &Services) {
             target_union: Some(TargetUnion::Value(bytes(value))),
         };
         let (success, failure) = (get("suite/data/a"), get("suite/data/b"));
-        let nested = TxnRequest { compare: vec![compare], success, failure };
-        let request = txn(vec![operation_txn(nested)]);
+        let mut request = TxnRequest { compare: vec![compare], success, failure };
+        if nesting == Nesting::Nested {
+            request = txn(vec![operation_txn(request)]);
+        }
         let plain = services.kv.txn(&caller, request.clone()).await.expect("it is valid");
         let spliced = services.kv.txn_spliced(&caller, request).await.expect("it is valid");
         for answer in [plain, recoded::<TxnResponse>(&spliced).expect("it is well-formed")] {
-            let Some(Response::ResponseTxn(nested)) = &answer.responses[0].response else {
-                panic!("{answer:?} has no nested transaction");
+            let compared = match (nesting, &answer.responses[0].response) {
+                (Nesting::Flat, _) => &answer,
+                (Nesting::Nested, Some(Response::ResponseTxn(nested))) => nested,
+                (Nesting::Nested, _) => panic!("{answer:?} has no nested transaction"),
             };
-            let Some(Response::ResponseRange(found)) = &nested.responses[0].response else {
+            let Some(Response::ResponseRange(found)) = &compared.responses[0].response else {
                 panic!("{answer:?} has no range");
             };
-            assert_eq!((nested.succeeded, shown(&found.kvs).as_str()), (succeeded, expected));
+            assert_eq!((compared.succeeded, shown(&found.kvs).as_str()), (succeeded, expected));
         }
     }
 }
