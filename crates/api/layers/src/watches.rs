@@ -11,10 +11,11 @@
 //! - A client's stream (`stream.rs`) has no task. It reads the rings when its client has room.
 //! - A watcher knows the next revision that it needs, so it can move between the feeds of its range
 //!   (`subscriptions.rs`). It gets a further feed if that revision is not in a ring, and returns to
-//!   the oldest feed with the first event that both have.
+//!   the oldest feed when it has caught up.
 //!
-//! Only events move a watcher. Progress responses do not, because those of etcd before 3.4.25 and
-//! 3.5.8 can overtake events.
+//! In etcd before 3.5.8, the answer to a progress request can overtake events. These versions also
+//! answer on a stream without watchers, so a feed recognizes them. Their answers move no watcher:
+//! it returns to the oldest feed with the next event or periodic progress response.
 
 mod batch;
 mod feed;

@@ -70,6 +70,8 @@ impl EventBatch {
 pub(super) struct ClientWatcher {
     /// The watcher needs no event before this revision.
     pub(super) next: i64,
+    /// The revision in its request. As in etcd, it gets no progress before that one.
+    pub(super) start: i64,
     puts: bool,
     deletes: bool,
     previous: bool,
@@ -83,6 +85,7 @@ impl ClientWatcher {
         let passes = |filter: FilterType| !request.filters.contains(&i32::from(filter));
         Self {
             next,
+            start: request.start_revision,
             puts: passes(FilterType::Noput),
             deletes: passes(FilterType::Nodelete),
             previous: request.prev_kv,
@@ -141,7 +144,7 @@ impl ClientWatcher {
         now: Instant,
         out: &mut VecDeque<WatchResponse>,
     ) {
-        if self.progress && self.next - 1 <= header.revision {
+        if self.progress && self.start.max(self.next - 1) <= header.revision {
             out.push_back(envelope(id, header));
             self.last_response = now;
         }

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::future::ready;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +9,9 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use proto::etcdserverpb::{
+    ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
 use services::{Caller, Messages, Services, Status};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, yield_now};
@@ -40,6 +41,8 @@ pub(super) struct Feeds {
 struct Topic {
     range: KeyRange,
     requires_leader: bool,
+    /// Whether the watchers start at compacted revisions, and only wait to be canceled.
+    is_compacted: bool,
 }
 
 /// The ring can be examined without the feed, which must not be dropped while the list is locked.
@@ -92,34 +95,43 @@ impl Feeds {
         range: &KeyRange,
         start: Start,
     ) -> (Arc<Feed>, i64) {
-        let topic = Topic { range: range.clone(), requires_leader: caller.requires_leader };
-        let (next, floor) = match start {
+        let topic = Topic {
+            range: range.clone(),
+            requires_leader: caller.requires_leader,
+            is_compacted: matches!(start, Start::Compacted(_)),
+        };
+        let (next, known) = match start {
             Start::After(revision) => (revision + 1, revision),
-            Start::At { next, known } => (next, known.min(next - 1)),
-            Start::Compacted(next) => (next, next - 1),
+            Start::At { next, known } => (next, known),
+            Start::Compacted(next) => (next, next),
         };
         let mut listed = self.listed.lock();
         let others = listed.entry(topic.clone()).or_default();
         for other in others.iter() {
             let next = match (other.floor(), start) {
                 (Some(floor), Start::After(_)) => next.max(floor + 1),
-                (Some(floor), Start::At { .. }) if floor < next => next,
+                (Some(floor), _) if floor < next => next,
                 _ => continue,
             };
             if let Some(feed) = other.feed.upgrade() {
                 return (feed, next);
             }
         }
-        let id = self.number();
-        let (ring, asked) =
-            (Arc::new(Mutex::new(EventRing::new(id, floor))), Arc::new(Notify::new()));
-        let (opened, opening) = watch::channel(());
-        let task =
-            FeedTask { ring: Arc::clone(&ring), asked: Arc::clone(&asked), opened: Some(opened) };
+        let (id, floor) = (self.number(), known.min(next - 1));
+        let ring = Arc::new(Mutex::new(EventRing::new(id, floor, known)));
+        let (asked, (opened, opening)) = (Arc::new(Notify::new()), watch::channel(()));
+        let task = FeedTask {
+            ring: Arc::clone(&ring),
+            asked: Arc::clone(&asked),
+            opened: Some(opened),
+            newest: floor,
+            answers_overtake: false,
+        };
         let create = WatchCreateRequest {
             key: range.key.clone(),
             range_end: range.end.clone(),
-            start_revision: floor + 1,
+            // A watcher that names the next revision gets no progress until the cluster has it.
+            start_revision: if floor == known { 0 } else { floor + 1 },
             prev_kv: true,
             progress_notify: true,
             ..WatchCreateRequest::default()
@@ -167,18 +179,26 @@ impl Feed {
         }
     }
 
-    /// An older feed of the topic that has all events after this revision.
+    /// An older feed of the topic that has all events after this revision. This feed must have
+    /// received all events up to it.
     pub(super) fn older(&self, revision: i64) -> Option<Arc<Self>> {
         if !self.has_older.load(Ordering::Relaxed) {
             return None;
         }
+        let newest = self.ring.lock().newest();
         let listed = self.feeds.listed.lock();
         let all = listed.get(&self.topic)?;
         self.has_older.store(all[0].id != self.id, Ordering::Relaxed);
-        all.iter()
-            .take_while(|other| other.id != self.id)
-            .filter(|other| other.floor().is_some_and(|floor| floor <= revision))
-            .find_map(|other| other.feed.upgrade())
+        all.iter().take_while(|other| other.id != self.id).find_map(|other| {
+            let mut ring = other.ring.lock();
+            if ring.end.is_some() || ring.floor > revision {
+                return None;
+            }
+            // The range has no event from `newest` to the floor, so watchers that start there need
+            // no feed of their own.
+            ring.floor = ring.floor.min(newest);
+            other.feed.upgrade()
+        })
     }
 }
 
@@ -201,6 +221,10 @@ struct FeedTask {
     ring: Arc<Mutex<EventRing>>,
     asked: Arc<Notify>,
     opened: Option<watch::Sender<()>>,
+    /// The ring needs no event up to this revision.
+    newest: i64,
+    /// Whether the upstream's answers to progress requests can overtake events.
+    answers_overtake: bool,
 }
 
 impl FeedTask {
@@ -213,21 +237,31 @@ impl FeedTask {
         &mut self,
         upstream: &Services,
         caller: &Caller,
-        create: WatchCreateRequest,
+        mut create: WatchCreateRequest,
     ) -> Result<Infallible, FeedEnd> {
-        let failed = |status: Status| FeedEnd::Broken(broken(status));
-        let (ask, requests) = requests(create);
-        let mut responses = upstream.watch.watch(caller, requests).await.map_err(failed)?;
+        // A second attempt names its revision, and is the last one.
+        let (ask, mut responses) = loop {
+            let (ask, requests) = requests(create.clone());
+            let mut responses = upstream.watch.watch(caller, requests).await.map_err(failed)?;
+            let header = self.created(&mut responses).await?;
+            if create.start_revision != 0 || header.revision <= self.newest {
+                self.ring.lock().open(header);
+                break (ask, responses);
+            }
+            create.start_revision = self.newest + 1;
+        };
+        self.opened = None;
         let mut retry = Instant::now();
         loop {
             let lacks_progress = self.ring.lock().lacks_progress();
             let response = tokio::select! {
-                response = responses.next() => Some(response.unwrap_or_else(|| Err(ended()))),
+                response = responses.next() => Some(response),
                 () = self.asked.notified() => None,
                 () = sleep_until(retry), if lacks_progress => None,
             };
             if let Some(response) = response {
-                self.receive(response.map_err(failed)?)?;
+                let response = self.checked(response)?;
+                self.receive(response)?;
                 // The streams must get a turn before a burst fills the ring.
                 yield_now().await;
             } else {
@@ -239,36 +273,76 @@ impl FeedTask {
         }
     }
 
-    fn receive(&mut self, response: WatchResponse) -> Result<(), FeedEnd> {
+    /// Waits until the upstream has created the watcher, and returns the header of that response.
+    async fn created(
+        &mut self,
+        responses: &mut Messages<WatchResponse>,
+    ) -> Result<ResponseHeader, FeedEnd> {
+        let first = responses.next().await;
+        let mut response = self.checked(first)?;
+        self.answers_overtake = !response.created;
+        if self.answers_overtake {
+            let second = responses.next().await;
+            response = self.checked(second)?;
+        }
+        if !response.created {
+            return Err(failed(Status::internal("a watcher was not created")));
+        }
+        Ok(response.header.unwrap_or_default())
+    }
+
+    /// The response, unless it ends the feed.
+    fn checked(
+        &self,
+        response: Option<Result<WatchResponse, Status>>,
+    ) -> Result<WatchResponse, FeedEnd> {
+        let response = response.unwrap_or_else(|| Err(ended())).map_err(failed)?;
         if response.compact_revision > 0 {
-            return Err(FeedEnd::Compacted(response.compact_revision));
+            return Err(self.ring.lock().compacted(response.compact_revision));
         }
         if response.canceled {
             let message = format!("the cluster has canceled a watcher: {}", response.cancel_reason);
             return Err(FeedEnd::Broken(Status::unavailable(message)));
         }
-        let header = response.header.unwrap_or_default();
-        let batch = EventBatch::new(header, response.events);
+        Ok(response)
+    }
+
+    fn receive(&mut self, response: WatchResponse) -> Result<(), FeedEnd> {
+        let (header, mut events) = (response.header.unwrap_or_default(), response.events);
+        let is_progress = events.is_empty();
+        // A member that is behind begins with earlier events.
+        events.retain(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision > self.newest));
+        let batch = EventBatch::new(header, events);
         let mut ring = self.ring.lock();
         ring.describe(header);
-        if response.created {
-            self.opened = None;
-        }
         match batch {
-            Some(batch) => ring.publish(batch)?,
-            None if response.created => {}
-            None if response.watch_id == NO_WATCHER => ring.advance(header.revision),
+            Some(batch) => {
+                self.newest = batch.last;
+                ring.publish(batch)?;
+            }
+            None if !is_progress => {}
+            None if response.watch_id == NO_WATCHER => {
+                ring.advance(header.revision);
+                if !self.answers_overtake {
+                    ring.confirm(header.revision);
+                }
+            }
             None => ring.report(header.revision),
         }
         Ok(())
     }
 }
 
-/// The requests of a feed: one that creates the watcher, and a progress request for each message.
+fn failed(status: Status) -> FeedEnd {
+    FeedEnd::Broken(broken(status))
+}
+
+/// The requests of a feed: a progress request that only an upstream whose answers overtake events
+/// answers, the request that creates the watcher, and a progress request for each message.
 fn requests(create: WatchCreateRequest) -> (mpsc::Sender<()>, Messages<WatchRequest>) {
     let (ask, mut asked) = mpsc::channel(1);
-    let progress = stream::poll_fn(move |context| asked.poll_recv(context));
-    let progress = progress.map(|()| RequestUnion::ProgressRequest(WatchProgressRequest {}));
-    let all = stream::once(ready(RequestUnion::CreateRequest(create))).chain(progress);
+    let progress = || RequestUnion::ProgressRequest(WatchProgressRequest {});
+    let later = stream::poll_fn(move |context| asked.poll_recv(context)).map(move |()| progress());
+    let all = stream::iter([progress(), RequestUnion::CreateRequest(create)]).chain(later);
     (ask, all.map(|request| Ok(WatchRequest { request_union: Some(request) })).boxed())
 }

@@ -53,8 +53,11 @@ impl FeedInbox {
 pub(super) enum FeedEnd {
     /// The stream reads too slowly. Its watchers have all events before this revision.
     Behind(i64),
-    /// The upstream has no events before this revision.
-    Compacted(i64),
+    /// The upstream has no events before `revision`. Watchers from `resumable` on can continue.
+    Compacted {
+        revision: i64,
+        resumable: i64,
+    },
     Broken(Status),
 }
 
@@ -63,6 +66,8 @@ pub(super) struct News {
     pub(super) batches: Vec<Arc<EventBatch>>,
     /// With these batches, the stream has all events up to the revision in this header.
     pub(super) reached: ResponseHeader,
+    /// The ring has all events up to this revision, also if the upstream's answers overtake events.
+    pub(super) confirmed: i64,
     /// Whether watchers with `progress_notify` get a response after the batches.
     pub(super) reports: bool,
     pub(super) end: Option<FeedEnd>,
@@ -76,6 +81,10 @@ pub(super) struct EventRing {
     pub(super) floor: i64,
     /// The upstream has sent all events up to the revision in this header.
     position: ResponseHeader,
+    /// The position without answers that can overtake events.
+    pub(super) confirmed: i64,
+    /// The cluster's revision when the feed began. The feed catches up until it is confirmed.
+    began: i64,
     /// The highest revision that a stream needs for a progress request.
     wanted: i64,
     pub(super) end: Option<FeedEnd>,
@@ -101,13 +110,15 @@ impl RingReader {
 }
 
 impl EventRing {
-    pub(super) fn new(feed: u64, floor: i64) -> Self {
+    pub(super) fn new(feed: u64, floor: i64, began: i64) -> Self {
         Self {
             feed,
             batches: VecDeque::new(),
             bytes: 0,
             floor,
             position: ResponseHeader { revision: floor, ..ResponseHeader::default() },
+            confirmed: floor,
+            began,
             wanted: 0,
             end: None,
             readers: HashMap::new(),
@@ -127,6 +138,7 @@ impl EventRing {
         let slowest = slowest.min(fastest);
         let next = batch.last + 1;
         self.position.revision = self.position.revision.max(batch.last);
+        self.confirm(batch.last);
         self.bytes += batch.bytes;
         self.batches.push_back(Arc::new(batch));
         while self.batches.len() > 1 {
@@ -149,6 +161,34 @@ impl EventRing {
         self.position = ResponseHeader { revision: self.position.revision, ..header };
     }
 
+    /// Records the response with which the upstream has created its watcher.
+    pub(super) fn open(&mut self, header: ResponseHeader) {
+        self.describe(header);
+        self.began = self.began.max(header.revision);
+    }
+
+    /// Records that no event up to this revision follows. Streams learn when the feed has caught
+    /// up, so that they can leave it for an older one.
+    pub(super) fn confirm(&mut self, revision: i64) {
+        if self.confirmed < self.began && self.began <= revision {
+            self.readers.values_mut().for_each(|reader| reader.wake(self.feed));
+        }
+        self.confirmed = self.confirmed.max(revision);
+    }
+
+    /// The end of a feed whose watcher the upstream has canceled as compacted.
+    pub(super) fn compacted(&self, revision: i64) -> FeedEnd {
+        // A member also cancels its watchers when its history is replaced. Revisions then have
+        // another meaning, so watchers continue only if the feed was plainly too far in the past.
+        let is_overtaken = self.confirmed < self.began && self.confirmed + 1 < revision;
+        FeedEnd::Compacted { revision, resumable: if is_overtaken { revision } else { i64::MAX } }
+    }
+
+    /// The range has no known event after this revision.
+    pub(super) fn newest(&self) -> i64 {
+        self.batches.back().map_or(self.floor, |batch| batch.last)
+    }
+
     /// Records the answer to a progress request.
     pub(super) fn advance(&mut self, revision: i64) {
         let before = self.position.revision;
@@ -161,6 +201,7 @@ impl EventRing {
     /// Passes a periodic progress response on.
     pub(super) fn report(&mut self, revision: i64) {
         self.position.revision = self.position.revision.max(revision);
+        self.confirm(revision);
         for reader in self.readers.values_mut() {
             reader.reports = true;
             reader.wake(self.feed);
@@ -174,13 +215,14 @@ impl EventRing {
         }
     }
 
-    /// Whether a stream waits for a revision that the upstream has not confirmed.
+    /// Whether the feed or a stream waits for a revision that the upstream has not reported.
     pub(super) fn lacks_progress(&self) -> bool {
-        self.wanted > self.position.revision
+        self.wanted.max(self.began) > self.position.revision
     }
 
     /// Lets a stream read from revision `next` on, besides what it reads already.
     pub(super) fn join(&mut self, stream: u64, inbox: &Arc<FeedInbox>, next: i64) {
+        let (newest, is_new) = (self.newest(), !self.readers.contains_key(&stream));
         let reader = self.readers.entry(stream).or_insert_with(|| RingReader {
             inbox: Arc::clone(inbox),
             unread: None,
@@ -188,10 +230,11 @@ impl EventRing {
             reports: false,
             is_woken: false,
         });
-        if next <= self.batches.back().map_or(self.floor, |batch| batch.last) {
+        if next <= newest {
             reader.unread = Some(reader.unread.map_or(next, |unread| unread.min(next)));
         }
-        if reader.unread.is_some() || self.end.is_some() {
+        // The feed may have caught up or ended before the stream joins.
+        if is_new || reader.unread.is_some() {
             reader.wake(self.feed);
         }
     }
@@ -216,8 +259,8 @@ impl EventRing {
     pub(super) fn take(&mut self, stream: u64, limit: i64) -> News {
         let reader = self.readers.get_mut(&stream).expect("the stream has joined");
         reader.is_woken = false;
-        let mut news =
-            News { batches: Vec::new(), reached: self.position, reports: false, end: None };
+        let (reached, confirmed) = (self.position, self.confirmed);
+        let mut news = News { batches: Vec::new(), reached, confirmed, reports: false, end: None };
         if let Some(unread) = reader.unread.take() {
             if unread <= self.floor {
                 news.reached.revision = unread - 1;

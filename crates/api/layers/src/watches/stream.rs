@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::stream::pending;
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt};
 use proto::etcdserverpb::{ResponseHeader, WatchRequest};
 use proto::spliced::WatchResponse;
@@ -17,7 +18,7 @@ use super::batch::{NO_WATCHER, envelope};
 use super::feed::Feeds;
 use super::request::{Prepared, check, prepare};
 use super::subscriptions::{RESPONSES_MAX, Subscriptions};
-use crate::upstream::broken;
+use crate::upstream::{broken, ended};
 
 /// Requests of a stream that are prepared at once, and executed between two rounds. A client that
 /// reconnects asks for all of its watchers. Further requests wait in its flow control.
@@ -30,6 +31,10 @@ const STEPS_MAX: usize = 16;
 /// for the same time, before the next attempt. It allows for several retries of a feed.
 const HOLD: Duration = Duration::from_millis(500);
 
+/// A stream that has no watchers for this time gets an upstream stream, if its client requires a
+/// leader. Most streams get a watcher at once, and members take longer to report a lost leader.
+const IDLE: Duration = Duration::from_secs(1);
+
 /// The responses for one client.
 pub(super) struct ClientStream {
     /// `None` when the client sends no more, which does not end the stream.
@@ -39,6 +44,8 @@ pub(super) struct ClientStream {
     /// The progress requests that `progress` answers, and those that have arrived later.
     answering: usize,
     asked: usize,
+    /// Reports the loss of the leader while no feed does.
+    leader_loss: Option<BoxFuture<'static, Status>>,
     /// The error that follows the queued responses.
     error: Option<Status>,
     has_ended: bool,
@@ -64,6 +71,7 @@ impl ClientStream {
             progress: ProgressStep::Idle,
             answering: 0,
             asked: 0,
+            leader_loss: None,
             error: None,
             has_ended: false,
         }
@@ -74,6 +82,7 @@ impl ClientStream {
         let mut is_busy = true;
         if !self.watchers.is_in_round() {
             is_busy = self.execute_requests(context)?;
+            self.check_leader(context)?;
             is_busy |= self.answer_progress(context)?;
             is_busy |= self.watchers.begin_round(context.waker());
         }
@@ -121,6 +130,19 @@ impl ClientStream {
             Prepared::Nothing => return,
         };
         watchers.out.push_back(response);
+    }
+
+    fn check_leader(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
+        let Subscriptions { feeds, caller, .. } = &self.watchers;
+        if !caller.requires_leader || !self.watchers.is_empty() {
+            self.leader_loss = None;
+            return Ok(());
+        }
+        let begin = || end_of_idle_stream(Arc::clone(feeds), caller.clone()).boxed();
+        match self.leader_loss.get_or_insert_with(begin).poll_unpin(context) {
+            Poll::Ready(status) => Err(status),
+            Poll::Pending => Ok(()),
+        }
     }
 
     /// Takes one step towards the answer to progress requests, and returns whether it could.
@@ -189,6 +211,18 @@ impl Stream for ClientStream {
         context.waker().wake_by_ref();
         Poll::Pending
     }
+}
+
+/// Opens an upstream stream without watchers, and returns the error that ends it.
+async fn end_of_idle_stream(feeds: Arc<Feeds>, caller: Caller) -> Status {
+    sleep(IDLE).await;
+    let requests: Messages<WatchRequest> = Box::pin(pending());
+    let opened = feeds.upstream.watch.watch(&caller, requests).await;
+    let error = match opened {
+        Ok(mut responses) => responses.next().await.and_then(Result::err),
+        Err(status) => Some(status),
+    };
+    error.map_or_else(ended, broken)
 }
 
 fn refusal(cancel_reason: String, header: ResponseHeader) -> WatchResponse {

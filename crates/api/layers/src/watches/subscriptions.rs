@@ -118,10 +118,14 @@ impl Subscriptions {
         self.by_feed.values().next().map(|subscription| subscription.feed.range().clone())
     }
 
-    /// Whether there are watchers, and none of them starts after the next revision.
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_feed.is_empty()
+    }
+
+    /// Whether there are watchers, and none of them starts in the future.
     pub(super) fn have_all_begun(&self) -> bool {
         let mut watchers = self.by_feed.values().flat_map(|it| it.watchers.values());
-        !self.by_feed.is_empty() && watchers.all(|it| it.next - 1 <= self.header.revision)
+        !self.is_empty() && watchers.all(|it| it.start <= self.header.revision)
     }
 
     /// Holds back the events after the revision of the stream, and returns whether all watchers
@@ -202,13 +206,16 @@ impl Subscriptions {
         }
         match news.end {
             Some(FeedEnd::Broken(status)) => return Err(status),
-            Some(FeedEnd::Behind(next)) => self.resume(feed, next, 0),
-            Some(FeedEnd::Compacted(revision)) => self.resume(feed, 0, revision),
+            Some(FeedEnd::Behind(next)) => self.resume(feed, next),
+            Some(FeedEnd::Compacted { revision, resumable }) => {
+                self.cancel_before(feed, resumable, revision);
+                self.resume(feed, revision);
+            }
             None => {
-                if let Some(batch) = news.batches.last()
-                    && let Some(older) = self.by_feed[&feed].feed.older(batch.last)
-                {
-                    for (id, watcher) in self.detach(feed).watchers {
+                let received = news.confirmed.min(news.reached.revision);
+                if let Some(older) = self.by_feed[&feed].feed.older(received) {
+                    for (id, mut watcher) in self.detach(feed).watchers {
+                        watcher.next = watcher.next.max(received + 1);
                         self.attach(id, watcher, &older);
                     }
                 }
@@ -217,28 +224,34 @@ impl Subscriptions {
         Ok(())
     }
 
+    /// Cancels the watchers of a feed that need a revision before `resumable`.
+    fn cancel_before(&mut self, feed: u64, resumable: i64, compact_revision: i64) {
+        let subscription = self.by_feed.get_mut(&feed).expect("the stream reads this feed");
+        let header = ResponseHeader { revision: 0, ..self.header };
+        subscription.watchers.retain(|&id, watcher| {
+            let canceled = watcher.next < resumable;
+            if canceled {
+                self.ids.insert(id, None);
+                self.feeds.counters.watchers.subtract(1);
+                let response = WatchResponse { canceled, compact_revision, ..envelope(id, header) };
+                self.out.push_back(response);
+            }
+            !canceled
+        });
+    }
+
     /// Moves the watchers of a feed to other feeds. They have all events before revision `next`.
-    /// Cancels those that need a revision before `compacted`.
-    fn resume(&mut self, feed: u64, next: i64, compacted: i64) {
+    fn resume(&mut self, feed: u64, next: i64) {
         let Subscription { feed, watchers } = self.detach(feed);
-        let known = self.header.revision.max(next - 1).max(compacted);
-        self.header.revision = known;
+        let known = feed.ring.lock().confirmed.max(self.header.revision).max(next - 1);
         let mut watchers: Vec<_> = watchers.into_iter().collect();
         // The feed of the first watcher then serves all others.
         watchers.sort_by_key(|(_, watcher)| watcher.next);
         for (id, mut watcher) in watchers {
             watcher.next = watcher.next.max(next);
-            if watcher.next < compacted {
-                self.ids.insert(id, None);
-                self.feeds.counters.watchers.subtract(1);
-                let response = envelope(id, ResponseHeader { revision: 0, ..self.header });
-                let compact_revision = compacted;
-                self.out.push_back(WatchResponse { canceled: true, compact_revision, ..response });
-            } else {
-                let start = Start::At { next: watcher.next, known };
-                let (other, _) = self.feeds.find(&self.caller, feed.range(), start);
-                self.attach(id, watcher, &other);
-            }
+            let start = Start::At { next: watcher.next, known };
+            let (other, _) = self.feeds.find(&self.caller, feed.range(), start);
+            self.attach(id, watcher, &other);
         }
     }
 

@@ -23,8 +23,12 @@ struct Client {
 
 impl Client {
     async fn new(services: &Services) -> Self {
+        Self::of(services, &Caller::default()).await
+    }
+
+    async fn of(services: &Services, caller: &Caller) -> Self {
         let (requests, received) = channel();
-        let responses = services.watch.watch(&Caller::default(), received).await.unwrap();
+        let responses = services.watch.watch(caller, received).await.unwrap();
         Self { requests, responses }
     }
 
@@ -59,14 +63,38 @@ impl Client {
     }
 }
 
-async fn accept(upstream: &Scripted, start: i64) -> FeedCall {
+/// Receives the requests with which a feed begins.
+async fn requested(upstream: &Scripted, start: i64) -> FeedCall {
     let mut call = upstream.watches.accept().await;
+    asked_for_progress(&mut call).await;
     let Some(RequestUnion::CreateRequest(create)) = call.request().await.request_union else {
-        panic!("a feed begins with its watcher");
+        panic!("a feed creates its watcher");
     };
     assert_eq!(create.start_revision, start);
-    call.answer(Ok(WatchResponse { created: true, ..WatchResponse::default() }));
     call
+}
+
+async fn accept(upstream: &Scripted, start: i64) -> FeedCall {
+    let call = requested(upstream, start).await;
+    call.answer(Ok(created(10)));
+    call
+}
+
+async fn asked_for_progress(call: &mut FeedCall) {
+    let request = call.request().await.request_union;
+    assert!(matches!(request, Some(RequestUnion::ProgressRequest(_))));
+}
+
+fn created(revision: i64) -> WatchResponse {
+    WatchResponse { header: header(revision), created: true, ..WatchResponse::default() }
+}
+
+fn progress(watch_id: i64, revision: i64) -> WatchResponse {
+    WatchResponse { header: header(revision), watch_id, ..WatchResponse::default() }
+}
+
+fn compacted(compact_revision: i64) -> WatchResponse {
+    WatchResponse { canceled: true, compact_revision, ..WatchResponse::default() }
 }
 
 /// A layer over a cluster at revision 10.
@@ -78,6 +106,10 @@ fn merged() -> (Arc<Scripted>, Services) {
 
 fn of(key: &'static str) -> WatchCreateRequest {
     WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() }
+}
+
+fn from(start_revision: i64) -> WatchCreateRequest {
+    WatchCreateRequest { start_revision, ..of("a") }
 }
 
 fn events(revisions: &[i64], bytes: usize) -> Result<WatchResponse, Status> {
@@ -94,7 +126,7 @@ fn events(revisions: &[i64], bytes: usize) -> Result<WatchResponse, Status> {
 async fn many_watchers_cause_one_that_ends_with_the_last_of_them() {
     let (upstream, services) = merged();
     let (mut one, mut other) = (Client::new(&services).await, Client::new(&services).await);
-    let feed = one.open(&upstream, of("a"), 11).await;
+    let feed = one.open(&upstream, of("a"), 0).await;
     for id in 0..1_000 {
         assert_eq!(other.join(of("a")).await.watch_id, id);
     }
@@ -112,7 +144,7 @@ async fn many_watchers_cause_one_that_ends_with_the_last_of_them() {
 async fn a_new_watcher_is_checked_and_gets_no_earlier_write() {
     let (upstream, services) = merged();
     let (mut one, mut late) = (Client::new(&services).await, Client::new(&services).await);
-    let feed = one.open(&upstream, of("a"), 11).await;
+    let feed = one.open(&upstream, of("a"), 0).await;
     upstream.denies.store(true, Ordering::Relaxed);
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     assert_eq!(late.join(of("a")).await.cancel_reason, denied);
@@ -128,8 +160,8 @@ async fn a_new_watcher_is_checked_and_gets_no_earlier_write() {
 async fn a_watcher_from_the_past_joins_the_others() {
     let (upstream, services) = merged();
     let (mut one, mut past) = (Client::new(&services).await, Client::new(&services).await);
-    let feed = one.open(&upstream, of("a"), 11).await;
-    let own = past.open(&upstream, WatchCreateRequest { start_revision: 5, ..of("a") }, 5).await;
+    let feed = one.open(&upstream, of("a"), 0).await;
+    let own = past.open(&upstream, from(5), 5).await;
     feed.answer(events(&[11], 1));
     feed.answer(events(&[12], 1));
     own.answer(events(&[7, 11], 1));
@@ -138,27 +170,114 @@ async fn a_watcher_from_the_past_joins_the_others() {
     own.dropped().await;
 }
 
+#[tokio::test]
+async fn watchers_from_the_past_of_a_quiet_range_share_one() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let feed = client.open(&upstream, of("a"), 0).await;
+    let mut own = client.open(&upstream, from(5), 5).await;
+    asked_for_progress(&mut own).await;
+    own.answer(events(&[7], 1));
+    assert_eq!(client.revisions().await, [7]);
+    own.answer(Ok(progress(-1, 10)));
+    tokio::select! {
+        response = client.next() => panic!("{response:?} is not expected"),
+        () = own.dropped() => {}
+    }
+    // The layer has learned that the range has no event from 8 to 10.
+    assert!(client.join(from(8)).await.created);
+    feed.answer(events(&[11], 1));
+    for _ in 0..3 {
+        assert_eq!(client.revisions().await, [11]);
+    }
+    assert!(upstream.watches.is_empty().await);
+}
+
+#[tokio::test]
+async fn an_answer_that_overtakes_events_moves_no_watcher() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let _feed = client.open(&upstream, of("a"), 0).await;
+    let old_etcd = async {
+        let call = requested(&upstream, 5).await;
+        for response in [progress(-1, 10), created(10), progress(-1, 10)] {
+            call.answer(Ok(response));
+        }
+        call
+    };
+    let (_, own) = tokio::join!(client.join(from(5)), old_etcd);
+    for revision in [7, 8] {
+        own.answer(events(&[revision], 1));
+        assert_eq!(client.revisions().await, [revision]);
+    }
+}
+
+#[tokio::test]
+async fn a_compaction_cancels_only_the_watchers_before_it() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let feed = client.open(&upstream, from(5), 5).await;
+    client.join(of("a")).await;
+    feed.answer(Ok(compacted(8)));
+    let canceled = client.next().await;
+    assert_eq!((canceled.watch_id, canceled.compact_revision), (0, 8));
+    accept(&upstream, 0).await.answer(events(&[11], 1));
+    let response = client.next().await;
+    assert_eq!((response.watch_id, response.events.len()), (1, 1));
+}
+
+#[tokio::test]
+async fn a_replaced_history_cancels_all_watchers() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let feed = client.open(&upstream, of("a"), 0).await;
+    feed.answer(Ok(compacted(1)));
+    let response = client.next().await;
+    assert_eq!((response.canceled, response.compact_revision), (true, 1));
+}
+
+#[tokio::test]
+async fn a_watcher_gets_no_progress_before_its_start() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let request = WatchCreateRequest { progress_notify: true, ..from(11) };
+    let feed = client.open(&upstream, request, 0).await;
+    client.join(WatchCreateRequest { progress_notify: true, ..of("a") }).await;
+    client.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    assert!(client.responses.next().now_or_never().is_none());
+    feed.answer(Ok(progress(0, 10)));
+    assert_eq!(client.next().await, progress(1, 10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_without_watchers_ends_when_the_leader_is_lost() {
+    let ((upstream, services), mut caller) = (merged(), Caller::default());
+    caller.requires_leader = true;
+    let mut client = Client::of(&services, &caller).await;
+    let lose = async { upstream.watches.accept().await.answer(Err(status(Reason::NoLeader))) };
+    let (end, ()) = tokio::join!(soon(client.responses.next()), lose);
+    assert_eq!(Reason::of(end.unwrap().unwrap_err().message()), Reason::NoLeader);
+}
+
 #[tokio::test(start_paused = true)]
 async fn progress_follows_the_events_of_all_watchers_and_precedes_later_ones() {
     let (upstream, services) = merged();
     let mut client = Client::new(&services).await;
-    let busy = client.open(&upstream, of("a"), 11).await;
-    let mut quiet = client.open(&upstream, of("b"), 11).await;
+    let busy = client.open(&upstream, of("a"), 0).await;
+    let mut quiet = client.open(&upstream, of("b"), 0).await;
     upstream.revision.store(12, Ordering::Relaxed);
     client.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     assert!(client.responses.next().now_or_never().is_none());
     busy.answer(events(&[13], 1));
     // The upstream ignores the first request.
     for _ in 0..2 {
-        let request = quiet.request().await.request_union;
-        assert!(matches!(request, Some(RequestUnion::ProgressRequest(_))));
+        asked_for_progress(&mut quiet).await;
     }
     assert!(client.responses.next().now_or_never().is_none());
     quiet.answer(events(&[11], 1));
-    quiet.answer(Ok(WatchResponse { header: header(13), watch_id: -1, ..Default::default() }));
+    quiet.answer(Ok(progress(-1, 13)));
     assert_eq!(client.revisions().await, [11]);
-    let progress = client.next().await;
-    assert_eq!((progress.watch_id, progress.header), (-1, header(12)));
+    assert_eq!(client.next().await, progress(-1, 12));
     assert_eq!(client.revisions().await, [13]);
 }
 
@@ -166,7 +285,7 @@ async fn progress_follows_the_events_of_all_watchers_and_precedes_later_ones() {
 async fn a_slow_client_delays_only_itself_and_loses_nothing() {
     let (upstream, services) = merged();
     let (mut fast, mut slow) = (Client::new(&services).await, Client::new(&services).await);
-    let feed = fast.open(&upstream, of("a"), 11).await;
+    let feed = fast.open(&upstream, of("a"), 0).await;
     slow.join(of("a")).await;
     for revision in [20, 21] {
         feed.answer(events(&[revision], RING_BYTES_MAX / 2));
@@ -184,20 +303,24 @@ async fn a_slow_client_delays_only_itself_and_loses_nothing() {
 async fn a_feed_that_no_client_reads_ends_and_is_resumed() {
     let (upstream, services) = merged();
     let mut slow = Client::new(&services).await;
-    let feed = slow.open(&upstream, of("a"), 11).await;
+    let feed = slow.open(&upstream, of("a"), 0).await;
     feed.answer(events(&[11], RING_BYTES_MAX));
     feed.answer(events(&[12], 1));
     feed.dropped().await;
     assert_eq!(slow.revisions().await, [11]);
     assert_eq!(slow.revisions().await, [12]);
-    accept(&upstream, 13).await;
+    // The cluster has moved on, so the feed must name its revision.
+    let too_late = requested(&upstream, 0).await;
+    too_late.answer(Ok(created(14)));
+    accept(&upstream, 13).await.answer(events(&[13], 1));
+    assert_eq!(slow.revisions().await, [13]);
 }
 
 #[tokio::test]
 async fn fragments_are_for_the_watchers_that_ask() {
     let (upstream, services) = merged();
     let mut client = Client::new(&services).await;
-    let feed = client.open(&upstream, WatchCreateRequest { fragment: true, ..of("a") }, 11).await;
+    let feed = client.open(&upstream, WatchCreateRequest { fragment: true, ..of("a") }, 0).await;
     client.join(of("a")).await;
     feed.answer(events(&[11, 11], 1 << 20));
     for expected in [(0, true, 1), (0, false, 1), (1, false, 2)] {
@@ -210,11 +333,10 @@ async fn fragments_are_for_the_watchers_that_ask() {
 async fn periodic_progress_is_for_the_watchers_that_ask() {
     let (upstream, services) = merged();
     let mut client = Client::new(&services).await;
-    let feed = client.open(&upstream, of("a"), 11).await;
+    let feed = client.open(&upstream, of("a"), 0).await;
     client.join(WatchCreateRequest { progress_notify: true, ..of("a") }).await;
-    feed.answer(Ok(WatchResponse { header: header(15), ..WatchResponse::default() }));
-    let progress = client.next().await;
-    assert_eq!((progress.watch_id, progress.header), (1, header(15)));
+    feed.answer(Ok(progress(0, 15)));
+    assert_eq!(client.next().await, progress(1, 15));
 }
 
 #[tokio::test]
@@ -223,7 +345,7 @@ async fn a_broken_upstream_ends_the_stream_after_its_events() {
     {
         let (upstream, services) = merged();
         let mut client = Client::new(&services).await;
-        let feed = client.open(&upstream, of("a"), 11).await;
+        let feed = client.open(&upstream, of("a"), 0).await;
         feed.answer(events(&[11], 1));
         feed.answer(Err(error));
         assert_eq!(client.revisions().await, [11]);
