@@ -16,6 +16,10 @@ use crate::table::{self, EVENTS_MAX, HEADER, Header, Located, Summary, TABLE};
 /// count against the quota. It is enough for values of 30 KiB. Small in tests.
 const HISTORY_BYTES_MAX: u64 = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 
+/// After an import, the index continues at a multiple of this. It is far more than the changes of
+/// members in the life of a cluster, and keeps the index within 32 bits for old clients.
+const IMPORT_STEP: u64 = 1_000_000;
+
 /// The result of [`apply`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -66,8 +70,9 @@ pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Resul
 /// The members of a cluster of etcd are converted from different places in their log, and must get
 /// equal tables. So this function and [imported requests](Request::imported_after) store only what
 /// all of them know: no history, no counters, and nothing at all if there are no nodes. etcd's
-/// index also counts changes of members. The store continues [`EVENTS_MAX`] after the last write,
-/// which is above every index that a client has seen.
+/// index also counts changes of members. The store continues at a round number far after the last
+/// write, which is above every index that a client has seen. The rounding also hides the difference
+/// if a member does not know the last write any more, and passes a later index.
 pub fn load(tables: &mut Overlay, nodes: &[Node], last_write: u64) {
     let header = Header { index: last_write, ..Header::unused() };
     let mut writer = Writer { tables, header, is_imported: true, memory_bytes: 0 };
@@ -335,7 +340,7 @@ impl Writer<'_> {
         if is_imported && header.node_bytes == 0 {
             header = Header::unused();
         } else if is_imported {
-            let index = header.index + EVENTS_MAX;
+            let index = (header.index / IMPORT_STEP + 2) * IMPORT_STEP;
             header = Header { index, cleared: index, counters: before.counters.clone(), ..header };
         }
         let summary = header.summary();

@@ -163,8 +163,13 @@ fn an_import_does_not_depend_on_where_it_begins() {
     early.run("DELETE /gone after=4");
     assert!(early.records().is_empty());
     early.run("PUT /k value=v after=7");
-    load(&mut late.tables, &[Node::file(&Path::key(b"/k"), "v".into(), 8)], 8);
+    let nodes = [Node::file(&Path::key(b"/k"), "v".into(), 8)];
+    load(&mut late.tables, &nodes, 8);
     assert_eq!(early.records(), late.records());
+    // Restarts of members have pushed the last write out of this member's history.
+    let mut latest = World::new();
+    load(&mut latest.tables, &nodes, 5_000);
+    assert_eq!(early.records(), latest.records());
     assert!(late.poll(&mut late.watch("/k", Scope::Node, 11)).starts_with("401"));
-    late.script("PUT /k value=w prevIndex=8 => compareAndSwap /k=w:8:1009 was /k=v:8:8");
+    late.script("PUT /k value=w prevIndex=8 => compareAndSwap /k=w:8:2000001 was /k=v:8:8");
 }

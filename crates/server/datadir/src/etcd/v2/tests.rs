@@ -68,7 +68,7 @@ fn check_nodes(root: &Path) -> state::Level {
     assert_eq!((file.value(), file.created, file.modified), (&b"2"[..], 4, 7));
     assert_eq!(store.next_expiry_ns(), Ok(Some(EXPIRY_NS)));
     assert!(store.node(&V2Path::auth(b"/users/root")).unwrap().is_some());
-    assert_eq!(store.summary().index, 8 + v2store::EVENTS_MAX);
+    assert_eq!(store.summary().index, 2_000_000);
     published.level
 }
 
