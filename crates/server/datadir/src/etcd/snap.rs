@@ -93,9 +93,9 @@ fn collect_nodes(json: &Value, nodes: &mut Vec<Node>) -> Option<()> {
         Node::directory(&path, created)
     };
     node.modified = json["ModifiedIndex"].as_u64()?;
-    // A node without a TTL expires in the year 1.
+    // A node without a TTL expires in the year 1, which the number cannot hold.
     let expiry = json["ExpireTime"].as_str()?.parse::<jiff::Timestamp>().ok()?;
-    node.expiry_ns = i64::try_from(expiry.as_nanosecond()).unwrap_or(0).max(0);
+    node.expiry_ns = i64::try_from(expiry.as_nanosecond()).map_or(0, |time_ns| time_ns.max(1));
     nodes.push(node);
     children(json).try_for_each(|(_, child)| collect_nodes(child, nodes))
 }

@@ -20,6 +20,10 @@ use crate::Error;
 /// From this version on, etcd refuses to update a directory.
 const FIXED_DIRECTORIES: Version = Version { major: 3, minor: 5, patch: 0 };
 
+/// etcd creates a node without a TTL if its time of expiry is before the year 2000. A very long TTL
+/// overflows to such a time.
+const EARLIEST_EXPIRY_NS: i64 = 946_684_800_000_000_000;
+
 /// A request of the v2 API. etcd 3.4 and 3.5 also publish names and versions with them.
 #[derive(Clone, Message)]
 pub(super) struct V2Request {
@@ -91,7 +95,9 @@ impl V2Request {
         request.prev_value = as_in_json(&self.prev_value);
         request.prev_index = self.prev_index;
         request.prev_exist = self.prev_exist;
-        request.expiry_ns = self.expiry_ns;
+        let creates = matches!(request.action(), Action::Set | Action::Create);
+        let is_permanent = self.expiry_ns == 0 || (creates && self.expiry_ns < EARLIEST_EXPIRY_NS);
+        request.expiry_ns = if is_permanent { 0 } else { self.expiry_ns.max(1) };
         request.is_recursive = self.is_recursive;
         request.is_refresh = self.refresh == Some(true);
         Some(request)

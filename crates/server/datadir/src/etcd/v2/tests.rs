@@ -126,6 +126,16 @@ fn the_store_survives_a_conversion_and_a_restore_and_prevents_the_way_back() {
 }
 
 #[test]
+fn a_ttl_that_has_overflowed_expires_only_after_an_update() {
+    for (prev_exist, expiry_ns, expected) in
+        [(None, -5, 0), (None, 5, 0), (Some(true), -5, 1), (Some(true), 0, 0)]
+    {
+        let put = V2Request { prev_exist, expiry_ns, ..request("PUT", "/1/a", "") };
+        assert_eq!(put.for_store().unwrap().expiry_ns, expected, "{put:?}");
+    }
+}
+
+#[test]
 fn a_snap_file_has_nodes_and_the_index_of_the_last_write() {
     let node = |path: &str, expiry: &str, children: serde_json::Value| {
         json!({"Path": path, "CreatedIndex": 4, "ModifiedIndex": 5, "ExpireTime": expiry,
