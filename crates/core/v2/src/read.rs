@@ -96,7 +96,7 @@ impl<'a> Store<'a> {
     ///
     /// A fault of the engine.
     pub fn next_expiry_ns(&self) -> Result<Option<i64>, Fault> {
-        Ok(table::first_expiry(self.view)?.map(|(time_ns, _)| time_ns))
+        Ok(table::first_expiry(self.view, table::EXPIRIES)?.map(|(time_ns, _)| time_ns))
     }
 
     /// Whether the authentication of the v2 API is enabled: `/enabled` among users and roles has

@@ -161,10 +161,10 @@ pub(crate) fn has_content(view: &dyn View, path: &[u8]) -> Result<bool, Fault> {
     Ok(found)
 }
 
-/// The time and the path of the node that expires first.
-pub(crate) fn first_expiry(view: &dyn View) -> Result<Option<(i64, Path)>, Fault> {
+/// The time and the path of the node that expires first, from this key of an expiry on.
+pub(crate) fn first_expiry(view: &dyn View, from: &[u8]) -> Result<Option<(i64, Path)>, Fault> {
     let mut first = None;
-    scan(view, EXPIRIES, EXPIRIES, &mut |key, _| {
+    scan(view, EXPIRIES, from, &mut |key, _| {
         let parts = key[EXPIRIES.len()..].split_first_chunk::<8>();
         let (time, path) = parts.ok_or_else(|| damaged("the key of an expiry is too short"))?;
         first = Some((i64::from_be_bytes(*time), Path(Bytes::copy_from_slice(path))));

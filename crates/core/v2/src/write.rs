@@ -249,8 +249,10 @@ impl Writer<'_> {
     /// Removes the content of a removed directory, and the nodes that expire up to this time.
     /// Returns whether all are removed. Each call makes progress.
     fn remove_due(&mut self, time_ns: i64, bytes_max: usize) -> Result<bool, Fault> {
+        // A scan from the beginning would pass all removed records again for each node.
+        let mut from = table::EXPIRIES.to_vec();
         while self.remove_content(bytes_max)? {
-            let first = if time_ns > 0 { table::first_expiry(&*self.tables)? } else { None };
+            let first = if time_ns > 0 { table::first_expiry(&*self.tables, &from)? } else { None };
             let Some((_, path)) = first.filter(|(expiry_ns, _)| *expiry_ns <= time_ns) else {
                 return Ok(true);
             };
@@ -259,6 +261,7 @@ impl Writer<'_> {
             }
             let former = table::node(&*self.tables, &path)?;
             let former = former.ok_or_else(|| table::damaged("an expiry has no node"))?;
+            from = table::expiry_key(&former);
             let ((node, previous), action) = (self.remove(former), Action::Expire.into());
             self.record(&Event { action, node, previous, is_refresh: false })?;
         }
