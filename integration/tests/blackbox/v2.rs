@@ -3,6 +3,7 @@
 mod compare;
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Command;
@@ -195,15 +196,17 @@ fn the_data_is_replicated_and_invisible_to_the_v3_api() {
 }
 
 #[test]
-fn a_backup_restores_the_newest_data() {
-    let cluster = Cluster::start_with(1, &FLAGS);
+fn backups_have_the_newest_data_and_are_not_continued_after_its_loss() {
+    let mut cluster = Cluster::start_with(1, &FLAGS);
     let (v2, etcdctl) = (V2::of(&cluster.members[0]), cluster.own_etcdctl().patient());
     let [backups, file] =
         ["backups", "restored"].map(|name| cluster.path().join(name).display().to_string());
-    for value in ["first", "second"] {
+    let save = ["backup", "save", backups.as_str()];
+    for (value, kind) in [("first", "first"), ("second", "v2_changed")] {
         v2.insist(&format!("PUT /keys/a value={value}"));
-        etcdctl.run(&["backup", "save", &backups]);
+        assert_eq!(etcdctl.json(&save)["kind"], kind);
     }
+    assert_eq!(etcdctl.json(&save)["kind"], "changes");
     etcdctl.run(&["backup", "restore", &backups, &file]);
     let server = Server::under_test();
     let mut restored = Cluster::prepare(server, 1, &FLAGS);
@@ -211,6 +214,19 @@ fn a_backup_restores_the_newest_data() {
     succeed(&mut restored.members[0].restore_command(&etcdutl, Path::new(&file), &listing));
     restored.start_all();
     assert_eq!(V2::of(&restored.members[0]).tree(), v2.tree());
+
+    // The emptied member keeps its ids and its revision, and rejected writes raise its raft index.
+    let member = &mut cluster.members[0];
+    member.kill();
+    fs::remove_dir_all(&member.data_dir).expect("it exists");
+    member.start();
+    let v2 = V2::of(member);
+    v2.insist("PUT /keys/b value=new");
+    for _ in 0..20 {
+        v2.expect("DELETE /keys/a", 404);
+    }
+    let refusal = etcdctl.attempt(&save).expect_err("the data is lost");
+    assert!(refusal.contains("pass --new-cluster"), "{refusal}");
 }
 
 #[test]

@@ -92,6 +92,7 @@ impl Source {
         if self.origin.cluster_id != backup.origin.cluster_id
             || self.origin.raft_index < backup.origin.raft_index
             || self.revision < backup.revision
+            || self.origin.v2_index < backup.origin.v2_index
         {
             return Ok(Continuity::Differs);
         }
