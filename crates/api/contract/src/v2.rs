@@ -16,7 +16,8 @@ use proto::etcdserverpb::Member;
 use serde::{Deserialize, Deserializer, Serialize};
 use tonic::Status;
 pub use v2store::{
-    Action, Code, Counters, Event, Listing, Method, Node, Path, Rejection, Request, Scope,
+    Action, Code, Counters, ENABLED, Event, Listing, Method, Node, Path, ROLES, Rejection, Request,
+    Scope, USERS,
 };
 
 use crate::caller::Caller;
@@ -26,15 +27,6 @@ pub const ROOT: &str = "root";
 
 /// The role of clients without credentials.
 pub const GUEST: &str = "guest";
-
-/// The record that is `true` while the authentication of the v2 API is enabled.
-pub const ENABLED: &str = "/enabled";
-
-/// The directory of [`User`] records.
-pub const USERS: &str = "/users";
-
-/// The directory of [`Role`] records.
-pub const ROLES: &str = "/roles";
 
 /// The store of one member.
 #[async_trait]

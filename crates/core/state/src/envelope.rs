@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   range_end      the encoded request
-//!   limit          its cost for the quota
+//!   limit          the bytes that it stores, for the quota; 0 if it removes
 //!   serializable   whether it comes from the log of etcd
 //! ```
 
@@ -14,9 +14,6 @@ use proto::etcdserverpb::RangeRequest;
 use v2store::Request;
 
 use crate::Command;
-
-/// Bytes of a write besides its path and value. It is etcd's estimate for a put.
-const WRITE_OVERHEAD: usize = 256;
 
 /// A request of the v2 API that is not decoded yet.
 #[derive(Clone, Copy)]
@@ -27,8 +24,9 @@ impl<'a> Envelope<'a> {
         command.range.as_ref().filter(|range| range.key.is_empty()).map(Self)
     }
 
-    pub(crate) fn cost(self) -> u64 {
-        self.0.limit.unsigned_abs()
+    /// Returns `None` if the request removes.
+    pub(crate) fn stored_bytes(self) -> Option<u64> {
+        (self.0.limit != 0).then_some(self.0.limit.unsigned_abs())
     }
 
     pub(crate) fn is_imported(self) -> bool {
@@ -48,10 +46,9 @@ impl<'a> Envelope<'a> {
 /// The command for a request of the v2 API.
 #[must_use]
 pub fn command(request: &Request) -> Command {
-    let cost = request.stored_bytes().map_or(0, |bytes| WRITE_OVERHEAD + bytes);
     let range = RangeRequest {
         range_end: request.encode_to_vec().into(),
-        limit: i64::try_from(cost).unwrap_or(i64::MAX),
+        limit: i64::try_from(request.stored_bytes().unwrap_or(0)).unwrap_or(i64::MAX),
         serializable: request.imported_after.is_some(),
         ..RangeRequest::default()
     };

@@ -49,7 +49,8 @@ pub fn cost(command: &Command) -> u64 {
     } else if command.lease_grant.is_some() {
         LEASE_COST
     } else {
-        Envelope::of(command).map_or(0, Envelope::cost)
+        let stored = Envelope::of(command).and_then(Envelope::stored_bytes);
+        stored.map_or(0, |bytes| PUT_OVERHEAD + bytes)
     }
 }
 

@@ -71,12 +71,13 @@ impl Work<'_> {
         envelope: Envelope<'_>,
     ) -> Result<Result<Outcome, Refusal>, Fault> {
         let Some(request) = envelope.open() else { return Ok(Err(Refusal::Unsupported)) };
+        let cost = quota::cost(command);
         // etcd has applied its requests regardless of alarms and of the users of the v3 API.
         let is_checked = !envelope.is_imported();
         if is_checked && self.alarms.any(AlarmType::Corrupt) {
             return Ok(Err(Refusal::Corrupt));
         }
-        if is_checked && envelope.cost() > 0 && self.alarms.any(AlarmType::Nospace) {
+        if is_checked && cost > 0 && self.alarms.any(AlarmType::Nospace) {
             return Ok(Err(Refusal::NoSpace));
         }
         let user = command.header.as_ref().map_or("", |header| &header.username);
@@ -87,7 +88,7 @@ impl Work<'_> {
             return Ok(Err(refusal));
         }
         let size = quota::size(self.group.store(), self.lessor.count(), self.v2);
-        let fits = Quota { bytes_max: self.config.quota_bytes }.allows(size, envelope.cost());
+        let fits = Quota { bytes_max: self.config.quota_bytes }.allows(size, cost);
         let (event, rejection) = match self.write_v2(&request)? {
             Ok(_) if !fits => {
                 self.exceeded = true;

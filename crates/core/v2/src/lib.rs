@@ -40,7 +40,7 @@ mod write;
 mod tests;
 
 pub use message::{Action, Code, Counters, Event, Method, Node, Rejection, Request};
-pub use path::{DEPTH_MAX, Path};
+pub use path::{DEPTH_MAX, ENABLED, Path, ROLES, USERS};
 pub use read::{Listing, Scope, Store};
 pub use table::{EVENTS_MAX, NoRecords, Summary, TABLE};
 pub use watch::Watch;

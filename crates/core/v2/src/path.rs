@@ -17,6 +17,15 @@ pub(crate) const KEYS: &[u8] = b"/1";
 /// The directory of users and roles.
 const AUTH: &[u8] = b"/2";
 
+/// The [record](Path::auth) that is `true` while the authentication of the v2 API is enabled.
+pub const ENABLED: &str = "/enabled";
+
+/// The [directory](Path::auth) of users.
+pub const USERS: &str = "/users";
+
+/// The [directory](Path::auth) of roles.
+pub const ROLES: &str = "/roles";
+
 /// A path without empty names, `.` and `..`. It cannot lead from one subtree into the other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Path(pub(crate) Bytes);

@@ -6,7 +6,7 @@ use core::fmt;
 use backend::{Fault, Step, View};
 
 use crate::message::{Code, Counters, Node, Rejection};
-use crate::path::{KEYS, Path};
+use crate::path::{ENABLED, KEYS, Path, ROLES, USERS};
 use crate::table::{self, Header, Summary};
 
 /// The most memory of a listing. Its JSON takes about as much again, and both must fit into a
@@ -106,7 +106,7 @@ impl<'a> Store<'a> {
     ///
     /// A fault of the engine.
     pub fn is_auth_enabled(&self) -> Result<bool, Fault> {
-        let value = self.node(&Path::auth(b"/enabled"))?.and_then(|node| node.value);
+        let value = self.node(&Path::auth(ENABLED.as_bytes()))?.and_then(|node| node.value);
         Ok(value.is_some_and(|value| value == "true"))
     }
 
@@ -117,8 +117,8 @@ impl<'a> Store<'a> {
     /// A fault of the engine.
     pub fn has_data(&self) -> Result<bool, Fault> {
         Ok(table::has_content(self.view, KEYS)?
-            || table::has_content(self.view, &Path::auth(b"/users").0)?
-            || table::has_content(self.view, &Path::auth(b"/roles").0)?)
+            || table::has_content(self.view, &Path::auth(USERS.as_bytes()).0)?
+            || table::has_content(self.view, &Path::auth(ROLES.as_bytes()).0)?)
     }
 
     /// Adds the children to a listing, and their memory to `bytes`. Stops above the limit.

@@ -11,9 +11,9 @@ use units::Revision;
 
 use super::database::{dumped, loaded};
 use super::users::secured;
-use super::world::{CONFIG, World, bytes};
+use super::world::{CONFIG, World, all, bytes, op};
 use crate::v2::{self, Code, Event, Method, Path, Rejection, Request, Scope};
-use crate::{Command, Config, Export, Level, Machine, Refusal, describe, read};
+use crate::{Command, Config, Export, Level, Machine, Refusal, check, describe, read};
 
 fn set(key: &str, value: &str) -> Request {
     let mut request = Request::new(Method::Put, &Path::key(key.as_bytes()));
@@ -67,6 +67,16 @@ fn a_write_needs_its_level_and_is_invisible_to_v3() {
     assert_eq!(read::hash_kv(&before, probe), Ok(Err(Refusal::Future)));
     assert_eq!(read::hash_kv(after, probe).unwrap().unwrap().hash_revision, 4);
     assert_eq!(run(&mut world, &set("/k/l", "")).unwrap_err().code(), Code::NotADirectory);
+}
+
+#[test]
+fn a_range_in_a_transaction_carries_no_request() {
+    let mut world = ready(CONFIG);
+    let carrier = v2::command(&set("/k", "v")).range.expect("a range carries the request");
+    assert!(check::range(&carrier).is_err());
+    // Even a transaction that is not checked reads only keys of the v3 API.
+    world.txn(all([op(carrier)])).expect("it is applied");
+    assert!(records(&world.machine).is_empty());
 }
 
 #[test]
