@@ -1,8 +1,7 @@
-//! The header `Grpc-Timeout`, with which an HTTP client limits the time of its call.
-
-use std::time::Duration;
+//! Ends a call when the time in its header `Grpc-Timeout` has passed.
 
 use axum::http::HeaderMap;
+use port::timeout_of;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -11,31 +10,13 @@ use tonic::Status;
 pub(crate) struct Deadline(Option<Instant>);
 
 impl Deadline {
-    /// The deadline of a request that arrives. As in etcd, a timeout of 0 means none, and a
-    /// negative one has expired.
+    /// The deadline of a request that arrives.
     ///
     /// # Errors
     ///
     /// When the header is not an integer with a unit.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Status> {
-        let Some(value) = headers.get("grpc-timeout").filter(|value| !value.is_empty()) else {
-            return Ok(Self(None));
-        };
-        let text = String::from_utf8_lossy(value.as_bytes());
-        let invalid = || Status::invalid_argument(format!("invalid grpc-timeout: {text}"));
-        let (count, unit) = text.split_at_checked(text.len() - 1).ok_or_else(invalid)?;
-        let count: i64 = count.parse().map_err(|_| invalid())?;
-        let units = count.max(0).unsigned_abs();
-        let timeout = match unit {
-            "H" => Duration::from_secs(units.saturating_mul(3_600)),
-            "M" => Duration::from_secs(units.saturating_mul(60)),
-            "S" => Duration::from_secs(units),
-            "m" => Duration::from_millis(units),
-            "u" => Duration::from_micros(units),
-            "n" => Duration::from_nanos(units),
-            _ => return Err(invalid()),
-        };
-        Ok(Self(Instant::now().checked_add(timeout.min(TIMEOUT_MAX)).filter(|_| count != 0)))
+        Ok(Self(timeout_of(headers)?.and_then(|timeout| Instant::now().checked_add(timeout))))
     }
 
     /// Does a step of the call, or drops it when the deadline has passed.
@@ -49,6 +30,3 @@ impl Deadline {
         }
     }
 }
-
-/// The longest duration of Go, about 292 years. Longer ones could overflow the timer.
-const TIMEOUT_MAX: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());

@@ -9,7 +9,7 @@ use axum::http::{Request, Response, header};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use metrics::Page;
-use port::{Calls, Options, on_suitable_thread};
+use port::{Calls, Options, on_suitable_thread, timeout_of};
 use prost::Message;
 use proto::etcdserverpb::WatchRequest;
 use proto::{Method, spliced};
@@ -115,7 +115,10 @@ impl Routes {
         let Self { options: Options { tracers, hooks, slow_request, .. }, monitor, .. } = self;
         caller.traces = Traces::begin(tracers, method, request.headers(), &caller.connection);
         let mut call = monitor.begin(method, request.headers(), caller.traces.clone());
-        let admitted = hooks.precheck(method, caller, request.headers());
+        let mut admitted = hooks.precheck(method, caller, request.headers());
+        if self.options.reads_timeouts && admitted.is_ok() {
+            admitted = timeout_of(request.headers()).map(|timeout| caller.timeout = timeout);
+        }
         let answer = match admitted {
             Ok(()) => {
                 caller.connection.budget.to_send(PayloadKind::Answer).await;
@@ -318,10 +321,49 @@ mod tests {
     use std::sync::mpsc;
 
     use futures_util::FutureExt;
+    use proto::etcdserverpb::{PutRequest, PutResponse};
     use proto::mvccpb::KeyValue;
+    use services::{Kv, async_trait};
+    use tokio::sync::watch;
     use tokio::task::spawn_blocking;
 
     use super::*;
+
+    /// Refuses each put, with the timeout of its caller as the text.
+    struct Timeouts;
+
+    #[async_trait]
+    impl Kv for Timeouts {
+        async fn put(&self, caller: &Caller, _: PutRequest) -> Result<PutResponse, Status> {
+            Err(Status::aborted(format!("{:?}", caller.timeout)))
+        }
+    }
+
+    #[test]
+    fn the_implementation_gets_the_timeout_of_a_call_unless_it_is_turned_off() {
+        for (reads_timeouts, timeout, text) in [
+            (true, "", "None"),
+            (true, "0n", "None"),
+            (true, "250m", "Some(250ms)"),
+            (true, "2M", "Some(120s)"),
+            (true, "5x", "invalid grpc-timeout: 5x"),
+            (false, "250m", "None"),
+            (false, "5x", "None"),
+        ] {
+            let mut services = Services::default();
+            services.kv = Arc::new(Timeouts);
+            let mut options = Options::new(100, watch::channel(false).1);
+            options.reads_timeouts = reads_timeouts;
+            let empty_message = axum::body::Body::from(vec![0_u8; unary::PREFIX_BYTES]);
+            let request = Request::builder().header("grpc-timeout", timeout).body(empty_message);
+            let request = request.expect("it is a request");
+            let calls = Grpc::new(services, options);
+            let answer = calls.answer(Method::KvPut, &Arc::default(), request);
+            let Ok(answer) = answer.now_or_never().expect("nothing waits");
+            let status = Status::from_header_map(answer.headers()).expect("the put is refused");
+            assert_eq!(status.message(), text, "{timeout}");
+        }
+    }
 
     #[test]
     fn answers_that_wait_for_their_encoding_take_room() {

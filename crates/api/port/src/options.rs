@@ -22,6 +22,9 @@ pub struct Options {
     pub stopping: watch::Receiver<bool>,
     /// Calls that take longer are logged.
     pub slow_request: Duration,
+    /// Whether the timeout of a gRPC call is read into [`Caller::timeout`]. An implementation that
+    /// does not use it saves that work.
+    pub reads_timeouts: bool,
     /// Which figures about calls are collected.
     pub metrics: MetricsLevel,
     /// Each call is reported to these.
@@ -38,6 +41,7 @@ impl Options {
             message_bytes_max,
             stopping,
             slow_request: SLOW_REQUEST,
+            reads_timeouts: true,
             metrics: MetricsLevel::default(),
             tracers: Vec::new(),
             hooks: Arc::new(NoHooks),

@@ -444,6 +444,8 @@ fn api_of(
     let facts = ProgramInfo { features: config.features(), runtime: GO_VERSION };
     let api = Api::new(handle.clone(), limits, logins, stopping.clone()).with_facts(facts);
     let mut options = port::Options::new(limits.message_bytes_max(), stopping);
+    // A member drops a call when its client cancels it.
+    options.reads_timeouts = false;
     options.slow_request = config.warning_request_duration;
     options.metrics =
         if config.extensive_metrics { MetricsLevel::Extensive } else { MetricsLevel::Basic };
