@@ -349,7 +349,7 @@ traits! {
             -> Messages<health::HealthCheckResponse>;
     }
 
-    /// `etcdd.inspect.v1.Inspect`: what takes space, and what causes traffic. etcd does not have it.
+    /// `etcdd.inspect.v1.Inspect`: what takes space and causes traffic. etcd does not have it.
     Inspect {
         /// Sums the sizes of keys by prefix.
         InspectUsage usage(inspectpb::UsageRequest) -> inspectpb::UsageResponse;

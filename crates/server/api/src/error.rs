@@ -15,8 +15,7 @@ use urls::{Scheme, Url};
 macro_rules! known {
     ($($name:ident => $reason:ident,)*) => {
         $(pub(crate) fn $name() -> Status {
-            let reason = Reason::$reason;
-            Status::new(Code::from_i32(reason.code()), reason.message().unwrap_or_default())
+            services::status(Reason::$reason)
         })*
     };
 }
