@@ -1,7 +1,6 @@
 //! `cargo xtask features`: checks that the programs compile with each feature alone, with the
-//! default ones, with none and with all.
-//!
-//! With `--sizes`, it builds the smallest `etcdd` and `etcdctl` instead, and prints their sizes.
+//! default ones, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`, and
+//! prints their sizes. `--check` and `--sizes` each run one of these steps.
 //!
 //! This task also checks that no package of the workspace adds parts to the defaults.
 
@@ -13,7 +12,7 @@ use cargo_metadata::{DependencyKind, Package};
 use crate::build::{finish, metadata, target, usage};
 
 pub(crate) const DOES: &str =
-    "check that the programs compile with each feature alone; or: --sizes of the smallest ones";
+    "check that the programs compile with each feature alone, and print the smallest sizes";
 
 const ETCDCTL: &str = "etcdd-etcdctl";
 const PROGRAMS: [&str; 3] = ["etcdd", "etcdd-etcdutl", ETCDCTL];
@@ -39,9 +38,10 @@ const SMALLEST: [(&str, &str, &str); 2] = [
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     match arguments {
-        [] => check(),
+        [] => check().and_then(|()| print_sizes()),
+        [flag] if flag == "--check" => check(),
         [flag] if flag == "--sizes" => print_sizes(),
-        _ => usage("features [--sizes]"),
+        _ => usage("features [--check | --sizes]"),
     }
 }
 

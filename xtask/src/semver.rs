@@ -28,19 +28,30 @@ use crate::build::{finish, target, top};
 pub(crate) const DOES: &str =
     "find breaks of the released Rust API; or: list COMMIT, compare OLD_COMMIT NEW_COMMIT";
 
-/// The crates that `docs/embedding.md` offers to other programs.
-const OFFERED: [&str; 10] = [
+/// The crates that the documentation offers to other programs. One that [`RELEASED`] does not list
+/// can change until the next release.
+const OFFERED: [&str; 16] = [
     "backend",
     "client",
     "consensus",
+    "files",
+    "layers",
+    "machine",
+    "member",
     "mvcc",
     "proto",
     "raftlog",
+    "replica",
     "server",
+    "services",
     "tls",
     "transport",
     "units",
 ];
+
+/// Offered crates that are documented without their features, because some parts need a C++
+/// compiler. Parts add no items, and `server` turns on the front ends of `member`.
+const WITH_PARTS: [&str; 3] = ["files", "member", "server"];
 
 /// The output of `cargo xtask semver list` for the last release. A shallow clone lacks its commit.
 const RELEASED: &str = include_str!("semver/released.txt");
@@ -140,8 +151,7 @@ fn document(root: &Path, target: &Path, packages: &[&Package]) -> Result<Vec<Cra
     doc.args(["--no-deps", "--no-default-features", "--locked"]);
     for package in packages {
         doc.args(["--package", &package.name]);
-        // The features of `server` add parts, but no items.
-        if crate_name(package) != "server" {
+        if !WITH_PARTS.contains(&crate_name(package)) {
             let features = offered_features(package);
             doc.args(features.map(|feature| format!("--features={}/{feature}", package.name)));
         }
