@@ -328,7 +328,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "crates/api/layers",
         &["crates/api/contract", "crates/etcd/proto"],
-        &["crates/server/embed"],
+        &["crates/server/server"],
     ),
     layer(
         "crates/api/files",
@@ -339,7 +339,7 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/proto",
             "crates/server/datadir",
         ],
-        &["crates/server/embed"],
+        &["crates/server/server"],
     ),
     layer(
         "crates/server/api",
@@ -406,9 +406,9 @@ const LAYERS: &[Layer] = &[
     layer("crates/client/v2", &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls"], &[]),
     layer("crates/client/objects", &[], &[]),
     layer("crates/client/cmdline", &["crates/etcd/go"], &[]),
-    // Servers. The first row is the crate `member`, and the second one is the crate `server`.
+    // Servers.
     layer(
-        "crates/server/server",
+        "crates/server/member",
         &[
             UNITS,
             "crates/api/concurrency",
@@ -446,8 +446,8 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     layer(
-        "crates/server/embed",
-        &["crates/etcd/proto", "crates/server/profile", "crates/server/server"],
+        "crates/server/server",
+        &["crates/etcd/proto", "crates/server/profile", "crates/server/member"],
         &[
             "crates/api/contract",
             "crates/backend/contract",
@@ -492,7 +492,7 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/urls",
             "crates/server/forwarder",
             "crates/server/proxy",
-            "crates/server/server",
+            "crates/server/member",
         ],
         &[],
     ),
@@ -530,7 +530,7 @@ const LAYERS: &[Layer] = &[
             "crates/raftlog/contract",
             "crates/transport/contract",
         ],
-        &["crates/server/embed"],
+        &["crates/server/server"],
     ),
     // `tls` contains a certificate authority for tests.
     layer("integration", &[HARNESS, "crates/etcd/proto"], &["crates/etcd/tls"]),

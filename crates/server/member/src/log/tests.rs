@@ -44,7 +44,7 @@ fn lines_are_json() {
     assert_eq!(lines[0]["urls"][0], "http://a:1");
     assert_eq!(lines[1]["took"], "12ms");
     let caller = lines[0]["caller"].as_str().expect("it is text");
-    assert!(caller.starts_with("server/tests.rs:"), "{caller}");
+    assert!(caller.starts_with("member/tests.rs:"), "{caller}");
     assert!(text.starts_with("{\"level\":\"info\",\"ts\":\"2"), "{text}");
 }
 
@@ -74,7 +74,7 @@ fn the_end_is_always_written() {
     let line: Value = serde_json::from_str(&text).expect("it is JSON");
     assert_eq!((&line["level"], &line["why"]), (&"warn".into(), &"a reason".into()));
     let caller = line["caller"].as_str().expect("it is text");
-    assert!(caller.starts_with("server/tests.rs:"), "the line names its caller: {caller}");
+    assert!(caller.starts_with("member/tests.rs:"), "the line names its caller: {caller}");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn times_are_dates() {
 #[test]
 fn the_caller_is_a_crate_and_a_file() {
     assert_eq!(caller("crates/transport/grpc/src/link.rs", 7), "grpc/link.rs:7");
-    assert_eq!(caller("crates/server/server/src/config/flags.rs", 7), "server/flags.rs:7");
+    assert_eq!(caller("crates/server/member/src/config/flags.rs", 7), "member/flags.rs:7");
     assert_eq!(caller("/home/x/h2-0.4/src/proto/streams.rs", 7), "h2-0.4/streams.rs:7");
     assert_eq!(caller("main.rs", 7), "main.rs:7");
 }

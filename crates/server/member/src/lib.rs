@@ -1,0 +1,76 @@
+//! Assembles a member of a cluster from a configuration, and runs it.
+//!
+//! ```text
+//!   arguments, environment ──► Config ──► parts, DataDir, origin ──► assemble ──► Member
+//!                                       peer port: transport, pages ◄──┤
+//!                          client port: front ends, once joined     ◄──┘
+//! ```
+//!
+//! The input is what etcd's flags say. The output is a running member, or an error of one line.
+//! Other programs can embed members with [`Config`] and [`Member`]. The crate `datadir` contains
+//! data directories and the parts that write them.
+//!
+//! # Invariants
+//!
+//! - A new member creates its data only after its flags and its cluster have been checked.
+//!   Certificates that it makes itself are the only exception.
+//! - The member serves clients if, and only if, it has joined its cluster.
+//! - Only this crate and `datadir` know which parts exist.
+//!
+//! # What it does not know
+//!
+//! The meaning of requests.
+//!
+//! # Where to start
+//!
+//! [`run()`], the program's entry point, then [`Member`] and `parts.rs`. `front_ends.rs` has the
+//! front ends that features choose. The crate `server` offers this crate with all of them.
+
+mod adoption;
+mod ask;
+mod assemble;
+mod assembly;
+mod bootstrap;
+mod config;
+mod conversion;
+mod corruption;
+mod diagnostics;
+mod discovery;
+mod error;
+mod front_ends;
+mod log;
+mod member;
+mod notify;
+mod parts;
+mod repair;
+mod run;
+mod security;
+mod start;
+
+pub use self::member::Member;
+pub use assembly::Assembly;
+pub use config::{
+    AutoCompaction, BadConfig, ClusterConfig, ClusterState, CompactionSteps, Config,
+    DiagnosticsConfig, HttpConfig, LeaseCheckpoints, TracingConfig,
+};
+pub use conversion::Conversion;
+pub use datadir::{
+    Choices, Converted, EnginePart, LogPart, LogSite, Progress, Step, raise_descriptors_max,
+};
+pub use error::Error;
+pub use host::{Handle, Unrepaired};
+pub use listen::Keepalive;
+pub use parts::{
+    Carrier, ConsensusPart, IncomingTunnels, OpeningTunnel, Parts, TransportOptions, TransportPart,
+    TransportSite, Tunnel,
+};
+#[cfg(feature = "profile")]
+pub use profile::ProfiledAllocator;
+pub use run::{run, run_of, run_service};
+/// The TLS settings in [`Config`] and [`TransportSite`].
+pub use tls;
+/// The URLs that a [`TransportPart`] connects to.
+pub use urls::{Scheme, Url};
+
+// Released names, which programs may still use.
+pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};
