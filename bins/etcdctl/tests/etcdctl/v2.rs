@@ -98,10 +98,10 @@ role list
 auth enable
 user add root:secret
 user add ann < first
-user add nobody:
+user add absent:
 user passwd ann < second
 user get ann
-user get nobody
+user get absent
 user get
 role add readers
 role add readers
@@ -281,7 +281,7 @@ fn mistakes_change_nothing() {
     for (line, complaint) in [
         ("rm /a --with-valeu other", "not defined: -with-valeu"),
         ("set /a b --swap-with-indx=1", "not defined: -swap-with-indx"),
-        ("user passwd nobody < secret", "nobody"),
+        ("user passwd absent < secret", "absent"),
         ("backup --data-dir d --backup-dir b", "etcdctl snapshot save"),
     ] {
         let (code, _, err) = side.run(line);

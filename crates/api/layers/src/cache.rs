@@ -67,12 +67,19 @@ impl Kv for Cache {
         let serializable = pb::RangeRequest { serializable: true, ..request.clone() };
         let encoded = Bytes::from(serializable.encode_to_vec());
         if request.serializable {
-            // If the check fails, the range itself gets the upstream's error.
-            if let Some(answer) = self.answers.find(&encoded)
-                && check_read(&*self.upstream.kv, caller, serializable).await.is_ok()
-            {
-                self.counters.hits.add(1);
-                return Ok(Arc::unwrap_or_clone(answer).into());
+            if let Some(answer) = self.answers.find(&encoded) {
+                match check_read(&*self.upstream.kv, caller, serializable).await {
+                    Ok(_) => {
+                        self.counters.hits.add(1);
+                        return Ok(Arc::unwrap_or_clone(answer).into());
+                    }
+                    // The range would wait for an unreachable cluster again.
+                    Err(status) if status.code() == services::Code::Unavailable => {
+                        return Err(status);
+                    }
+                    // The range itself gets the upstream's error.
+                    Err(_) => {}
+                }
             }
             self.counters.misses.add(1);
         }

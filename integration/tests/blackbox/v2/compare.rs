@@ -121,7 +121,7 @@ root:r PUT /auth/roles/guest {"role":"guest","revoke":{"kv":{"read":["/*"],"writ
 root:r GET /auth/roles
 GET /keys/one
 ann:wrong GET /keys/one
-nobody:a GET /keys/one
+absent:a GET /keys/one
 ann:a GET /keys/one
 ann:a GET /keys/one?recursive=true
 ann:a PUT /keys/one
