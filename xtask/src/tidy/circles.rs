@@ -35,7 +35,7 @@ const RECORDED: &[(&str, usize)] = &[
     ("crates/etcd/urls", 2),
     ("crates/raftlog/keyed", 2),
     ("crates/raftlog/wal", 6),
-    ("crates/server/api", 28),
+    ("crates/server/api", 10),
     ("crates/server/datadir", 14),
     ("crates/server/listen", 2),
     ("crates/server/member", 29),
