@@ -107,8 +107,9 @@ impl Feeds {
         };
         let mut listed = self.listed.lock();
         let others = listed.entry(topic.clone()).or_default();
+        let is_live = next > known;
         for other in others.iter() {
-            let next = match (other.floor(), start) {
+            let next = match (other.floor(is_live), start) {
                 (Some(floor), Start::After(_)) => next.max(floor + 1),
                 (Some(floor), _) if floor < next => next,
                 _ => continue,
@@ -154,10 +155,10 @@ impl Feeds {
 }
 
 impl Listed {
-    /// The floor of the ring; `None` if the feed has ended.
-    fn floor(&self) -> Option<i64> {
+    /// The floor of the ring; `None` if the feed does not admit the watcher.
+    fn floor(&self, is_live: bool) -> Option<i64> {
         let ring = self.ring.lock();
-        ring.end.is_none().then_some(ring.floor)
+        ring.admits(is_live).then_some(ring.floor)
     }
 }
 
@@ -185,13 +186,16 @@ impl Feed {
         if !self.has_older.load(Ordering::Relaxed) {
             return None;
         }
-        let newest = self.ring.lock().newest();
+        let (newest, is_live) = {
+            let ring = self.ring.lock();
+            (ring.newest(), !ring.began_in_past)
+        };
         let listed = self.feeds.listed.lock();
         let all = listed.get(&self.topic)?;
         self.has_older.store(all[0].id != self.id, Ordering::Relaxed);
         all.iter().take_while(|other| other.id != self.id).find_map(|other| {
             let mut ring = other.ring.lock();
-            if ring.end.is_some() || ring.floor > revision {
+            if !ring.admits(is_live) || ring.floor > revision {
                 return None;
             }
             // The range has no event from `newest` to the floor, so watchers that start there need
@@ -260,7 +264,7 @@ impl FeedTask {
                 () = sleep_until(retry), if lacks_progress => None,
             };
             if let Some(response) = response {
-                let response = self.checked(response)?;
+                let response = Self::checked(response)?;
                 self.receive(response)?;
                 // The streams must get a turn before a burst fills the ring.
                 yield_now().await;
@@ -279,11 +283,11 @@ impl FeedTask {
         responses: &mut Messages<WatchResponse>,
     ) -> Result<ResponseHeader, FeedEnd> {
         let first = responses.next().await;
-        let mut response = self.checked(first)?;
+        let mut response = Self::checked(first)?;
         self.answers_overtake = !response.created;
         if self.answers_overtake {
             let second = responses.next().await;
-            response = self.checked(second)?;
+            response = Self::checked(second)?;
         }
         if !response.created {
             return Err(failed(Status::internal("a watcher was not created")));
@@ -292,13 +296,10 @@ impl FeedTask {
     }
 
     /// The response, unless it ends the feed.
-    fn checked(
-        &self,
-        response: Option<Result<WatchResponse, Status>>,
-    ) -> Result<WatchResponse, FeedEnd> {
+    fn checked(response: Option<Result<WatchResponse, Status>>) -> Result<WatchResponse, FeedEnd> {
         let response = response.unwrap_or_else(|| Err(ended())).map_err(failed)?;
         if response.compact_revision > 0 {
-            return Err(self.ring.lock().compacted(response.compact_revision));
+            return Err(FeedEnd::Compacted(response.compact_revision));
         }
         if response.canceled {
             let message = format!("the cluster has canceled a watcher: {}", response.cancel_reason);

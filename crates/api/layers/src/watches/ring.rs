@@ -53,11 +53,9 @@ impl FeedInbox {
 pub(super) enum FeedEnd {
     /// The stream reads too slowly. Its watchers have all events before this revision.
     Behind(i64),
-    /// The upstream has no events before `revision`. Watchers from `resumable` on can continue.
-    Compacted {
-        revision: i64,
-        resumable: i64,
-    },
+    /// The upstream has canceled its watcher with this compact revision. A member also does that
+    /// when its history is replaced, and the responses look alike. So no watcher may resume.
+    Compacted(i64),
     Broken(Status),
 }
 
@@ -85,6 +83,7 @@ pub(super) struct EventRing {
     pub(super) confirmed: i64,
     /// The cluster's revision when the feed began. The feed catches up until it is confirmed.
     began: i64,
+    pub(super) began_in_past: bool,
     /// The highest revision that a stream needs for a progress request.
     wanted: i64,
     pub(super) end: Option<FeedEnd>,
@@ -119,6 +118,7 @@ impl EventRing {
             position: ResponseHeader { revision: floor, ..ResponseHeader::default() },
             confirmed: floor,
             began,
+            began_in_past: floor < began,
             wanted: 0,
             end: None,
             readers: HashMap::new(),
@@ -176,12 +176,11 @@ impl EventRing {
         self.confirmed = self.confirmed.max(revision);
     }
 
-    /// The end of a feed whose watcher the upstream has canceled as compacted.
-    pub(super) fn compacted(&self, revision: i64) -> FeedEnd {
-        // A member also cancels its watchers when its history is replaced. Revisions then have
-        // another meaning, so watchers continue only if the feed was plainly too far in the past.
-        let is_overtaken = self.confirmed < self.began && self.confirmed + 1 < revision;
-        FeedEnd::Compacted { revision, resumable: if is_overtaken { revision } else { i64::MAX } }
+    /// Whether a watcher may join. One that needs no past events (`is_live`) stays away from a feed
+    /// that still reads the past, because a compaction can end that feed.
+    pub(super) fn admits(&self, is_live: bool) -> bool {
+        let reads_past = self.began_in_past && self.confirmed < self.began;
+        self.end.is_none() && !(is_live && reads_past)
     }
 
     /// The range has no known event after this revision.
@@ -264,7 +263,10 @@ impl EventRing {
         if let Some(unread) = reader.unread.take() {
             if unread <= self.floor {
                 news.reached.revision = unread - 1;
-                news.end = Some(FeedEnd::Behind(unread));
+                news.end = Some(match self.end {
+                    Some(FeedEnd::Compacted(revision)) => FeedEnd::Compacted(revision),
+                    _ => FeedEnd::Behind(unread),
+                });
                 return news;
             }
             let mut bytes = 0;

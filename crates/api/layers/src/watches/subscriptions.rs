@@ -207,10 +207,7 @@ impl Subscriptions {
         match news.end {
             Some(FeedEnd::Broken(status)) => return Err(status),
             Some(FeedEnd::Behind(next)) => self.resume(feed, next),
-            Some(FeedEnd::Compacted { revision, resumable }) => {
-                self.cancel_before(feed, resumable, revision);
-                self.resume(feed, revision);
-            }
+            Some(FeedEnd::Compacted(revision)) => self.cancel(feed, revision),
             None => {
                 let received = news.confirmed.min(news.reached.revision);
                 if let Some(older) = self.by_feed[&feed].feed.older(received) {
@@ -224,20 +221,16 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Cancels the watchers of a feed that need a revision before `resumable`.
-    fn cancel_before(&mut self, feed: u64, resumable: i64, compact_revision: i64) {
-        let subscription = self.by_feed.get_mut(&feed).expect("the stream reads this feed");
+    /// Cancels the watchers of a feed as compacted.
+    fn cancel(&mut self, feed: u64, compact_revision: i64) {
         let header = ResponseHeader { revision: 0, ..self.header };
-        subscription.watchers.retain(|&id, watcher| {
-            let canceled = watcher.next < resumable;
-            if canceled {
-                self.ids.insert(id, None);
-                self.feeds.counters.watchers.subtract(1);
-                let response = WatchResponse { canceled, compact_revision, ..envelope(id, header) };
-                self.out.push_back(response);
-            }
-            !canceled
-        });
+        for id in self.detach(feed).watchers.into_keys() {
+            self.ids.insert(id, None);
+            self.feeds.counters.watchers.subtract(1);
+            let canceled =
+                WatchResponse { canceled: true, compact_revision, ..envelope(id, header) };
+            self.out.push_back(canceled);
+        }
     }
 
     /// Moves the watchers of a feed to other feeds. They have all events before revision `next`.

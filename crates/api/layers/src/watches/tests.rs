@@ -213,17 +213,50 @@ async fn an_answer_that_overtakes_events_moves_no_watcher() {
 }
 
 #[tokio::test]
-async fn a_compaction_cancels_only_the_watchers_before_it() {
+async fn a_compaction_spares_the_watchers_that_need_no_past_events() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let past = client.open(&upstream, from(5), 5).await;
+    let live = client.open(&upstream, of("a"), 0).await;
+    live.answer(events(&[11], 1));
+    assert_eq!(client.revisions().await, [11]);
+    past.answer(Ok(compacted(8)));
+    let canceled = client.next().await;
+    assert_eq!((canceled.watch_id, canceled.compact_revision), (0, 8));
+    live.answer(events(&[12], 1));
+    let response = client.next().await;
+    assert_eq!((response.watch_id, response.events.len()), (1, 1));
+}
+
+#[tokio::test]
+async fn no_watcher_resumes_in_a_history_that_may_be_replaced() {
     let (upstream, services) = merged();
     let mut client = Client::new(&services).await;
     let feed = client.open(&upstream, from(5), 5).await;
-    client.join(of("a")).await;
+    client.join(from(9)).await;
     feed.answer(Ok(compacted(8)));
-    let canceled = client.next().await;
-    assert_eq!((canceled.watch_id, canceled.compact_revision), (0, 8));
-    accept(&upstream, 0).await.answer(events(&[11], 1));
-    let response = client.next().await;
-    assert_eq!((response.watch_id, response.events.len()), (1, 1));
+    for id in [0, 1] {
+        let response = client.next().await;
+        assert_eq!(
+            (response.watch_id, response.canceled, response.compact_revision),
+            (id, true, 8)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_slow_client_learns_of_a_replaced_history() {
+    let (upstream, services) = merged();
+    let (mut fast, mut slow) = (Client::new(&services).await, Client::new(&services).await);
+    let feed = fast.open(&upstream, of("a"), 0).await;
+    slow.join(of("a")).await;
+    for revision in [20, 21] {
+        feed.answer(events(&[revision], RING_BYTES_MAX / 2));
+        assert_eq!(fast.revisions().await, [revision]);
+    }
+    feed.answer(Ok(compacted(1)));
+    assert!(fast.next().await.canceled);
+    assert!(slow.next().await.canceled);
 }
 
 #[tokio::test]
