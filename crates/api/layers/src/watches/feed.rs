@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ pub(super) struct Feeds {
     listed: Mutex<HashMap<Topic, Vec<Listed>>>,
     /// Numbers feeds and streams.
     count: AtomicU64,
+    /// The size of all rings.
+    ring_bytes: Arc<AtomicUsize>,
 }
 
 /// What the watchers of a feed have in common.
@@ -80,7 +82,13 @@ pub(super) struct Feed {
 
 impl Feeds {
     pub(super) fn new(upstream: Services, counters: Arc<Counters>) -> Self {
-        Self { upstream, counters, listed: Mutex::default(), count: AtomicU64::new(0) }
+        Self {
+            upstream,
+            counters,
+            listed: Mutex::default(),
+            count: AtomicU64::new(0),
+            ring_bytes: Arc::default(),
+        }
     }
 
     pub(super) fn number(&self) -> u64 {
@@ -119,7 +127,8 @@ impl Feeds {
             }
         }
         let (id, floor) = (self.number(), known.min(next - 1));
-        let ring = Arc::new(Mutex::new(EventRing::new(id, floor, known)));
+        let ring = EventRing::new(id, floor, known, Arc::clone(&self.ring_bytes));
+        let ring = Arc::new(Mutex::new(ring));
         let (asked, (opened, opening)) = (Arc::new(Notify::new()), watch::channel(()));
         let task = FeedTask {
             ring: Arc::clone(&ring),

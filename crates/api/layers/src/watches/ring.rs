@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
 use parking_lot::Mutex;
@@ -14,6 +15,10 @@ use super::batch::EventBatch;
 /// Above this size, a ring drops events that slow streams have not read. A stream that reads
 /// is behind by much less, because each event wakes it.
 pub(super) const RING_BYTES_MAX: usize = 8 << 20;
+
+/// While all rings of a layer together are larger, a ring that gets events treats
+/// [`READ_BYTES_MAX`] as its limit. Its slow streams then get their events from the upstream again.
+pub(super) const ALL_RINGS_BYTES_MAX: usize = 256 << 20;
 
 /// A ring keeps this much of the events that all streams have read, for watchers that start a
 /// moment ago. It is little, because each of many thousand ranges has a ring.
@@ -75,6 +80,8 @@ pub(super) struct EventRing {
     feed: u64,
     batches: VecDeque<Arc<EventBatch>>,
     bytes: usize,
+    /// The bytes of all rings of the layer.
+    all_bytes: Arc<AtomicUsize>,
     /// The ring has all events after this revision. The cluster has reached it.
     pub(super) floor: i64,
     /// The upstream has sent all events up to the revision in this header.
@@ -109,11 +116,12 @@ impl RingReader {
 }
 
 impl EventRing {
-    pub(super) fn new(feed: u64, floor: i64, began: i64) -> Self {
+    pub(super) fn new(feed: u64, floor: i64, began: i64, all_bytes: Arc<AtomicUsize>) -> Self {
         Self {
             feed,
             batches: VecDeque::new(),
             bytes: 0,
+            all_bytes,
             floor,
             position: ResponseHeader { revision: floor, ..ResponseHeader::default() },
             confirmed: floor,
@@ -140,10 +148,13 @@ impl EventRing {
         self.position.revision = self.position.revision.max(batch.last);
         self.confirm(batch.last);
         self.bytes += batch.bytes;
+        let all_bytes = self.all_bytes.fetch_add(batch.bytes, Ordering::Relaxed) + batch.bytes;
+        let is_scarce = all_bytes > ALL_RINGS_BYTES_MAX;
         self.batches.push_back(Arc::new(batch));
         while self.batches.len() > 1 {
             let (last, bytes) = (self.batches[0].last, self.batches[0].bytes);
-            let bytes_max = if last < slowest { READ_BYTES_MAX } else { RING_BYTES_MAX };
+            let bytes_max =
+                if is_scarce || last < slowest { READ_BYTES_MAX } else { RING_BYTES_MAX };
             if self.bytes <= bytes_max {
                 break;
             }
@@ -152,6 +163,7 @@ impl EventRing {
             }
             self.batches.pop_front();
             (self.floor, self.bytes) = (last, self.bytes - bytes);
+            self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -287,5 +299,11 @@ impl EventRing {
         news.reports = self.position.revision <= limit && mem::take(&mut reader.reports);
         news.end.clone_from(&self.end);
         news
+    }
+}
+
+impl Drop for EventRing {
+    fn drop(&mut self) {
+        self.all_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

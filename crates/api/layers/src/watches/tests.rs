@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{FutureExt, StreamExt};
 use harness::soon;
@@ -10,8 +10,9 @@ use proto::mvccpb::{Event, KeyValue};
 use services::{Caller, Code, Messages, Services, Status, status};
 use tokio::sync::mpsc;
 
+use super::batch::EventBatch;
 use super::merge_watches;
-use super::ring::RING_BYTES_MAX;
+use super::ring::{ALL_RINGS_BYTES_MAX, EventRing, FeedEnd, RING_BYTES_MAX};
 use crate::scripted::{Call, Scripted, channel, header, scripted};
 
 type FeedCall = Call<WatchRequest, WatchResponse>;
@@ -347,6 +348,23 @@ async fn a_feed_that_no_client_reads_ends_and_is_resumed() {
     too_late.answer(Ok(created(14)));
     accept(&upstream, 13).await.answer(events(&[13], 1));
     assert_eq!(slow.revisions().await, [13]);
+}
+
+#[test]
+fn a_ring_is_full_sooner_if_other_rings_have_the_memory() {
+    let batch = |revision: i64| {
+        let response = events(&[revision], RING_BYTES_MAX / 8).unwrap();
+        EventBatch::new(response.header.unwrap(), response.events).unwrap()
+    };
+    for (others, is_full) in [(0, false), (ALL_RINGS_BYTES_MAX, true)] {
+        let all_bytes = Arc::new(AtomicUsize::new(others));
+        let mut ring = EventRing::new(0, 10, 10, Arc::clone(&all_bytes));
+        assert!(ring.publish(batch(11)).is_ok());
+        assert_eq!(matches!(ring.publish(batch(12)), Err(FeedEnd::Behind(13))), is_full);
+        assert!(all_bytes.load(Ordering::Relaxed) > others);
+        drop(ring);
+        assert_eq!(all_bytes.load(Ordering::Relaxed), others);
+    }
 }
 
 #[tokio::test]
