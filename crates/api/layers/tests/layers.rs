@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use client::{Client, Options};
 use futures_util::{StreamExt, stream};
 use harness::{MemberSetup, soon};
 use layers::{Counters, cache, cache_counted, merge_keep_alives, merge_watches, namespace};
@@ -13,13 +14,18 @@ use services::{Caller, Services, Status, suite};
 
 /// Runs a test on the services of a new member.
 async fn with_member(test: impl AsyncFnOnce(Services)) {
+    with_member_and_url(async move |member: Services, _: String| test(member).await).await;
+}
+
+/// Runs a test on the services and the client URL of a new member.
+async fn with_member_and_url(test: impl AsyncFnOnce(Services, String)) {
     let setup = MemberSetup::new("one");
     let flags = setup.flags(&setup.listing());
     let more = ["--backend=memory", "--raft-log=memory", "--bcrypt-cost=4"];
     let config = Config::from_flags(flags.iter().map(String::as_str).chain(more));
     let member = soon(Member::start(config.expect("the flags are valid"))).await;
     let member = member.expect("the member starts");
-    soon(test(member.services())).await;
+    soon(test(member.services(), setup.client_url.clone())).await;
     soon(member.stop()).await.expect("the member stops");
 }
 
@@ -52,6 +58,15 @@ async fn each_layer_and_all_together_pass_the_suite() {
     for layer in layers {
         with_member(async |member: Services| suite::read_write(layer(member)).await).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_remote_cluster_passes_the_suite() {
+    with_member_and_url(async |_: Services, url: String| {
+        let client = Client::for_proxy(Options::new([url])).unwrap().with_timeout(None);
+        suite::read_write(client.remote()).await;
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
