@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
-use urls::Urls;
+use urls::{Url, Urls};
 
 use crate::rotation::{Endpoint, Rotation};
 
@@ -113,19 +113,23 @@ pub async fn start(
 
 async fn refuse_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Error> {
     for Endpoint { url, .. } in endpoints {
-        match lookup_host((url.host(), url.port())).await {
-            Ok(mut addresses) => {
-                if let Some(resolved) = addresses.find(|address| reaches(*address, own)) {
-                    return Err(Error::Loop { endpoint: url.address(), resolved, own });
-                }
-            }
-            // The name may exist later.
-            Err(error) => {
-                warn!("host" = url.host(), "error" = %error, "failed to resolve endpoint host");
-            }
+        if let Some(resolved) = resolves_to(url, own).await {
+            return Err(Error::Loop { endpoint: url.address(), resolved, own });
         }
     }
     Ok(())
+}
+
+/// An address of the endpoint at which connections arrive at a listener at `own`. A host that
+/// cannot be resolved is logged and has none, because its name may exist later.
+pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> {
+    match lookup_host((endpoint.host(), endpoint.port())).await {
+        Ok(mut addresses) => addresses.find(|address| reaches(*address, own)),
+        Err(error) => {
+            warn!("host" = endpoint.host(), "error" = %error, "failed to resolve endpoint host");
+            None
+        }
+    }
 }
 
 /// Whether a connection to `address` arrives at a listener at `own`.

@@ -22,5 +22,5 @@
 mod forward;
 mod rotation;
 
-pub use self::forward::{Config, Error, start};
+pub use self::forward::{Config, Error, resolves_to, start};
 pub use self::rotation::Endpoint;

@@ -1,5 +1,6 @@
 //! The settings of a proxy, and why it can fail to start.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use listen::{BindError, Keepalive};
@@ -89,6 +90,14 @@ pub enum Error {
     /// the certificate has a common name.
     #[error(transparent)]
     Cluster(#[from] client::Error),
+    /// The proxy would forward calls to itself.
+    #[error("the endpoint {endpoint} is the proxy's own address ({own})")]
+    Loop {
+        /// The endpoint, as it was given.
+        endpoint: String,
+        /// The address of the proxy.
+        own: SocketAddr,
+    },
     /// Profiles are configured, but the program does not contain them.
     #[error("--enable-pprof is not compiled in: build with the feature profile")]
     NoProfiles,

@@ -31,7 +31,7 @@ const DRAIN: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 ///
-/// When an address, an endpoint or a TLS file cannot be used.
+/// When an address, an endpoint or a TLS file cannot be used, or an endpoint is the proxy itself.
 pub async fn start(
     config: Config,
     stop: watch::Receiver<bool>,
@@ -40,6 +40,9 @@ pub async fn start(
     let connector = upstream::page_connector(&config.cluster)?;
     let profiles = if config.profiles { profile_pages()? } else { Router::new() };
     let (listening, options) = listen_at(&config.listen, &config).await?;
+    if let Some(own) = listening.address() {
+        upstream::refuse_loops(&config.cluster, own).await?;
+    }
     let address = config.listen.iter().map(Url::address).collect::<Vec<_>>().join(",");
     info!("address" = address, "listening for gRPC proxy client requests");
     let mut for_metrics = None;
@@ -147,4 +150,25 @@ fn profile_pages() -> Result<Router, Error> {
 #[cfg(not(feature = "profile"))]
 fn profile_pages() -> Result<Router, Error> {
     Err(Error::NoProfiles)
+}
+
+#[cfg(test)]
+mod tests {
+    use harness::free_address;
+    use listen::Keepalive;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_proxy_refuses_itself_as_an_endpoint() {
+        for scheme in ["", "http://"] {
+            let (own, stop) = (free_address(), watch::Sender::new(false));
+            let urls = Urls::parse(&[format!("http://{own}")]).unwrap();
+            let keepalive = Keepalive { interval: DRAIN, timeout: DRAIN };
+            let itself = format!("{scheme}{own}");
+            let cluster = client::Options::new([free_address(), itself.clone()]);
+            let started = start(Config::new(urls, keepalive, cluster), stop.subscribe()).await;
+            assert!(matches!(started, Err(Error::Loop { endpoint, .. }) if endpoint == itself));
+        }
+    }
 }

@@ -1,12 +1,14 @@
 //! The connections to the cluster.
 
 use std::future::pending;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use client::{Client, Consistency, Options};
 use tls::Connector;
 use tokio::time::sleep;
 use tracing::{info, warn};
+use urls::{Target, Urls};
 
 use crate::config::Error;
 
@@ -19,6 +21,24 @@ pub(crate) fn client(mut options: Options) -> Result<Client, Error> {
     // The front end limits requests. A namespace makes them longer, once for each key.
     options.send_bytes_max = i32::MAX as usize;
     Ok(Client::for_proxy(options)?)
+}
+
+/// Fails if an endpoint leads to the proxy's listener at `own`.
+pub(crate) async fn refuse_loops(options: &Options, own: SocketAddr) -> Result<(), Error> {
+    for endpoint in &options.endpoints {
+        // The client reports invalid endpoints. Only those with a host and a port are compared.
+        let target = Target::parse(endpoint, options.tls.is_some()).ok();
+        let target = target.filter(|target| target.socket.is_none());
+        let Some(urls) = target.and_then(|target| Urls::parse(&[target.uri]).ok()) else {
+            continue;
+        };
+        for url in urls.iter() {
+            if forwarder::resolves_to(url, own).await.is_some() {
+                return Err(Error::Loop { endpoint: endpoint.clone(), own });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Creates the connector with which pages of members are requested.
