@@ -32,6 +32,7 @@ mod caller;
 mod connection;
 mod contract;
 mod data;
+pub mod refusal;
 mod spliced;
 mod status;
 #[cfg(feature = "suite")]

@@ -24,10 +24,7 @@ impl KeyRange {
 
     /// The keys that begin with `prefix`.
     pub(crate) fn below(prefix: &[u8]) -> Self {
-        let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(LOWEST, |last| {
-            prefix[..last].iter().copied().chain([prefix[last] + 1]).collect()
-        });
-        Self { key: Bytes::copy_from_slice(prefix), end }
+        Self { key: Bytes::copy_from_slice(prefix), end: proto::prefix_end(prefix) }
     }
 
     pub(crate) fn is_empty(&self) -> bool {

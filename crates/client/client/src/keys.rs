@@ -73,12 +73,5 @@ impl From<Bytes> for Keys {
 /// The `range_end` that selects all keys with this prefix: the first key after them, or `"\0"` if
 /// there is no such key.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            return end.into();
-        }
-    }
-    Bytes::from_static(OPEN)
+    proto::prefix_end(prefix)
 }

@@ -34,6 +34,7 @@ mod gateway;
 mod generated;
 mod method;
 mod nesting;
+mod prefix;
 mod reason;
 mod secrets;
 pub mod spliced;
@@ -49,5 +50,6 @@ pub use generated::{
 };
 pub use method::Method;
 pub use nesting::NESTING_MAX;
+pub use prefix::prefix_end;
 pub use reason::Reason;
 pub use version::{ETCD_VERSION, V2_PROBE_REVISION};

@@ -151,9 +151,6 @@ impl ClientWatcher {
     }
 }
 
-/// The watcher's id in a response that belongs to no single watcher.
-pub(super) const NO_WATCHER: i64 = -1;
-
 /// A response without events.
 pub(super) fn envelope(watch_id: i64, header: ResponseHeader) -> WatchResponse {
     WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }

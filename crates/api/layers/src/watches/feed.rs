@@ -12,12 +12,13 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use services::refusal::NO_WATCHER;
 use services::{Caller, Messages, Services, Status};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::{Instant, sleep_until};
 
-use super::batch::{EventBatch, NO_WATCHER};
+use super::batch::EventBatch;
 use super::ring::{EventRing, FeedEnd};
 use crate::counters::Counters;
 use crate::keys::KeyRange;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proto::Reason;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest};
-use services::{Caller, Status, status};
+use services::{Caller, Status, refusal, status};
 
 use super::batch::ClientWatcher;
 use super::feed::{Feed, Feeds, Start};
@@ -65,7 +65,7 @@ async fn create(
         Err(status) => return denied(status),
     };
     if range.is_empty() {
-        let reason = "mvcc: watcher range is empty".to_owned();
+        let reason = refusal::EMPTY_RANGE.to_owned();
         return Ok(Prepared::Refuse { reason, header: Some(header) });
     }
     let known = header.revision;
@@ -92,14 +92,12 @@ async fn create(
 
 /// An error about the caller refuses one watcher. Any other error ends the stream.
 fn denied(status: Status) -> Result<Prepared, Status> {
-    let (code, message) = (status.code(), status.message());
-    match Reason::of(message) {
+    match Reason::of(status.message()) {
         Reason::AuthOldRevision
         | Reason::InvalidAuthToken
         | Reason::PermissionDenied
         | Reason::UserEmpty => {
-            let reason = format!("rpc error: code = {code:?} desc = {message}");
-            Ok(Prepared::Refuse { reason, header: None })
+            Ok(Prepared::Refuse { reason: refusal::denied(&status), header: None })
         }
         _ => Err(broken(status)),
     }

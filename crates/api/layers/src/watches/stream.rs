@@ -11,10 +11,11 @@ use futures_util::stream::pending;
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt};
 use proto::etcdserverpb::{ResponseHeader, WatchRequest};
 use proto::spliced::WatchResponse;
+use services::refusal::{DUPLICATE_ID, NO_WATCHER};
 use services::{Caller, Messages, Status, WatchPiece};
 use tokio::time::{Sleep, sleep};
 
-use super::batch::{NO_WATCHER, envelope};
+use super::batch::envelope;
 use super::feed::Feeds;
 use super::request::{Prepared, check, prepare};
 use super::subscriptions::{RESPONSES_MAX, Subscriptions};
@@ -107,10 +108,9 @@ impl ClientStream {
         let response = match request {
             Prepared::Create { id, watcher, feed, header } => {
                 watchers.learn(header);
-                let duplicate = "mvcc: duplicate watch ID provided on the WatchStream";
                 match watchers.add(id, watcher, &feed) {
                     Some(id) => WatchResponse { created: true, ..envelope(id, header) },
-                    None => refusal(duplicate.to_owned(), header),
+                    None => refusal(DUPLICATE_ID.to_owned(), header),
                 }
             }
             Prepared::Refuse { reason, header } => {

@@ -11,9 +11,11 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
+use proto::Reason;
 use proto::etcdserverpb::ResponseHeader;
 use proto::spliced::WatchResponse;
 use services::WatchPiece;
+use services::refusal::{self, NO_WATCHER};
 use state::{Fault, Published, Snapshot};
 use tonic::Status;
 use units::Revision;
@@ -21,9 +23,6 @@ use watch::{Body, Delivery, KeyEvent, LazyResponse, Refusal, StoredEvents};
 
 /// The tag of `prev_kv` in `mvccpb.Event`: field 3, preceded by its length.
 const PREV_KV: u8 = 0x1a;
-
-/// The watcher's id in a response that belongs to no watcher.
-const NO_WATCHER: i64 = -1;
 
 /// The sizes at which responses are split.
 #[derive(Clone, Copy, Debug)]
@@ -191,16 +190,16 @@ pub(super) fn denied(status: &Status, header: ResponseHeader) -> WatchResponse {
         watch_id: NO_WATCHER,
         created: true,
         canceled: true,
-        cancel_reason: format!("rpc error: code = {:?} desc = {}", status.code(), status.message()),
+        cancel_reason: refusal::denied(status),
         ..WatchResponse::default()
     }
 }
 
 fn reason(refusal: Refusal) -> &'static str {
     match refusal {
-        Refusal::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
-        Refusal::EmptyRange => "mvcc: watcher range is empty",
-        Refusal::NegativeStart => "etcdserver: mvcc: required revision has been compacted",
+        Refusal::DuplicateId => refusal::DUPLICATE_ID,
+        Refusal::EmptyRange => refusal::EMPTY_RANGE,
+        Refusal::NegativeStart => Reason::Compacted.message().unwrap_or_default(),
     }
 }
 
