@@ -1,7 +1,7 @@
 //! Prints answers in one of six formats.
 //!
 //! Each format is a function from an [`Answer`] to a [`Page`]. It returns `None` if it does not
-//! support this kind of answer.
+//! support this kind of answer. The exception is `yaml`, which only has the answer of `get`.
 
 mod fields;
 mod json;
@@ -169,7 +169,10 @@ impl Printer {
             Format::Protobuf => protobuf::page(answer),
             Format::Simple => simple::page(answer, self.hex),
             Format::Table => table::page(answer),
-            Format::Yaml => yaml::page(answer),
+            Format::Yaml => match answer {
+                Answer::Get(response, _) => Some(Page::out(yaml::range(response))),
+                _ => None,
+            },
         };
         page.ok_or_else(|| {
             Failure::feature(format!("{} not supported as output format", self.format.name()))

@@ -2,19 +2,17 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use proto::etcdserverpb::RangeResponse;
 use proto::mvccpb::KeyValue;
 use tools::inspect::as_text;
 
-use super::{Answer, Page};
-
-pub(super) fn page(answer: Answer<'_>) -> Option<Page> {
-    let Answer::Get(response, _) = answer else { return None };
+pub(super) fn range(response: &RangeResponse) -> String {
     let revision = response.header.unwrap_or_default().revision;
     let (count, more) = (response.count, response.more);
     let mut text = format!("revision: {revision}\ncount: {count}\nmore: {more}\n");
     text += if response.kvs.is_empty() { "kvs: []\n" } else { "kvs:\n" };
     text.extend(response.kvs.iter().map(item));
-    Some(Page::out(text))
+    text
 }
 
 fn item(record: &KeyValue) -> String {
