@@ -75,7 +75,8 @@ pub(crate) fn save(call: &Parsed) -> Result<(), Failure> {
         file: path.to_owned(),
     };
     let (parts, tell) = (Parts::compiled_in(), &mut progress());
-    let Saved { revision, index } = match when_unused(call, || save.run(&parts, tell)) {
+    let result = when_unused(call, || save.run(&parts, tell));
+    let Saved { revision, index, outdated_log } = match result {
         Err(error @ datadir::Error::InUse(_)) => {
             let text = format!("{error}: stop the member, or use etcdctl snapshot save");
             return Err(Failure::new(Exit::Error, text));
@@ -83,6 +84,14 @@ pub(crate) fn save(call: &Parsed) -> Result<(), Failure> {
         saved => saved?,
     };
     log("saved", &[("revision", &revision.to_string()), ("index", &index.to_string())]);
+    if let Some(directory) = outdated_log {
+        eprintln!(
+            "Warning: the snapshot may lack the last writes, because the raft log in {} does not \
+             contain entry {index}, the last one that the engine has applied. If the member's log \
+             is in another directory, save again with --wal-dir set to that.",
+            directory.display()
+        );
+    }
     write_out(format!("Snapshot saved at {}\n", path.display()).as_bytes())
 }
 

@@ -147,6 +147,15 @@ async fn a_separate_log_is_read_and_a_missing_or_old_one_is_refused() {
     fs::rename(&old, root.join("member/wal")).expect("the copy exists");
     assert_refused("does not contain entry");
     suite::read_only(files::directory_with_log(&root, &log).expect("the log fits")).await;
+
+    // A snapshot is saved with either log, and the old one is reported.
+    let save_with = |wal_dir| {
+        let file = setup.folder.path().join("saved.db");
+        let save = datadir::etcd::Save { data_dir: root.clone(), wal_dir, file };
+        save.run(&Parts::compiled_in(), &mut |_| {}).expect("there is room")
+    };
+    assert_eq!(save_with(None).outdated_log, Some(root.join("member/wal")));
+    assert_eq!(save_with(Some(log)).outdated_log, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -137,6 +137,19 @@ pub(crate) struct Stopped {
     pub(crate) engine: PathBuf,
 }
 
+/// The state of a stopped member after all entries of its log.
+pub(crate) struct LastState {
+    pub(crate) machine: Machine,
+    /// The ids of the member and its cluster.
+    pub(crate) identity: Identity,
+    /// Whether the log lacks the engine's last entry, so that none of its entries was applied.
+    ///
+    /// No write is missing after a crash during the installation of a snapshot, and a copy of a
+    /// running member has a state that existed. But the log may also be left over from before the
+    /// member got a `--wal-dir`. Then the last writes are in that directory.
+    pub(crate) is_engine_ahead: bool,
+}
+
 impl Stopped {
     /// Finds the data that a member with this `--data-dir` and `--wal-dir` uses.
     pub(crate) fn find(parts: &Parts, root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
@@ -168,25 +181,26 @@ impl Stopped {
         open(&self.chosen, &copies[0], &copies[1])
     }
 
-    /// Opens a copy, and applies all entries of its log. Also returns the ids of the member and its
-    /// cluster.
+    /// Opens a copy, and applies all entries of its log.
     pub(crate) fn last_state(
         &self,
         source: &Source,
         learners_max: usize,
         target: &Target,
         tell: Tell<'_>,
-    ) -> Result<(Machine, Identity), Error> {
+    ) -> Result<LastState, Error> {
         let (opened, backend) = self.open_copy(source, target, tell)?;
         let mut machine = machine::open(&backend, learners_max)?;
         let applied = machine::marker(machine.published());
-        match Start::of(&opened, &applied) {
-            Ok(_) => each_chunk(&opened, applied.position.index, &mut |chunk| {
-                machine.apply(Time::default(), &chunk)?;
-                Ok(())
-            })?,
-            // In a copy of a running member, the engine can be newer than the log.
-            Err(StartMismatch::EngineAhead) => {}
+        let is_engine_ahead = match Start::of(&opened, &applied) {
+            Ok(_) => {
+                each_chunk(&opened, applied.position.index, &mut |chunk| {
+                    machine.apply(Time::default(), &chunk)?;
+                    Ok(())
+                })?;
+                false
+            }
+            Err(StartMismatch::EngineAhead) => true,
             Err(StartMismatch::LogAhead) => {
                 return Err(Error::DataDir(format!(
                     "the raft log in {} begins after the engine's last entry: use a copy that \
@@ -194,8 +208,8 @@ impl Stopped {
                     source.log().display()
                 )));
             }
-        }
-        Ok((machine, opened.identity))
+        };
+        Ok(LastState { machine, identity: opened.identity, is_engine_ahead })
     }
 }
 

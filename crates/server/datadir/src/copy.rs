@@ -7,17 +7,15 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use bolt::digest;
-use consensus::Start;
 use home::Lockable;
 use raftlog::Identity;
 use state::Machine;
 use state::database::{CONSISTENT_INDEX, META, TERM, set_members};
-use units::{Index, Position, Term, Time};
+use units::{Index, Position, Term};
 
-use crate::convert::{Stopped, check_keeps};
+use crate::convert::{LastState, Stopped, check_keeps};
 use crate::directory::refused;
 use crate::etcd::{Database, Import, check_digest, hold, is_used_by_etcd, wal_folder};
-use crate::log::each_chunk;
 use crate::source::Source;
 use crate::target::Target;
 use crate::{ChosenStores, Error, Parts, machine};
@@ -102,30 +100,25 @@ impl StateCopy {
     }
 }
 
-/// Like [`Stopped::last_state`], but refuses an engine that is newer than the log. Such a log may
-/// be left over from before the member got a `--wal-dir`, and the last writes are in that one.
+/// Like [`Stopped::last_state`], but refuses an engine that is newer than the log, because a reader
+/// of the state would not notice that the last writes are missing.
 fn last_state(
     stopped: &Stopped,
     source: &Source,
     target: &Target,
 ) -> Result<(Machine, Identity), Error> {
-    let (opened, backend) = stopped.open_copy(source, target, &mut |_| {})?;
-    let mut machine = machine::open(&backend, LEARNERS_MAX)?;
-    let applied = machine::marker(machine.published());
-    if Start::of(&opened, &applied).is_err() {
+    let LastState { machine, identity, is_engine_ahead } =
+        stopped.last_state(source, LEARNERS_MAX, target, &mut |_| {})?;
+    if is_engine_ahead {
         return Err(Error::DataDir(format!(
             "the raft log in {} does not contain entry {}, the last one that the engine has \
              applied: if the member's log is in another directory, set --wal-dir to that; for a \
              copy of a running member, read the file that etcdutl snapshot save writes from it",
             source.log().display(),
-            applied.position.index
+            machine.published().applied.index
         )));
     }
-    each_chunk(&opened, applied.position.index, &mut |chunk| {
-        machine.apply(Time::default(), &chunk)?;
-        Ok(())
-    })?;
-    Ok((machine, opened.identity))
+    Ok((machine, identity))
 }
 
 /// The default parts. They must store data on disk, because the state may not fit into memory.

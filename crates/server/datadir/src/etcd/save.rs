@@ -10,7 +10,7 @@ use units::Index;
 
 use super::import::{Import, hold};
 use super::{DB, database, is_used_by_etcd, wal_folder};
-use crate::convert::{Stopped, check_keeps};
+use crate::convert::{LastState, Stopped, check_keeps};
 use crate::directory::{refused, sync};
 use crate::progress::Tell;
 use crate::source::Source;
@@ -33,12 +33,16 @@ pub struct Save {
 }
 
 /// The state that a snapshot file has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
     /// The newest revision.
     pub revision: i64,
     /// The index of the last entry of the log that was applied.
     pub index: u64,
+    /// The directory of the raft log, if the log lacks the engine's last entry. Then the file has
+    /// only the engine's state. If the member uses a log in another directory, the last writes may
+    /// be missing, so the caller should warn.
+    pub outdated_log: Option<PathBuf>,
 }
 
 impl Save {
@@ -70,9 +74,11 @@ impl Save {
         let stopped = Stopped::find(parts, root, self.wal_dir.as_deref())?;
         let source = stopped.hold()?;
         self.with_scratch(&stopped.root, &source, |target| {
-            let (mut machine, _) = stopped.last_state(&source, LEARNERS_MAX, target, tell)?;
+            let LastState { mut machine, is_engine_ahead, .. } =
+                stopped.last_state(&source, LEARNERS_MAX, target, tell)?;
             machine::compact(&mut machine)?;
-            self.write(machine.published(), target, tell)
+            let outdated_log = is_engine_ahead.then(|| source.log().to_owned());
+            Ok(Saved { outdated_log, ..self.write(machine.published(), target, tell)? })
         })
     }
 
@@ -108,7 +114,11 @@ impl Save {
         database::dump(&path, published, tell)?;
         let named = append_digest(&path).and_then(|()| fs::rename(&path, &self.file));
         named.map_err(|error| refused("writing", &self.file, &error))?;
-        Ok(Saved { revision: published.snapshot.revision().0, index: published.applied.index.0 })
+        Ok(Saved {
+            revision: published.snapshot.revision().0,
+            index: published.applied.index.0,
+            outdated_log: None,
+        })
     }
 }
 
