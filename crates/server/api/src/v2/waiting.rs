@@ -7,18 +7,24 @@ use futures_util::{StreamExt, stream};
 use metrics::Gauge;
 use services::Caller;
 use services::v2::{Event, Events, Failure, Query};
-use state::Published;
 use state::v2::Watch;
-use tokio::sync::watch;
+use state::{Fault, Published, Refusal};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tonic::Status;
 
 use super::rights::permitted;
 use crate::ends::StreamEnd;
 use crate::error;
 use crate::service::Service;
 
-/// A watch that is at most this many events behind reads them on the connection's thread. One write
-/// wakes all watches, and they would exceed the limit of long reads.
+/// A watch that is at most this many events behind reads them on the connection's thread. That is
+/// cheaper than a long read, and one write wakes all watches.
 const GLANCED_EVENTS_MAX: u64 = 16;
+
+/// Long reads of the history that may run or wait for a thread. Other watches wait for their turn,
+/// so a range waits behind this many at most.
+const LONG_READS_MAX: usize = 4;
 
 /// What the watches of a member share.
 #[derive(Clone)]
@@ -27,6 +33,8 @@ pub(super) struct Watchers {
     /// The index of the store. A write of the v3 API does not change it, and so wakes no watch.
     index: watch::Receiver<u64>,
     open: Arc<Gauge>,
+    /// Permits for long reads. Each open watch waits for one at most.
+    turns: Arc<Semaphore>,
 }
 
 /// An open watch.
@@ -57,7 +65,8 @@ impl Watchers {
                 }
             }
         });
-        Self { service: service.clone(), index, open: Arc::default() }
+        let turns = Arc::new(Semaphore::new(LONG_READS_MAX));
+        Self { service: service.clone(), index, open: Arc::default(), turns }
     }
 
     /// The number of open watches.
@@ -85,6 +94,24 @@ impl Watchers {
         // An index before the history is reported in the status of the answer.
         waiting.examine().await?;
         Ok((stream::try_unfold(waiting, Waiting::next).boxed(), index))
+    }
+
+    /// Waits for a turn, and runs a long read. It is not refused, however many reads wait.
+    async fn read_in_turn<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
+    ) -> Result<T, Status> {
+        let (turns, handle) = (Arc::clone(&self.turns), self.service.handle.clone());
+        // A client that stops reading must not keep a turn, so the read has its own task. Dropping
+        // the set ends that task.
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let _turn = turns.acquire().await.map_err(|_| host::Error::Stopped)?;
+            let member = handle.clone();
+            handle.read_on(move || read(&member.published())).await
+        });
+        let answer = task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?;
+        answer.map_err(error::of_read)?.map_err(error::of_refusal)
     }
 }
 
@@ -119,7 +146,7 @@ impl Waiting {
             permitted(state, &user, move |store| Ok((position.poll(store)?, position)))
         };
         let (found, position) =
-            if is_near { service.glance(poll)? } else { service.read(poll).await? };
+            if is_near { service.glance(poll)? } else { self.all.read_in_turn(poll).await? };
         (self.found, self.position) = (found?, position);
         Ok(())
     }

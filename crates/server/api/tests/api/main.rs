@@ -8,5 +8,6 @@ mod locks;
 mod maintenance;
 mod pages;
 mod users;
+mod v2;
 mod watching;
 mod world;

@@ -66,6 +66,7 @@ pub(crate) type Clients = Port<Grpc>;
 /// The only member of a cluster.
 pub(crate) struct World {
     pub(crate) handle: Handle,
+    pub(crate) api: Api,
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) clients: Clients,
     pub(crate) peers: Router,
@@ -126,6 +127,7 @@ impl World {
             stopping,
             clients: port.with_router(api.pages()),
             peers: api.peers(),
+            api,
             _folder: folder,
         }
     }

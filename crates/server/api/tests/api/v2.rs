@@ -1,0 +1,32 @@
+//! The member as the store of the v2 API.
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use services::Caller;
+use services::v2::{Method, Path, Query, Request, Suffix};
+
+use crate::world::{World, within};
+
+/// More than the long reads that a member lets wait.
+const WATCHES: usize = 4_200;
+
+/// More events than a watch reads on its own thread.
+const BURST: usize = 20;
+
+#[tokio::test]
+async fn many_watches_that_are_far_behind_all_get_their_event() {
+    let world = World::new().await;
+    let session = world.api.v2_store().log_in(&Caller::default(), None).await.unwrap();
+    let (other, query) = (Path::key(b"/other"), Query::new(Path::key(b"/watched")));
+    let mut indexes = Vec::new();
+    for path in [&other; BURST].into_iter().chain([&query.path]) {
+        let event = session.apply(&Request::new(Method::Put, path), Suffix::Name).await.unwrap();
+        indexes.push(event.node.modified);
+    }
+    let watches = join_all((0..WATCHES).map(|_| session.watch(&query, indexes[0])));
+    for watch in within("the watches", watches).await {
+        let (mut events, _) = watch.expect("no watch is refused");
+        let event = within("an event", events.next()).await.unwrap().unwrap();
+        assert_eq!(event.node.modified, indexes[BURST]);
+    }
+}
