@@ -34,6 +34,12 @@ pub trait Subject {
     /// The state that the machine has published.
     fn state(&self) -> Self::State;
 
+    /// Removes and returns the answers since the last call, in order: the id of each request, and
+    /// its outcome in any encoding. By default, no answers are compared.
+    fn take_answers(&self) -> Vec<(u64, Bytes)> {
+        Vec::new()
+    }
+
     /// The highest index that the member has reported as durable.
     fn durable(&self) -> Index;
 
@@ -101,6 +107,8 @@ struct History<S: Subject> {
     log: Vec<Entry>,
     /// The state after each index, beginning with 0.
     states: Vec<(Marker, S::State)>,
+    /// The answers to each entry.
+    answers: Vec<Vec<(u64, Bytes)>>,
     verdicts: Verdicts,
 }
 
@@ -108,9 +116,11 @@ impl<S: Subject> History<S> {
     fn record() -> Self {
         let (log, mut member) = (S::log(), Member::<S>::create());
         let mut states = alloc::vec![member.state()];
+        let mut answers = Vec::new();
         for entry in log.chunks(1) {
             member.apply(entry);
             states.push(member.state());
+            answers.push(member.subject.take_answers());
         }
         assert!(states.iter().any(|state| state.1 != states[0].1), "the log changes no state");
         let changes = log.iter().filter(|entry| entry.kind != EntryKind::Normal);
@@ -121,7 +131,7 @@ impl<S: Subject> History<S> {
                 [1_usize, 0].map(|back| &states[count(*index) - back].0.conf_state);
             assert!(*verdict == Verdict::Accepted || before == after, "{index} was rejected");
         }
-        Self { log, states, verdicts: member.verdicts }
+        Self { log, states, answers, verdicts: member.verdicts }
     }
 
     fn replay_gives_the_same_state(&self) {
@@ -176,12 +186,15 @@ impl<S: Subject> History<S> {
     }
 
     /// Applies the rest of the log in groups of this size. Compares the state at the beginning and
-    /// after each group.
+    /// after each group, and the answers to each group.
     fn finish(&self, member: &mut Member<S>, size: usize, cause: &str) {
         let mut end = count(member.machine.applied());
         assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
+        drop(member.subject.take_answers());
         for group in self.log[end..].chunks(size) {
             member.apply(group);
+            let answers = self.answers[end..end + group.len()].concat();
+            assert_eq!(member.subject.take_answers(), answers, "answers from {end}, after {cause}");
             end += group.len();
             assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
         }

@@ -9,15 +9,16 @@ use machine::suite::{self, RecordingContext, Subject};
 use machine::{BasicContext, Register};
 use units::{Entry, Index};
 
-/// With `LOSES_ALL`, a crash also loses what was synced.
+/// With `LOSES_ALL`, a crash also loses what was synced. With `REORDERS`, the answers to a group
+/// are reversed.
 #[derive(Default)]
-struct InMemory<const LOSES_ALL: bool> {
+struct InMemory<const LOSES_ALL: bool, const REORDERS: bool> {
     disk: MemDisk,
     engine: Option<Arc<dyn Backend>>,
     context: RecordingContext,
 }
 
-impl<const LOSES_ALL: bool> Subject for InMemory<LOSES_ALL> {
+impl<const LOSES_ALL: bool, const REORDERS: bool> Subject for InMemory<LOSES_ALL, REORDERS> {
     type Machine = Register;
     type State = Bytes;
 
@@ -44,6 +45,14 @@ impl<const LOSES_ALL: bool> Subject for InMemory<LOSES_ALL> {
         Register::read(&*self.engine.as_ref().expect("it is open").view()).expect("no faults")
     }
 
+    fn take_answers(&self) -> Vec<(u64, Bytes)> {
+        let mut answers = self.context.answers.take();
+        if REORDERS {
+            answers.reverse();
+        }
+        answers
+    }
+
     fn durable(&self) -> Index {
         self.context.durable.get()
     }
@@ -63,10 +72,15 @@ impl<const LOSES_ALL: bool> Subject for InMemory<LOSES_ALL> {
 
 #[test]
 fn the_register_passes_the_suite() {
-    suite::run::<InMemory<false>>();
+    suite::run::<InMemory<false, false>>();
 }
 
 #[test]
 fn a_machine_that_loses_durable_data_fails_the_suite() {
-    assert!(catch_unwind(suite::run::<InMemory<true>>).is_err());
+    assert!(catch_unwind(suite::run::<InMemory<true, false>>).is_err());
+}
+
+#[test]
+fn a_machine_whose_answers_depend_on_the_groups_fails_the_suite() {
+    assert!(catch_unwind(suite::run::<InMemory<false, true>>).is_err());
 }

@@ -44,6 +44,7 @@ struct InMemory {
     disk: MemDisk,
     engine: Option<Arc<dyn Backend>>,
     published: RefCell<Option<Arc<Published>>>,
+    answers: RefCell<Vec<(u64, Bytes)>>,
     durable: Cell<Index>,
 }
 
@@ -59,6 +60,12 @@ impl Context<Halt> for InMemory {
     }
 
     fn carry_out(&self, effect: Effect<'_>) -> Result<(), Halt> {
+        if let Effect::Completed(completions) = &effect {
+            for completion in completions {
+                let outcome = Bytes::from(format!("{:?}", completion.result));
+                self.answers.borrow_mut().push((completion.request, outcome));
+            }
+        }
         if let Effect::Publish(published) = effect {
             self.published.replace(Some(Arc::clone(published)));
             if published.applied.index.0.is_multiple_of(SYNC_EVERY) {
@@ -103,7 +110,8 @@ impl Subject for InMemory {
         });
         let mut log = state::bootstrap(&members);
         for command in commands() {
-            let (index, data) = (Index(log.len() as u64).next(), state::encode(&command));
+            let index = Index(log.len() as u64).next();
+            let data = state::encode(&Command { id: index.0, ..command });
             log.push(Entry { kind: EntryKind::Normal, term: Term(2), index, data });
         }
         log
@@ -127,6 +135,10 @@ impl Subject for InMemory {
     fn state(&self) -> Digest {
         let published = self.published.borrow().clone().expect("the engine is open");
         Digest::of(&published).expect("no faults")
+    }
+
+    fn take_answers(&self) -> Vec<(u64, Bytes)> {
+        self.answers.take()
     }
 
     fn durable(&self) -> Index {
