@@ -23,6 +23,9 @@ const FLAGS: [&str; 2] = ["--enable-v2", "--bcrypt-cost=4"];
 /// What a member logs when it has installed a snapshot of the leader.
 const RECEIVED: &str = "\"applied snapshot\"";
 
+/// The number of events that the store keeps for watches.
+const HISTORY_EVENTS: usize = 1_000;
+
 /// A client of one member's v2 API.
 struct V2 {
     agent: Agent,
@@ -142,6 +145,27 @@ fn watches_wait_for_changes_and_expiries_until_the_member_stops() {
     cluster.terminate(0);
     assert_eq!(Answer::of(idle).body, "");
     assert!(lines.next().is_none());
+}
+
+#[test]
+fn a_cleared_event_and_a_removed_member_have_their_own_errors() {
+    let mut cluster = Cluster::start_with(1, &FLAGS);
+    let v2 = V2::of(&cluster.members[0]);
+    let first = v2.insist("PUT /keys/a value=1")["node"]["modifiedIndex"].as_u64().unwrap();
+    for _ in 0..HISTORY_EVENTS {
+        v2.expect("PUT /keys/a value=2", 200);
+    }
+    let watch = |index: u64| format!("GET /keys/a?wait=true&waitIndex={index}");
+    assert_eq!(v2.expect(&watch(first), 400)["errorCode"], 401);
+    assert_eq!(v2.expect(&watch(first + 1), 200)["node"]["modifiedIndex"], first + 1);
+
+    cluster.add(Joining::AsLearner);
+    let listing = v2.expect("GET /members", 200);
+    let added = listing["members"].as_array().unwrap().iter().find(|member| member["name"] == "");
+    let id = added.unwrap()["id"].as_str().unwrap();
+    let remove = format!("DELETE /members/{id}");
+    v2.expect(&remove, 204);
+    assert_eq!(v2.expect(&remove, 410)["message"], format!("Member permanently removed: {id}"));
 }
 
 #[test]

@@ -7,8 +7,8 @@ use state::CommandKind;
 
 use super::{DurationsByKind, Metrics, of_disk};
 
-/// Families that count work of etcd's v2 store and of its gRPC proxy. A member of etcd shows them,
-/// too, although it does no such work.
+/// Families of etcd's v2 store and of its gRPC proxy, which are always 0 here. A member of etcd
+/// shows them, too. The figures of the v2 API are at `/v2/stats/store`.
 const UNUSED: [&str; 8] = [
     "etcd_debugging_store_expires_total",
     "etcd_debugging_store_watch_requests_total",
