@@ -328,7 +328,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "crates/api/layers",
         &["crates/api/contract", "crates/etcd/proto"],
-        &["crates/server/server"],
+        &["crates/client/client", "crates/server/server"],
     ),
     layer(
         "crates/api/files",
@@ -459,6 +459,11 @@ const LAYERS: &[Layer] = &[
         ],
     ),
     layer(
+        "crates/server/forwarder",
+        &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls", "crates/server/listen"],
+        &[],
+    ),
+    layer(
         "crates/server/proxy",
         &[
             "crates/api/contract",
@@ -470,15 +475,11 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/proto",
             "crates/etcd/tls",
             "crates/etcd/urls",
+            "crates/server/forwarder",
             "crates/server/listen",
             "crates/server/metrics",
             "crates/server/profile",
         ],
-        &[],
-    ),
-    layer(
-        "crates/server/forwarder",
-        &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls", "crates/server/listen"],
         &[],
     ),
     // Programs.

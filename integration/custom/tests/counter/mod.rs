@@ -43,6 +43,10 @@ impl Subject for InMemory {
         &self.context
     }
 
+    fn take_answers(&self) -> Vec<(u64, bytes::Bytes)> {
+        self.context.answers.take()
+    }
+
     fn state(&self) -> i64 {
         self.sum.load(Ordering::Acquire)
     }
