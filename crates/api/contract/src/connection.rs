@@ -42,8 +42,10 @@ const WAITING_MAX: usize = 2_048;
 /// Why waiting for a permit cannot fail.
 const OPEN: &str = "the semaphore is never closed";
 
-/// Facts about a connection that are known before its first request.
+/// Facts about a connection that are known before its first request. A server starts from the
+/// default, which has an unused budget, and sets the facts that it knows.
 #[derive(Debug, Default)]
+#[non_exhaustive]
 pub struct Connection {
     /// The client's address; `None` for a Unix socket.
     pub address: Option<SocketAddr>,
@@ -76,6 +78,7 @@ struct Sending {
 
 /// What is sent to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum PayloadKind {
     /// The answer to a call.
     Answer,

@@ -32,6 +32,7 @@ pub trait Trace: Send + Sync {
 
 /// The work for one request about keys, leases or watchers.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Step {
     /// The name of etcd's span for this work.
     pub name: &'static str,
@@ -41,8 +42,17 @@ pub struct Step {
     pub began: SystemTime,
 }
 
-/// A fact about a request.
+impl Step {
+    /// A step that begins at the time of this call.
+    #[must_use]
+    pub fn new(name: &'static str, attributes: Vec<(&'static str, Attribute)>) -> Self {
+        Self { name, attributes, began: SystemTime::now() }
+    }
+}
+
+/// A fact about a request. A tracer leaves out the kinds that it does not know.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Attribute {
     /// Whether an option is set.
     Flag(bool),
@@ -80,7 +90,7 @@ impl Traces {
         attributes: impl FnOnce() -> Vec<(&'static str, Attribute)>,
     ) -> Option<Box<OpenStep>> {
         self.0.is_some().then(|| {
-            let step = Step { name, attributes: attributes(), began: SystemTime::now() };
+            let step = Step::new(name, attributes());
             Box::new(OpenStep { traces: self.clone(), step })
         })
     }

@@ -37,13 +37,12 @@ pub(crate) async fn check_read(
 /// A caller with the same credentials, for a call that serves several clients. It has neither the
 /// deadline nor the memory budget of one of them.
 pub(crate) fn detached(caller: &Caller) -> Caller {
+    let mut connection = Connection::default();
+    connection.address = caller.connection.address;
+    connection.certificate.clone_from(&caller.connection.certificate);
+    connection.is_secure = caller.connection.is_secure;
     let mut detached = Caller::default();
-    detached.connection = Arc::new(Connection {
-        address: caller.connection.address,
-        certificate: caller.connection.certificate.clone(),
-        is_secure: caller.connection.is_secure,
-        ..Connection::default()
-    });
+    detached.connection = Arc::new(connection);
     detached.token.clone_from(&caller.token);
     detached.requires_leader = caller.requires_leader;
     detached.is_forwarded = caller.is_forwarded;

@@ -143,7 +143,8 @@ mod tests {
     fn hosts_are_checked_without_tls() {
         let access = Access { hosts: ["a.example"].into_iter().collect(), ..Access::default() };
         let code = |access: &Access, is_secure, host| {
-            let connection = Connection { is_secure, ..Connection::default() };
+            let mut connection = Connection::default();
+            connection.is_secure = is_secure;
             let refusal = access.refusal(&connection, &request(host));
             refusal.map_or(200, |refusal| refusal.status().as_u16())
         };

@@ -51,6 +51,7 @@ impl Options {
 
 /// Which figures are shown: `--metrics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum MetricsLevel {
     /// All except those of [`Extensive`](Self::Extensive).
     #[default]

@@ -32,6 +32,7 @@ pub struct Port<C> {
 
 /// Which requests are answered at an address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ServedRequests {
     /// All requests.
     #[default]

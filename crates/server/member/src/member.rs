@@ -9,7 +9,7 @@ use host::{Ending, Handle};
 use identity::{AuthToken, Passwords};
 use listen::{Bound, Client, Listening, Options, Ports, Workers, for_all_clients};
 use port::{Access, MetricsLevel, ServedRequests};
-use services::{Connection, ConnectionBudget, Services};
+use services::{Connection, Services};
 use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -303,12 +303,11 @@ fn serve_clients(
     let config = &plan.config;
     let options = clients_options(config, plan.security.clients.clone());
     let answers = move |Client { address, certificate, is_secure }| {
-        routes.on(Connection {
-            address,
-            certificate,
-            is_secure,
-            budget: ConnectionBudget::default(),
-        })
+        let mut connection = Connection::default();
+        connection.address = address;
+        connection.certificate = certificate;
+        connection.is_secure = is_secure;
+        routes.on(connection)
     };
     let (told, drain) = (stop.subscribe(), config.request_timeout());
     let serving = listening.serve(answers, Workers::threads(), options, told, drain);

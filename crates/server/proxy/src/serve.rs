@@ -70,7 +70,11 @@ pub async fn start(
     let pages = pages.router();
     let port = Port::new(calls, Access::default()).with_router(pages.clone().merge(profiles));
     let service = move |listen::Client { address, certificate, is_secure }| {
-        port.on(Connection { address, certificate, is_secure, ..Connection::default() })
+        let mut connection = Connection::default();
+        connection.address = address;
+        connection.certificate = certificate;
+        connection.is_secure = is_secure;
+        port.on(connection)
     };
     info!("address" = address, "started gRPC proxy");
 

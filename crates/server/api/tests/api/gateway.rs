@@ -211,9 +211,8 @@ async fn users_send_their_token() {
         assert_eq!(answer.code, code, "{name}: {value}");
     }
     // The certificate does not count, and the answer says so.
-    let certificate = Some("root".to_owned());
-    let connection =
-        services::Connection { certificate, is_secure: true, ..services::Connection::default() };
+    let mut connection = services::Connection::default();
+    (connection.certificate, connection.is_secure) = (Some("root".to_owned()), true);
     let mut answer = Answer::to(&world.clients.on(connection), post("/v3/kv/put", put)).await;
     assert_eq!(answer.code, 400);
     assert!(answer.part().await.starts_with("CommonName of client sending a request"));

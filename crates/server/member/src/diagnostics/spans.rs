@@ -98,10 +98,11 @@ struct CallSpan {
 
 impl Trace for CallSpan {
     fn step(&self, step: &Step) {
-        let attributes = step.attributes.iter().map(|(name, value)| match value {
-            Attribute::Flag(flag) => KeyValue::new(*name, *flag),
-            Attribute::Number(number) => KeyValue::new(*name, *number),
-            Attribute::Text(text) => KeyValue::new(*name, text.clone()),
+        let attributes = step.attributes.iter().filter_map(|(name, value)| match value {
+            Attribute::Flag(flag) => Some(KeyValue::new(*name, *flag)),
+            Attribute::Number(number) => Some(KeyValue::new(*name, *number)),
+            Attribute::Text(text) => Some(KeyValue::new(*name, text.clone())),
+            _ => None,
         });
         let span = SpanBuilder::from_name(step.name).with_start_time(step.began);
         span.with_attributes(attributes).start_with_context(&self.tracer, &self.context).end();
