@@ -1,4 +1,4 @@
-//! The server program. It passes its arguments and environment variables to [`member::run`],
+//! The server program. It passes its arguments and environment variables to [`member::run_of`],
 //! unless the first argument is the command `gateway` or `grpc-proxy`.
 
 #[cfg(any(feature = "gateway", feature = "grpc-proxy"))]
@@ -25,6 +25,14 @@ static ALLOCATOR: member::ProfiledAllocator<MiMalloc> = member::ProfiledAllocato
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
+/// The commands that this build has, for the help.
+const COMMANDS: &[(&str, &str)] = &[
+    #[cfg(feature = "gateway")]
+    ("gateway start [flags]", "Forward TCP connections to the members of a cluster."),
+    #[cfg(feature = "grpc-proxy")]
+    ("grpc-proxy start [flags]", "Start a gRPC proxy for a cluster."),
+];
+
 fn main() -> ExitCode {
     // All flags and variables of etcd are text, so bytes that are not UTF-8 are replaced.
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
@@ -39,5 +47,5 @@ fn main() -> ExitCode {
     if let Some(code) = command::run(&grpc_proxy::COMMAND, &arguments) {
         return code;
     }
-    member::run(arguments, variables)
+    member::run_of(member::Assembly::usual().listing(COMMANDS), arguments, variables)
 }

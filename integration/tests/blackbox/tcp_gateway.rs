@@ -47,6 +47,14 @@ fn the_gateway_refuses_bad_endpoints() {
 }
 
 #[test]
+fn the_help_lists_both_commands() {
+    let help = integration::succeed(Command::new(&Server::under_test().path).arg("--help"));
+    for name in ["gateway", "grpc-proxy"] {
+        assert!(help.contains(&format!("\n  etcdd {name} start [flags]\n")), "{help}");
+    }
+}
+
+#[test]
 fn the_name_of_a_command_can_be_the_value_of_a_flag() {
     for name in ["gateway", "grpc-proxy"] {
         let mut command = Command::new(&Server::under_test().path);

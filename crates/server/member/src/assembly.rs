@@ -15,6 +15,7 @@ use crate::{BadConfig, Config, Error, Member, Parts};
 pub struct Assembly {
     parts: Parts,
     routes: Routes,
+    pub(crate) commands: &'static [(&'static str, &'static str)],
 }
 
 /// Creates the additional routes from the member's handle.
@@ -30,7 +31,7 @@ impl Assembly {
     /// These parts, and etcd's API alone.
     #[must_use]
     pub fn of(parts: Parts) -> Self {
-        Self { parts, routes: Box::new(|_| Router::new()) }
+        Self { parts, routes: Box::new(|_| Router::new()), commands: &[] }
     }
 
     /// Also serves these routes on the client URLs. They replace the routes of an earlier call.
@@ -43,6 +44,13 @@ impl Assembly {
     #[must_use]
     pub fn serving(self, make: impl FnOnce(&Handle) -> Router + Send + 'static) -> Self {
         Self { routes: Box::new(make), ..self }
+    }
+
+    /// Lists these commands in the help of [`run_of`](crate::run_of), each with its arguments and
+    /// its purpose. The program runs them itself, instead of calling that function.
+    #[must_use]
+    pub fn listing(self, commands: &'static [(&'static str, &'static str)]) -> Self {
+        Self { commands, ..self }
     }
 
     /// Starts a member, and returns when it has joined its cluster and serves clients. This takes

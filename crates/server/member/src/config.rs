@@ -29,7 +29,7 @@ use crate::Error;
 pub use self::cluster::ClusterConfig;
 pub use self::compaction::{AutoCompaction, CompactionSteps};
 pub use self::diagnostics::{DiagnosticsConfig, TracingConfig};
-pub(crate) use self::flags::{Invocation, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse};
+pub(crate) use self::flags::{Invocation, Misuse, Remark, SHADOWED, Settings, help, parse, usage};
 pub use self::http::HttpConfig;
 pub(crate) use self::logging::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
 
@@ -346,7 +346,7 @@ impl Config {
     pub fn from_flags<'a>(flags: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
         match parse(flags.into_iter().map(str::to_owned), []) {
             Ok(Invocation::Run(settings)) => Ok(Self::from_settings(&settings)?),
-            Ok(Invocation::Help | Invocation::Version) => Err(Error::Usage(USAGE.to_owned())),
+            Ok(Invocation::Help | Invocation::Version) => Err(Error::Usage(usage(&[]))),
             Err(misuse) => Err(Error::Usage(misuse.to_string())),
         }
     }

@@ -14,7 +14,7 @@ use tracing::{Dispatch, Level, info, warn};
 
 use crate::assembly::Settled;
 use crate::config::{
-    Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, USAGE, help, parse,
+    Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, help, parse, usage,
 };
 use crate::log::{Log, last_word};
 use crate::{Assembly, BadConfig, Config, Error, Member, notify};
@@ -48,11 +48,11 @@ pub fn run_of(
     let notify = variables.iter().find(|(name, _)| name == notify::VARIABLE);
     let notify = notify.map(|(_, socket)| socket.clone());
     let settings = match parse(arguments.iter().cloned(), variables) {
-        Ok(Invocation::Help) => return write_out(&help()),
+        Ok(Invocation::Help) => return write_out(&help(assembly.commands)),
         Ok(Invocation::Version) => return write_out(&version()),
         Ok(Invocation::Run(settings)) => settings,
         Err(Misuse::Syntax(text)) => {
-            eprint!("{text}\n{USAGE}");
+            eprint!("{text}\n{}", usage(assembly.commands));
             return ExitCode::from(EXIT_SYNTAX);
         }
         Err(Misuse::Refused(text)) => return refuse(&text),

@@ -371,29 +371,21 @@ fn variable(flag: &str) -> String {
     format!("{PREFIX}{}", flag.replace('-', "_").to_uppercase())
 }
 
-/// The usage. It is shown above the help, and after a syntax error.
-pub(crate) const USAGE: &str = "\
-Usage:
+/// The usage of a program with these further commands, each with its arguments and its purpose. It
+/// is shown above the help, and after a syntax error.
+pub(crate) fn usage(commands: &[(&str, &str)]) -> String {
+    let first = [("[flags]", "Start a member.")];
+    let last = [("--version", "Show the version."), ("-h | --help", "Show this help.")];
+    let mut usage = "Usage:\n".to_owned();
+    for (arguments, purpose) in first.iter().chain(commands).chain(&last) {
+        usage.push_str(&format!("\n  etcdd {arguments}\n    {purpose}\n"));
+    }
+    usage
+}
 
-  etcdd [flags]
-    Start a member.
-
-  etcdd gateway start [flags]
-    Forward TCP connections to the members of a cluster.
-
-  etcdd grpc-proxy start [flags]
-    Start a gRPC proxy for a cluster.
-
-  etcdd --version
-    Show the version.
-
-  etcdd -h | --help
-    Show this help.
-";
-
-/// Every flag with its default and meaning.
-pub(crate) fn help() -> String {
-    let mut help = USAGE.to_owned();
+/// The usage, and every flag with its default and meaning.
+pub(crate) fn help(commands: &[(&str, &str)]) -> String {
+    let mut help = usage(commands);
     for group in Group::ALL {
         help.push_str(&format!("\n{}:\n", group.title()));
         for flag in FLAGS.iter().filter(|flag| flag.group == group) {

@@ -201,6 +201,14 @@ fn flags_that_ask_for_nothing_are_accepted() {
 }
 
 #[test]
+fn the_help_lists_only_the_commands_of_the_program() {
+    let plain = "Usage:\n\n  etcdd [flags]\n    Start a member.\n\n  etcdd --version\n";
+    assert!(help(&[]).starts_with(plain));
+    let listed = "member.\n\n  etcdd relay start\n    Relay.\n\n  etcdd --version\n";
+    assert!(help(&[("relay start", "Relay.")]).contains(listed));
+}
+
+#[test]
 fn the_table_is_sorted_and_has_valid_defaults() {
     let names: Vec<&str> = FLAGS.iter().map(|flag| flag.name).collect();
     assert!(names.is_sorted(), "flags are found by binary search");
@@ -208,7 +216,7 @@ fn the_table_is_sorted_and_has_valid_defaults() {
     for flag in &FLAGS {
         let may_be_empty = flag.default.is_empty();
         assert!(may_be_empty || flag.kind.parse(flag.default).is_ok(), "{}", flag.name);
-        assert!(help().contains(&format!("  --{} '{}'", flag.name, flag.default)));
+        assert!(help(&[]).contains(&format!("  --{} '{}'", flag.name, flag.default)));
     }
     let read = |argument: &str| parse([argument.to_owned()], []);
     assert!(matches!(read("--help"), Ok(Invocation::Help)));
