@@ -55,6 +55,38 @@ impl Table {
     }
 }
 
+/// Defines `needed` from the permission of each method. It is exported only for these tests:
+///
+/// ```
+/// # use api::Permission;
+/// enum Method { Put, Compact }
+/// api::permissions! { Put Keys; Compact Root; }
+/// assert_eq!(needed(Method::Put), Permission::Keys);
+/// assert_eq!(needed(Method::Compact), Permission::Root);
+/// ```
+///
+/// A method that declares no permission does not compile:
+///
+/// ```compile_fail,E0004
+/// # use api::Permission;
+/// enum Method { Put, Compact }
+/// api::permissions! { Put Keys; }
+/// assert_eq!(needed(Method::Put), Permission::Keys);
+/// ```
+#[doc(hidden)]
+#[macro_export]
+macro_rules! permissions {
+    ($($method:ident $permission:ident;)*) => {
+        /// What a caller of the method needs.
+        #[must_use]
+        pub fn needed(method: Method) -> Permission {
+            match method {
+                $(Method::$method => Permission::$permission,)*
+            }
+        }
+    };
+}
+
 /// Implements the traits of the contract, and defines functions that depend on the method. A method
 /// that is missing in the table is a compile error.
 macro_rules! calls {
@@ -70,13 +102,7 @@ macro_rules! calls {
         })?
         ;
     )*) => {
-        /// What a caller of the method needs.
-        #[must_use]
-        pub fn needed(method: Method) -> Permission {
-            match method {
-                $($(Method::$method => Permission::$permission,)*)*
-            }
-        }
+        permissions! { $($($method $permission;)*)* }
 
         /// Whether a learner answers the method.
         pub(crate) fn is_for_learners(method: Method) -> bool {
