@@ -60,7 +60,16 @@ impl Kubelet {
         assert_eq!(command.next(), Some(component), "the image must have a program of this name");
         let program = program.to_str().expect("the path is UTF-8");
         let words = ["unshare", "--mount", "sh", "-ec", &script, program];
-        let pod = self.node.spawn(words.into_iter().chain(command));
+        self.spawn(component, words.into_iter().chain(command));
+    }
+
+    /// Starts a program as a pod, without a manifest.
+    pub(crate) fn spawn<'a>(
+        &mut self,
+        component: &'static str,
+        words: impl IntoIterator<Item = &'a str>,
+    ) {
+        let pod = self.node.spawn(words);
         assert!(self.pods.insert(component, pod).is_none(), "{component} was running");
     }
 

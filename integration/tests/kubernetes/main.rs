@@ -1,4 +1,5 @@
-//! The steps of `docs/kubernetes.md`, with the real `kubeadm` and `kube-apiserver` on three nodes.
+//! The steps of `docs/kubernetes.md`, with the real `kubeadm` and `kube-apiserver` on three nodes,
+//! and an API server behind the gRPC proxy.
 //!
 //! Each node has its own network and mount namespaces, and reaches only the other nodes. The test
 //! takes the place of the kubelet: it runs the commands of kubeadm's manifests. It needs root, and
@@ -6,6 +7,7 @@
 
 mod kubelet;
 mod node;
+mod proxy;
 mod steps;
 
 use steps::ControlPlane;
@@ -15,7 +17,7 @@ fn a_stacked_control_plane_goes_through_its_whole_life() {
     let mut plane = ControlPlane::init();
     plane.join(1);
     plane.join(2);
-    plane.write_and_watch();
+    plane.write_and_watch(1, 2);
     plane.lose_a_member();
     plane.upgrade();
     plane.restore_a_backup();

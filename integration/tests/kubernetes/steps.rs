@@ -10,6 +10,9 @@ use tempfile::TempDir;
 use crate::kubelet::{API_SERVER, ETCD, Kubelet, REPOSITORY, manifest};
 use crate::node::{Network, Node, STEP_TIMEOUT, finish};
 
+/// The folder of kubeadm's certificates for etcd.
+pub(crate) const PKI: &str = "/etc/kubernetes/pki/etcd";
+
 const NODES: usize = 3;
 
 /// The tags of two releases of the image, and an image of etcd itself.
@@ -42,23 +45,30 @@ pub(crate) struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Creates the nodes, and runs the phases of `kubeadm init` that need no kubelet.
-    pub(crate) fn init() -> Self {
+    /// Creates the nodes, and lets kubeadm write the certificates and manifests of the first one.
+    pub(crate) fn prepare(nodes: usize) -> Self {
         let folder = TempDir::with_prefix("etcdd-kubernetes-").expect("a temporary folder");
         let network = Network::new();
-        let nodes = (1..=NODES).map(|number| network.node(number, folder.path()));
+        let nodes = (1..=nodes).map(|number| network.node(number, folder.path()));
         let kubelets = nodes.map(Kubelet::new).collect();
-        let mut plane = Self { kubelets, written: Vec::new(), _network: network, _folder: folder };
+        let plane = Self { kubelets, written: Vec::new(), _network: network, _folder: folder };
         plane.configure(TAG);
-        let first = &mut plane.kubelets[0];
-        let images = first.node.run(&format!("kubeadm config images list --config={CONFIG}"));
+        let first = plane.node(0);
+        let images = first.run(&format!("kubeadm config images list --config={CONFIG}"));
         assert!(
             images.lines().any(|image| image == format!("{REPOSITORY}/etcd:{TAG}")),
             "{images}"
         );
         for phase in ["certs all", "kubeconfig all", "etcd local", "control-plane all"] {
-            first.node.run(&format!("kubeadm init phase {phase} --config={CONFIG}"));
+            first.run(&format!("kubeadm init phase {phase} --config={CONFIG}"));
         }
+        plane
+    }
+
+    /// Creates the nodes, and runs the phases of `kubeadm init` that need no kubelet.
+    pub(crate) fn init() -> Self {
+        let mut plane = Self::prepare(NODES);
+        let first = plane.first();
         for component in [ETCD, API_SERVER] {
             first.start(component);
             first.wait_until_ready(component);
@@ -100,13 +110,13 @@ impl ControlPlane {
         assert_eq!(self.voters(), position + 1);
     }
 
-    /// A watch at one API server sees what a client writes through another one.
-    pub(crate) fn write_and_watch(&mut self) {
+    /// A watch at the API server of `watcher` sees what a client writes through that of `writer`.
+    pub(crate) fn write_and_watch(&mut self, writer: usize, watcher: usize) {
         self.write(0, "first");
-        let watch = self.node(2).kubectl("get configmaps --watch --output=name");
-        let watch = self.node(2).spawn(watch.split_whitespace());
+        let watch = self.node(watcher).kubectl("get configmaps --watch --output=name");
+        let watch = self.node(watcher).spawn(watch.split_whitespace());
         watch.wait_for_line("configmap/first", STEP_TIMEOUT).expect("the watch begins");
-        self.write(1, "watched");
+        self.write(writer, "watched");
         watch.wait_for_line("configmap/watched", STEP_TIMEOUT).expect("the change arrives");
         self.check();
     }
@@ -187,7 +197,7 @@ impl ControlPlane {
     /// etcd refuses the directory of etcdd, and serves all data after a conversion.
     pub(crate) fn return_to_etcd(&mut self) {
         self.stop_all();
-        self.replace_image(&format!("{REPOSITORY}/etcd:{NEXT_TAG}"), ETCD_IMAGE);
+        self.edit_manifests(ETCD, &format!("{REPOSITORY}/etcd:{NEXT_TAG}"), ETCD_IMAGE);
         let first = &mut self.kubelets[0];
         first.start(ETCD);
         assert!(!first.pod(ETCD).wait(STEP_TIMEOUT).expect("etcd refuses to start").success());
@@ -205,7 +215,7 @@ impl ControlPlane {
 
     pub(crate) fn move_from_etcd(&mut self) {
         self.stop_all();
-        self.replace_image(ETCD_IMAGE, &format!("{REPOSITORY}/etcd:{NEXT_TAG}"));
+        self.edit_manifests(ETCD, ETCD_IMAGE, &format!("{REPOSITORY}/etcd:{NEXT_TAG}"));
         self.start_all();
         self.write(2, "moved");
         self.check();
@@ -226,7 +236,27 @@ impl ControlPlane {
         self.check();
     }
 
-    fn node(&self, position: usize) -> &Node {
+    /// Replaces a text in a component's manifest, on every node.
+    pub(crate) fn edit_manifests(&self, component: &str, former: &str, new: &str) {
+        for node in self.nodes() {
+            let text = node.read(&manifest(component));
+            assert!(text.contains(former), "{text}");
+            node.write(&manifest(component), text.replace(former, new));
+        }
+    }
+
+    /// The answer of the first node's member to a command of `etcdctl`.
+    pub(crate) fn ask(&self, arguments: &str) -> Value {
+        let command = etcdctl(&format!("--write-out=json {arguments}"));
+        let text = eventually(STEP_TIMEOUT, arguments, || self.node(0).attempt(&command));
+        serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
+    }
+
+    pub(crate) fn first(&mut self) -> &mut Kubelet {
+        &mut self.kubelets[0]
+    }
+
+    pub(crate) fn node(&self, position: usize) -> &Node {
         &self.kubelets[position].node
     }
 
@@ -267,14 +297,6 @@ impl ControlPlane {
             Ok(text) if text.contains(tag) && text.ends_with("status: {}\n") => Ok(()),
             other => Err(format!("{other:?}")),
         });
-    }
-
-    fn replace_image(&self, former: &str, image: &str) {
-        for node in self.nodes() {
-            let text = node.read(&manifest(ETCD));
-            assert!(text.contains(former), "{text}");
-            node.write(&manifest(ETCD), text.replace(former, image));
-        }
     }
 
     fn stop_all(&mut self) {
@@ -326,12 +348,6 @@ impl ControlPlane {
     fn revision(&self) -> u64 {
         self.ask("get absent")["header"]["revision"].as_u64().expect("a header has a revision")
     }
-
-    fn ask(&self, arguments: &str) -> Value {
-        let command = etcdctl(&format!("--write-out=json {arguments}"));
-        let text = eventually(STEP_TIMEOUT, arguments, || self.node(0).attempt(&command));
-        serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
-    }
 }
 
 /// The socket does not exist, because no phase that the test runs needs a container runtime.
@@ -341,10 +357,10 @@ fn registration(node: &Node) -> Value {
 
 /// The command line of our `etcdctl` for a node's own member, with kubeadm's certificates.
 fn etcdctl(arguments: &str) -> String {
-    let (program, pki) = (Server::under_test().beside("etcdctl"), "/etc/kubernetes/pki/etcd");
+    let program = Server::under_test().beside("etcdctl");
     format!(
-        "{} --endpoints=https://127.0.0.1:2379 --cacert={pki}/ca.crt \
-         --cert={pki}/healthcheck-client.crt --key={pki}/healthcheck-client.key {arguments}",
+        "{} --endpoints=https://127.0.0.1:2379 --cacert={PKI}/ca.crt \
+         --cert={PKI}/healthcheck-client.crt --key={PKI}/healthcheck-client.key {arguments}",
         program.display()
     )
 }
