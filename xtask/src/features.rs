@@ -1,18 +1,20 @@
 //! `cargo xtask features`: checks that the programs compile with each feature alone, with the
-//! default ones, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`, and
-//! prints their sizes. `--check` and `--sizes` each run one of these steps.
+//! default ones, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`, prints
+//! their sizes, and runs them. `--check` and `--sizes` each run one of these steps.
 //!
 //! This task also checks that no package of the workspace adds parts to the defaults.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use cargo_metadata::{DependencyKind, Package};
+use harness::{MemberSetup, PATIENCE, READY_LINE};
 
 use crate::build::{finish, metadata, target, usage};
 
 pub(crate) const DOES: &str =
-    "check that the programs compile with each feature alone, and print the smallest sizes";
+    "check that the programs compile with each feature alone, and measure and run the smallest";
 
 const ETCDCTL: &str = "etcdd-etcdctl";
 const PROGRAMS: [&str; 3] = ["etcdd", "etcdd-etcdutl", ETCDCTL];
@@ -38,9 +40,9 @@ const SMALLEST: [(&str, &str, &str); 2] = [
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     match arguments {
-        [] => check().and_then(|()| print_sizes()),
+        [] => check().and_then(|()| smallest()),
         [flag] if flag == "--check" => check(),
-        [flag] if flag == "--sizes" => print_sizes(),
+        [flag] if flag == "--sizes" => smallest(),
         _ => usage("features [--check | --sizes]"),
     }
 }
@@ -68,7 +70,7 @@ fn check() -> Result<(), String> {
 }
 
 /// Builds in a directory of its own, so that the complete programs of a release stay in place.
-fn print_sizes() -> Result<(), String> {
+fn smallest() -> Result<(), String> {
     let target = target()?.join("smallest");
     for (package, program, features) in SMALLEST {
         let mut command = Command::new(env!("CARGO"));
@@ -80,6 +82,30 @@ fn print_sizes() -> Result<(), String> {
         let file = target.join("release").join(program);
         let size = fs::metadata(&file).map_err(|error| format!("{}: {error}", file.display()))?;
         println!("{program} with {features}: {} KiB without symbols", size.len() >> 10);
+    }
+    run_smallest(&target.join("release"))
+}
+
+/// Checks that the programs in this folder store a key, and that `etcdctl` names the feature of a
+/// command that it lacks.
+fn run_smallest(folder: &Path) -> Result<(), String> {
+    let setup = MemberSetup::new("smallest");
+    let server = setup.spawn(&mut Command::new(folder.join("etcdd")));
+    server.wait_for_line(READY_LINE, PATIENCE).map_err(|error| format!("etcdd: {error}"))?;
+    // The arguments, whether the command succeeds, and a text that it prints.
+    for (arguments, succeeds, text) in [
+        ("put key stored", true, "OK\n"),
+        ("get key", true, "key\nstored\n"),
+        ("du", false, "built without the Cargo feature inspect"),
+    ] {
+        let mut command = Command::new(folder.join("etcdctl"));
+        command.args(["--endpoints", &setup.client_url]).args(arguments.split(' '));
+        let output = harness::output(&mut command, "", PATIENCE);
+        let printed = if succeeds { &output.stdout } else { &output.stderr };
+        if output.status.success() != succeeds || !String::from_utf8_lossy(printed).contains(text) {
+            return Err(format!("etcdctl {arguments}: expected {text:?}, got {output:?}"));
+        }
+        println!("etcdctl {arguments}: ok");
     }
     Ok(())
 }

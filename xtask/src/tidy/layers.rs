@@ -536,7 +536,7 @@ const LAYERS: &[Layer] = &[
     // `tls` contains a certificate authority for tests.
     layer("integration", &[HARNESS, "crates/etcd/proto"], &["crates/etcd/tls"]),
     layer("benches/load", &["crates/etcd/proto", "integration"], &[]),
-    layer("xtask", &[], &[]),
+    layer("xtask", &[HARNESS], &[]),
 ];
 
 pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
