@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use proto::etcdserverpb::request_op::Request;
 use proto::{etcdserverpb as pb, spliced, v3electionpb as elect, v3lockpb};
 use services::{
     Caller, Election, Kv, Lease, Lock, Messages, Services, SplicedRange, Status, async_trait,
@@ -14,7 +13,7 @@ use services::{
 
 use self::answers::CachedAnswers;
 use crate::counters::Counters;
-use crate::keys::KeyRange;
+use crate::keys::{KeyRange, written_by};
 use crate::upstream::check_read;
 
 /// Answers serializable ranges from a cache of 2,048 answers and 64 MiB.
@@ -311,22 +310,6 @@ impl Election for Cache {
             .await
             .inspect(|answer| write.end(answer.header))
     }
-}
-
-/// The keys that any branch of a transaction writes.
-fn written_by(txn: &pb::TxnRequest) -> Vec<KeyRange> {
-    let mut ranges = Vec::new();
-    for operation in txn.success.iter().chain(&txn.failure) {
-        match &operation.request {
-            Some(Request::RequestPut(put)) => ranges.push(KeyRange::new(&put.key, &[])),
-            Some(Request::RequestDeleteRange(delete)) => {
-                ranges.push(KeyRange::new(&delete.key, &delete.range_end));
-            }
-            Some(Request::RequestTxn(nested)) => ranges.extend(written_by(nested)),
-            Some(Request::RequestRange(_)) | None => {}
-        }
-    }
-    ranges
 }
 
 fn key_of(leader: Option<&elect::LeaderKey>) -> Vec<KeyRange> {

@@ -1,6 +1,8 @@
 //! Ranges of keys, in the form of etcd's requests.
 
 use bytes::Bytes;
+use proto::etcdserverpb::TxnRequest;
+use proto::etcdserverpb::request_op::Request;
 
 /// The lowest key. As the end of a range, it means that the range has no end.
 pub(crate) const LOWEST: Bytes = Bytes::from_static(&[0]);
@@ -42,6 +44,22 @@ impl KeyRange {
             end => key < end,
         }
     }
+}
+
+/// The keys that any branch of a transaction writes.
+pub(crate) fn written_by(txn: &TxnRequest) -> Vec<KeyRange> {
+    let mut ranges = Vec::new();
+    for operation in txn.success.iter().chain(&txn.failure) {
+        match &operation.request {
+            Some(Request::RequestPut(put)) => ranges.push(KeyRange::new(&put.key, &[])),
+            Some(Request::RequestDeleteRange(delete)) => {
+                ranges.push(KeyRange::new(&delete.key, &delete.range_end));
+            }
+            Some(Request::RequestTxn(nested)) => ranges.extend(written_by(nested)),
+            Some(Request::RequestRange(_)) | None => {}
+        }
+    }
+    ranges
 }
 
 #[cfg(test)]

@@ -45,10 +45,10 @@ struct Namespace {
 /// The range of all keys with the prefix. Its first key is the prefix, and does not belong to the
 /// namespace, because a key is never empty.
 #[derive(Clone)]
-struct Prefix(KeyRange);
+pub(crate) struct Prefix(pub(crate) KeyRange);
 
 impl Prefix {
-    fn add(&self, name: &mut Bytes) {
+    pub(crate) fn add(&self, name: &mut Bytes) {
         *name = [&self.0.key[..], &name[..]].concat().into();
     }
 
@@ -60,7 +60,7 @@ impl Prefix {
         Ok(())
     }
 
-    fn add_to_range(&self, key: &mut Bytes, end: &mut Bytes) -> Result<(), Status> {
+    pub(crate) fn add_to_range(&self, key: &mut Bytes, end: &mut Bytes) -> Result<(), Status> {
         if end[..] == [0] {
             *end = self.0.end.clone();
         } else if !end.is_empty() {
@@ -96,7 +96,7 @@ impl Prefix {
         })
     }
 
-    fn removed(&self, key: &Bytes) -> Option<Bytes> {
+    pub(crate) fn removed(&self, key: &Bytes) -> Option<Bytes> {
         key.starts_with(&self.0.key).then(|| key.slice(self.0.key.len()..))
     }
 

@@ -1,5 +1,7 @@
 //! The layers over a running member.
 
+mod leasing;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

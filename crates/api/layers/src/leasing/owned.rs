@@ -1,0 +1,175 @@
+//! The records of the owned keys, and how long they can be trusted.
+
+use std::collections::HashMap;
+use std::mem;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use proto::etcdserverpb::{RangeResponse, ResponseHeader};
+use proto::mvccpb::KeyValue;
+use tokio::time::Instant;
+
+/// A longer key is not owned. This limits the memory of queues and lists of keys.
+pub(super) const KEY_BYTES_MAX: usize = 1_024;
+
+/// The most owned keys. The cluster deletes all their leasing keys in one step.
+pub(super) const KEYS_MAX: usize = 10_000;
+
+/// No key is acquired while the values have this size. The cache of ranges has the same limit.
+const BYTES_MAX: usize = 64 << 20;
+
+/// How long records are answered after a successful renewal was sent. It is a third of the
+/// session's TTL, so clocks may differ much in their speed.
+pub(super) const TRUSTED: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct OwnedKeys {
+    table: Mutex<OwnedTable>,
+    /// Each write that waits for an owner holds a clone. No key is acquired meanwhile, because a
+    /// write of many keys might never find all of them free.
+    pub(super) waiting_writes: Arc<()>,
+}
+
+#[derive(Default)]
+struct OwnedTable {
+    keys: HashMap<Bytes, OwnedKey>,
+    bytes: usize,
+    /// When the last successful renewal was sent.
+    renewed: Option<ClockReading>,
+    /// The newest header from the cluster. An owned record is the same at its revision. An older
+    /// revision might be compacted, and a client could never watch from it.
+    header: ResponseHeader,
+}
+
+struct OwnedKey {
+    record: KeyValue,
+    /// The revision that has created the leasing key.
+    acquired: i64,
+    was_read: bool,
+}
+
+/// A time on two clocks. The monotonic one stops while the machine is suspended, and the other one
+/// can be set back.
+#[derive(Clone, Copy)]
+pub(super) struct ClockReading(Instant, SystemTime);
+
+impl ClockReading {
+    pub(super) fn now() -> Self {
+        Self(Instant::now(), SystemTime::now())
+    }
+
+    fn is_recent(self) -> bool {
+        Instant::now() < self.0 + TRUSTED && SystemTime::now() < self.1 + TRUSTED
+    }
+}
+
+impl OwnedKeys {
+    pub(super) fn answer(&self, key: &[u8]) -> Option<RangeResponse> {
+        let mut table = self.table.lock();
+        table.renewed.filter(|renewed| renewed.is_recent())?;
+        let header = Some(table.header);
+        let owned = table.keys.get_mut(key)?;
+        owned.was_read = true;
+        Some(RangeResponse { header, kvs: vec![owned.record.clone()], more: false, count: 1 })
+    }
+
+    pub(super) fn may_acquire(&self, key: &[u8]) -> bool {
+        let table = self.table.lock();
+        let has_room = table.keys.len() < KEYS_MAX && table.bytes < BYTES_MAX;
+        has_room && !table.keys.contains_key(key) && Arc::strong_count(&self.waiting_writes) == 1
+    }
+
+    /// Stores a copy of the record, because it can be a small part of a large buffer.
+    pub(super) fn insert(&self, record: &KeyValue, header: ResponseHeader) {
+        self.advance(Some(header));
+        let key = Bytes::copy_from_slice(&record.key);
+        let value = Bytes::copy_from_slice(&record.value);
+        let record = KeyValue { key: key.clone(), value, ..*record };
+        let mut table = self.table.lock();
+        table.bytes += record.value.len();
+        table.keys.insert(key, OwnedKey { record, acquired: header.revision, was_read: true });
+    }
+
+    /// Removes a key that was acquired before this revision, and returns whether there was one.
+    pub(super) fn remove(&self, key: &[u8], revision: i64) -> bool {
+        let mut table = self.table.lock();
+        let is_older = table.keys.get(key).is_some_and(|owned| owned.acquired < revision);
+        if is_older && let Some(owned) = table.keys.remove(key) {
+            table.bytes -= owned.record.value.len();
+        }
+        is_older
+    }
+
+    /// Removes and returns the keys that were not read since the last call.
+    pub(super) fn remove_unread(&self) -> Vec<Bytes> {
+        let (mut guard, mut unread) = (self.table.lock(), Vec::new());
+        let OwnedTable { keys, bytes, .. } = &mut *guard;
+        keys.retain(|key, owned| {
+            if !owned.was_read {
+                *bytes -= owned.record.value.len();
+                unread.push(key.clone());
+            }
+            mem::take(&mut owned.was_read)
+        });
+        unread
+    }
+
+    pub(super) fn advance(&self, header: Option<ResponseHeader>) {
+        let mut table = self.table.lock();
+        if let Some(header) = header.filter(|header| header.revision >= table.header.revision) {
+            table.header = header;
+        }
+    }
+
+    pub(super) fn record_renewal(&self, sent: ClockReading) {
+        self.table.lock().renewed = Some(sent);
+    }
+
+    pub(super) fn clear(&self) {
+        *self.table.lock() = OwnedTable::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn insert(owned: &OwnedKeys, key: &str, value_bytes: usize) {
+        let (key, value) = (key.to_owned().into(), vec![0_u8; value_bytes].into());
+        let header = ResponseHeader { revision: 5, ..ResponseHeader::default() };
+        owned.insert(&KeyValue { key, value, ..KeyValue::default() }, header);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn either_clock_ends_the_trust_in_a_renewal() {
+        let (owned, far) = (OwnedKeys::default(), 1_000 * TRUSTED);
+        insert(&owned, "a", 1);
+        assert!(owned.answer(b"a").is_none());
+        owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() - far));
+        assert!(owned.answer(b"a").is_none());
+        owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() + far));
+        assert!(owned.answer(b"a").is_some());
+        tokio::time::advance(TRUSTED).await;
+        assert!(owned.answer(b"a").is_none());
+    }
+
+    #[test]
+    fn a_full_table_acquires_nothing_until_unread_keys_leave() {
+        for (count, value_bytes) in [(KEYS_MAX, 0), (1, BYTES_MAX)] {
+            let owned = OwnedKeys::default();
+            (0..count).for_each(|number| insert(&owned, &number.to_string(), value_bytes));
+            assert!(owned.remove_unread().is_empty() && !owned.may_acquire(b"a"));
+            assert_eq!(owned.remove_unread().len(), count);
+            assert!(owned.may_acquire(b"a"));
+        }
+    }
+
+    #[test]
+    fn only_a_later_event_removes_a_key() {
+        let owned = OwnedKeys::default();
+        insert(&owned, "a", 1);
+        assert_eq!([5, 6, 7].map(|revision| owned.remove(b"a", revision)), [false, true, false]);
+    }
+}

@@ -1,0 +1,250 @@
+//! Holds a lease, and acquires and gives up keys with it.
+//!
+//! One loop makes all changes of leasing keys and reads their events, so these cannot overtake each
+//! other. Any failure ends the session, because its outcome in the cluster is unknown.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use proto::etcdserverpb::compare::TargetUnion;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
+use proto::{Reason, etcdserverpb as pb};
+use services::{Caller, Services, Status, status};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, interval, sleep, timeout};
+
+use super::owned::{ClockReading, KEY_BYTES_MAX, KEYS_MAX, OwnedKeys, TRUSTED};
+use super::requests::{BATCH_MAX, REVOKE, delete, equals, only_if, operation, watch_after};
+use crate::keys::KeyRange;
+use crate::namespace::Prefix;
+use crate::upstream::{check_read, ended};
+
+/// The TTL of a session. Writes of its keys wait so long after the owner has crashed.
+const TTL_S: i64 = 3 * TRUSTED.as_secs() as i64;
+
+/// The pause between renewals. Each one also notices that authentication has been enabled.
+const RENEWING: Duration = Duration::from_secs(1);
+
+/// How long a key is not acquired after a writer or another owner has needed it. etcd's value.
+const BACKOFF: Duration = Duration::from_secs(2);
+
+/// A key that is not read for so long makes room for others.
+const UNREAD: Duration = Duration::from_secs(60);
+
+/// Acquires the keys that are read through [`leasing()`](crate::leasing()), and gives them up.
+pub struct KeyOwner {
+    session: SessionCalls,
+    wanted: mpsc::Receiver<Bytes>,
+}
+
+impl KeyOwner {
+    pub(super) fn new(
+        upstream: Services,
+        prefix: Prefix,
+        owned: Arc<OwnedKeys>,
+        wanted: mpsc::Receiver<Bytes>,
+    ) -> Self {
+        let mut caller = Caller::default();
+        // A member without a leader would not send the requests of writers.
+        caller.requires_leader = true;
+        Self { session: SessionCalls { upstream, prefix, owned, caller }, wanted }
+    }
+
+    /// Owns keys until `stop` completes, and then gives all of them up. It has no credentials.
+    ///
+    /// # Errors
+    ///
+    /// When a call fails or the watcher of the leasing keys is lost. All reads then go to the
+    /// upstream, until this function is called again.
+    pub async fn run_session(&mut self, stop: impl Future<Output = ()>) -> Result<(), Status> {
+        let session = &self.session;
+        let mut stop = pin!(stop);
+        // The future of a former session may have been dropped.
+        session.owned.clear();
+        let (id, revision) = tokio::select! {
+            begun = limited(session.begin()) => begun?,
+            () = &mut stop => return Ok(()),
+        };
+        let outcome = tokio::select! {
+            failed = session.keep_alive(id) => failed.map(drop),
+            failed = session.own_keys(id, revision, &mut self.wanted) => failed.map(drop),
+            () = &mut stop => Ok(()),
+        };
+        session.owned.clear();
+        let request = pb::LeaseRevokeRequest { id };
+        let revoked = limited(session.upstream.lease.lease_revoke(&session.caller, request)).await;
+        outcome.and(revoked.map(drop))
+    }
+}
+
+/// What the calls of a session share.
+struct SessionCalls {
+    upstream: Services,
+    prefix: Prefix,
+    owned: Arc<OwnedKeys>,
+    caller: Caller,
+}
+
+impl SessionCalls {
+    /// Returns a new lease, and a revision before its first leasing key.
+    async fn begin(&self) -> Result<(i64, i64), Status> {
+        let revision = self.check_access().await?.revision;
+        let request = pb::LeaseGrantRequest { ttl: TTL_S, id: 0 };
+        Ok((self.upstream.lease.lease_grant(&self.caller, request).await?.id, revision))
+    }
+
+    /// Fails if callers without credentials cannot read.
+    async fn check_access(&self) -> Result<pb::ResponseHeader, Status> {
+        let range = pb::RangeRequest { key: self.prefix.0.key.clone(), ..Default::default() };
+        check_read(&*self.upstream.kv, &self.caller, range).await
+    }
+
+    async fn keep_alive(&self, id: i64) -> Result<Infallible, Status> {
+        loop {
+            let sent = ClockReading::now();
+            limited(self.renew(id)).await?;
+            self.owned.advance(Some(limited(self.check_access()).await?));
+            self.owned.record_renewal(sent);
+            sleep(RENEWING).await;
+        }
+    }
+
+    async fn renew(&self, id: i64) -> Result<(), Status> {
+        let requests = stream::iter([Ok::<_, Status>(pb::LeaseKeepAliveRequest { id })]).boxed();
+        let mut answers = self.upstream.lease.lease_keep_alive(&self.caller, requests).await?;
+        let answer = answers.try_next().await?.ok_or_else(ended)?;
+        if answer.ttl < TTL_S { Err(status(Reason::LeaseNotFound)) } else { Ok(()) }
+    }
+
+    async fn own_keys(
+        &self,
+        id: i64,
+        revision: i64,
+        wanted: &mut mpsc::Receiver<Bytes>,
+    ) -> Result<Infallible, Status> {
+        let watching = watch_after(&self.upstream, &self.caller, self.prefix.0.clone(), revision);
+        let mut responses = limited(watching).await?;
+        let (mut contended, mut sweeps) = (ContendedKeys::default(), interval(UNREAD));
+        loop {
+            let removed = tokio::select! {
+                biased;
+                response = responses.try_next() => {
+                    self.remove_changed(response?.ok_or_else(ended)?, &mut contended)?
+                }
+                _ = sweeps.tick() => self.owned.remove_unread(),
+                Some(key) = wanted.recv() => {
+                    let is_free = !contended.contains(&key) && self.owned.may_acquire(&key);
+                    if is_free && !limited(self.acquire(id, &key)).await? {
+                        contended.insert(&key);
+                    }
+                    Vec::new()
+                }
+            };
+            for keys in removed.chunks(BATCH_MAX) {
+                limited(self.release(id, keys)).await?;
+            }
+        }
+    }
+
+    /// Removes and returns the owned keys whose leasing keys have changed in any way.
+    fn remove_changed(
+        &self,
+        response: pb::WatchResponse,
+        contended: &mut ContendedKeys,
+    ) -> Result<Vec<Bytes>, Status> {
+        if response.canceled {
+            let (reason, compacted) = (response.cancel_reason, response.compact_revision);
+            return Err(Status::unavailable(format!(
+                "the watcher of the leasing keys is canceled: {reason:?}, compacted {compacted}"
+            )));
+        }
+        let mut removed = Vec::new();
+        for record in response.events.into_iter().filter_map(|event| event.kv) {
+            let Some(key) = self.prefix.removed(&record.key) else { continue };
+            if record.value == REVOKE {
+                contended.insert(&key);
+            }
+            if self.owned.remove(&key, record.mod_revision) {
+                removed.push(key);
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Reads a key and creates its leasing key in one step. Returns false if the key has an owner
+    /// or a lease, or is a leasing key, or does not exist.
+    async fn acquire(&self, id: i64, key: &Bytes) -> Result<bool, Status> {
+        if key.starts_with(&self.prefix.0.key) {
+            return Ok(false);
+        }
+        let (leasing_key, own) = (self.leasing_key(key), KeyRange::new(key, &[]));
+        let mut exists = equals(own.clone(), TargetUnion::Version(0));
+        exists.result = pb::compare::CompareResult::Greater.into();
+        let is_free = equals(KeyRange::new(&leasing_key, &[]), TargetUnion::CreateRevision(0));
+        let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
+        let put = pb::PutRequest { key: leasing_key, lease: id, ..Default::default() };
+        let request = pb::TxnRequest {
+            compare: vec![is_free, exists, equals(own, TargetUnion::Lease(0))],
+            success: [Request::RequestRange(get), Request::RequestPut(put)].map(operation).into(),
+            failure: Vec::new(),
+        };
+        let answer = self.upstream.kv.txn(&self.caller, request).await?;
+        if answer.succeeded {
+            let record = match answer.responses.first().and_then(|first| first.response.as_ref()) {
+                Some(Response::ResponseRange(range)) => range.kvs.first(),
+                _ => None,
+            };
+            let lacking = || Status::internal("the cluster's answer lacks the acquired key");
+            let (record, header) = record.zip(answer.header).ok_or_else(lacking)?;
+            self.owned.insert(record, header);
+        }
+        Ok(answer.succeeded)
+    }
+
+    /// Deletes the leasing keys of these keys, unless they belong to another session.
+    async fn release(&self, id: i64, keys: &[Bytes]) -> Result<(), Status> {
+        let mut request = pb::TxnRequest::default();
+        for key in keys {
+            let key = self.leasing_key(key);
+            request.success.push(only_if(&key, TargetUnion::Lease(id), delete(key.clone())));
+        }
+        self.upstream.kv.txn(&self.caller, request).await.map(drop)
+    }
+
+    fn leasing_key(&self, key: &Bytes) -> Bytes {
+        let mut key = key.clone();
+        self.prefix.add(&mut key);
+        key
+    }
+}
+
+/// The keys that are not acquired at present, each with the end of its [`BACKOFF`].
+#[derive(Default)]
+struct ContendedKeys(HashMap<Bytes, Instant>);
+
+impl ContendedKeys {
+    fn contains(&self, key: &[u8]) -> bool {
+        self.0.get(key).is_some_and(|until| Instant::now() < *until)
+    }
+
+    fn insert(&mut self, key: &[u8]) {
+        if self.0.len() >= KEYS_MAX {
+            self.0.clear();
+        }
+        if key.len() <= KEY_BYTES_MAX {
+            self.0.insert(Bytes::copy_from_slice(key), Instant::now() + BACKOFF);
+        }
+    }
+}
+
+/// Fails a call that takes longer than a renewal is trusted.
+async fn limited<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let late = |_| Status::unavailable("the cluster has not answered the leasing session in time");
+    timeout(TRUSTED, call).await.map_err(late)?
+}

@@ -1,0 +1,145 @@
+//! Applies a write when none of its keys has an owner.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use proto::etcdserverpb::compare::TargetUnion;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
+use proto::mvccpb::KeyValue;
+use proto::mvccpb::event::EventType;
+use proto::{Reason, etcdserverpb as pb};
+use services::{Caller, Services, Status};
+use tokio::time::{Instant, timeout};
+
+use super::owned::OwnedKeys;
+use super::requests::{BATCH_MAX, REVOKE, delete, equals, only_if, operation, watch_after};
+use crate::keys::KeyRange;
+use crate::namespace::Prefix;
+use crate::upstream::ended;
+
+/// How long a write waits for owners. The session of a crashed proxy of etcd lasts for 60 seconds.
+const WAITING_MAX: Duration = Duration::from_secs(90);
+
+/// When a write asks an owner again. An owner of etcd misses a request if it acquires the key a
+/// second time meanwhile.
+const ASKING_AGAIN: Duration = Duration::from_secs(1);
+
+pub(super) struct GuardedWrites {
+    pub(super) upstream: Services,
+    pub(super) prefix: Prefix,
+    pub(super) owned: Arc<OwnedKeys>,
+}
+
+impl GuardedWrites {
+    /// Executes a request that changes at most the keys in `written`. All calls are made for the
+    /// caller. So a write that the cluster refuses disturbs no owner.
+    pub(super) async fn apply(
+        &self,
+        caller: &Caller,
+        request: Request,
+        written: &[KeyRange],
+    ) -> Result<(Option<pb::ResponseHeader>, Option<Response>), Status> {
+        let mut guards =
+            written.iter().map(|range| self.leasing_keys(range)).collect::<Result<Vec<_>, _>>()?;
+        let (deadline, mut waiting) = (Instant::now() + WAITING_MAX, None);
+        while Instant::now() < deadline {
+            let answer = match self.upstream.kv.txn(caller, guarded(&request, &guards)).await {
+                // The guards count as operations. A single one for all keys may still fit.
+                Err(status)
+                    if guards.len() > 1
+                        && Reason::of(status.message()) == Reason::TooManyOperations =>
+                {
+                    guards = vec![self.prefix.0.clone()];
+                    continue;
+                }
+                answer => answer?,
+            };
+            if answer.succeeded {
+                self.owned.advance(answer.header);
+                let first = answer.responses.into_iter().next();
+                return Ok((answer.header, first.and_then(|first| first.response)));
+            }
+            waiting.get_or_insert_with(|| Arc::clone(&self.owned.waiting_writes));
+            self.revoke(caller, answer).await?;
+        }
+        Err(Status::unavailable("the owner of a leasing key has not given it up"))
+    }
+
+    /// The leasing keys that must not exist when these keys are written.
+    fn leasing_keys(&self, written: &KeyRange) -> Result<KeyRange, Status> {
+        let mut range = written.clone();
+        self.prefix.add_to_range(&mut range.key, &mut range.end)?;
+        if !written.overlaps(&self.prefix.0) {
+            Ok(range)
+        } else if written.end.is_empty() {
+            Err(Status::invalid_argument("keys with the leasing prefix cannot be written"))
+        } else {
+            // An owner would learn too late that the write has deleted its leasing key.
+            Ok(self.prefix.0.clone())
+        }
+    }
+
+    /// Asks for some of the leasing keys that a failed attempt has read, and waits for the last.
+    async fn revoke(&self, caller: &Caller, attempt: pb::TxnResponse) -> Result<(), Status> {
+        let mut held = BTreeMap::new();
+        for operation in attempt.responses {
+            if let Some(Response::ResponseRange(range)) = operation.response {
+                held.extend(range.kvs.into_iter().map(|record| (record.key.clone(), record)));
+            }
+        }
+        let held: Vec<KeyValue> = held.into_values().take(BATCH_MAX).collect();
+        let (Some(last), Some(header)) = (held.last(), attempt.header) else {
+            return Err(Status::internal("the cluster's answer has no leasing key"));
+        };
+        let success = held.iter().map(revocation).collect();
+        self.upstream.kv.txn(caller, pb::TxnRequest { success, ..Default::default() }).await?;
+        let deleted = self.deletion(caller, KeyRange::new(&last.key, &[]), header.revision);
+        timeout(ASKING_AGAIN, deleted).await.unwrap_or(Ok(()))
+    }
+
+    /// Waits until a key is deleted after this revision, or the revision is compacted.
+    async fn deletion(&self, caller: &Caller, key: KeyRange, revision: i64) -> Result<(), Status> {
+        let mut responses = watch_after(&self.upstream, caller, key, revision).await?;
+        while let Some(response) = responses.try_next().await? {
+            let mut kinds = response.events.iter().map(|event| event.r#type);
+            if response.canceled || kinds.any(|kind| kind == i32::from(EventType::Delete)) {
+                return Ok(());
+            }
+        }
+        Err(ended())
+    }
+}
+
+/// Executes the request if no key exists in the ranges. Otherwise reads some of those that exist.
+fn guarded(request: &Request, guards: &[KeyRange]) -> pb::TxnRequest {
+    let is_free = |range: &KeyRange| equals(range.clone(), TargetUnion::CreateRevision(0));
+    let read = |range: &KeyRange| {
+        operation(Request::RequestRange(pb::RangeRequest {
+            key: range.key.clone(),
+            range_end: range.end.clone(),
+            limit: BATCH_MAX as i64,
+            ..Default::default()
+        }))
+    };
+    pb::TxnRequest {
+        compare: guards.iter().map(is_free).collect(),
+        success: vec![operation(request.clone())],
+        failure: guards.iter().map(read).collect(),
+    }
+}
+
+/// Asks the owner of a leasing key to delete it. One without a lease, such as a mirror's copy, has
+/// no owner.
+fn revocation(held: &KeyValue) -> pb::RequestOp {
+    let key = held.key.clone();
+    let request = if held.lease == 0 {
+        delete(key)
+    } else {
+        let put = pb::PutRequest { key, value: REVOKE, ignore_lease: true, ..Default::default() };
+        Request::RequestPut(put)
+    };
+    only_if(&held.key, TargetUnion::CreateRevision(held.create_revision), request)
+}
