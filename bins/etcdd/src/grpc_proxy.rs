@@ -42,9 +42,6 @@ fn start(flags: &Parsed) -> Result<(), Failure> {
 }
 
 async fn config(flags: &Parsed) -> Result<Config, String> {
-    if !flags.string("experimental-leasing-prefix").is_empty() {
-        return Err("--experimental-leasing-prefix is not supported".to_owned());
-    }
     for (name, why) in IDLE.into_iter().filter(|(name, _)| flags.given(name)) {
         warn!("setting" = name, "reason" = why, "this setting has no effect");
     }
@@ -69,6 +66,7 @@ async fn config(flags: &Parsed) -> Result<Config, String> {
     let interval = flags.duration("endpoints-auto-sync-interval");
     config.sync_interval = (!interval.is_zero()).then_some(interval);
     flags.string("namespace").clone_into(&mut config.namespace);
+    flags.string("experimental-leasing-prefix").clone_into(&mut config.leasing_prefix);
     config.advertised = text(flags, "advertise-client-url").map(str::to_owned);
     config.registration = registration;
     config.orders_reads = flags.bool("experimental-serializable-ordering");

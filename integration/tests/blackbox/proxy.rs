@@ -196,6 +196,27 @@ fn only_the_ordering_keeps_the_cache_from_going_back() {
 }
 
 #[test]
+fn the_proxies_of_etcdd_and_etcd_share_a_leasing_prefix() {
+    let (cluster, flags) = (Cluster::start(1), ["--experimental-leasing-prefix=owners/"]);
+    let etcd = Server::at(Tools::installed().etcd_3_7());
+    let proxies = [Server::under_test(), &etcd]
+        .map(|server| Relay::proxy(server, &cluster.endpoints(), &flags));
+    let mut clients =
+        proxies.each_ref().map(|proxy| Client::with_timeout(vec![proxy.url.clone()], PATIENCE));
+    let mut direct = cluster.client();
+    for (key, owner, writer) in [("a", 0, 1), ("b", 1, 0)] {
+        direct.put(key, "old").expect("it is written");
+        eventually(PATIENCE, "a leasing key", || {
+            assert_eq!(value(&mut clients[owner], key, Consistency::Linearizable), "old");
+            let found = direct.get(&format!("owners/{key}"), Consistency::Linearizable);
+            found.expect("it is answered").ok_or("the key has no owner")
+        });
+        clients[writer].put(key, "new").expect("the owner gives the key up");
+        assert_eq!(value(&mut clients[owner], key, Consistency::Linearizable), "new");
+    }
+}
+
+#[test]
 fn pages_and_calls_tell_whether_the_cluster_is_reachable() {
     let mut cluster = Cluster::start(1);
     let metrics_url = format!("http://{}", free_address());
@@ -326,7 +347,7 @@ fn bad_flags_are_refused() {
     let cert = format!("--cert={}", pair.certificate.display());
     let key = format!("--key={}", pair.key.display());
     let data = folder.path().join("data");
-    let cases: [(&[&str], &str); 9] = [
+    let cases: [(&[&str], &str); 8] = [
         (&[cert.as_str(), key.as_str()], "cert has non empty Common Name (root)"),
         (&["--resolver-prefix=a"], "invalid resolver-ttl 0"),
         (&["--resolver-ttl=5"], "invalid resolver-prefix \"\""),
@@ -334,7 +355,6 @@ fn bad_flags_are_refused() {
         (&["--auto-tls", "--self-signed-cert-validity=0"], "selfSignedCertValidity is invalid"),
         (&["--max-concurrent-streams=-1"], "value out of range"),
         (&["--metrics-addr=x"], "invalid metrics-addr"),
-        (&["--experimental-leasing-prefix=a"], "is not supported"),
         (&["--unknown"], "unknown flag: --unknown"),
     ];
     for (flags, reason) in cases {

@@ -466,6 +466,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "crates/server/proxy",
         &[
+            "crates/api/concurrency",
             "crates/api/contract",
             "crates/api/debug",
             "crates/api/grpc",

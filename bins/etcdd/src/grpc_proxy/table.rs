@@ -73,7 +73,7 @@ pub(super) static FLAGS: [Flag; 39] = [
     Flag::new(
         "experimental-leasing-prefix",
         FlagType::String,
-        "not supported: leasing metadata prefix for disconnected linearized reads.",
+        "leasing metadata prefix for linearized reads from memory.",
     ),
     Flag::new(
         "experimental-serializable-ordering",

@@ -27,6 +27,9 @@ pub struct Config {
     pub sync_interval: Option<Duration>,
     /// `--namespace`: the prefix of all keys. It may be empty.
     pub namespace: String,
+    /// `--experimental-leasing-prefix`: the prefix of leasing keys, inside the namespace. If it is
+    /// empty, the proxy owns no keys and waits for no owner.
+    pub leasing_prefix: String,
     /// `--advertise-client-url`. With it, the list of members shows proxies instead of members.
     pub advertised: Option<String>,
     /// Where the advertised address is stored in the cluster.
@@ -52,6 +55,7 @@ impl Config {
             cluster,
             sync_interval: None,
             namespace: String::new(),
+            leasing_prefix: String::new(),
             advertised: None,
             registration: None,
             orders_reads: false,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   clients ─► grpc ─► member list ─► ordering ─► merged keep-alives and watches ─► cache ─┐
-//!           └► pages: health, metrics              cluster ◄─ remote client ◄─ namespace ◄─┘
+//!           └► pages: health, metrics   cluster ◄─ remote client ◄─ namespace ◄─ leasing ◄─┘
 //! ```
 //!
 //! # Invariants
@@ -21,6 +21,7 @@
 
 mod call_log;
 mod config;
+mod leasing;
 mod members;
 mod ordering;
 mod pages;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use client::Client;
 use grpc::Grpc;
-use layers::Counters;
+use layers::{Counters, KeyOwner};
 use listen::{Bound, Listening, Options, Ports, Workers, for_all_clients};
 use port::{Access, Port, not_found};
 use services::{Connection, Services};
@@ -17,6 +17,7 @@ use urls::{Url, Urls};
 
 use crate::call_log::CallLines;
 use crate::config::{Config, Error};
+use crate::leasing::{run_sessions, with_leasing};
 use crate::members::Proxies;
 use crate::ordering::ordered;
 use crate::pages::Pages;
@@ -52,7 +53,7 @@ pub async fn start(
     }
 
     let counters = Arc::new(Counters::default());
-    let (services, proxies) = layered(&config, &cluster, &counters);
+    let (services, proxies, owner) = layered(&config, &cluster, &counters);
     let mut front = port::Options::new(config.cluster.send_bytes_max, stop.clone());
     if config.logs_calls {
         front.tracers.push(Arc::new(CallLines));
@@ -86,20 +87,22 @@ pub async fn start(
                 proxies.stay_registered(stop.clone()).await;
             }
         };
+        let sessions = run_sessions(owner, stop.clone());
         tokio::select! {
-            _ = async { tokio::join!(clients, metrics, registered) } => {}
+            _ = async { tokio::join!(clients, metrics, registered, sessions) } => {}
             () = upstream::follow_members(&cluster, config.sync_interval) => {}
         }
         info!("address" = address, "stop listening gRPC proxy client requests");
     })
 }
 
-/// The services that clients call, and the proxies if these are listed instead of the members.
+/// The services that clients call, the proxies if these are listed instead of the members, and the
+/// owner of keys if there is a leasing prefix.
 fn layered(
     config: &Config,
     cluster: &Client,
     counters: &Arc<Counters>,
-) -> (Services, Option<Arc<Proxies>>) {
+) -> (Services, Option<Arc<Proxies>>, Option<KeyOwner>) {
     // A client cancels its call when its own timeout expires.
     let remote = cluster.with_timeout(None).remote_retrying_for(upstream::RETRYING);
     let namespace = layers::namespace(remote, config.namespace.clone().into());
@@ -107,7 +110,8 @@ fn layered(
         let client = Client::over(namespace.clone());
         Arc::new(Proxies::new(client, address, config.registration.clone()))
     });
-    let mut services = layers::cache_counted(namespace, Arc::clone(counters));
+    let (leasing, owner) = with_leasing(namespace, &config.leasing_prefix);
+    let mut services = layers::cache_counted(leasing, Arc::clone(counters));
     services = layers::merge_watches_counted(services, Arc::clone(counters));
     services = layers::merge_keep_alives(services);
     if config.orders_reads {
@@ -117,7 +121,7 @@ fn layered(
     if let Some(proxies) = &proxies {
         services = Arc::clone(proxies).listed_in(services);
     }
-    (services, proxies)
+    (services, proxies, owner)
 }
 
 async fn listen_at(urls: &Urls, config: &Config) -> Result<(Listening, Options), Error> {
