@@ -11,7 +11,7 @@ use hosting::{
     entropy, read_entries,
 };
 use machine::kit::{Command, founding_entries};
-use node::{Event, Marker, Node, ReadTicket, Ticket, Urgency, decode_change};
+use node::{Event, Intake, Marker, Node, ReadTicket, Ticket, Urgency, decode_change};
 use parking_lot::Mutex;
 use pipeline::{
     Applier, LogWriter, OrderWork, Orderer, StateWork, run_applier, run_log_writer, run_orderer,
@@ -87,6 +87,8 @@ impl<M: BasicMachine> Replica<M> {
         let peers: Vec<_> = config.members.iter().filter(|peer| peer.id != id).cloned().collect();
         transport.set_peers(&peers);
         *shared.transport.lock() = Some(transport);
+        // The node hands out its first effects after an event. A single voter has no timer.
+        shared.post(Event::Intake(Intake::Open));
         let mut replica = Self { config, shared, threads: Vec::new() };
         replica.start_threads(id)?;
         Ok(replica)
