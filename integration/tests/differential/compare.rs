@@ -110,7 +110,10 @@ impl Reference {
         theirs: &[Answer],
     ) -> Result<(), Box<Difference>> {
         assert_eq!(ours.len(), theirs.len(), "each step has an answer");
-        for (at, (ours, theirs)) in ours.iter().zip(theirs).enumerate() {
+        // The answer after the last step has the rest of all streams, which an ended one lacks.
+        let has_ended = ours.iter().any(known::is_ended_by_proxy);
+        let compared = if has_ended { script.steps.len() } else { ours.len() };
+        for (at, (ours, theirs)) in ours.iter().zip(theirs).enumerate().take(compared) {
             let step = script.steps.get(at);
             let revocation = step.filter(|step| step.calls("Lease.LeaseRevoke"));
             let revoked = revocation.map(|step| step.request::<LeaseRevokeRequest>().id);

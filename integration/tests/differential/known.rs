@@ -133,7 +133,7 @@ pub(crate) const ETCDD_AND_3_7: [Known; 10] = [
 ];
 
 /// The differences between the proxy and the member behind it.
-pub(crate) const PROXY_AND_MEMBER: [Known; 3] = [
+pub(crate) const PROXY_AND_MEMBER: [Known; 5] = [
     Known {
         what: "the revision in the header of a serializable range",
         reason: "an answer from the cache has the revision at which it was read",
@@ -154,6 +154,26 @@ pub(crate) const PROXY_AND_MEMBER: [Known; 3] = [
                     clear(answer, "WatchResponse", &["header"]);
                     join_events(answer);
                 }
+            }
+        }),
+    },
+    Known {
+        what: "a progress request on a stream whose token or permission is no longer valid",
+        reason: "the proxy reads the cluster's revision with that token, and ends the stream if \
+                 it cannot, so that the client logs in again",
+        measure: Measure::Level(|_, ours, theirs| {
+            if is_ended_by_proxy(ours) {
+                theirs.clone_from(ours);
+            }
+        }),
+    },
+    Known {
+        what: "a new watcher whose token names a future revision of users and roles",
+        reason: "the proxy checks the permission by a read, which a member refuses for that token",
+        measure: Measure::Level(|step, ours, theirs| {
+            let is_old = |answer: &Answer| answer.to_string().contains(OLD_REVISION);
+            if matches!(step, Step::Watch { .. }) && is_old(ours) && !is_old(theirs) {
+                theirs.clone_from(ours);
             }
         }),
     },
@@ -331,6 +351,11 @@ fn follows(last: &WatchResponse, next: &WatchResponse) -> bool {
 
 fn refused(answer: &Answer, text: &str) -> bool {
     answer.refusal.as_ref().is_some_and(|refusal| refusal.message == text)
+}
+
+/// Whether the proxy has ended this watch stream, because the cluster denies its caller.
+pub(crate) fn is_ended_by_proxy(answer: &Answer) -> bool {
+    DENIED.iter().any(|text| refused(answer, &format!("a call to the cluster failed: {text}")))
 }
 
 /// Clears fields of all messages of a type, at any depth of the answer.
