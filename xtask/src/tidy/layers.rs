@@ -156,6 +156,21 @@ const LAYERS: &[Layer] = &[
         &["crates/backend/contract", "crates/storage/home", "crates/storage/sled"],
         &[],
     ),
+    // It translates frames and questions for etcd, so it knows what they contain.
+    layer(
+        "crates/transport/etcd",
+        &[
+            UNITS,
+            "crates/core/state",
+            "crates/core/upkeep",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/etcd/urls",
+            "crates/transport/contract",
+            "crates/transport/links",
+        ],
+        &[],
+    ),
     layer(
         "crates/transport/grpc",
         &[
@@ -439,6 +454,7 @@ const LAYERS: &[Layer] = &[
             "crates/server/listen",
             "crates/server/profile",
             "crates/transport/contract",
+            "crates/transport/etcd",
             "crates/transport/grpc",
             "crates/transport/links",
             "crates/transport/quic",

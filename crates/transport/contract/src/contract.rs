@@ -8,6 +8,8 @@ use core::time::Duration;
 use bytes::Bytes;
 use units::NodeId;
 
+use crate::standing::{PeerProgram, Standing};
+
 /// Sends frames, requests and snapshots to other members. All threads that send share it.
 pub trait Transport: Send + Sync {
     /// Queues a frame for a peer. Drops it if the lane to the peer is full or the peer is not
@@ -53,6 +55,28 @@ pub trait Transport: Send + Sync {
     /// The default is for transports that do not count this. Their member has no metrics about it.
     fn traffic(&self, _peer: NodeId) -> Option<Traffic> {
         None
+    }
+
+    /// Whether this transport can connect to members that run etcd. A member of an open cluster
+    /// needs such a transport. All others keep the defaults of the following methods.
+    fn speaks_etcd(&self) -> bool {
+        false
+    }
+
+    /// Sets the standing of this member: before the first peers are set, and after each change.
+    /// The transport uses etcd's protocol only while the cluster is open.
+    fn set_standing(&self, _standing: Standing) {}
+
+    /// The program that a peer ran when it last answered. `None` if that is not known, and in a
+    /// closed cluster. A snapshot for etcd must have [its format](crate::ETCD_SNAPSHOT).
+    fn program(&self, _peer: NodeId) -> Option<PeerProgram> {
+        None
+    }
+
+    /// Like [`call`](Self::call), with the token of the client for which this member asks. etcd
+    /// checks that token before it promotes a learner.
+    fn call_with_token(&self, to: NodeId, ticket: CallTicket, request: Bytes, _token: &str) {
+        self.call(to, ticket, request);
     }
 }
 

@@ -37,9 +37,11 @@ extern crate std;
 mod contract;
 #[cfg(feature = "memory")]
 pub mod memory;
+mod standing;
 #[cfg(feature = "suite")]
 pub mod suite;
 
 pub use contract::{
     Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Traffic, Transport, UnreadableSnapshot,
 };
+pub use standing::{ETCD_SNAPSHOT, PeerProgram, Standing};

@@ -1,0 +1,80 @@
+//! The rules for applying an entry that patch releases of etcd have added.
+//!
+//! etcdd follows all of them. A release of etcd that lacks a rule applies some entries that etcdd
+//! refuses, and their data differs from then on.
+
+use core::fmt;
+
+/// The first release of a minor version that has a rule, if none has it.
+const NEVER: u16 = u16::MAX;
+
+/// A rule by which newer releases of etcd refuse a committed entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ApplyRule {
+    /// A permission with an invalid range cannot be granted.
+    GrantedRanges,
+    /// A put in a nested transaction is refused during the alarm NOSPACE.
+    NestedPutsNeedSpace,
+    /// Permissions are checked while an alarm is active.
+    PermissionsDuringAlarms,
+    /// Permissions are checked in nested transactions, and for `prev_kv` and the leases of puts in
+    /// transactions.
+    PermissionsInTransactions,
+}
+
+impl ApplyRule {
+    /// Whether the release with these three numbers has the rule.
+    #[must_use]
+    pub fn is_in(self, release: [u16; 3]) -> bool {
+        self.first_release(release).is_some_and(|first| first <= release)
+    }
+
+    /// The first release that has the rule, among those with the minor version of this release.
+    #[must_use]
+    pub fn first_release(self, [major, minor, _]: [u16; 3]) -> Option<[u16; 3]> {
+        // The patch numbers for 3.4, 3.5, 3.6 and 3.7.
+        let patches = match self {
+            Self::GrantedRanges => [25, 8, 0, 0],
+            Self::NestedPutsNeedSpace => [NEVER, 33, 14, 1],
+            Self::PermissionsDuringAlarms => [NEVER, NEVER, 0, 0],
+            Self::PermissionsInTransactions => [44, 30, 11, 0],
+        };
+        let patch = match (major, minor) {
+            (..3, _) | (3, ..4) => NEVER,
+            (3, 4..=7) => patches[usize::from(minor - 4)],
+            _ => 0,
+        };
+        (patch != NEVER).then_some([major, minor, patch])
+    }
+}
+
+/// What a release without the rule does.
+impl fmt::Display for ApplyRule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::GrantedRanges => "grants permissions with invalid ranges",
+            Self::NestedPutsNeedSpace => "applies nested puts during the alarm NOSPACE",
+            Self::PermissionsDuringAlarms => "checks no permissions during an alarm",
+            Self::PermissionsInTransactions => "does not check all permissions in transactions",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ApplyRule;
+
+    #[test]
+    fn each_minor_version_has_its_own_first_release() {
+        let rule = ApplyRule::PermissionsInTransactions;
+        for release in [[3, 4, 44], [3, 5, 30], [3, 6, 14], [3, 7, 0], [3, 8, 0]] {
+            assert!(rule.is_in(release), "{release:?}");
+        }
+        for release in [[2, 9, 0], [3, 3, 99], [3, 5, 29], [3, 6, 10]] {
+            assert!(!rule.is_in(release), "{release:?}");
+        }
+        assert_eq!(rule.first_release([3, 5, 1]), Some([3, 5, 30]));
+        assert_eq!(ApplyRule::PermissionsDuringAlarms.first_release([3, 5, 33]), None);
+    }
+}

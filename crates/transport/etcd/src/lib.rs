@@ -1,0 +1,1 @@
+//! etcd's protocol between members, for clusters in which some members run etcd.
