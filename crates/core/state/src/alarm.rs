@@ -39,6 +39,11 @@ impl Alarms {
         self.on.iter().any(|(_, one)| *one == i32::from(kind))
     }
 
+    /// Whether an alarm makes members refuse commands.
+    pub(crate) fn restrict_commands(&self) -> bool {
+        self.any(AlarmType::Nospace) || self.any(AlarmType::Corrupt)
+    }
+
     /// The alarms of one type, sorted by member. [`AlarmType::None`] stands for all types.
     #[must_use]
     pub fn of(&self, kind: AlarmType) -> Vec<AlarmMember> {

@@ -16,18 +16,19 @@ use crate::Command;
 use crate::alarm::{self, Alarms};
 use crate::answer::Answering;
 use crate::attached::Attached;
+use crate::doubt::Doubt;
 use crate::downgrade;
 use crate::envelope::Envelope;
 use crate::keys::{check_put, revision};
 use crate::level::Version;
 use crate::level::{CommonVersion, Level, known_from, raised_by};
-use crate::machine::Config;
-use crate::management::{AuthCommandReport, TokenChange, is_about_users};
+use crate::machine::{Config, Halt};
+use crate::management::{AuthCommandReport, TokenChange, is_about_users, reads_users};
 use crate::members::{Members, apply_attributes};
 use crate::outcome::{Outcome, Refusal, header};
 use crate::permit::{self, Writers};
 use crate::quota::{self, Quota, cost, txn_cost};
-use crate::tables::{CLUSTER, CLUSTER_VERSION};
+use crate::tables::{CLUSTER, CLUSTER_VERSION, OPEN};
 use crate::tally::{CommandKind, Tally};
 
 /// The state while a group of entries is applied.
@@ -59,6 +60,12 @@ pub(crate) struct Work<'a> {
     pub(crate) downgrade: Option<Version>,
     pub(crate) level: Level,
     pub(crate) v2: v2store::Summary,
+    /// See [`Published`](crate::Published::open_version).
+    pub(crate) open_version: Option<Version>,
+    /// See [`Published`](crate::Published::floor).
+    pub(crate) floor: Option<Position>,
+    /// See [`Applied`](crate::Applied::doubts).
+    pub(crate) doubts: Vec<Doubt>,
     /// The events for watchers.
     pub(crate) events: Vec<Arc<Changes>>,
     /// The revision of the last compaction in the group.
@@ -71,10 +78,22 @@ pub(crate) struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Applies one command, and counts it.
-    pub(crate) fn command(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
+    /// Applies one command, and counts it. `data` is the content of its entry.
+    pub(crate) fn command(
+        &mut self,
+        command: &Command,
+        data: &[u8],
+    ) -> Result<Result<Outcome, Refusal>, Halt> {
         let before = self.group.operations();
-        let result = self.chain(command)?;
+        let result = if self.level == Level::FIRST {
+            self.apply_as_etcd(command, data)?
+        } else if known_from(command) > self.level {
+            // Older members skip commands that they do not know. Until the cluster reaches the
+            // command's level, all members must do the same.
+            Err(Refusal::Unsupported)
+        } else {
+            self.chain(command)?
+        };
         self.tally.count(CommandKind::of(command), result.is_ok(), before, self.group.operations());
         match self.answering {
             Answering::Collected(bytes) => self.answered_bytes += bytes,
@@ -86,16 +105,11 @@ impl Work<'_> {
 
     /// Checks alarms, then permissions, then the quota, and then runs the command, in the order of
     /// etcd's chain of appliers.
-    fn chain(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
-        // Members of the first release skip commands that they do not know. Until the cluster
-        // reaches the command's level, all members must do the same.
-        if known_from(command) > self.level {
-            return Ok(Err(Refusal::Unsupported));
-        }
+    pub(crate) fn chain(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
         if let Some(envelope) = Envelope::of(command) {
             return self.apply_v2(command, envelope);
         }
-        if let Err(refusal) = self.gate(command) {
+        if let Err(refusal) = gate(&self.alarms, command) {
             return Ok(Err(refusal));
         }
         if self.auth.is_enabled()
@@ -120,27 +134,6 @@ impl Work<'_> {
         Ok(result)
     }
 
-    /// Checks whether an alarm forbids the command.
-    fn gate(&self, command: &Command) -> Result<(), Refusal> {
-        let touches_keys = command.range.is_some()
-            || command.put.is_some()
-            || command.delete_range.is_some()
-            || command.txn.is_some()
-            || command.compaction.is_some()
-            || command.lease_grant.is_some()
-            || command.lease_revoke.is_some();
-        if touches_keys && self.alarms.any(AlarmType::Corrupt) {
-            return Err(Refusal::Corrupt);
-        }
-        let takes_space = command.put.is_some()
-            || command.txn.as_ref().is_some_and(|txn| txn_cost(txn) > 0)
-            || command.lease_grant.is_some();
-        if takes_space && self.alarms.any(AlarmType::Nospace) {
-            return Err(Refusal::NoSpace);
-        }
-        Ok(())
-    }
-
     pub(crate) fn run(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
         if let Some(request) = &command.put {
             return match check_put(&self.group.reader(), self.lessor, request)? {
@@ -161,6 +154,9 @@ impl Work<'_> {
         }
         if let Some(request) = &command.lease_revoke {
             return Ok(self.revoke(request)?.map(Outcome::LeaseRevoke));
+        }
+        if let Some(result) = self.apply_transition(command)? {
+            return Ok(result);
         }
         if self.level < Level::IMPORTED && raised_by(command) >= Level::IMPORTED {
             self.reach_imported(command)?;
@@ -195,8 +191,8 @@ impl Work<'_> {
         if is_about_users(command) {
             return self.manage(command);
         }
-        if command.downgrade_version_test.is_some() {
-            // The command has no effect in etcd either. It exists for tests of upgrades.
+        if command.downgrade_version_test.is_some() || reads_users(command) {
+            // These commands have no effect in etcd either. The first exists for tests of upgrades.
             return Ok(Outcome::Done);
         }
         if let Some(request) = &command.cluster_member_attr_set {
@@ -217,14 +213,50 @@ impl Work<'_> {
         Ok(CompactionResponse { header: header(revision(&self.group)) })
     }
 
-    /// Sets the cluster's version. Raises the level, but never lowers it.
+    /// Sets the cluster's version. Raises the level, but never lowers it. A raised level closes
+    /// the cluster.
     fn set_cluster_version(&mut self, text: &str) -> Result<Outcome, Refusal> {
         let CommonVersion { version, level } =
             CommonVersion::read(text).ok_or(Refusal::Unsupported)?;
-        let common = CommonVersion { version, level: level.max(self.level) };
-        (self.cluster_version, self.level) = (Some(common.version), common.level);
-        let tables = self.group.tables_mut();
-        tables.put(CLUSTER, CLUSTER_VERSION, format!("{common}").into_bytes());
+        // A member that replays old versions must not report them: a leader that runs etcd 3.5
+        // would lower the cluster's version.
+        let open_version = self.open_version.filter(|_| level <= self.level);
+        let open_version = open_version.map(|open| open.max(version));
+        self.store_versions(CommonVersion { version, level: level.max(self.level) }, open_version);
         Ok(Outcome::Done)
     }
+
+    /// Sets the cluster's version and level, and whether it is open.
+    pub(crate) fn store_versions(&mut self, common: CommonVersion, open_version: Option<Version>) {
+        let tables = self.group.tables_mut();
+        tables.put(CLUSTER, CLUSTER_VERSION, format!("{common}").into_bytes());
+        match open_version {
+            Some(version) => tables.put(CLUSTER, OPEN, format!("{version}").into_bytes()),
+            None if self.open_version.is_some() => tables.delete(CLUSTER, OPEN),
+            None => {}
+        }
+        (self.cluster_version, self.level) = (Some(common.version), common.level);
+        self.open_version = open_version;
+    }
+}
+
+/// Checks whether an alarm forbids the command.
+pub(crate) fn gate(alarms: &Alarms, command: &Command) -> Result<(), Refusal> {
+    let touches_keys = command.range.is_some()
+        || command.put.is_some()
+        || command.delete_range.is_some()
+        || command.txn.is_some()
+        || command.compaction.is_some()
+        || command.lease_grant.is_some()
+        || command.lease_revoke.is_some();
+    if touches_keys && alarms.any(AlarmType::Corrupt) {
+        return Err(Refusal::Corrupt);
+    }
+    let takes_space = command.put.is_some()
+        || command.txn.as_ref().is_some_and(|txn| txn_cost(txn) > 0)
+        || command.lease_grant.is_some();
+    if takes_space && alarms.any(AlarmType::Nospace) {
+        return Err(Refusal::NoSpace);
+    }
+    Ok(())
 }

@@ -17,6 +17,7 @@ use proto::etcdserverpb::{
 
 use crate::Command;
 use crate::envelope::Envelope;
+use crate::open::{ClusterTransition, transition};
 
 /// Longer keys are cut, because requests wait while a line is logged. A byte of a key takes up to
 /// five bytes in a line of JSON.
@@ -55,6 +56,11 @@ pub fn command(command: &Command) -> String {
         format!("downgrade_info_set:{{enabled:{} ver:{:?}}}", request.enabled, request.ver)
     } else if let Some(request) = &command.downgrade_version_test {
         format!("downgrade_version_test:{{ver:{:?}}}", request.ver)
+    } else if let Some(transition) = transition(command) {
+        match transition {
+            ClusterTransition::Finish => String::from("migrate_finish:{}"),
+            ClusterTransition::Reopen(version) => format!("migrate_reopen:{{ver:\"{version}\"}}"),
+        }
     } else if let Some(request) = &command.alarm {
         format!("alarm:{{memberID:{}}}", request.member_id)
     } else {
@@ -77,6 +83,16 @@ fn users(command: &Command) -> String {
         return String::from("auth_enable:{}");
     } else if command.auth_disable.is_some() {
         return String::from("auth_disable:{}");
+    } else if command.auth_status.is_some() {
+        return String::from("auth_status:{}");
+    } else if command.auth_user_list.is_some() {
+        return String::from("auth_user_list:{}");
+    } else if command.auth_role_list.is_some() {
+        return String::from("auth_role_list:{}");
+    } else if let Some(request) = &command.auth_user_get {
+        ("auth_user_get", &request.name)
+    } else if let Some(request) = &command.auth_role_get {
+        return format!("auth_role_get:{{role:{:?}}}", request.role);
     } else if let Some(request) = &command.authenticate {
         ("authenticate", &request.name)
     } else if let Some(request) = &command.auth_user_add {

@@ -4,6 +4,9 @@
 //! In etcd, such a permission permits nothing, and such a key is attached to no lease. Older
 //! versions of this program apply commands by other rules. So etcd's rules take effect at
 //! [`Level::IMPORTED`]. Below it, a member does not propose a command for which they matter.
+//!
+//! They also hold at [`Level::FIRST`], at which etcd may be a member. The first release cannot
+//! tell, because it has no such records.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -21,23 +24,32 @@ use crate::outcome::Refusal;
 use crate::permit::{self, Writers};
 use crate::published::Published;
 use crate::tables::{
-    LEASE_KEYS, LEASES, after_lease, each_lease_key, lease_key, lease_key_key, read_lease,
+    LEASE_KEYS, after_lease, each_lease_key, lease_exists, lease_key_key, read_lease,
 };
 
 impl Level {
     /// The level from which a permission with an empty key permits nothing, and a key is not
     /// attached to a lease that does not exist.
     pub const IMPORTED: Self = Self(5);
+
+    /// Whether the rules of [`IMPORTED`](Self::IMPORTED) hold at this level.
+    pub(crate) fn has_imported_rules(self) -> bool {
+        self >= Self::IMPORTED || self == Self::FIRST
+    }
 }
 
 impl Published {
     /// The lowest level at which a command has the same result as in etcd. Ask this before the
-    /// command is proposed, if the cluster is below [`Level::IMPORTED`].
+    /// command is proposed, if the cluster is below [`Level::IMPORTED`]. An open cluster needs no
+    /// level.
     ///
     /// # Errors
     ///
     /// A fault of the engine. The inner error means that the caller has no permission.
     pub fn level_for(&self, command: &Command) -> Result<Result<Level, Refusal>, Fault> {
+        if self.open_version.is_some() {
+            return Ok(Ok(Level::FIRST));
+        }
         let (view, auth) = (&**self.snapshot.view(), &self.auth);
         let user = command.header.as_ref().map_or("", |header| &header.username);
         if auth.is_enabled()
@@ -49,7 +61,7 @@ impl Published {
         }
         let mut needed = needed_by(command);
         if let Some(id) = command.lease_grant.as_ref().map(|grant| LeaseId(grant.id))
-            && view.get(LEASES, &lease_key(id))?.is_none()
+            && !lease_exists(view, id)?
         {
             each_lease_key(view, id, &[], &mut |_| {
                 needed = needed.max(Level::IMPORTED);
@@ -98,7 +110,7 @@ impl Work<'_> {
     /// Attaches a key that is put with the lease that it already names, if the lease was granted
     /// after the key had named it.
     pub(crate) fn attach_again(&mut self, key: &[u8], id: LeaseId) -> Result<(), Fault> {
-        if self.level >= Level::IMPORTED
+        if self.level.has_imported_rules()
             && self.lessor.record(id).is_some()
             && Unfolded(self.group.tables()).get(LEASE_KEYS, &lease_key_key(id, key))?.is_none()
         {

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use backend::Fault;
+use backend::{Fault, View};
 use bytes::Bytes;
 use lease::Lessor;
 use mvcc::{Group, Interval, Overlay, Reader, Record};
@@ -14,7 +14,7 @@ use crate::Command;
 use crate::command::Work;
 use crate::outcome::{Refusal, header};
 use crate::range::wire;
-use crate::tables::{LEASE_KEYS, lease_key_key};
+use crate::tables::{LEASE_KEYS, lease_exists, lease_key_key};
 
 /// Checks whether a put is allowed. A put that passes cannot fail, except by a fault.
 pub(crate) fn check_put(
@@ -24,6 +24,22 @@ pub(crate) fn check_put(
 ) -> Result<Result<(), Refusal>, Fault> {
     if let Err(refusal) = check_key(request).and_then(|()| check_lease(lessor, request)) {
         return Ok(Err(refusal));
+    }
+    check_kept(reader, request)
+}
+
+/// Like [`check_put`], for a caller without the lessor.
+pub(crate) fn check_put_in_view(
+    reader: &Reader<'_>,
+    view: &dyn View,
+    request: &PutRequest,
+) -> Result<Result<(), Refusal>, Fault> {
+    if let Err(refusal) = check_key(request) {
+        return Ok(Err(refusal));
+    }
+    let lease = LeaseId(request.lease);
+    if lease != LeaseId::NONE && !lease_exists(view, lease)? {
+        return Ok(Err(Refusal::LeaseNotFound));
     }
     check_kept(reader, request)
 }

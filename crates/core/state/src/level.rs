@@ -7,7 +7,8 @@
 //! member knows the next level.
 //!
 //! ```text
-//!   0   the first release: skips commands that it does not know, and does not know levels
+//!   0   the first release: skips commands that it does not know, and does not know levels;
+//!       also every cluster in which etcd may be a member (`open.rs`)
 //!   1   levels, and `downgrade_version_test`
 //!   2   users and roles
 //!   3   downgrades
@@ -15,6 +16,7 @@
 //!   5   the file `member/snap/db` in every data directory; etcd's rules for permissions with an
 //!       empty key, and for keys that name a missing lease (`imported.rs`)
 //!   6   the v2 API
+//!   7   the commands that close a cluster for etcd, and open it again
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -66,7 +68,7 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(6);
+    pub const NEWEST: Self = Self(7);
 
     /// The level from which data directories have a file that makes etcd refuse them. Programs
     /// that do not know this level would take such a directory for etcd's.
@@ -74,6 +76,9 @@ impl Level {
 
     /// The level from which the store of the v2 API can be changed.
     pub const V2: Self = Self(6);
+
+    /// The level that a cluster has when it is closed for etcd, and needs to be opened again.
+    pub const MIGRATION: Self = Self(7);
 }
 
 impl fmt::Display for Level {
@@ -123,9 +128,12 @@ impl fmt::Display for CommonVersion {
 impl Published {
     /// The version and the level that the cluster should have, given what each member knows; `None`
     /// stands for a member that does not answer. Returns `None` if nothing has to change. Only a
-    /// downgrade lowers the version. The level is never lowered.
+    /// downgrade lowers the version. The level is never lowered. An open cluster keeps both.
     #[must_use]
     pub fn agreed(&self, known: &[Option<CommonVersion>]) -> Option<CommonVersion> {
+        if self.open_version.is_some() {
+            return None;
+        }
         // A member that does not answer may know only the current level, so nothing is raised then.
         let all = known.iter().all(Option::is_some) || planted!(LevelUnasked);
         let known = || known.iter().flatten().filter(|_| all);
@@ -206,10 +214,15 @@ pub fn encode(command: &Command) -> Bytes {
 ///
 /// The entry does not contain a command.
 pub fn decode(mut entry: Bytes) -> Result<Command, DecodeError> {
-    if entry.starts_with(&MARK) {
+    if is_marked(&entry) {
         entry = entry.slice(MARK.len()..);
     }
     Command::decode(entry)
+}
+
+/// Whether an entry says that it needs a level. No entry of etcd does.
+pub(crate) fn is_marked(entry: &[u8]) -> bool {
+    entry.starts_with(&MARK)
 }
 
 /// A version as etcd writes it: three numbers and two dots.
@@ -224,6 +237,11 @@ pub struct Version {
 }
 
 impl Version {
+    /// The version of a cluster of etcd 3 with this minor version.
+    pub(crate) const fn etcd(minor: u16) -> Self {
+        Self { major: 3, minor, patch: 0 }
+    }
+
     /// The version of a cluster whose members have this version.
     #[must_use]
     pub fn without_patch(self) -> Self {

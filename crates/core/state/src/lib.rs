@@ -25,6 +25,7 @@
 //! - The effect of an entry depends only on the entries before it: not on clocks, sizes or the
 //!   member that applies it.
 //! - A command that is refused changes nothing, with one exception: see [`Refusal::NoSpace`].
+//! - At the first [`Level`], an entry of etcd has the effect that it has in etcd: see [`open`].
 //!
 //! # What it does not know
 //!
@@ -41,6 +42,7 @@ extern crate alloc;
 pub mod check;
 pub mod database;
 pub mod describe;
+pub mod open;
 pub mod permit;
 pub mod read;
 pub mod v2;
@@ -50,8 +52,10 @@ mod answer;
 mod attached;
 mod command;
 mod compare;
+mod doubt;
 mod downgrade;
 mod envelope;
+mod etcd_v2;
 mod export;
 mod imported;
 mod keys;

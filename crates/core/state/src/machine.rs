@@ -1,6 +1,8 @@
 //! The state machine: applying entries, and compacting in steps.
 
+use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::num::NonZeroUsize;
@@ -20,19 +22,21 @@ use crate::alarm::Alarms;
 use crate::answer::Answering;
 use crate::attached::Attached;
 use crate::command::Work;
+use crate::doubt::Doubt;
 use crate::downgrade;
+use crate::etcd_v2::V2Request;
 use crate::leases;
-use crate::level::{CommonVersion, Level, decode, raised_by};
+use crate::level::{CommonVersion, Level, Version, decode, raised_by};
 use crate::management::{self, AuthCommandReport, TokenChange};
-use crate::members::{MemberChange, Members, apply_change};
+use crate::members::{MemberChange, Members, apply_change, learner_limit};
 use crate::outcome::{Completion, Outcome, Refusal};
 use crate::permit::Writers;
 use crate::pieces::{BATCH_BYTES_MAX, Unfinished};
 use crate::published::Published;
 use crate::retention::{Compactor, Retention};
 use crate::tables::{
-    APPLIED, CLUSTER, CLUSTER_VERSION, META, damaged, encode_position, read_conf_state,
-    read_position,
+    APPLIED, CLUSTER, CLUSTER_VERSION, META, OPEN, damaged, encode_position, read_conf_state,
+    read_floor, read_position,
 };
 use crate::tally::Tally;
 
@@ -105,6 +109,8 @@ pub struct Applied {
     pub managed: Vec<AuthCommandReport>,
     /// What the entries have done, for metrics.
     pub tally: Tally,
+    /// The entries that this member has refused, and that an outdated etcd would have applied.
+    pub doubts: Vec<Doubt>,
 }
 
 /// The result of one step of a compaction.
@@ -134,6 +140,17 @@ pub enum Halt {
         level: Level,
         /// The highest level that this program knows.
         known: Level,
+    },
+    /// An entry of etcd would not have the same effect on this member.
+    #[error(
+        "etcdd cannot apply entry {index} as etcd does: {why}; remove this member from the \
+         cluster and add one that runs etcd, then see `etcdctl migrate check`"
+    )]
+    Incompatible {
+        /// The index of the entry. It has not taken effect.
+        index: Index,
+        /// What the entry does.
+        why: String,
     },
 }
 
@@ -166,6 +183,8 @@ impl Machine {
             level,
             leases: lessor.count(),
             v2,
+            open_version: read_open_version(&*view)?,
+            floor: read_floor(&*view)?,
             snapshot: Snapshot::open(view)?,
         });
         let compaction = Compaction::pending(published.snapshot.store());
@@ -262,6 +281,7 @@ impl Machine {
             (work.cluster_version, work.downgrade, work.level);
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
         let (applied, compacted_before, v2) = (work.position, work.compacted_before, work.v2);
+        let (open_version, floor, doubts) = (work.open_version, work.floor, work.doubts);
         let unlisted = group.unlisted().cloned();
         let (batch, store, heads) = group.finish();
         if results.is_some() {
@@ -285,6 +305,8 @@ impl Machine {
                 leases: self.lessor.count(),
                 attached: Arc::clone(&self.published.attached),
                 v2,
+                open_version,
+                floor,
             });
         }
         self.heads = heads;
@@ -301,6 +323,7 @@ impl Machine {
             tokens,
             managed,
             tally,
+            doubts,
         })
     }
 
@@ -389,6 +412,9 @@ impl<'a> Work<'a> {
             downgrade: former.downgrade,
             level: former.level,
             v2: former.v2,
+            open_version: former.open_version,
+            floor: former.floor,
+            doubts: Vec::new(),
             events: Vec::new(),
             compacted: None,
             compacted_before: None,
@@ -441,7 +467,15 @@ impl<'a> Work<'a> {
         match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => Ok(None),
             EntryKind::Normal => {
-                let command = command.as_ref().map_err(|error| unreadable(entry, error))?;
+                let translated;
+                let command = match command {
+                    Ok(command) => command,
+                    Err(error) => {
+                        let Some(command) = translate(entry, error)? else { return Ok(None) };
+                        translated = command;
+                        &*translated
+                    }
+                };
                 // The member stops before the entry takes effect. A newer version can then apply
                 // it.
                 check(raised_by(command), self.config.level)?;
@@ -450,7 +484,7 @@ impl<'a> Work<'a> {
                 let is_wanted = request != 0 && is_awaited(request);
                 self.answering =
                     if is_wanted { Answering::Collected(0) } else { Answering::Unwanted };
-                let result = self.command(command)?;
+                let result = self.command(command, &entry.data)?;
                 Ok((is_wanted || result.is_err()).then_some((request, result)))
             }
             EntryKind::ConfChange => {
@@ -466,8 +500,9 @@ impl<'a> Work<'a> {
 
     fn change(&mut self, change: &raftpb::ConfChange) -> Result<Outcome, Refusal> {
         let change = MemberChange::read(change)?;
+        let limit = learner_limit(self.level, self.cluster_version, self.config.learners_max);
         let state = (&mut self.members, &mut self.conf_state);
-        apply_change(change, state, self.group.tables_mut(), self.config.learners_max)?;
+        apply_change(change, state, self.group.tables_mut(), limit)?;
         Ok(Outcome::Members(self.members.clone()))
     }
 
@@ -493,6 +528,17 @@ fn main_key(command: &Command) -> Option<&[u8]> {
     }
 }
 
+/// The command for an entry that does not decode as one. As in etcd, such an entry is a request of
+/// the v2 API. Returns `None` if it has no effect.
+///
+/// This holds at every level, because a member can propose such a request just before the cluster
+/// is closed.
+#[cold]
+fn translate(entry: &Entry, error: &prost::DecodeError) -> Result<Option<Box<Command>>, Halt> {
+    let request = V2Request::read(&entry.data).ok_or_else(|| unreadable(entry, error))?;
+    request.command().map_err(|why| Halt::Incompatible { index: entry.index, why })
+}
+
 /// The fault for a malformed committed entry. The member must stop, because it would otherwise
 /// differ from the others.
 fn unreadable(entry: &Entry, error: &prost::DecodeError) -> Fault {
@@ -507,8 +553,14 @@ fn read_common(view: &dyn View) -> Result<Option<CommonVersion>, Fault> {
     common.map(Some).ok_or_else(|| damaged(CLUSTER, "the version cannot be read"))
 }
 
+fn read_open_version(view: &dyn View) -> Result<Option<Version>, Fault> {
+    let Some(text) = view.get(CLUSTER, OPEN)? else { return Ok(None) };
+    let version = str::from_utf8(&text).ok().and_then(|text| text.parse::<Version>().ok());
+    version.map(Some).ok_or_else(|| damaged(CLUSTER, "the open version cannot be read"))
+}
+
 /// Fails if this program does not know the level.
-fn check(level: Level, known: Level) -> Result<(), Halt> {
+pub(crate) fn check(level: Level, known: Level) -> Result<(), Halt> {
     if level > known { Err(Halt::TooOld { level, known }) } else { Ok(()) }
 }
 

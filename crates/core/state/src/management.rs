@@ -18,6 +18,7 @@ use proto::etcdserverpb::{AuthenticateResponse, InternalAuthenticateRequest};
 
 use crate::Command;
 use crate::command::Work;
+use crate::level::Level;
 use crate::outcome::{Outcome, Refusal};
 use crate::tables::{AUTH, AUTH_ROLES, AUTH_USERS, damaged, each};
 
@@ -83,6 +84,15 @@ pub(crate) fn is_for_root(command: &Command) -> bool {
         || command.auth_role_delete.is_some()
         || command.auth_role_grant_permission.is_some()
         || command.auth_role_revoke_permission.is_some()
+}
+
+/// Whether the command only reads users or roles. etcd sends such requests through the log.
+pub(crate) fn reads_users(command: &Command) -> bool {
+    command.auth_status.is_some()
+        || command.auth_user_get.is_some()
+        || command.auth_user_list.is_some()
+        || command.auth_role_get.is_some()
+        || command.auth_role_list.is_some()
 }
 
 /// Reads the users and roles.
@@ -161,6 +171,9 @@ impl Work<'_> {
     /// Gives a user a token. The member that received the request has checked the password. The
     /// token contains the index of the entry, so that another member can wait until it knows the
     /// token.
+    ///
+    /// etcd uses the index of the entry before, or that of the entry up to version 3.5.2. So both
+    /// tokens are valid at the first level, and the user gets the one that a newer etcd knows.
     fn log_in(
         &mut self,
         request: &InternalAuthenticateRequest,
@@ -169,15 +182,22 @@ impl Work<'_> {
             auth::Refusal::NoPassword => auth::Refusal::LoginFailed,
             refusal => refusal,
         })?;
-        let token = format!("{}.{}", request.simple_token, self.position.index);
-        let user = request.name.clone();
-        self.tokens.push(TokenChange::Granted { user, token: token.clone() });
+        let mut grant = |index: u64| {
+            let token = format!("{}.{index}", request.simple_token);
+            self.tokens
+                .push(TokenChange::Granted { user: request.name.clone(), token: token.clone() });
+            token
+        };
+        let mut token = grant(self.position.index.0);
+        if self.level == Level::FIRST {
+            token = grant(self.position.index.0 - 1);
+        }
         Ok(AuthenticateResponse { token, ..AuthenticateResponse::default() })
     }
 }
 
 /// Changes users or roles. Returns the records to store.
-fn change(auth: &mut Auth, command: &Command) -> Result<Vec<Change>, auth::Refusal> {
+pub(crate) fn change(auth: &mut Auth, command: &Command) -> Result<Vec<Change>, auth::Refusal> {
     if command.auth_enable.is_some() {
         auth.enable()
     } else if command.auth_disable.is_some() {

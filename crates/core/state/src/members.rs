@@ -14,6 +14,7 @@ use proto::raftpb;
 use serde::{Deserialize, Serialize};
 use units::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Term};
 
+use crate::level::{Level, Version};
 use crate::outcome::Refusal;
 use crate::published::Published;
 use crate::tables::{
@@ -235,6 +236,13 @@ pub(crate) fn apply_change(
     Ok(())
 }
 
+/// The most learners that a cluster with this level and version can have. etcd 3.4 and 3.5 always
+/// allow one, and all members must refuse the same changes.
+pub(crate) fn learner_limit(level: Level, version: Option<Version>, configured: usize) -> usize {
+    let is_fixed = |version: Version| (Version::etcd(4)..Version::etcd(6)).contains(&version);
+    if level == Level::FIRST && version.is_some_and(is_fixed) { 1 } else { configured }
+}
+
 /// The members after an entry, given the members before it. Nothing is written. An entry that the
 /// state machine would refuse changes nothing.
 #[must_use]
@@ -247,7 +255,8 @@ pub fn foresee(
     if let Some(change) = MemberChange::of_entry(entry) {
         let mut scratch = Group::new(&published.snapshot, Heads::new());
         let state = (&mut members, &mut Arc::default());
-        _ = apply_change(change, state, scratch.tables_mut(), learners_max);
+        let limit = learner_limit(published.level, published.cluster_version, learners_max);
+        _ = apply_change(change, state, scratch.tables_mut(), limit);
     }
     members
 }

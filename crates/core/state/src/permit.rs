@@ -273,7 +273,7 @@ impl<'a> Check<'a> {
     }
 
     fn keys(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), End> {
-        if self.level < Level::IMPORTED {
+        if !self.level.has_imported_rules() {
             return Ok(self.auth.check_from_empty_key(self.caller, access, key, range_end)?);
         }
         Ok(self.auth.check(self.caller, access, key, range_end)?)

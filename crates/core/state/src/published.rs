@@ -43,9 +43,25 @@ pub struct Published {
     /// When leases have last got a key.
     pub(crate) attached: Arc<Attached>,
     pub(crate) v2: Summary,
+    pub(crate) open_version: Option<Version>,
+    pub(crate) floor: Option<Position>,
 }
 
 impl Published {
+    /// The version that this member reports to etcd if the cluster is [open](crate::open); `None`
+    /// if it is closed. This does not read the engine.
+    #[must_use]
+    pub fn open_version(&self) -> Option<Version> {
+        self.open_version
+    }
+
+    /// The entry that has last closed or opened the cluster. A peer that lacks it must get a
+    /// snapshot, because it may not be able to apply older entries. This does not read the engine.
+    #[must_use]
+    pub fn floor(&self) -> Option<Position> {
+        self.floor
+    }
+
     /// The same state, read through another view of the engine.
     #[must_use]
     pub fn with_view(&self, view: Arc<dyn View>) -> Self {

@@ -9,6 +9,8 @@
 //!   alarms           etcdserverpb.AlarmMember → empty, as in etcd's file
 //!   cluster          "clusterVersion" → text, as in etcd's file
 //!                    "downgrade"    → JSON, as in etcd's file
+//!                    "open"         → the version that is reported to etcd, as text
+//!                    "floor"        → term u64 BE · index u64 BE
 //!   members          id, 16 hexadecimal digits → JSON, as in etcd's file
 //!   members-removed  id, 16 hexadecimal digits → "removed", as in etcd's file
 //!   auth             "authEnabled" → one byte, "authRevision" → u64 BE, as in etcd's file
@@ -60,6 +62,8 @@ pub(crate) const APPLIED: &[u8] = b"applied";
 pub(crate) const CONF_STATE: &[u8] = b"conf-state";
 pub(crate) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub(crate) const DOWNGRADE: &[u8] = b"downgrade";
+pub(crate) const OPEN: &[u8] = b"open";
+pub(crate) const FLOOR: &[u8] = b"floor";
 
 /// The fault for a malformed record.
 pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {
@@ -99,11 +103,21 @@ pub(crate) fn read_position(view: &dyn View) -> Result<(Position, Bytes), Fault>
     let Some(bytes) = view.get(META, APPLIED)? else {
         return Ok((Position::default(), Bytes::new()));
     };
-    let [term, index, ..] = bytes.as_chunks::<8>().0 else {
-        return Err(damaged(META, "the applied position is malformed"));
-    };
+    let position = decode_position(&bytes);
+    let position = position.ok_or_else(|| damaged(META, "the applied position is malformed"))?;
+    Ok((position, bytes.slice(2 * size_of::<u64>()..)))
+}
+
+/// Reads the position of the entry that has last closed or opened the cluster.
+pub(crate) fn read_floor(view: &dyn View) -> Result<Option<Position>, Fault> {
+    let Some(bytes) = view.get(CLUSTER, FLOOR)? else { return Ok(None) };
+    decode_position(&bytes).map(Some).ok_or_else(|| damaged(CLUSTER, "the floor is malformed"))
+}
+
+fn decode_position(bytes: &[u8]) -> Option<Position> {
+    let [term, index, ..] = bytes.as_chunks::<8>().0 else { return None };
     let (term, index) = (u64::from_be_bytes(*term), u64::from_be_bytes(*index));
-    Ok((Position { term: Term(term), index: Index(index) }, bytes.slice(2 * size_of::<u64>()..)))
+    Some(Position { term: Term(term), index: Index(index) })
 }
 
 pub(crate) fn encode_conf_state(state: &ConfState) -> Vec<u8> {
@@ -138,6 +152,10 @@ pub(crate) fn read_conf_state(view: &dyn View) -> Result<ConfState, Fault> {
 /// The key of a lease. Negative ids sort after positive ones, but nothing depends on their order.
 pub(crate) fn lease_key(id: LeaseId) -> Bytes {
     Bytes::copy_from_slice(&id.0.to_be_bytes())
+}
+
+pub(crate) fn lease_exists(view: &dyn View, id: LeaseId) -> Result<bool, Fault> {
+    Ok(view.get(LEASES, &lease_key(id))?.is_some())
 }
 
 /// The key in `lease-keys` for a key that is attached to a lease.

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use backend::Fault;
+use backend::{Fault, View};
 use lease::Lessor;
 use mvcc::Reader;
 use proto::etcdserverpb::request_op::Request;
@@ -16,7 +16,7 @@ use crate::Command;
 use crate::answer::{ANSWER_BYTES_MAX, Answering, PREVIOUS_FACTOR, PREVIOUS_OVERHEAD};
 use crate::command::Work;
 use crate::compare::all_hold;
-use crate::keys::{check_put, revision};
+use crate::keys::{check_put, check_put_in_view, revision};
 use crate::outcome::{Refusal, header};
 use crate::range::Query;
 
@@ -110,6 +110,27 @@ pub(crate) fn read(
     }
     let header = header(reader.newest());
     Ok(Ok(Some(TxnResponse { header, succeeded: plan.succeeded, responses })))
+}
+
+/// Checks a transaction without executing it. Returns the operations that would run, in their
+/// order. None of them is a transaction.
+pub(crate) fn checked_operations<'a>(
+    reader: &Reader<'_>,
+    view: &dyn View,
+    request: &'a TxnRequest,
+) -> Result<Result<Vec<&'a RequestOp>, Refusal>, Fault> {
+    let ops = Plan::choose(reader, request)?.flat();
+    for op in &ops {
+        let result = match &op.request {
+            Some(Request::RequestRange(range)) => check_range(reader, range),
+            Some(Request::RequestPut(put)) => check_put_in_view(reader, view, put)?,
+            _ => Ok(()),
+        };
+        if let Err(refusal) = result {
+            return Ok(Err(refusal));
+        }
+    }
+    Ok(Ok(ops))
 }
 
 /// How many times the store's size the operations in all branches can answer with. Operations that

@@ -1,0 +1,14 @@
+//! Entries about whose effect releases of etcd disagree.
+
+use proto::ApplyRule;
+use units::Index;
+
+/// An entry that this member has refused only because of a rule. A release of etcd without that
+/// rule has applied the entry, so its state differs from this member's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Doubt {
+    /// The index of the entry.
+    pub index: Index,
+    /// The rule that has refused it.
+    pub rule: ApplyRule,
+}

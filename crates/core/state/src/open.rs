@@ -1,0 +1,33 @@
+//! Open clusters: those in which etcd may be a member.
+//!
+//! ```text
+//!                     finish
+//!   open, level 0  ───────────►  closed, level 7 or higher
+//!                  ◄───────────
+//!                     reopen
+//! ```
+//!
+//! **Applying** follows from the level, the cluster's version and the bytes of an entry. At
+//! [`Level::FIRST`](crate::Level::FIRST), every entry has the effect that it has in etcd of the
+//! cluster's version, or the machine [halts](crate::Halt::Incompatible) before it (`rules.rs`). A
+//! cluster of the first release cannot tell, because its log has no entry for which that matters.
+//!
+//! **Proposing** follows from a record in the engine, the
+//! [open version](crate::Published::open_version). While it exists, a member proposes only what
+//! etcd of that version knows (`limits.rs`), and checks some commands first (`patches.rs`). The
+//! record is written by [`seed`], by [`stream_open`](crate::database::stream_open) and by
+//! [`reopen`]. It is removed by [`finish`], and by every other entry that raises the level.
+//!
+//! Patch releases of etcd have added rules. This program follows the newest ones, and reports a
+//! [`Doubt`] for each entry that an older patch applies differently.
+
+mod limits;
+mod patches;
+mod rules;
+mod store_json;
+mod transitions;
+
+pub use self::limits::Forbidden;
+pub use self::store_json::{StoreJson, read_store, write_store};
+pub use self::transitions::{ClusterTransition, finish, reopen, seed, transition};
+pub use crate::doubt::Doubt;

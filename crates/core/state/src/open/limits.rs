@@ -1,0 +1,143 @@
+//! What a member of an open cluster may propose, and how it encodes that for etcd.
+
+use alloc::string::String;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb::RequestHeader;
+
+use super::rules::incompatibility;
+use super::transitions::suits_etcd;
+use crate::Command;
+use crate::envelope::Envelope;
+use crate::etcd_v2::V2Request;
+use crate::level::{Level, Version, decode, encode, is_marked, raised_by};
+use crate::members::MemberChange;
+use crate::published::Published;
+
+/// The end of every message of [`Forbidden`].
+const REMEDY: &str = "the cluster is open for etcd: run `etcdctl migrate finish` when all members \
+    run etcdd";
+
+/// Why an open cluster refuses a request before it is proposed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Forbidden {
+    /// The request enables authentication beside etcd 3.4.
+    #[error("authentication cannot be enabled, because etcd 3.4 checks it differently; {}", REMEDY)]
+    Authentication,
+    /// The request sets the cluster's version or level.
+    #[error("the cluster's version cannot be set, because etcd decides it; {}", REMEDY)]
+    ClusterVersion,
+    /// The request is about a downgrade.
+    #[error("a downgrade is not possible, because etcdd keeps the cluster's version; {}", REMEDY)]
+    Downgrade,
+    /// The request updates the peer URLs of a learner.
+    #[error("a learner cannot be updated, because etcd may then list it as a voter; {}", REMEDY)]
+    LearnerUpdate,
+    /// The request sets a password beside etcd 3.4.
+    #[error("a password cannot be set, because etcd 3.4 ignores its hash; {}", REMEDY)]
+    Password,
+    /// The request has a peer URL that would stop etcd.
+    #[error("the peer URL {url} cannot be used, because etcd cannot parse it; {}", REMEDY)]
+    PeerUrl {
+        /// The URL.
+        url: String,
+    },
+    /// The request belongs to the v2 API.
+    #[error("the v2 API is not available, because etcd would not apply its writes; {}", REMEDY)]
+    V2Api,
+}
+
+impl Published {
+    /// Why this member must not propose the command; `None` if it may, as always in a closed
+    /// cluster. This does not read the engine.
+    #[must_use]
+    pub fn forbids(&self, command: &Command) -> Option<Forbidden> {
+        let open_version = self.open_version?;
+        let oldest = Version::etcd(4);
+        let is_oldest = open_version == oldest || self.cluster_version == Some(oldest);
+        if Envelope::of(command).is_some() {
+            Some(Forbidden::V2Api)
+        } else if command.downgrade_info_set.is_some() || command.downgrade_version_test.is_some() {
+            Some(Forbidden::Downgrade)
+        } else if command.cluster_version_set.is_some() {
+            Some(Forbidden::ClusterVersion)
+        } else if is_oldest && command.auth_enable.is_some() {
+            Some(Forbidden::Authentication)
+        } else if is_oldest && sets_password(command) {
+            Some(Forbidden::Password)
+        } else {
+            None
+        }
+    }
+
+    /// Like [`forbids`](Self::forbids), for a membership change.
+    #[must_use]
+    pub fn forbids_change(&self, change: &MemberChange) -> Option<Forbidden> {
+        let version = self.open_version?;
+        let urls = match change {
+            MemberChange::Add(member) => &member.peer_urls,
+            MemberChange::Update { id, peer_urls } => {
+                if self.members.current.get(id).is_some_and(|member| member.is_learner) {
+                    return Some(Forbidden::LearnerUpdate);
+                }
+                peer_urls
+            }
+            MemberChange::Promote { .. } | MemberChange::Remove { .. } => return None,
+        };
+        let url = urls.iter().find(|url| !suits_etcd(url, version))?;
+        Some(Forbidden::PeerUrl { url: url.clone() })
+    }
+
+    /// Encodes a command for a log entry, so that all members of this cluster can apply it.
+    #[must_use]
+    pub fn encode(&self, command: &Command) -> Bytes {
+        let Some(version) = self.open_version else { return encode(command) };
+        // The cluster's version would not do: a new member replays old ones, and this request stops
+        // etcd 3.7.
+        if version == Version::etcd(4)
+            && let Some(set) = &command.cluster_member_attr_set
+        {
+            let id = command.header.as_ref().map_or(command.id, |header| header.id);
+            return V2Request::of_attributes(id, set).encode_to_vec().into();
+        }
+        let header = match &command.header {
+            // etcd stops at a command without a header.
+            None => RequestHeader::default(),
+            // The expiry of a lease has no revision of users and roles, which etcd 3.5 may refuse.
+            Some(header) if command.lease_revoke.is_some() && is_of_expiry(header) => {
+                RequestHeader { auth_revision: u64::MAX, ..header.clone() }
+            }
+            Some(_) => return command.encode_to_vec().into(),
+        };
+        Command { header: Some(header), ..command.clone() }.encode_to_vec().into()
+    }
+
+    /// Whether a normal entry that a peer has forwarded may enter the log. It must not stop a
+    /// member.
+    #[must_use]
+    pub fn admits_proposal(&self, data: &Bytes) -> bool {
+        match (decode(data.clone()), self.open_version) {
+            (decoded, None) => decoded.is_ok(),
+            (Ok(command), Some(_)) => {
+                // The proposer of a marked command does not know yet that the cluster is open.
+                let is_outdated = is_marked(data) && self.forbids(&command).is_some();
+                !is_outdated
+                    && raised_by(&command) == Level::FIRST
+                    && incompatibility(&command, self.cluster_version).is_none()
+            }
+            (Err(_), Some(_)) => V2Request::read(data).is_some_and(|one| one.command().is_ok()),
+        }
+    }
+}
+
+fn sets_password(command: &Command) -> bool {
+    let added = command.auth_user_add.as_ref();
+    added.is_some_and(|user| !user.options.unwrap_or_default().no_password)
+        || command.auth_user_change_password.is_some()
+}
+
+fn is_of_expiry(header: &RequestHeader) -> bool {
+    header.username == auth::ROOT && header.auth_revision == 0
+}

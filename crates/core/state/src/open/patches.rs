@@ -1,0 +1,187 @@
+//! Commands that some releases of etcd refuse and others apply.
+//!
+//! A member checks such a command before it proposes it, so that the log does not get one that this
+//! program refuses. If the log has one anyway, the machine reports a [`Doubt`].
+
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+use auth::Auth;
+use backend::{Direction, Fault, Projection, View};
+use mvcc::{Interval, Reader, Walk};
+use proto::ApplyRule;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{DeleteRangeRequest, RequestOp, TxnRequest};
+use units::LeaseId;
+
+use crate::Command;
+use crate::command::{Work, gate};
+use crate::doubt::Doubt;
+use crate::keys::check_put_in_view;
+use crate::level::{Level, Version};
+use crate::management::{change, is_for_root};
+use crate::outcome::Refusal;
+use crate::permit::{self, Writers};
+use crate::published::Published;
+use crate::tables::lease_exists;
+use crate::txn::checked_operations;
+
+impl Published {
+    /// Whether [`precheck`](Self::precheck) has anything to check. This does not read the engine.
+    #[must_use]
+    pub fn needs_precheck(&self, command: &Command) -> bool {
+        // During an alarm, etcd 3.4 and 3.5 check no permissions at all.
+        if self.auth.is_enabled() && self.alarms.restrict_commands() {
+            return true;
+        }
+        let Some(txn) = &command.txn else { return command.auth_role_grant_permission.is_some() };
+        let user = command.header.as_ref().map_or("", |header| &header.username);
+        let may_differ = |op: &RequestOp| match &op.request {
+            Some(Request::RequestRange(range)) => range.revision != 0,
+            request => matches!(request, Some(Request::RequestTxn(_))),
+        };
+        self.auth.check_root(user).is_err() || operations(txn).any(may_differ)
+    }
+
+    /// Checks a command on this state as etcd 3.7 would when it applies it, at least for the rules
+    /// that other releases lack. Nothing is changed.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is the refusal.
+    pub fn precheck(&self, command: &Command) -> Result<Result<(), Refusal>, Fault> {
+        let view = &**self.snapshot.view();
+        if let Err(refusal) = gate(&self.alarms, command) {
+            return Ok(Err(refusal));
+        }
+        if let Err(refusal) = check_permissions(&self.auth, view, command)? {
+            return Ok(Err(refusal));
+        }
+        if let Some(txn) = &command.txn {
+            return Ok(checked_operations(&self.snapshot.reader(), view, txn)?.map(drop));
+        }
+        if command.auth_role_grant_permission.is_some() {
+            return Ok(change(&mut Auth::clone(&self.auth), command)
+                .map(drop)
+                .map_err(Refusal::from));
+        }
+        Ok(Ok(()))
+    }
+}
+
+impl Work<'_> {
+    /// Notes each rule without which a refused command would have changed the state.
+    pub(super) fn note_doubts(&mut self, command: &Command, refusal: Refusal) -> Result<(), Fault> {
+        let rules = match refusal {
+            Refusal::Auth(_) | Refusal::NoSpace => self.refusing_rules(command, refusal)?,
+            _ => return Ok(()),
+        };
+        let index = self.position.index;
+        self.doubts.extend(rules.into_iter().map(|rule| Doubt { index, rule }));
+        Ok(())
+    }
+
+    fn refusing_rules(&self, command: &Command, refusal: Refusal) -> Result<Vec<ApplyRule>, Fault> {
+        let is_permitted = |command: &Command| {
+            check_permissions(&self.auth, self.group.tables(), command).map(|one| one.is_ok())
+        };
+        let mut rules = Vec::new();
+        if gate(&self.alarms, command).is_err() {
+            let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
+            let is_nested = command.txn.as_ref().is_some_and(|txn| !operations(txn).any(is_put));
+            // Older versions check no permissions during the alarm.
+            if is_nested
+                && (self.cluster_version < Some(Version::etcd(6)) || is_permitted(command)?)
+            {
+                rules.push(ApplyRule::NestedPutsNeedSpace);
+            }
+        } else if !is_permitted(command)? {
+            if self.alarms.restrict_commands() {
+                rules.push(ApplyRule::PermissionsDuringAlarms);
+            }
+            if let Some(txn) = &command.txn {
+                let (header, txn) = (command.header.clone(), Some(always_checked(txn)));
+                if is_permitted(&Command { header, txn, ..Command::default() })? {
+                    rules.push(ApplyRule::PermissionsInTransactions);
+                }
+            }
+        } else if let Some(grant) = &command.auth_role_grant_permission
+            && refusal == Refusal::Auth(auth::Refusal::InvalidManagement)
+            && self.auth.roles().any(|role| role == grant.name)
+        {
+            return Ok(alloc::vec![ApplyRule::GrantedRanges]);
+        }
+        // A doubt can raise an alarm, so a command that changes nothing must not cause one.
+        if !rules.is_empty() && !self.would_change(command)? {
+            rules.clear();
+        }
+        Ok(rules)
+    }
+
+    /// Whether a command would change the state if alarms and permissions let it run.
+    fn would_change(&self, command: &Command) -> Result<bool, Fault> {
+        let (reader, view) = (self.group.reader(), self.group.tables());
+        if let Some(put) = &command.put {
+            return Ok(check_put_in_view(&reader, view, put)?.is_ok());
+        }
+        if let Some(delete) = &command.delete_range {
+            return deletes_any(&reader, delete);
+        }
+        if let Some(revoke) = &command.lease_revoke {
+            return lease_exists(view, LeaseId(revoke.id));
+        }
+        if is_for_root(command) {
+            let changes = change(&mut Auth::clone(&self.auth), command);
+            return Ok(changes.is_ok_and(|changes| !changes.is_empty()));
+        }
+        let Some(txn) = &command.txn else { return Ok(false) };
+        let Ok(ops) = checked_operations(&reader, view, txn)? else { return Ok(false) };
+        for op in ops {
+            let writes = match &op.request {
+                Some(Request::RequestDeleteRange(delete)) => deletes_any(&reader, delete)?,
+                request => matches!(request, Some(Request::RequestPut(_))),
+            };
+            if writes {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// The top-level operations of both branches.
+fn operations(txn: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
+    txn.success.iter().chain(&txn.failure)
+}
+
+fn check_permissions(
+    auth: &Auth,
+    view: &dyn View,
+    command: &Command,
+) -> Result<Result<(), Refusal>, Fault> {
+    permit::command(auth, Level::FIRST, command, view, &mut Writers::default())
+}
+
+/// The parts of a transaction whose permissions every release of etcd checks.
+fn always_checked(txn: &TxnRequest) -> TxnRequest {
+    let mut txn = txn.clone();
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        match &mut op.request {
+            Some(Request::RequestPut(put)) => (put.lease, put.prev_kv) = (0, false),
+            Some(Request::RequestTxn(nested)) => *nested = TxnRequest::default(),
+            _ => {}
+        }
+    }
+    txn
+}
+
+fn deletes_any(reader: &Reader<'_>, request: &DeleteRangeRequest) -> Result<bool, Fault> {
+    let keys = Interval::new(request.key.clone(), request.range_end.clone());
+    let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
+    let mut any = false;
+    reader.scan(&keys, reader.newest(), walk, &mut |_| {
+        any = true;
+        ControlFlow::Break(())
+    })?;
+    Ok(any)
+}

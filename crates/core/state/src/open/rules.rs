@@ -1,0 +1,103 @@
+//! Applying a command at the first level, with the effect that it has in etcd.
+
+use backend::Fault;
+use proto::etcdserverpb::RequestOp;
+use proto::etcdserverpb::request_op::Request;
+
+use super::transitions::{ClusterTransition, transition};
+use crate::Command;
+use crate::answer::Answering;
+use crate::command::Work;
+use crate::envelope::Envelope;
+use crate::level::{Level, Version, is_marked, known_from};
+use crate::machine::{Halt, check};
+use crate::outcome::{Outcome, Refusal};
+
+impl Work<'_> {
+    /// Applies a command at [`Level::FIRST`]. `data` is the content of its entry.
+    pub(crate) fn apply_as_etcd(
+        &mut self,
+        command: &Command,
+        data: &[u8],
+    ) -> Result<Result<Outcome, Refusal>, Halt> {
+        if known_from(command) > Level::FIRST {
+            let why = incompatibility(command, self.cluster_version);
+            // A marked command comes from this program. The first release skips it. In an open
+            // cluster it was proposed just before the cluster was opened, and etcd applies it. It
+            // must not halt all members then.
+            let is_skipped = is_marked(data) && (self.open_version.is_none() || why.is_some());
+            if is_skipped || Envelope::of(command).is_some() {
+                return Ok(Err(Refusal::Unsupported));
+            }
+            if let Some(why) = why {
+                return Err(Halt::Incompatible { index: self.position.index, why: why.into() });
+            }
+        }
+        if transition(command) == Some(ClusterTransition::Finish) {
+            check(Level::MIGRATION, self.config.level)?;
+        }
+        match self.chain(command)? {
+            Ok(outcome) => Ok(Ok(outcome)),
+            Err(refusal) => Ok(self.reconsider(command, refusal)?),
+        }
+    }
+
+    /// Applies a refused command if etcd of the cluster's version does.
+    ///
+    /// Up to version 3.6, only the member whose caller waits looks at the top-level ranges of a
+    /// transaction. All others make its changes. The caller gets no records then, because it may
+    /// lack the permission to read them.
+    fn reconsider(
+        &mut self,
+        command: &Command,
+        refusal: Refusal,
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
+        let ignores = |version: Version| (Version::etcd(4)..Version::etcd(7)).contains(&version);
+        let may_be_range =
+            matches!(refusal, Refusal::Auth(_) | Refusal::Compacted | Refusal::Future);
+        let writes =
+            if self.cluster_version.is_some_and(ignores) { without_ranges(command) } else { None };
+        let refusal = match &writes {
+            Some(writes) if may_be_range => {
+                self.answering = Answering::Unwanted;
+                match self.chain(writes)? {
+                    Ok(_) => return Ok(Ok(Outcome::Done)),
+                    Err(refusal) => refusal,
+                }
+            }
+            Some(_) | None => refusal,
+        };
+        self.note_doubts(writes.as_ref().unwrap_or(command), refusal)?;
+        Ok(Err(refusal))
+    }
+}
+
+/// What a command does that this program cannot do as etcd of this version does.
+pub(super) fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'static str> {
+    // etcd ignores the password of a user that is to have none.
+    let added = command.auth_user_add.as_ref();
+    let added = added.filter(|user| !user.options.unwrap_or_default().no_password);
+    let added = added.map(|user| (&user.password, &user.hashed_password));
+    let changed = command.auth_user_change_password.as_ref();
+    let password = added.or(changed.map(|user| (&user.password, &user.hashed_password)));
+    if password.is_some_and(|(plain, hashed)| !plain.is_empty() && hashed.is_empty()) {
+        Some("it has a password in plain text, as etcd 3.4 sends it")
+    } else if command.auth_enable.is_some() && version == Some(Version::etcd(4)) {
+        Some("it enables authentication in a cluster of etcd 3.4")
+    } else {
+        None
+    }
+}
+
+/// A transaction without its top-level ranges; `None` for a command that has none.
+fn without_ranges(command: &Command) -> Option<Command> {
+    let is_range = |op: &RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
+    let txn = command.txn.as_ref()?;
+    if !txn.success.iter().chain(&txn.failure).any(is_range) {
+        return None;
+    }
+    let mut txn = txn.clone();
+    txn.success.retain(|op| !is_range(op));
+    txn.failure.retain(|op| !is_range(op));
+    Some(Command { header: command.header.clone(), txn: Some(txn), ..Command::default() })
+}

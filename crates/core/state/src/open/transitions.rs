@@ -1,0 +1,274 @@
+//! Closing a cluster for etcd, and opening it.
+//!
+//! Both commands are requests that list alarms, which etcd applies without effect. A fixed number
+//! in the field `ID` identifies them. The member's id in the request has three parts:
+//!
+//! ```text
+//!   digest of the members' ids u32 · major version u16 · minor version u16
+//! ```
+//!
+//! The proposer has asked each of these members which program it runs. So the command is refused if
+//! the members have changed since.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use auth::Auth;
+use backend::{Backend, Batch, Fault, View};
+use mvcc::Crc32c;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use units::Position;
+
+use crate::Command;
+use crate::alarm::Alarms;
+use crate::command::Work;
+use crate::level::{CommonVersion, Level, Version};
+use crate::members::{Members, learner_limit};
+use crate::outcome::{Outcome, Refusal};
+use crate::permit::Writers;
+use crate::published::Published;
+use crate::tables::{CLUSTER, FLOOR, OPEN, each, encode_position, read_position};
+
+const FINISH_ID: u64 = b'F' as u64;
+const REOPEN_ID: u64 = b'O' as u64;
+
+/// The oldest etcd that can be a member.
+const OLDEST: Version = Version::etcd(4);
+
+/// The newest etcd that can be a member, and the version of a cluster that is closed.
+const NEWEST: Version = Version::etcd(7);
+
+/// A change between an open and a closed cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterTransition {
+    /// The cluster is closed: only etcdd can be a member.
+    Finish,
+    /// The cluster is opened for etcd of this version.
+    Reopen(Version),
+}
+
+/// The command that closes a cluster with these members. It is refused as
+/// [unsupported](Refusal::Unsupported) if the members differ, or if the cluster has a level.
+#[must_use]
+pub fn finish(members: &Members) -> Command {
+    command(FINISH_ID, members, NEWEST)
+}
+
+/// The command that opens a cluster with these members for etcd of a minor version. It is refused
+/// as [unsupported](Refusal::Unsupported) if the members differ, or if there are
+/// [obstacles](Published::obstacles_to_reopen).
+#[must_use]
+pub fn reopen(members: &Members, version: Version) -> Command {
+    command(REOPEN_ID, members, version)
+}
+
+/// The transition that a command asks for, if it is [`finish`] or [`reopen`].
+#[must_use]
+pub fn transition(command: &Command) -> Option<ClusterTransition> {
+    parse(command).map(|(transition, _)| transition)
+}
+
+/// Makes the engine of a new member that of an open cluster, durably. An engine that has applied an
+/// entry is not changed.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn seed(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
+    if read_position(&*backend.view())?.0 != Position::default() {
+        return Ok(());
+    }
+    let mut batch = Batch::new();
+    batch.put(CLUSTER, OPEN, format!("{}", version.without_patch()).into_bytes());
+    backend.write(batch)?;
+    backend.sync()
+}
+
+impl Published {
+    /// What prevents opening the cluster for etcd of this version, as sentences for the operator.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn obstacles_to_reopen(&self, version: Version) -> Result<Vec<String>, Fault> {
+        let cluster = Cluster {
+            view: &**self.snapshot.view(),
+            members: &self.members,
+            alarms: &self.alarms,
+            auth: &self.auth,
+            downgrade: self.downgrade,
+            level: self.level,
+            open_version: self.open_version,
+        };
+        cluster.obstacles(version.without_patch())
+    }
+}
+
+impl Work<'_> {
+    /// Applies [`finish`] or [`reopen`]. Returns `None` for any other command.
+    pub(crate) fn apply_transition(
+        &mut self,
+        command: &Command,
+    ) -> Result<Option<Result<Outcome, Refusal>>, Fault> {
+        let Some((transition, surveyed)) = parse(command) else { return Ok(None) };
+        if surveyed != digest(&self.members) || !self.allows(transition)? {
+            return Ok(Some(Err(Refusal::Unsupported)));
+        }
+        // Both levels have the rules for imported records, so no key is attached to a missing
+        // lease, and the changes fit into one batch.
+        match transition {
+            ClusterTransition::Finish => {
+                self.store_versions(
+                    CommonVersion { version: NEWEST, level: Level::MIGRATION },
+                    None,
+                );
+            }
+            ClusterTransition::Reopen(version) => {
+                self.clear_v2()?;
+                self.store_versions(CommonVersion { version, level: Level::FIRST }, Some(version));
+            }
+        }
+        // These checks have followed the rules of another level.
+        *self.writers = Writers::default();
+        self.floor = Some(self.position);
+        self.group.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));
+        Ok(Some(Ok(Outcome::Done)))
+    }
+
+    fn allows(&self, transition: ClusterTransition) -> Result<bool, Fault> {
+        let ClusterTransition::Reopen(version) = transition else {
+            return Ok(self.level == Level::FIRST);
+        };
+        let cluster = Cluster {
+            view: self.group.tables(),
+            members: &self.members,
+            alarms: &self.alarms,
+            auth: &self.auth,
+            downgrade: self.downgrade,
+            level: self.level,
+            open_version: self.open_version,
+        };
+        Ok(cluster.obstacles(version)?.is_empty())
+    }
+
+    /// Removes the index and the history of a v2 store without data. A member that loads a snapshot
+    /// of etcd has neither, and would differ from the others when the cluster is closed again. The
+    /// history has at most [`v2store::EVENTS_MAX`] records.
+    fn clear_v2(&mut self) -> Result<(), Fault> {
+        let mut keys = Vec::new();
+        each(self.group.tables(), v2store::TABLE, &mut |key, _| {
+            keys.push(key.to_vec());
+            Ok(())
+        })?;
+        for key in keys {
+            self.group.tables_mut().delete(v2store::TABLE, key);
+        }
+        self.v2 = v2store::Store::open(self.group.tables())?.summary();
+        Ok(())
+    }
+}
+
+/// Whether etcd of this version can parse a peer URL that this program accepts.
+pub(super) fn suits_etcd(url: &str, version: Version) -> bool {
+    let Some((scheme, rest)) = url.trim().split_once(':') else { return false };
+    match scheme.to_ascii_lowercase().as_str() {
+        "http" | "https" => true,
+        // etcd 3.4 and early releases of 3.5 need a host and a port for a socket, too.
+        "unix" | "unixs" => {
+            let is_address = |address: &str| address.contains(':') && !address.contains('/');
+            version >= Version::etcd(6) || rest.strip_prefix("//").is_some_and(is_address)
+        }
+        _ => false,
+    }
+}
+
+/// The parts of a state that decide whether it can be opened.
+struct Cluster<'a> {
+    view: &'a dyn View,
+    members: &'a Members,
+    alarms: &'a Alarms,
+    auth: &'a Auth,
+    downgrade: Option<Version>,
+    level: Level,
+    open_version: Option<Version>,
+}
+
+impl Cluster<'_> {
+    fn obstacles(&self, version: Version) -> Result<Vec<String>, Fault> {
+        let etcd = format!("etcd {}.{}", version.major, version.minor);
+        let mut obstacles = Vec::new();
+        if !(OLDEST..=NEWEST).contains(&version) {
+            obstacles.push(format!("{etcd} cannot be a member: choose a version from 3.4 to 3.7"));
+        }
+        if let Some(Version { major, minor, .. }) = self.open_version {
+            obstacles.push(format!(
+                "the cluster is open for etcd {major}.{minor}: run `etcdctl migrate finish` first"
+            ));
+        } else if self.level < Level::MIGRATION {
+            obstacles.push(format!(
+                "the cluster uses command level {}, and needs level {}: upgrade all members",
+                self.level,
+                Level::MIGRATION
+            ));
+        }
+        if v2store::Store::open(self.view)?.has_data()? {
+            obstacles.push("the v2 API has keys, users or roles: delete them".into());
+        }
+        for member in self.members.current.values() {
+            for url in member.peer_urls.iter().filter(|url| !suits_etcd(url, version)) {
+                let id = member.id;
+                obstacles
+                    .push(format!("{etcd} cannot parse the peer URL {url}: update member {id:x}"));
+            }
+        }
+        let learners = self.members.current.len() - self.members.voters();
+        if learners > learner_limit(Level::FIRST, Some(version), usize::MAX) {
+            obstacles.push(format!(
+                "{etcd} allows one learner, and the cluster has {learners}: promote or remove some"
+            ));
+        }
+        if version == OLDEST && self.auth.is_enabled() {
+            obstacles.push(format!("{etcd} cannot be a member with authentication: disable it"));
+        }
+        if let Some(target) = self.downgrade {
+            obstacles.push(format!("a downgrade to {target} is enabled: cancel it"));
+        }
+        if self.alarms.any(AlarmType::Corrupt) {
+            obstacles.push("the alarm CORRUPT is active: repair or replace the member".into());
+        }
+        Ok(obstacles)
+    }
+}
+
+fn command(id: u64, members: &Members, version: Version) -> Command {
+    let member_id = (u64::from(digest(members)) << 32)
+        | (u64::from(version.major) << 16)
+        | u64::from(version.minor);
+    let (action, alarm) = (AlarmAction::Get.into(), AlarmType::None.into());
+    Command { id, alarm: Some(AlarmRequest { action, member_id, alarm }), ..Command::default() }
+}
+
+/// The transition in a command, and the digest of the members for which it was proposed.
+fn parse(command: &Command) -> Option<(ClusterTransition, u32)> {
+    let request = command.alarm.as_ref().filter(|one| one.action == i32::from(AlarmAction::Get))?;
+    let [digest @ .., major_high, major_low, minor_high, minor_low] =
+        request.member_id.to_be_bytes();
+    let major = u16::from_be_bytes([major_high, major_low]);
+    let minor = u16::from_be_bytes([minor_high, minor_low]);
+    let transition = match command.id {
+        FINISH_ID => ClusterTransition::Finish,
+        REOPEN_ID => ClusterTransition::Reopen(Version { major, minor, patch: 0 }),
+        _ => return None,
+    };
+    Some((transition, u32::from_be_bytes(digest)))
+}
+
+fn digest(members: &Members) -> u32 {
+    let mut crc = Crc32c::new();
+    for id in members.current.keys() {
+        crc.update(&id.0.to_be_bytes());
+    }
+    crc.finish()
+}
