@@ -10,8 +10,11 @@
 //! If the store of the v2 API is used, it is in a further bucket, which etcd ignores. The storage
 //! version is then followed by a level: `3.6.0+6`. etcd ignores that, too. Versions of this program
 //! that would drop the bucket cannot parse it, and refuse the file.
+//!
+//! Members of an open cluster exchange files that keep their versions: see `database/open.rs`.
 
 mod load;
+mod open;
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -23,6 +26,7 @@ use serde_json::json;
 use units::{NodeId, Revision};
 
 pub use self::load::{Bucket, Compactions, File, bump, load, set_members};
+pub use self::open::{OpenState, dump_open, stream_open};
 use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
 use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};

@@ -22,7 +22,8 @@ use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
-    BUCKETS, CONF_STATE, FINISHED, KEY, MEMBERS, MEMBERS_REMOVED, META, Origin, SCHEDULED, V2,
+    BUCKETS, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, MEMBERS, MEMBERS_REMOVED, META,
+    Origin, SCHEDULED, V2,
 };
 use crate::keys::attach;
 use crate::{CommonVersion, Export, Level, Member, Members, Version, tables};
@@ -38,6 +39,11 @@ const RECORD_OVERHEAD: usize = 256;
 /// cluster.
 const LOADED: CommonVersion =
     CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level(2) };
+
+/// Why a file with the empty record of `--bump-revision` cannot be loaded beside etcd. etcd treats
+/// it as a key that cannot be deleted, so no compaction removes it from the hash.
+const BUMPED: &str = "it was restored with --bump-revision, which leaves a record that only etcd \
+    hashes; stop all members and start them with etcdd together, or copy the keys to a new cluster";
 
 /// The records of a bucket, in ascending order.
 pub type Bucket<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + 'a>;
@@ -70,6 +76,14 @@ impl File<'_> {
         };
         let what = format!("bucket {bucket}, {record}: {what}");
         Fault::Corrupt { file: self.name.clone(), what }
+    }
+
+    /// The fault for a sound file that a member of an open cluster cannot use.
+    pub(super) fn unsuitable(&self, why: &str) -> Fault {
+        Fault::Io {
+            doing: format!("loading {} beside members of etcd", self.name),
+            error: why.into(),
+        }
     }
 
     /// Parses a record of the bucket `key`.
@@ -116,6 +130,15 @@ impl File<'_> {
         Ok(Compactions { scheduled: read(SCHEDULED)?.max(finished), finished })
     }
 
+    /// The cluster's version; `None` if the file has none, like a saved snapshot of this program.
+    ///
+    /// # Errors
+    ///
+    /// The file is damaged.
+    pub fn cluster_version(&self) -> Result<Option<Version>, Fault> {
+        self.value(CLUSTER, CLUSTER_VERSION, |text| str::from_utf8(text).ok()?.parse().ok())
+    }
+
     /// The members that the file lists.
     ///
     /// # Errors
@@ -151,24 +174,7 @@ impl File<'_> {
 ///
 /// A fault of an engine, or a record of the file that cannot be used.
 pub fn load(file: &File<'_>, scratch: &dyn Backend, into: &dyn Backend) -> Result<(), Fault> {
-    let mut loading = Loading {
-        file,
-        scratch,
-        group: Group::new(&Snapshot::open(scratch.view())?, Heads::new()),
-        group_bytes: 0,
-        versions: (file.bucket)(KEY)?,
-        last: RevisionKey::default(),
-        sorted: None,
-    };
-    for (name, origin) in BUCKETS {
-        let Origin::Table(table) = origin else { continue };
-        for record in (file.bucket)(name)? {
-            let (key, value) = record?;
-            let bytes = key.len() + value.len();
-            loading.group.tables_mut().put(table, key.to_vec(), value.to_vec());
-            loading.count(bytes)?;
-        }
-    }
+    let mut loading = Loading::begin(file, scratch, Purpose::ClosedCluster)?;
     for record in (file.bucket)(V2)? {
         let (number, record) = record?;
         let malformed = || file.damaged(V2, &number, "it is malformed");
@@ -217,9 +223,19 @@ pub fn bump(backend: &dyn Backend, by: u64) -> Result<Option<Revision>, Fault> {
     Ok(Some(to))
 }
 
-/// The records of the new engine. The versions come first, because theirs is the lowest table that
-/// has records.
-struct Loading<'a, 'f> {
+/// The cluster for which a file is loaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// All members load the same data, and begin below [`Level::IMPORTED`].
+    ClosedCluster,
+    /// Other members run etcd, so the state must behave exactly like theirs.
+    OpenCluster,
+}
+
+/// The records of the new engine. The versions come first, and then all tables of the scratch
+/// engine.
+pub(super) struct Loading<'a, 'f> {
+    purpose: Purpose,
     file: &'a File<'f>,
     scratch: &'a dyn Backend,
     group: Group,
@@ -231,7 +247,40 @@ struct Loading<'a, 'f> {
     sorted: Option<Export>,
 }
 
-impl Loading<'_, '_> {
+impl<'a, 'f> Loading<'a, 'f> {
+    /// Copies the buckets whose records are those of a table to the scratch engine.
+    pub(super) fn begin(
+        file: &'a File<'f>,
+        scratch: &'a dyn Backend,
+        purpose: Purpose,
+    ) -> Result<Self, Fault> {
+        let mut loading = Self {
+            purpose,
+            file,
+            scratch,
+            group: Group::new(&Snapshot::open(scratch.view())?, Heads::new()),
+            group_bytes: 0,
+            versions: (file.bucket)(KEY)?,
+            last: RevisionKey::default(),
+            sorted: None,
+        };
+        for (name, origin) in BUCKETS {
+            let Origin::Table(table) = origin else { continue };
+            for record in (file.bucket)(name)? {
+                let (key, value) = record?;
+                let bytes = key.len() + value.len();
+                loading.group.tables_mut().put(table, key.to_vec(), value.to_vec());
+                loading.count(bytes)?;
+            }
+        }
+        Ok(loading)
+    }
+
+    /// The tables with all records so far.
+    pub(super) fn tables(&self) -> &Overlay {
+        self.group.tables()
+    }
+
     fn version(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         while let Some((place, value)) = self.versions.next().transpose()? {
             self.count(value.len())?;
@@ -239,10 +288,17 @@ impl Loading<'_, '_> {
             if mem::replace(&mut self.last, stored.at) >= stored.at {
                 return Err(self.file.damaged(KEY, &place, "its position is not after the last"));
             }
+            let is_open = self.purpose == Purpose::OpenCluster;
+            if is_open && stored.record.is_none() {
+                return Err(self.file.unsuitable(BUMPED));
+            }
             let key = stored.record.as_ref().map(mvcc::Record::key).unwrap_or_default();
             let Some(inserted) = self.group.insert(&stored)? else { continue };
             let living = stored.record.filter(|_| !stored.tombstone);
-            let lease = living.map_or(LeaseId::NONE, |record| record.meta.lease);
+            let mut lease = living.map_or(LeaseId::NONE, |record| record.meta.lease);
+            if is_open && lease != LeaseId::NONE && !tables::lease_exists(self.tables(), lease)? {
+                lease = LeaseId::NONE;
+            }
             attach(self.group.tables_mut(), &key, inserted.former_lease, lease);
             return Ok(Some(inserted.version));
         }

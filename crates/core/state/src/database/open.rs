@@ -1,0 +1,146 @@
+//! Database files for and from the members of an [open cluster](crate::open) that run etcd.
+//!
+//! Unlike a saved snapshot, such a file continues a running cluster. It has the cluster's version
+//! and its downgrade, and never the store of the v2 API.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use backend::{Backend, Fault, Records, Table};
+use bytes::Bytes;
+use mvcc::Overlay;
+use units::Position;
+
+use super::load::{File, Loading, Purpose};
+use super::{CLUSTER, CLUSTER_VERSION, Item, META, STORAGE_VERSION, V2, dump};
+use crate::alarm::Alarms;
+use crate::export::Export;
+use crate::level::Version;
+use crate::members::Members;
+use crate::published::Published;
+use crate::tables::{self, DOWNGRADE};
+use crate::{downgrade, management};
+
+/// The parts of an open state that are not taken from a database file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenState {
+    /// The members. The raft configuration follows from them.
+    pub members: Members,
+    /// The last entry whose effect the state has.
+    pub applied: Position,
+    /// The cluster's version.
+    pub version: Option<Version>,
+    /// The [open version](Published::open_version). It is raised to the cluster's version.
+    pub open_version: Version,
+}
+
+/// Like [`dump`], for a peer or a directory of etcd.
+///
+/// # Errors
+///
+/// A fault of the engine. The inner error is the visitor's first one, which ends the dump.
+pub fn dump_open<E>(
+    published: &Published,
+    visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+) -> Result<Result<(), E>, Fault> {
+    let text = |version: Version| Bytes::from(format!("{version}"));
+    let version = published.cluster_version;
+    let storage_version = version.filter(|version| *version >= Version::etcd(6)).map(text);
+    let downgrade = published.snapshot.view().get(tables::CLUSTER, DOWNGRADE)?;
+    let cluster = [(CLUSTER_VERSION, version.map(text)), (DOWNGRADE, downgrade)];
+    let mut bucket = "";
+    dump(published, &mut |item| {
+        if let Item::Bucket(name) = item {
+            bucket = name;
+        }
+        match item {
+            _ if bucket == V2 => Ok(()),
+            Item::Bucket(CLUSTER) => {
+                visit(item)?;
+                for (key, value) in &cluster {
+                    if let Some(value) = value {
+                        visit(Item::Record(key, value))?;
+                    }
+                }
+                Ok(())
+            }
+            Item::Record(key, _) if bucket == META && key == STORAGE_VERSION => {
+                match &storage_version {
+                    Some(value) => visit(Item::Record(key, value)),
+                    None => Ok(()),
+                }
+            }
+            _ => visit(item),
+        }
+    })
+}
+
+/// Gives `take` all records of the open state in a file, in the order of
+/// [`TABLES`](crate::TABLES). `scratch` must be empty, and can be removed afterwards.
+///
+/// # Errors
+///
+/// A fault of the scratch engine or of `take`, or a record of the file that cannot be used. Also if
+/// the state would not behave as in etcd; that error names the remedy.
+pub fn stream_open(
+    file: &File<'_>,
+    scratch: &dyn Backend,
+    state: &OpenState,
+    take: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    write_cluster(file, scratch, state)?;
+    let meta = Some(Export::of_view(scratch.view()));
+    let rest = Loading::begin(file, scratch, Purpose::OpenCluster)?;
+    // A malformed record must fail here, because the machine could not open the installed state.
+    downgrade::open(rest.tables())?;
+    Alarms::open(rest.tables())?;
+    let has_auth = management::open(rest.tables())?.is_enabled();
+    if has_auth && state.version.unwrap_or(state.open_version) == Version::etcd(4) {
+        return Err(file.unsuitable(
+            "authentication is enabled in a cluster of etcd 3.4; disable it, or upgrade the \
+             cluster to etcd 3.5 first",
+        ));
+    }
+    take(&mut MetaFirst { meta, rest })
+}
+
+/// Writes the members, the applied position and the versions.
+fn write_cluster(file: &File<'_>, scratch: &dyn Backend, state: &OpenState) -> Result<(), Fault> {
+    let mut overlay = Overlay::new(scratch.view());
+    state.members.store(&mut overlay);
+    overlay.put(tables::META, tables::APPLIED, tables::encode_position(state.applied));
+    let open_version = state.open_version.without_patch();
+    let open_version = state.version.map_or(open_version, |version| version.max(open_version));
+    overlay.put(tables::CLUSTER, tables::OPEN, format!("{open_version}"));
+    if let Some(version) = state.version {
+        overlay.put(tables::CLUSTER, CLUSTER_VERSION, format!("{version}"));
+    }
+    if let Some(json) = file.value(CLUSTER, DOWNGRADE, |json| Some(Vec::from(json)))? {
+        overlay.put(tables::CLUSTER, DOWNGRADE, json);
+    }
+    scratch.write(overlay.into_batch())
+}
+
+/// Moves the table `meta` before the versions, which [`Loading`] returns first.
+struct MetaFirst<'a, 'f> {
+    /// An export that begins with that table, until the table has ended.
+    meta: Option<Export>,
+    rest: Loading<'a, 'f>,
+}
+
+impl Records for MetaFirst<'_, '_> {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        if let Some(meta) = &mut self.meta {
+            match meta.next()? {
+                Some(record) if record.0 == tables::META => return Ok(Some(record)),
+                Some(_) | None => self.meta = None,
+            }
+        }
+        while let Some(record) = self.rest.next()? {
+            if record.0 != tables::META {
+                return Ok(Some(record));
+            }
+        }
+        Ok(None)
+    }
+}
