@@ -10,6 +10,7 @@ mod large;
 mod leases;
 mod levels;
 mod members;
+mod open;
 mod ranges;
 mod retention;
 mod streams;

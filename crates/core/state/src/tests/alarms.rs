@@ -9,7 +9,11 @@ use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, LeaseGrantReques
 use super::world::{CONFIG, World, all, delete, op, put, range};
 use crate::{Command, Config, Outcome, Refusal, read};
 
-fn alarm_command(action: impl Into<i32>, member_id: u64, kind: impl Into<i32>) -> Command {
+pub(super) fn alarm_command(
+    action: impl Into<i32>,
+    member_id: u64,
+    kind: impl Into<i32>,
+) -> Command {
     let request = AlarmRequest { action: action.into(), member_id, alarm: kind.into() };
     Command { alarm: Some(request), ..Command::default() }
 }

@@ -20,8 +20,16 @@ use crate::{Budget, Machine, Members, read};
 pub(super) type Buckets = BTreeMap<String, Vec<(Bytes, Bytes)>>;
 
 pub(super) fn dumped(world: &World) -> Buckets {
+    dumped_by(|visit| dump(world.published(), visit))
+}
+
+pub(super) type Visitor<'a> = &'a mut dyn FnMut(Item<'_>) -> Result<(), ()>;
+
+pub(super) fn dumped_by(
+    dump: impl FnOnce(Visitor<'_>) -> Result<Result<(), ()>, Fault>,
+) -> Buckets {
     let (mut buckets, mut current) = (Buckets::new(), "");
-    let result = dump::<()>(world.published(), &mut |item| {
+    let result = dump(&mut |item| {
         match item {
             Item::Bucket(name) => current = name,
             Item::Record(key, value) => {
@@ -35,7 +43,7 @@ pub(super) fn dumped(world: &World) -> Buckets {
     buckets
 }
 
-fn file<'a>(buckets: &'a Buckets) -> File<'a> {
+pub(super) fn file<'a>(buckets: &'a Buckets) -> File<'a> {
     let bucket = |name: &str| -> Result<Bucket<'a>, Fault> {
         Ok(Box::new(buckets.get(name).into_iter().flatten().cloned().map(Ok)))
     };
@@ -76,7 +84,7 @@ fn write(world: &mut World, seed: u64) {
     }
 }
 
-fn assert_equal(one: &World, other: &World) {
+pub(super) fn assert_equal(one: &World, other: &World) {
     let oldest = one.published().snapshot.compacted().0.max(1);
     for revision in oldest - 1..=one.revision() + 1 {
         let request = RangeRequest { revision, ..range("k", "l") };
@@ -88,7 +96,7 @@ fn assert_equal(one: &World, other: &World) {
     assert_eq!(one.published().size(), other.published().size());
 }
 
-fn random_world(seed: u64) -> World {
+pub(super) fn random_world(seed: u64) -> World {
     let mut world = World::new();
     world.grant(1, 100).expect("the id is free");
     write(&mut world, seed);

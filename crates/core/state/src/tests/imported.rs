@@ -13,7 +13,7 @@ use super::world::{World, put};
 use crate::{Command, Level, Refusal};
 
 /// A database in which `a`, `b` and `c` name the missing lease 5, and `d` has the lease 6.
-fn with_a_missing_lease() -> Buckets {
+pub(super) fn with_a_missing_lease() -> Buckets {
     let mut world = World::new();
     for (key, id) in [("a", 5), ("b", 5), ("c", 5), ("d", 6)] {
         assert!(matches!(world.grant(id, 60), Ok(60) | Err(Refusal::LeaseExists)));

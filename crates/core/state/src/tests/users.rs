@@ -26,7 +26,7 @@ pub(super) fn of(user: &str, revision: u64, command: Command) -> Command {
     Command { header: Some(header), ..command }
 }
 
-fn user_add(name: &str) -> Command {
+pub(super) fn user_add(name: &str) -> Command {
     let mut command = Command::default();
     let request = command.auth_user_add.get_or_insert_default();
     (request.name, request.hashed_password) = (name.into(), STANDARD.encode("a hash"));
@@ -38,7 +38,7 @@ fn grant_role(user: &str, role: &str) -> Command {
     Command { auth_user_grant_role: Some(request), ..Command::default() }
 }
 
-fn grant(key: &'static str, range_end: &'static str) -> Command {
+pub(super) fn grant(key: &'static str, range_end: &'static str) -> Command {
     let perm_type = Type::Write.into();
     let perm = Some(Permission { perm_type, key: key.into(), range_end: range_end.into() });
     let request = AuthRoleGrantPermissionRequest { name: "writer".into(), perm };
@@ -50,9 +50,17 @@ pub(super) fn secured() -> World {
     let mut world = World::new();
     assert_eq!(world.run(user_add("root")), Err(Refusal::Unsupported), "the level is too low");
     world.raise(Level::NEWEST);
+    for command in securing() {
+        assert_eq!(world.run(command.clone()), Ok(Outcome::Done), "{command:?}");
+    }
+    world
+}
+
+/// The commands that make a world [`secured`].
+pub(super) fn securing() -> [Command; 7] {
     let role = Some(AuthRoleAddRequest { name: "writer".into() });
     let enable = Some(AuthEnableRequest {});
-    let commands = [
+    [
         user_add("root"),
         user_add("ann"),
         Command { auth_role_add: role, ..Command::default() },
@@ -60,11 +68,7 @@ pub(super) fn secured() -> World {
         grant_role("root", "root"),
         grant_role("ann", "writer"),
         Command { auth_enable: enable, ..Command::default() },
-    ];
-    for command in commands {
-        assert_eq!(world.run(command.clone()), Ok(Outcome::Done), "{command:?}");
-    }
-    world
+    ]
 }
 
 pub(super) fn written(command: PutRequest) -> Command {

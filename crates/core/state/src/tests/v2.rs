@@ -15,13 +15,13 @@ use super::world::{CONFIG, World, all, bytes, op};
 use crate::v2::{self, Code, Event, Method, Path, Rejection, Request, Scope};
 use crate::{Command, Config, Export, Level, Machine, Refusal, check, describe, read};
 
-fn set(key: &str, value: &str) -> Request {
+pub(super) fn set(key: &str, value: &str) -> Request {
     let mut request = Request::new(Method::Put, &Path::key(key.as_bytes()));
     request.value = bytes(value);
     request
 }
 
-fn remove(key: &str) -> Request {
+pub(super) fn remove(key: &str) -> Request {
     let mut request = Request::new(Method::Delete, &Path::key(key.as_bytes()));
     request.is_recursive = true;
     request

@@ -1,0 +1,95 @@
+//! Clusters in which etcd may be a member.
+
+mod files;
+mod patches;
+mod rules;
+mod transitions;
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use backend::{MemBackend, MemDisk};
+use prost::Message;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmType, TxnRequest};
+use units::EntryKind;
+
+use super::alarms::alarm_command;
+use super::users::{of, securing};
+use super::world::{CONFIG, World};
+use crate::open::seed;
+use crate::{Applied, Command, CommonVersion, Halt, Level, Machine, Outcome, Refusal, Version};
+
+/// A new member of a cluster of etcd with this minor version, before its first entry.
+fn seeded(minor: u16) -> World {
+    let disk = MemDisk::new();
+    let backend = MemBackend::open(&disk).unwrap();
+    seed(&backend, Version::etcd(minor)).unwrap();
+    World { machine: Machine::open(Arc::new(backend), CONFIG).unwrap(), disk, ..World::new() }
+}
+
+/// The same member after it has applied the cluster's version.
+fn beside(minor: u16) -> World {
+    let mut world = seeded(minor);
+    assert_eq!(world.run_unmarked(plain_version(minor)), Ok(Outcome::Done));
+    world
+}
+
+/// With authentication. The user `ann` can write the keys from `a` to `c`, and read none.
+fn secured_beside(minor: u16) -> World {
+    let mut world = beside(minor);
+    for command in securing() {
+        assert_eq!(world.run_unmarked(command), Ok(Outcome::Done));
+    }
+    world
+}
+
+fn plain_version(minor: u16) -> Command {
+    CommonVersion { version: Version::etcd(minor), level: Level::FIRST }.command()
+}
+
+fn txn(request: TxnRequest) -> Command {
+    Command { txn: Some(request), ..Command::default() }
+}
+
+/// A request of the v2 API with the id 9, as etcd encodes it: also with fields that are zero.
+fn v2_request(method: &str, path: &str, value: &str) -> Vec<u8> {
+    let mut bytes = alloc::vec![1 << 3, 9];
+    for (field, text) in [(2, method), (3, path), (4, value)] {
+        prost::encoding::string::encode(field, &text.to_string(), &mut bytes);
+    }
+    bytes.extend([5 << 3, 0]);
+    bytes
+}
+
+fn url(id: u64) -> String {
+    format!("http://m{id}:2380")
+}
+
+impl World {
+    fn apply_bytes(&mut self, data: Vec<u8>) -> Result<Applied, Halt> {
+        let entry = self.entry(EntryKind::Normal, data);
+        self.machine.apply_group(self.now, &[entry], &|_| true)
+    }
+
+    /// Applies a command as etcd encodes it.
+    fn apply_unmarked(&mut self, mut command: Command) -> Result<Applied, Halt> {
+        command.header.get_or_insert_default().id = 7;
+        self.apply_bytes(command.encode_to_vec())
+    }
+
+    fn run_unmarked(&mut self, command: Command) -> Result<Outcome, Refusal> {
+        self.apply_unmarked(command).unwrap().completions.remove(0).result
+    }
+
+    /// The command of a user that has just logged in.
+    fn by(&self, user: &str, command: Command) -> Command {
+        of(user, self.published().auth.revision(), command)
+    }
+
+    fn raise_alarm(&mut self, kind: AlarmType) {
+        self.run(alarm_command(AlarmAction::Activate, 1, kind)).unwrap();
+    }
+}

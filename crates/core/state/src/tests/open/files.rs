@@ -1,0 +1,131 @@
+//! Database files and v2 stores for and from etcd.
+
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use backend::{Backend, Fault, MemBackend, MemDisk};
+use bytes::Bytes;
+use mvcc::RevisionKey;
+use units::{NodeId, Revision};
+
+use super::{beside, plain_version, secured_beside, url};
+use crate::database::{KEY, META, OpenState, STORAGE_VERSION, V2, dump_open, stream_open};
+use crate::open::{StoreJson, read_store, write_store};
+use crate::tests::database::{Buckets, assert_equal, dumped_by, file, random_world};
+use crate::tests::imported::with_a_missing_lease;
+use crate::tests::v2::set;
+use crate::tests::world::{CONFIG, World, member};
+use crate::{Level, Machine, Member, MemberChange, Members, Version, downgrade_to, read, v2};
+
+fn dumped(world: &World) -> Buckets {
+    dumped_by(|visit| dump_open(world.published(), visit))
+}
+
+/// Loads a file as the successor of a world, in a cluster with this minor version.
+fn streamed(buckets: &Buckets, of: &World, minor: u16) -> Result<World, Fault> {
+    let engine = || MemBackend::open(&MemDisk::new()).unwrap();
+    let state = OpenState {
+        members: Members::clone(&of.published().members),
+        applied: of.published().applied,
+        version: Some(Version::etcd(minor)),
+        open_version: Version::etcd(4),
+    };
+    let (into, mut order) = (engine(), Vec::new());
+    stream_open(&file(buckets), &engine(), &state, &mut |records| {
+        while let Some((table, key, _)) = records.next()? {
+            order.push((table.id, key));
+        }
+        Ok(())
+    })?;
+    assert!(order[0].0 == 0 && order.is_sorted_by(|one, next| one < next));
+    stream_open(&file(buckets), &engine(), &state, &mut |records| into.replace(records))?;
+    let machine = Machine::open(Arc::new(into), CONFIG).unwrap();
+    Ok(World { machine, log: of.log.clone(), ..World::new() })
+}
+
+#[test]
+fn an_open_state_survives_the_format_of_etcd() {
+    for seed in 0..20 {
+        let mut original = random_world(seed);
+        original.run(plain_version(6)).unwrap();
+        original.run_unmarked(downgrade_to(Some(Version::etcd(5)))).unwrap();
+        original.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
+        let copy = streamed(&dumped(&original), &original, 6).unwrap();
+        assert_equal(&original, &copy);
+        let (one, other) = (original.published(), copy.published());
+        assert_eq!(read::hash_all(one), read::hash_all(other));
+        assert_eq!((one.applied, one.downgrade), (other.applied, other.downgrade));
+        assert_eq!(one.is_compacting(), other.is_compacting());
+        assert_eq!((other.level, other.open_version()), (Level::FIRST, Some(Version::etcd(6))));
+    }
+}
+
+#[test]
+fn a_file_has_the_versions_of_its_cluster_and_no_v2_store() {
+    for (minor, storage) in [(4, None), (5, None), (6, Some("3.6.0")), (7, Some("3.7.0"))] {
+        let buckets = dumped(&beside(minor));
+        let file = file(&buckets);
+        assert_eq!(file.cluster_version(), Ok(Some(Version::etcd(minor))));
+        let found = file.value(META, STORAGE_VERSION, |text| Some(text.to_vec())).unwrap();
+        assert_eq!(found.as_deref(), storage.map(str::as_bytes));
+    }
+    let mut world = World::new();
+    world.raise(Level::V2);
+    world.run(v2::command(&set("/k", "v"))).unwrap();
+    assert!(!dumped(&world).contains_key(V2));
+}
+
+#[test]
+fn no_key_is_attached_to_a_missing_lease() {
+    let mut world = streamed(&with_a_missing_lease(), &World::new(), 5).unwrap();
+    assert_eq!(world.grant(5, 60), Ok(60));
+    assert!(world.lease_keys(5).is_empty());
+    world.put_leased("b", 5).unwrap();
+    world.revoke(5).unwrap();
+    assert_eq!(world.keys(), ["a", "c", "d"]);
+    assert_eq!(world.lease_keys(6), ["d"]);
+}
+
+#[test]
+fn a_file_that_would_behave_differently_is_refused() {
+    let world = secured_beside(5);
+    let error = |buckets: &Buckets, minor| {
+        streamed(buckets, &world, minor).map(drop).unwrap_err().to_string()
+    };
+    let sound = dumped(&world);
+    assert!(streamed(&sound, &world, 5).unwrap().published().auth.is_enabled());
+    assert!(error(&sound, 4).contains("authentication"));
+    let (mut bumped, mut damaged) = (sound.clone(), sound);
+    let (key, length) = RevisionKey::first(Revision(1000)).etcd_key(false);
+    let record = (Bytes::copy_from_slice(&key[..length]), Bytes::new());
+    bumped.entry(KEY.into()).or_default().push(record);
+    assert!(error(&bumped, 5).contains("--bump-revision"));
+    damaged.get_mut("cluster").unwrap().push(("downgrade".into(), "{".into()));
+    assert!(error(&damaged, 5).contains("downgrade"));
+}
+
+#[test]
+fn the_v2_store_has_members_and_the_version() {
+    let mut members = Members::default();
+    let learner = Member { is_learner: true, name: "one".into(), ..member(u64::MAX, &url(1)) };
+    members.current.extend([(NodeId(u64::MAX), learner), (NodeId(2), member(2, &url(2)))]);
+    members.removed.insert(NodeId(0xab));
+    for (members, version) in [(members, Some(Version::etcd(5))), (Members::default(), None)] {
+        let read = read_store(&write_store(&members, version));
+        assert_eq!(read, Some(StoreJson { members, version, has_v2_data: false }));
+    }
+    let with = |top: &str| read_store(["{\"Root\":{\"Children\":", top, "}}"].concat().as_bytes());
+    let has_data = |top: &str| with(top).unwrap().has_v2_data;
+    assert!(has_data(r#"{"1":{"Children":{"k":{"Value":"v"}}}}"#));
+    assert!(has_data(r#"{"2":{"Children":{"users":{"Children":{"ann":{"Value":"{}"}}}}}}"#));
+    assert!(!has_data(r#"{"2":{"Children":{"users":{"Children":{}}}}}"#));
+    for malformed in [
+        r#"{"0":{"Children":{"version":{"Value":"three"}}}}"#,
+        r#"{"0":{"Children":{"members":{"Children":{"1":{"Children":{}}}}}}}"#,
+        r#"{"0":{"Children":{"removed_members":{"Children":{"x":{}}}}}}"#,
+    ] {
+        assert_eq!(with(malformed), None);
+    }
+    assert_eq!([read_store(b""), read_store(b"{}"), read_store(b"[]")], [None, None, None]);
+}

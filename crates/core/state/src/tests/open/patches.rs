@@ -1,0 +1,75 @@
+//! Commands about which releases of etcd disagree.
+
+use alloc::vec::Vec;
+
+use proto::ApplyRule;
+use proto::etcdserverpb::{AlarmType, PutRequest, RangeRequest};
+
+use super::{beside, secured_beside, txn};
+use crate::tests::users::{grant, written};
+use crate::tests::world::{World, all, delete, op, put, range};
+use crate::{Command, Refusal};
+
+/// Applies a command that the precheck refuses alike, and returns the rules that are in doubt.
+fn doubts(world: &mut World, user: &str, command: Command) -> Vec<ApplyRule> {
+    let command = world.by(user, command);
+    assert!(world.published().needs_precheck(&command));
+    let refusal = world.published().precheck(&command).unwrap().unwrap_err();
+    let applied = world.apply_unmarked(command).unwrap();
+    assert_eq!(applied.completions[0].result, Err(refusal));
+    assert!(applied.doubts.iter().all(|doubt| doubt.index == applied.published.applied.index));
+    applied.doubts.iter().map(|doubt| doubt.rule).collect()
+}
+
+#[test]
+fn permissions_in_transactions_are_in_doubt_if_an_older_etcd_would_write() {
+    let mut world = secured_beside(5);
+    let rule = [ApplyRule::PermissionsInTransactions];
+    let nested = |one| txn(all([op(all([one]))]));
+    assert_eq!(doubts(&mut world, "ann", nested(op(put("z", "1")))), rule);
+    let previous = PutRequest { prev_kv: true, ..put("a", "1") };
+    assert_eq!(doubts(&mut world, "ann", txn(all([op(previous)]))), rule);
+    // Every release refuses the first, and the others change nothing.
+    assert!(doubts(&mut world, "ann", txn(all([op(put("z", "1"))]))).is_empty());
+    assert!(doubts(&mut world, "ann", nested(op(delete("z", "")))).is_empty());
+    assert!(doubts(&mut world, "ann", nested(op(range("z", "")))).is_empty());
+}
+
+#[test]
+fn an_invalid_range_is_in_doubt_if_the_role_exists() {
+    assert_eq!(doubts(&mut secured_beside(5), "root", grant("c", "a")), [ApplyRule::GrantedRanges]);
+    assert!(doubts(&mut beside(5), "root", grant("c", "a")).is_empty());
+}
+
+#[test]
+fn nested_puts_and_permissions_are_in_doubt_during_an_alarm() {
+    let mut world = secured_beside(5);
+    world.run(world.by("root", written(put("z", "1")))).unwrap();
+    world.raise_alarm(AlarmType::Nospace);
+    let nested = txn(all([op(all([op(put("a", "1"))]))]));
+    assert_eq!(doubts(&mut world, "root", nested), [ApplyRule::NestedPutsNeedSpace]);
+    assert!(doubts(&mut world, "root", txn(all([op(put("a", "1"))]))).is_empty());
+    let deletion = |key| Command { delete_range: Some(delete(key, "")), ..Command::default() };
+    assert_eq!(doubts(&mut world, "ann", deletion("z")), [ApplyRule::PermissionsDuringAlarms]);
+    assert!(doubts(&mut world, "ann", deletion("y")).is_empty());
+}
+
+#[test]
+fn the_precheck_refuses_what_etcd_3_7_refuses() {
+    let world = beside(5);
+    let published = world.published();
+    assert!(!published.needs_precheck(&written(put("a", "1"))));
+    assert!(!published.needs_precheck(&txn(all([op(put("a", "1")), op(range("a", ""))]))));
+    let at = |revision| op(RangeRequest { revision, ..range("a", "") });
+    let leased = op(PutRequest { lease: 5, ..put("a", "1") });
+    let cases = [
+        (all([op(put("a", "1")), at(1)]), Ok(())),
+        (all([op(put("a", "1")), at(2)]), Err(Refusal::Future)),
+        (all([leased, at(2)]), Err(Refusal::LeaseNotFound)),
+    ];
+    for (request, expected) in cases {
+        let command = txn(request);
+        assert!(published.needs_precheck(&command));
+        assert_eq!(published.precheck(&command), Ok(expected));
+    }
+}

@@ -1,0 +1,236 @@
+//! The effects of etcd's entries, and what a member proposes beside etcd.
+
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use fastrand::Rng;
+use prost::Message;
+use proto::etcdserverpb::{AuthStatusRequest, RangeRequest};
+use units::{Index, NodeId};
+
+use super::{beside, plain_version, secured_beside, seeded, txn, url, v2_request};
+use crate::open::{Forbidden, read_store};
+use crate::tests::users::{of, user_add, written};
+use crate::tests::v2::set;
+use crate::tests::world::{CONFIG, World, all, member, op, put, range};
+use crate::{
+    Command, Config, Halt, Level, Member, MemberChange, Outcome, Refusal, TokenChange, Version,
+    decode, downgrade_to, encode, read, v2,
+};
+
+fn auth_enable() -> Command {
+    Command { auth_enable: Some(Default::default()), ..Command::default() }
+}
+
+fn learner(id: u64) -> MemberChange {
+    MemberChange::Add(Member { is_learner: true, ..member(id, &url(id)) })
+}
+
+#[test]
+fn marked_commands_are_skipped_at_the_first_level_unless_the_cluster_is_open() {
+    let mut closed = World::new();
+    assert_eq!(closed.run(user_add("ann")), Err(Refusal::Unsupported));
+    assert_eq!(closed.run_unmarked(user_add("ann")), Ok(Outcome::Done));
+    let mut open = beside(6);
+    assert_eq!(open.run(user_add("ann")), Ok(Outcome::Done));
+    assert_eq!(open.run_unmarked(downgrade_to(Some(Version::etcd(5)))), Ok(Outcome::Done));
+    assert_eq!(open.published().downgrade, Some(Version::etcd(5)));
+    let write = v2::command(&set("/k", "v"));
+    assert_eq!(open.run(write.clone()), Err(Refusal::Unsupported));
+    assert_eq!(open.run_unmarked(write), Err(Refusal::Unsupported));
+    // A command that was proposed just before the cluster was opened halts no member.
+    assert_eq!(beside(4).run(auth_enable()), Err(Refusal::Unsupported));
+}
+
+#[test]
+fn v2_requests_publish_names_and_versions() {
+    let mut world = seeded(5);
+    world.change(&MemberChange::Add(member(0xab, &url(1)))).unwrap();
+    let json = r#"{"name":"one","clientURLs":["http://m1:2379"]}"#;
+    let applied = world.apply_bytes(v2_request("PUT", "/0/members/ab/attributes", json)).unwrap();
+    assert_eq!(applied.completions[0].request, 9);
+    let listed = &applied.published.members.current[&NodeId(0xab)];
+    assert_eq!((&*listed.name, &*listed.client_urls[0]), ("one", "http://m1:2379"));
+    world.apply_bytes(v2_request("PUT", "/0/version", "3.5.0")).unwrap();
+    assert_eq!(world.published().cluster_version, Some(Version::etcd(5)));
+    let before = read::hash_all(world.published());
+    for (method, path) in [("QGET", "/1/k"), ("SYNC", ""), ("DELETE", "/1/k")] {
+        world.apply_bytes(v2_request(method, path, "")).unwrap();
+    }
+    let auth_status = Some(AuthStatusRequest {});
+    assert_eq!(world.run(Command { auth_status, ..Command::default() }), Ok(Outcome::Done));
+    assert_eq!(read::hash_all(world.published()), before);
+    assert_eq!(world.published().applied.index, Index(7));
+}
+
+#[test]
+fn a_member_halts_before_an_entry_that_it_would_apply_differently() {
+    let mut plain = Command::default();
+    let request = plain.auth_user_add.get_or_insert_default();
+    (request.name, request.password) = ("ann".into(), "secret".into());
+    let entries = [
+        v2_request("PUT", "/1/k", "secret"),
+        v2_request("POST", "/1/queue", "secret"),
+        v2_request("PUT", "/0/version", "3.7.0+7"),
+        v2_request("PUT", "/0/members/1/attributes", "{"),
+        plain.encode_to_vec(),
+        auth_enable().encode_to_vec(),
+    ];
+    for data in entries {
+        let mut world = beside(4);
+        assert!(!world.published().admits_proposal(&data.clone().into()));
+        let halt = world.apply_bytes(data).unwrap_err();
+        assert!(matches!(halt, Halt::Incompatible { index: Index(2), .. }), "{halt}");
+        assert!(!halt.to_string().contains("secret"));
+        assert_eq!(world.published().applied.index, Index(1));
+    }
+    let sync = Bytes::from(v2_request("SYNC", "", ""));
+    assert!(beside(4).published().admits_proposal(&sync));
+    assert!(!World::new().published().admits_proposal(&sync));
+}
+
+#[test]
+fn top_level_ranges_decide_a_transaction_from_version_3_7_on() {
+    let future = || op(RangeRequest { revision: 99, ..range("a", "") });
+    for minor in 4..=7 {
+        let mut world = beside(minor);
+        let nested = txn(all([op(put("a", "1")), op(all([future()]))]));
+        assert_eq!(world.run(nested), Err(Refusal::Future));
+        let result = world.run(txn(all([op(put("a", "1")), future()])));
+        let expected = if minor < 7 { (Ok(Outcome::Done), 2) } else { (Err(Refusal::Future), 1) };
+        assert_eq!((result, world.revision()), expected);
+        let sound = world.txn(all([op(put("b", "1")), op(range("b", ""))])).unwrap();
+        assert_eq!(sound.responses.len(), 2);
+    }
+    let denied = Refusal::Auth(auth::Refusal::Denied);
+    for minor in 5..=7 {
+        let mut world = secured_beside(minor);
+        let reading = |key| txn(all([op(put(key, "1")), op(range("a", ""))]));
+        assert_eq!(world.run(world.by("ann", reading("z"))), Err(denied));
+        let expected = if minor < 7 { Ok(Outcome::Done) } else { Err(denied) };
+        assert_eq!(world.run(world.by("ann", reading("a"))), expected);
+        assert_eq!(world.get("a").is_some(), minor < 7);
+    }
+    // A cluster of etcdd that is downgraded keeps its rules.
+    let mut world = World::new();
+    world.raise(Level::NEWEST);
+    world.run(plain_version(6)).unwrap();
+    assert_eq!(world.run(txn(all([op(put("a", "1")), future()]))), Err(Refusal::Future));
+}
+
+#[test]
+fn versions_before_3_6_allow_one_learner() {
+    for minor in 4..=7 {
+        let mut world = World::with(Config { learners_max: 3, ..CONFIG });
+        world.run(plain_version(minor)).unwrap();
+        world.change(&learner(1)).unwrap();
+        let expected = if minor < 6 { Err(Refusal::TooManyLearners) } else { Ok(()) };
+        assert_eq!(world.change(&learner(2)), expected);
+    }
+}
+
+#[test]
+fn a_token_has_the_index_before_its_entry_and_both_numbers_are_valid() {
+    let mut world = secured_beside(5);
+    let mut log_in = Command::default();
+    let request = log_in.authenticate.get_or_insert_default();
+    (request.name, request.simple_token) = ("ann".into(), "abc".into());
+    let mut applied = world.apply_unmarked(log_in).unwrap();
+    let granted = |token: &str| TokenChange::Granted { user: "ann".into(), token: token.into() };
+    assert_eq!(applied.tokens, [granted("abc.9"), granted("abc.8")]);
+    let result = applied.completions.remove(0).result;
+    assert!(matches!(result, Ok(Outcome::Authenticate(response)) if response.token == "abc.8"));
+}
+
+#[test]
+fn a_member_that_replays_old_versions_keeps_its_open_version_and_gets_the_same_state() {
+    let (mut joiner, mut unseeded) = (seeded(5), World::new());
+    for (minor, reported) in [(4, 5), (5, 5), (6, 6)] {
+        for world in [&mut joiner, &mut unseeded] {
+            world.run_unmarked(plain_version(minor)).unwrap();
+            world.run_unmarked(user_add(&minor.to_string())).unwrap();
+        }
+        assert_eq!(joiner.published().open_version(), Some(Version::etcd(reported)));
+        assert_eq!(joiner.published().agreed(&[None]), None);
+        assert_eq!(read::hash_all(joiner.published()), read::hash_all(unseeded.published()));
+    }
+    assert_eq!(unseeded.published().open_version(), None);
+    let mut joiner = joiner.restart(0);
+    assert_eq!(joiner.published().open_version(), Some(Version::etcd(6)));
+    joiner.raise(Level(1));
+    assert_eq!(joiner.restart(usize::MAX).published().open_version(), None);
+}
+
+#[test]
+fn an_open_cluster_forbids_what_etcd_cannot_apply() {
+    let (closed, mut oldest, newer) = (World::new(), beside(4), beside(5));
+    let cases = [
+        (v2::command(&set("/k", "v")), Forbidden::V2Api, true),
+        (downgrade_to(None), Forbidden::Downgrade, true),
+        (plain_version(7), Forbidden::ClusterVersion, true),
+        (auth_enable(), Forbidden::Authentication, false),
+        (user_add("ann"), Forbidden::Password, false),
+    ];
+    for (command, why, is_always) in cases {
+        assert!(why.to_string().contains("etcdctl migrate finish"));
+        assert_eq!(closed.published().forbids(&command), None);
+        assert_eq!(newer.published().forbids(&command).is_some(), is_always);
+        assert_eq!(oldest.published().forbids(&command), Some(why));
+    }
+    assert_eq!(oldest.published().forbids(&written(put("a", "1"))), None);
+    assert!(!oldest.published().admits_proposal(&encode(&user_add("ann"))));
+    for (text, is_usable) in [("quic://m:1", false), ("unix:///m", false), ("unix://m:1", true)] {
+        let change = MemberChange::Add(member(2, text));
+        assert_eq!(oldest.published().forbids_change(&change).is_none(), is_usable);
+        assert_eq!(closed.published().forbids_change(&change), None);
+    }
+    oldest.change(&learner(1)).unwrap();
+    let update = MemberChange::Update { id: NodeId(1), peer_urls: alloc::vec![url(2)] };
+    assert_eq!(oldest.published().forbids_change(&update), Some(Forbidden::LearnerUpdate));
+}
+
+#[test]
+fn commands_are_encoded_for_the_version_of_etcd() {
+    let (closed, mut oldest, newer) = (World::new(), beside(4), beside(5));
+    let add = user_add("ann");
+    assert_eq!(closed.published().encode(&add), encode(&add));
+    assert_eq!(newer.published().level_for(&add), Ok(Ok(Level::FIRST)));
+    let unmarked = Command::decode(newer.published().encode(&add)).unwrap();
+    assert!(unmarked.header.is_some() && unmarked.auth_user_add.is_some());
+
+    let expiry = Command { lease_revoke: Some(Default::default()), ..Command::default() };
+    let expiry = decode(newer.published().encode(&of("root", 0, expiry))).unwrap();
+    assert_eq!(expiry.header.unwrap().auth_revision, u64::MAX);
+
+    let mut publish = of("", 0, Command::default());
+    let set = publish.cluster_member_attr_set.get_or_insert_default();
+    set.member_id = 0xab;
+    set.member_attributes.get_or_insert_default().name = "one".into();
+    assert_eq!(newer.published().encode(&publish), encode(&publish));
+    let data = oldest.published().encode(&publish);
+    assert!(decode(data.clone()).is_err() && oldest.published().admits_proposal(&data));
+    oldest.change(&MemberChange::Add(member(0xab, &url(1)))).unwrap();
+    let applied = oldest.apply_bytes(data.to_vec()).unwrap();
+    assert_eq!(applied.completions[0].request, 7);
+    assert_eq!(applied.published.members.current[&NodeId(0xab)].name, "one");
+}
+
+#[test]
+fn an_entry_that_is_admitted_does_not_halt_a_member() {
+    let (mut world, mut random) = (beside(4), Rng::with_seed(1));
+    let samples = [
+        v2_request("PUT", "/0/members/ab/attributes", r#"{"name":"one"}"#),
+        v2_request("PUT", "/0/version", "3.4.0"),
+        user_add("ann").encode_to_vec(),
+    ];
+    for _ in 0..3000 {
+        let mut data: Vec<u8> = samples[random.usize(..samples.len())].clone();
+        let at = random.usize(..data.len());
+        data[at] = random.u8(..);
+        assert_eq!(read_store(&data), None);
+        if world.published().admits_proposal(&data.clone().into()) {
+            world.apply_bytes(data).unwrap();
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Closing a cluster, and opening it again.
+
+use alloc::sync::Arc;
+
+use backend::{MemBackend, MemDisk};
+use prost::Message;
+use proto::etcdserverpb::AlarmType;
+
+use super::{beside, url, v2_request};
+use crate::open::{ClusterTransition, finish, reopen, seed, transition};
+use crate::tests::users::secured;
+use crate::tests::v2::{remove, set};
+use crate::tests::world::{CONFIG, VERSION, World, member};
+use crate::{
+    Config, Halt, Level, Machine, Member, MemberChange, Members, Outcome, Refusal, Version,
+    downgrade_to, encode, v2,
+};
+
+fn closed() -> World {
+    let mut world = World::with(Config { learners_max: 2, ..CONFIG });
+    world.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
+    world.raise(Level::MIGRATION);
+    world
+}
+
+/// Asserts that one obstacle with this text prevents opening the cluster.
+fn assert_prevented(world: &mut World, minor: u16, text: &str) {
+    let (version, level) = (Version::etcd(minor), world.published().level);
+    let obstacles = world.published().obstacles_to_reopen(version).unwrap();
+    assert!(obstacles.len() == 1 && obstacles[0].contains(text), "{obstacles:?}");
+    assert_eq!(world.run(reopen(&world.published().members, version)), Err(Refusal::Unsupported));
+    assert_eq!((world.published().level, world.published().floor()), (level, None));
+}
+
+#[test]
+fn both_commands_are_lists_of_alarms_without_a_mark() {
+    let (members, version) = (Members::default(), Version::etcd(5));
+    for (command, expected) in [
+        (finish(&members), ClusterTransition::Finish),
+        (reopen(&members, version), ClusterTransition::Reopen(version)),
+    ] {
+        assert_eq!(encode(&command), command.encode_to_vec());
+        assert_eq!(transition(&command), Some(expected));
+        assert!(crate::describe::command(&command).contains("migrate_"));
+        assert_eq!(transition(&crate::Command { id: 0, ..command }), None);
+    }
+}
+
+#[test]
+fn a_cluster_is_opened_and_closed_across_crashes() {
+    for survivors in [0, 1, usize::MAX] {
+        let (mut world, version) = (closed(), Version::etcd(5));
+        let members = Members::clone(&world.published().members);
+        assert_eq!(world.run(finish(&members)), Err(Refusal::Unsupported));
+        assert_eq!(world.run(reopen(&members, version)), Ok(Outcome::Done));
+        let mut world = world.restart(survivors);
+        let state = world.published();
+        assert_eq!((state.level, state.cluster_version), (Level::FIRST, Some(version)));
+        assert_eq!((state.open_version(), state.floor()), (Some(version), Some(state.applied)));
+
+        assert_eq!(world.run(reopen(&members, VERSION)), Err(Refusal::Unsupported));
+        assert_eq!(world.run(finish(&members)), Ok(Outcome::Done));
+        let mut world = world.restart(survivors);
+        let state = world.published();
+        assert_eq!((state.level, state.cluster_version), (Level::MIGRATION, Some(VERSION)));
+        assert_eq!((state.open_version(), state.floor()), (None, Some(state.applied)));
+        // A member has published its name before it knew that the cluster is closed.
+        world.apply_bytes(v2_request("PUT", "/0/members/1/attributes", "{}")).unwrap();
+    }
+}
+
+#[test]
+fn a_change_of_members_since_the_survey_refuses_both_commands() {
+    let mut open = beside(6);
+    let command = finish(&open.published().members);
+    open.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
+    assert_eq!(open.run(command), Err(Refusal::Unsupported));
+    assert!(open.published().open_version().is_some());
+    let mut world = closed();
+    let command = reopen(&world.published().members, VERSION);
+    world.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
+    assert_eq!(world.run(command), Err(Refusal::Unsupported));
+    assert_eq!(world.published().open_version(), None);
+}
+
+#[test]
+fn each_obstacle_prevents_opening() {
+    assert_prevented(&mut closed(), 3, "from 3.4 to 3.7");
+    assert_prevented(&mut closed(), 8, "from 3.4 to 3.7");
+    assert_prevented(&mut World::new(), 7, "needs level 7");
+    assert_prevented(&mut beside(6), 7, "etcdctl migrate finish");
+    assert_prevented(&mut secured(), 4, "authentication");
+    let mut world = closed();
+    world.change(&MemberChange::Add(member(2, "quic://m2:2380"))).unwrap();
+    assert_prevented(&mut world, 7, "quic://m2:2380");
+    let mut world = closed();
+    for id in [2, 3] {
+        let learner = Member { is_learner: true, ..member(id, &url(id)) };
+        world.change(&MemberChange::Add(learner)).unwrap();
+    }
+    assert_prevented(&mut world, 5, "one learner");
+    assert!(world.published().obstacles_to_reopen(Version::etcd(6)).unwrap().is_empty());
+    let mut world = closed();
+    world.run(downgrade_to(Some(Version::etcd(6)))).unwrap();
+    assert_prevented(&mut world, 7, "downgrade");
+    let mut world = closed();
+    world.raise_alarm(AlarmType::Corrupt);
+    assert_prevented(&mut world, 7, "CORRUPT");
+}
+
+#[test]
+fn opening_needs_an_empty_v2_store_and_removes_its_history() {
+    let mut world = closed();
+    let unused = world.published().v2_summary();
+    world.run(v2::command(&set("/k", "v"))).unwrap();
+    assert_prevented(&mut world, 7, "v2 API");
+    world.run(v2::command(&remove("/k"))).unwrap();
+    assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Outcome::Done));
+    assert_eq!(world.published().v2_summary(), unused);
+    assert_eq!(world.restart(usize::MAX).published().v2_summary(), unused);
+}
+
+#[test]
+fn a_program_without_the_level_halts_before_the_cluster_is_closed() {
+    let mut world = World::with(Config { level: Level::V2, ..CONFIG });
+    let halt = world.apply_unmarked(finish(&Members::default())).unwrap_err();
+    assert_eq!(halt, Halt::TooOld { level: Level::MIGRATION, known: Level::V2 });
+}
+
+#[test]
+fn an_engine_that_has_applied_an_entry_is_not_seeded() {
+    let backend = Arc::new(MemBackend::open(&MemDisk::new()).unwrap());
+    let machine = Machine::open(backend.clone(), CONFIG).unwrap();
+    World { machine, ..World::new() }.put("a", "1");
+    seed(&*backend, VERSION).unwrap();
+    assert_eq!(Machine::open(backend, CONFIG).unwrap().published().open_version(), None);
+}
