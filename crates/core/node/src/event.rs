@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Marker, WriteTicket};
-use units::{ConfChange, Entry, Index, NodeId, Term};
+use units::{ConfChange, Entry, Index, NodeId, Position, Term};
 
 use crate::Intake;
 
@@ -43,6 +43,13 @@ pub enum Event {
         first: Index,
         /// The entries that were read. Empty if they were trimmed meanwhile.
         entries: Vec<Entry>,
+    },
+    /// Peers must not be sent the entries up to this applied position. A peer that lacks one of
+    /// them receives a snapshot, although the log still contains them. The owner reports the floor
+    /// again after each start. A floor at or below the log's beginning has no effect.
+    Floor {
+        /// The last entry that is not sent.
+        position: Position,
     },
     /// The result of a check of the disk. The intake is closed while the entries that were accepted
     /// may need all of this space. Before the first of these events, there is no such limit.

@@ -68,6 +68,8 @@ pub struct Node {
     membership: Membership,
     snapshots: Snapshots,
     trim: Trim,
+    /// The index after which the log begins for consensus: the last trim, or a floor above it.
+    hidden: Index,
     applied: Index,
     /// The end and the bytes of each group of entries that is being applied.
     applying: VecDeque<(Position, u64)>,
@@ -123,6 +125,7 @@ impl Node {
             membership: Membership::new(config.id, start.applied.conf_state.clone()),
             snapshots: Snapshots::default(),
             applied: start.applied.position.index,
+            hidden: start.log.index,
             trim: Trim::new(config.trim, start.applied, start.log),
             applying: VecDeque::new(),
             opening: Position::default(),
@@ -147,6 +150,7 @@ impl Node {
             Event::EntriesRead { first, entries } => {
                 self.consensus.entries_read(self.now, first, entries);
             }
+            Event::Floor { position } => self.set_floor(position),
             Event::FreeSpace { bytes } => {
                 // The entries that consensus has accepted must be counted first.
                 self.drain();
@@ -184,7 +188,7 @@ impl Node {
             }
             Event::Trimmed { marker } => {
                 self.trim.trimmed(&marker);
-                self.consensus.trimmed(&marker);
+                self.hide(&marker);
             }
             Event::Unreachable { peer } => self.consensus.unreachable(peer),
             Event::Withdraw { ticket } => {
@@ -458,6 +462,21 @@ impl Node {
         }
     }
 
+    fn set_floor(&mut self, position: Position) {
+        // A higher floor belongs to the snapshot that is being installed, which replaces the log.
+        if position.index <= self.applied {
+            self.hide(&Marker { position, conf_state: self.membership.conf_state().clone() });
+        }
+    }
+
+    /// Tells consensus that the log begins after the marker, unless it begins later already.
+    fn hide(&mut self, marker: &Marker) {
+        if marker.position.index > self.hidden {
+            self.hidden = marker.position.index;
+            self.consensus.trimmed(marker);
+        }
+    }
+
     fn snapshot_received(&mut self, from: NodeId, header: &Bytes, spool: SpoolTicket) {
         match frame::decode(from, self.id, header) {
             Ok((message, _))
@@ -491,6 +510,7 @@ impl Node {
         );
         self.snapshots.installed();
         self.applied = marker.position.index;
+        self.hidden = marker.position.index;
         self.trim.installed(marker);
         let removed = self.membership.update(marker.conf_state.clone());
         assert!(!removed, "the installed snapshot's configuration lacks this member");

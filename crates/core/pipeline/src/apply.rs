@@ -5,7 +5,7 @@ use core::mem;
 
 use machine::{StateMachine, Verdicts};
 use node::{Event, Marker, SpoolTicket};
-use units::{Entry, NodeId, Term, Time};
+use units::{Entry, NodeId, Position, Term, Time};
 
 use crate::environment::Environment;
 use crate::order;
@@ -18,6 +18,8 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 /// Gives committed entries, snapshots and requests to the state machine.
 pub struct Applier<M> {
     machine: M,
+    /// The floor that was last reported to the node.
+    floor: Option<Position>,
 }
 
 /// Work for a state machine whose [requests](StateMachine::Request) have the type `R`.
@@ -64,7 +66,7 @@ impl<M: StateMachine> Applier<M> {
     /// The owner of a newly opened state machine.
     #[must_use]
     pub fn new(machine: M) -> Self {
-        Self { machine }
+        Self { machine, floor: None }
     }
 
     /// The state machine.
@@ -87,9 +89,11 @@ impl<M: StateMachine> Applier<M> {
                 continue;
             }
             reports.extend(self.apply(environment, &mem::take(&mut group))?);
+            reports.extend(self.new_floor());
             reports.extend(self.take(environment, one)?);
         }
         reports.extend(self.apply(environment, &group)?);
+        reports.extend(self.new_floor());
         self.machine.end_batch(environment.machine_context()).map_err(E::machine_failed)?;
         Ok(reports)
     }
@@ -100,6 +104,14 @@ impl<M: StateMachine> Applier<M> {
         environment: &E,
     ) -> Result<(), E::StopReason> {
         self.machine.handle_timeout(environment.machine_context()).map_err(E::machine_failed)
+    }
+
+    /// The report of the machine's floor, if that has changed. It must directly follow the report
+    /// of the applied entries, because any other report can make the node send entries.
+    fn new_floor(&mut self) -> Option<order::Work> {
+        let position = self.machine.floor().filter(|floor| self.floor != Some(*floor))?;
+        self.floor = Some(position);
+        Some(order::Work::Event(Event::Floor { position }))
     }
 
     fn take<E: Environment<Machine = M>>(
@@ -117,7 +129,8 @@ impl<M: StateMachine> Applier<M> {
             Work::Lead { term } => self.machine.set_leading(context, Some(term)),
             Work::Request(request) => self.machine.handle(context, request),
             Work::TakeSnapshot { to } => {
-                let (marker, records) = (self.machine.marker(), self.machine.snapshot());
+                let marker = self.machine.marker();
+                let records = self.machine.snapshot_for(context, to);
                 return Ok(Some(order::Work::SnapshotTaken { to, marker, records }));
             }
         };

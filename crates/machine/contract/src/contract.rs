@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use backend::{Records, Table};
 use bytes::Bytes;
 use node::{Marker, Verdict};
-use units::{Entry, Index, Term, Time};
+use units::{Entry, Index, NodeId, Position, Term, Time};
 
 /// The records of one state, table by table and in the order of keys. Entries that are applied
 /// later do not change them.
@@ -39,6 +39,12 @@ pub trait StateMachine {
     /// The position of the last applied entry, and the configuration after it.
     fn marker(&self) -> Marker;
 
+    /// An applied position up to which peers must not be sent entries. A peer that lacks one of
+    /// them receives a snapshot. This must be quick, because it is called after each batch.
+    fn floor(&self) -> Option<Position> {
+        None
+    }
+
     /// Applies the first entries as one group: at least one, and as many as the machine chooses.
     /// They follow the applied index without a gap. Adds a verdict for each configuration change in
     /// the group. The next call is [`publish`](Self::publish).
@@ -63,6 +69,11 @@ pub trait StateMachine {
     /// The state at the [marker](Self::marker). This must be quick, because entries wait meanwhile.
     /// Another thread reads the records.
     fn snapshot(&self) -> Snapshot;
+
+    /// The [snapshot](Self::snapshot) for this peer.
+    fn snapshot_for(&self, _context: &Self::Context, _to: NodeId) -> Snapshot {
+        self.snapshot()
+    }
 
     /// Replaces the state with the records of a snapshot, atomically and durably. The next call is
     /// [`publish`](Self::publish), if the machine then has the marker that the leader has sent.

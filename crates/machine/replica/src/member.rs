@@ -63,11 +63,14 @@ impl<M: BasicMachine> Replica<M> {
         // An entry that is applied again must not answer a new request that has the same id.
         let (clock, ids) = (Clock::start(), Ids::random(id));
         let consensus = consensus(clock.now(), config.consensus(id, entropy()), start);
-        let node = Node::new(
+        let mut node = Node::new(
             node::Config { id, first_read: ReadTicket(ids.draw()), trim: config.trim },
             node::Start { applied, log: log.marker.position },
             Box::new(consensus),
         );
+        if let Some(position) = machine.floor() {
+            node.handle(clock.now(), node::Event::Floor { position });
+        }
         let shared = Arc::new(Shared {
             clock,
             ids,

@@ -11,7 +11,7 @@
 //! read 1 2 | withdraw 1 | transfer 9 to=2
 //! receive from=2 [term=9] body [closed]    closed: a leader that accepts no commands
 //! persisted 3 | unreachable 2 | entries 5 | hasten 800
-//! applied 5 4=accepted | durable 5 | trimmed
+//! applied 5 4=accepted | durable 5 | trimmed | floor 5
 //! intake closed | intake open
 //! snapshot from=2 at=9 spool=1 [wanted] | taken to=2 at=9 | sent to=2 arrived | installed
 //! time 500                                 advances the clock by so many milliseconds
@@ -171,6 +171,7 @@ impl Driver {
             }
             "applied" => applied(args)?,
             "durable" => Event::Durable { index: Index(position(args)?) },
+            "floor" => Event::Floor { position: marker(position(args)?).position },
             "trimmed" => {
                 let marker = self.trims.pop().ok_or("the node has requested no trim")?;
                 Event::Trimmed { marker }
