@@ -30,6 +30,8 @@ pub struct Config {
     pub auto_repair: bool,
     /// Whether the owner can store a copy. Otherwise the member refuses its repair.
     pub has_second_engine: bool,
+    /// Whether the member's transport speaks etcd's protocol. Otherwise its cluster stays closed.
+    pub speaks_etcd: bool,
 }
 
 /// The pauses between the leader's checks of the cluster. `None` disables a check.

@@ -25,7 +25,7 @@ pub struct QuestionId(pub u64);
 /// Something that the owner must do, in the order of the effects.
 #[derive(Debug)]
 pub enum Effect {
-    /// Answer a peer's question.
+    /// Answer a peer's question, or an operator's [`Event::Migrate`](crate::Event::Migrate).
     Answer {
         /// The question.
         id: QuestionId,

@@ -101,6 +101,12 @@ pub enum RepairError {
     /// The repaired member asks for the copy in answers, which any program could get.
     #[error("it sends a copy only to a peer URL; upgrade the member that is repaired")]
     OldProtocol,
+    /// etcd cannot confirm or send a copy.
+    #[error(
+        "a cluster that is open for etcd has no repairs; replace the member, or close the cluster \
+         with `etcdctl migrate finish`"
+    )]
+    OpenCluster,
     /// The members have changed during the repair.
     #[error("the copy has other voters than those that were asked")]
     OtherVoters,

@@ -3,6 +3,7 @@
 use alloc::sync::Arc;
 
 use state::Published;
+use state::open::ClusterTransition;
 use units::{NodeId, Revision, Term, Time};
 
 use crate::effect::{Output, QuestionId, TaskId};
@@ -49,6 +50,15 @@ pub enum Event {
         mark: Mark,
         /// The state right after it.
         state: Arc<Published>,
+    },
+    /// An operator closes or reopens the cluster; a peer cannot.
+    /// [`Effect::Answer`](crate::Effect::Answer) follows exactly once, with `Done`, `Prevented` or
+    /// a refusal.
+    Migrate {
+        /// Identifies the request until it is answered.
+        id: QuestionId,
+        /// What the operator requests.
+        transition: ClusterTransition,
     },
     /// An operator requests the repair of this member, which can be the local one.
     /// [`Effect::RepairEnded`](crate::Effect::RepairEnded) follows.

@@ -32,6 +32,11 @@ impl Facts {
         self.state.alarms.of(AlarmType::Corrupt).iter().any(|alarm| alarm.member_id == id.0)
     }
 
+    /// Whether etcd may be part of the cluster.
+    pub(crate) fn is_open(&self) -> bool {
+        self.state.open_version().is_some()
+    }
+
     /// The ids of all members, including this one.
     pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
         self.state.members.current.keys().copied()

@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `versions` | publishes the member's name; keeps the cluster's version and level |
 //! | `checks` | compares the hashes of all members, and raises the alarm CORRUPT |
+//! | `migration` | closes a cluster that is open for etcd, and reopens it |
 //! | `promotion` | promotes learners that have caught up |
 //! | `repair` | replaces a member's data with a copy that a majority confirms |
 //!
@@ -26,6 +27,7 @@
 //!   member has no vote in that.
 //! - No answer contains keys, values or users, because a caller may be no member.
 //! - The cluster's version and level never exceed those of a member.
+//! - While the cluster is open for etcd, neither its version nor its level is proposed.
 //!
 //! # What it does not know
 //!
@@ -49,6 +51,7 @@ mod facts;
 mod io;
 mod machine;
 mod mark;
+mod migration;
 mod promotion;
 pub mod question;
 mod repair;

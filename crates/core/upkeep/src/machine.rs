@@ -5,7 +5,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::mem;
 
-use state::Published;
+use state::{CommonVersion, Level, Published};
 use units::{Index, Time};
 
 use crate::checks::{CompactionChecks, KeyspaceChecks, Sampling};
@@ -16,6 +16,7 @@ use crate::event::Event;
 use crate::facts::{Facts, Pause};
 use crate::io::Io;
 use crate::mark::Mark;
+use crate::migration::{Migration, standing};
 use crate::promotion::Promotion;
 use crate::question::{Answer, Question, RepairAction, RepairStep, Roster};
 use crate::repair::{KeptStates, OnlineRepair, RepairRequests};
@@ -32,6 +33,7 @@ pub struct Upkeep {
     compaction_checks: CompactionChecks,
     sampling: Sampling,
     promotion: Promotion,
+    migration: Migration,
     repair_requests: RepairRequests,
     repair: OnlineRepair,
     kept_states: KeptStates,
@@ -77,6 +79,7 @@ impl Upkeep {
             compaction_checks: CompactionChecks::default(),
             sampling: Sampling::default(),
             promotion: Promotion::default(),
+            migration: Migration::default(),
             repair_requests: RepairRequests::default(),
             repair: OnlineRepair::AT_START,
             kept_states: KeptStates::default(),
@@ -92,7 +95,10 @@ impl Upkeep {
     pub fn handle(&mut self, now: Time, event: Event) {
         self.io.now = now;
         match event {
-            Event::Applied(state) => self.facts.state = state.closed(),
+            Event::Applied(state) => {
+                self.facts.state = state.closed();
+                self.migration.reported(state);
+            }
             Event::Asked { id, question } => self.open(Asker::Peer(id), question),
             Event::CompactionHashed(revision) => self.compaction_checks.add(revision),
             Event::Connection { peer, since: Some(since) } => {
@@ -107,6 +113,13 @@ impl Upkeep {
                     Mark::Compare(repair) => self.kept_states.marked(&mut self.io, repair, &state),
                     Mark::Repaired(_) => self.facts.replacements += 1,
                 }
+            }
+            Event::Migrate { id, transition } => {
+                self.migration.request(&mut self.io, id, transition);
+            }
+            Event::Repair(member) if self.facts.is_open() => {
+                let outcome = Err(RepairError::OpenCluster);
+                self.io.effects.push_back(Effect::RepairEnded { member, outcome });
             }
             Event::Repair(member) => self.repair_requests.request(&mut self.io, member),
             Event::Replaced(state) => {
@@ -162,6 +175,7 @@ impl Upkeep {
             .or_else(|| self.keyspace_checks.advance(io, facts))
             .or_else(|| self.compaction_checks.advance(io, facts))
             .or_else(|| self.promotion.advance(io, facts, &mut self.keyspace_checks))
+            .or_else(|| self.migration.advance(io, facts))
             .or_else(|| self.publication.advance(io, facts))
             .or_else(|| self.agreement.advance(io, facts))
             .or_else(|| self.downgrade.advance(io, facts))
@@ -201,10 +215,13 @@ impl Upkeep {
     }
 
     fn answer(&mut self, question: Question) -> Reply {
-        let supported = self.facts.config.supported;
+        // No leader may raise the version or the level of an open cluster.
+        let open = |version| CommonVersion { version, level: Level::FIRST };
+        let supported = self.facts.state.open_version().map_or(self.facts.config.supported, open);
         let answer = match question {
             Question::Version(()) => Some(Answer::Version(supported.version.to_string())),
             Question::Level(()) => Some(Answer::Level(supported.level.0.into())),
+            Question::Standing(()) => Some(Answer::Standing(standing(&self.facts))),
             Question::Sample(sample) => self.sampling.answer(&self.io, &self.facts, sample),
             Question::Repair(step) => {
                 let Ok(action) = RepairAction::try_from(step.action) else { return Reply::Never };
@@ -228,6 +245,11 @@ impl Upkeep {
     ) -> Option<Result<Answer, RepairError>> {
         let (io, facts, kept) = (&mut self.io, &self.facts, &mut self.kept_states);
         Some(match action {
+            RepairAction::Begin | RepairAction::Roster | RepairAction::Prepare
+                if facts.is_open() =>
+            {
+                Err(RepairError::OpenCluster)
+            }
             RepairAction::Begin => self.repair.begin(io, facts).map(Answer::Done),
             RepairAction::Outcome => self.repair.outcome()?.clone().map(Answer::Done),
             RepairAction::Roster => Ok(Answer::Roster(Roster::of(&facts.state.members))),

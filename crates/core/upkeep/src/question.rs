@@ -49,6 +49,10 @@ pub enum Question {
     /// A step of a repair. Programs without repairs do not answer.
     #[prost(message, tag = "8")]
     Repair(RepairStep),
+    /// Whether the member's cluster is open for etcd, and what the member supports. Neither etcd
+    /// nor programs without open clusters answer.
+    #[prost(message, tag = "9")]
+    Standing(()),
 }
 
 /// An answer to a [`Question`].
@@ -92,6 +96,37 @@ pub enum Answer {
     /// Why a step of a repair has failed.
     #[prost(string, tag = "12")]
     RepairFailed(String),
+    /// How the member stands towards etcd.
+    #[prost(message, tag = "13")]
+    Standing(MemberStanding),
+    /// The cluster cannot be closed or reopened. Only an operator gets this answer.
+    #[prost(message, tag = "14")]
+    Prevented(Obstacles),
+}
+
+/// The answer to [`Question::Standing`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct MemberStanding {
+    /// Whether the cluster is open for etcd, in the state that the member has applied.
+    #[prost(bool, tag = "1")]
+    pub is_open: bool,
+    /// The command level of that state.
+    #[prost(uint32, tag = "2")]
+    pub level: u32,
+    /// The highest command level that the member knows.
+    #[prost(uint32, tag = "3")]
+    pub known_level: u32,
+    /// Whether the member's transport speaks etcd's protocol.
+    #[prost(bool, tag = "4")]
+    pub speaks_etcd: bool,
+}
+
+/// What prevents an operator from closing or reopening a cluster.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Obstacles {
+    /// A sentence for each obstacle.
+    #[prost(string, repeated, tag = "1")]
+    pub reasons: Vec<String>,
 }
 
 /// The arguments of [`Question::Sample`].
@@ -253,13 +288,13 @@ pub(crate) fn copy_header(repair: u64) -> Bytes {
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     question: Option<Question>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Answered {
-    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     answer: Option<Answer>,
 }
 
@@ -362,6 +397,17 @@ mod tests {
         ] {
             assert_eq!(answer.clone().into_wire(), bytes);
             assert_eq!(Answer::from_wire(bytes), Some(answer));
+        }
+    }
+
+    #[test]
+    fn standings_and_obstacles_are_decoded_as_they_were_sent() {
+        assert_eq!(Question::from_wire(b"\x01\x4a\x00"), Some(Question::Standing(())));
+        let standing =
+            MemberStanding { is_open: true, level: 0, known_level: 7, speaks_etcd: true };
+        let obstacles = Obstacles { reasons: vec!["one".into(), "two".into()] };
+        for answer in [Answer::Standing(standing), Answer::Prevented(obstacles)] {
+            assert_eq!(Answer::from_wire(&answer.clone().into_wire()), Some(answer));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Publishes this member's name and client URLs. The leader also keeps the cluster's version and
-//! command level at what all members support, and ends a downgrade.
+//! command level at what all members support, and ends a downgrade. It does neither while the
+//! cluster is open for etcd.
 
 use alloc::format;
 use alloc::string::String;
@@ -98,7 +99,7 @@ impl Agreement {
         self.phase = match &mut self.phase {
             AgreementPhase::Following => {
                 // A leader that is not ready may not have applied the present version and level.
-                let term = facts.leading?;
+                let term = facts.leading.filter(|_| !facts.is_open())?;
                 let is_new = mem::replace(&mut self.term, term) != term;
                 self.pause = if is_new { RETRY_AFTER } else { ASK_EVERY.min(self.pause * 2) };
                 let survey = Survey::begin(io, facts.members(), Question::Version(()));
@@ -170,7 +171,8 @@ pub(crate) enum Downgrade {
 
 impl Downgrade {
     pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
-        let is_target = |version: Version| Some(version.without_patch()) == facts.state.downgrade;
+        let target = facts.state.downgrade.filter(|_| !facts.is_open());
+        let is_target = |version: Version| Some(version.without_patch()) == target;
         let next = match self {
             Self::Pausing(pause) => {
                 let term = pause.wait(io, facts, facts.config.checks.downgrade)?;

@@ -1,4 +1,6 @@
 //! Compares the stored keyspaces of all members at the leader's newest revision.
+//!
+//! etcd gives no samples, so in an open cluster it is asked for the hash of `HashKV` instead.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,10 +10,11 @@ use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use state::Members;
 use tracing::{info, warn};
+use transport::CallError;
 use units::{NodeId, planted};
 
 use super::raising::Raising;
-use super::verdict::{Moment, UNKNOWN, evaluate, hashes};
+use super::verdict::{Moment, UNKNOWN, comparable, evaluate, hashes};
 use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
@@ -154,6 +157,7 @@ fn clear(io: &mut Io) -> Option<TaskId> {
 enum Comparison {
     Beginning(TaskId),
     Hashing(Round, Survey),
+    AskingEtcd(Round, Survey),
     /// Afterwards this member has applied every entry that another one had applied for its hash.
     Linearizing(Round, TaskId),
     ReadingState(Round, TaskId),
@@ -166,6 +170,8 @@ struct Round {
     before: Moment,
     members: Arc<Members>,
     hashes: Vec<(NodeId, Hashed)>,
+    /// The hashes of members that give no samples.
+    of_etcd: Vec<(NodeId, Hashed)>,
 }
 
 impl Comparison {
@@ -184,18 +190,34 @@ impl Comparison {
                     let sample =
                         Sample { check: io.draw_id(), index, revision, of_compaction: false };
                     let survey = Survey::begin(io, facts.members(), Question::Sample(sample));
-                    Self::Hashing(Round { before, members, hashes: Vec::new() }, survey)
+                    let round = Round { before, members, hashes: Vec::new(), of_etcd: Vec::new() };
+                    Self::Hashing(round, survey)
                 }),
                 Self::Hashing(round, survey) => {
-                    round.hashes = hashes(io.node, round.before.revision, survey.wait(io)?);
+                    let (mut answers, revision) = (survey.wait(io)?, round.before.revision);
+                    let mut silent = Vec::new();
+                    answers.retain(|id, answer| {
+                        let is_etcd = facts.is_open()
+                            && matches!(answer, Err(TaskError::Call(CallError::NoAnswer)));
+                        silent.extend(is_etcd.then_some(*id));
+                        !is_etcd
+                    });
+                    round.hashes = hashes(io.node, revision, answers);
+                    let survey = Survey::begin(io, silent, Question::Hash(revision));
+                    Ok(Self::AskingEtcd(round.clone(), survey))
+                }
+                Self::AskingEtcd(round, survey) => {
+                    round.of_etcd = hashes(io.node, round.before.revision, survey.wait(io)?);
                     Ok(Self::Linearizing(round.clone(), io.run(Task::Linearize)))
                 }
                 Self::Linearizing(round, task) => io
                     .result(*task)?
                     .map(|_| Self::ReadingState(round.clone(), io.run(Task::ReportState))),
                 Self::ReadingState(round, task) => io.result(*task)?.map(|_| {
-                    let Round { before, members, hashes } = round.clone();
-                    let verdict = evaluate(before, Moment::of(facts), &hashes, &members);
+                    let Round { before, members, mut hashes, of_etcd } = round.clone();
+                    let after = Moment::of(facts);
+                    hashes.extend(comparable(before, after, &of_etcd));
+                    let verdict = evaluate(before, after, &hashes, &members);
                     Self::Raising(members, Raising::new(before, verdict, "found hash mismatch"))
                 }),
                 Self::Raising(members, raising) => {

@@ -81,6 +81,24 @@ pub(super) fn hashes(node: NodeId, revision: i64, answers: Answers) -> Vec<(Node
     answers.into_iter().filter_map(hash).collect()
 }
 
+/// The answers to `HashKV` that can be compared with the samples between these two moments.
+///
+/// `HashKV` does not wait for an index, so the member may lack a compaction. After a later
+/// compaction, it can answer with the hash that this has left. So only a hash with the leader's
+/// unchanged compacted revision proves anything.
+pub(super) fn comparable(
+    before: Moment,
+    after: Moment,
+    hashes: &[(NodeId, Hashed)],
+) -> Vec<(NodeId, Hashed)> {
+    let is_comparable = |hashed: &Hashed| {
+        hashed.compacted == before.compacted && after.compacted == before.compacted
+    };
+    let comparable = hashes.iter().filter(|(_, hashed)| is_comparable(hashed));
+    // etcd hashes at the requested revision or refuses. Before 3.6, it does not name the revision.
+    comparable.map(|&(id, hashed)| (id, Hashed { revision: before.revision, ..hashed })).collect()
+}
+
 /// Returns the contents of members that have hashed between two moments of the leader, and the
 /// members that differ.
 ///
@@ -150,6 +168,17 @@ mod tests {
             assert_eq!(named(&[INTACT, INTACT, other, other]), [3, 4]);
             assert_eq!(named(&[INTACT, INTACT, INTACT, other]), [4]);
         }
+    }
+
+    #[test]
+    fn a_hash_of_etcd_counts_only_without_a_compaction_in_between() {
+        let before = Moment { revision: 10, compacted: 3, replacements: 0 };
+        let counted = |compacted, hashed: Hashed| {
+            comparable(before, Moment { compacted, ..before }, &[(NodeId(1), hashed)])
+        };
+        assert_eq!(counted(3, Hashed { revision: 0, ..INTACT }), [(NodeId(1), INTACT)]);
+        assert!(counted(3, Hashed { compacted: 2, ..INTACT }).is_empty());
+        assert!(counted(10, INTACT).is_empty());
     }
 
     #[test]
