@@ -8,11 +8,12 @@ use core::mem;
 use core::time::Duration;
 
 use backend::{Fault, Records, Table};
+use bytes::Bytes;
 use machine::{Snapshot, StateMachine, Verdicts};
 use mvcc::Budget;
 use node::{Marker, Ticket, Verdict};
 use state::{Applied, Export, Halt, Machine, Published, Renewal, TokenChange};
-use units::{Entry, Index, LeaseId, Term, Time, planted};
+use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, planted};
 use upkeep::{Mark, Output, TaskError};
 use watch::Hub;
 
@@ -118,6 +119,10 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         marker(self.machine.published())
     }
 
+    fn floor(&self) -> Option<Position> {
+        self.machine.published().floor()
+    }
+
     /// A group ends when it takes too much memory, and at a mark, because upkeep needs the state
     /// directly after that entry.
     fn apply(
@@ -152,6 +157,15 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
 
     fn snapshot(&self) -> Snapshot {
         Box::new(Export::new(self.machine.published()))
+    }
+
+    fn snapshot_for(&self, context: &Self::Context, to: NodeId) -> Snapshot {
+        let state = self.machine.published();
+        if state.open_version().is_none() {
+            return self.snapshot();
+        }
+        context.snapshot_taken(to, state);
+        Box::new(OpenExport { records: Export::new(state), _state: Arc::clone(state) })
     }
 
     fn install(
@@ -284,6 +298,7 @@ impl<S> EtcdMachine<S> {
             compacted_before,
             proposals,
             tokens,
+            doubts: _,
             managed: _,
             tally: _,
         } = applied;
@@ -423,6 +438,18 @@ impl<S> EtcdMachine<S> {
             }
         }
         Ok(reads)
+    }
+}
+
+/// The records of an open state. They keep the state alive for [`Context::snapshot_taken`].
+struct OpenExport {
+    records: Export,
+    _state: Arc<Published>,
+}
+
+impl Records for OpenExport {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        self.records.next()
     }
 }
 

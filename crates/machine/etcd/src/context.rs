@@ -8,7 +8,7 @@ use core::time::Duration;
 use backend::Records;
 use node::{Marker, Ticket};
 use state::{Applied, Command, Compacted, Completion, Machine, Published, TokenChange};
-use units::{Entry, Revision, Term, Time};
+use units::{Entry, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::{LazyResponse, ReadRequest, StreamId};
 
@@ -57,6 +57,10 @@ pub trait Context<S> {
     ///
     /// When the member must stop.
     fn replace_with_copy(&self, current: &Marker) -> Result<Result<Machine, TaskError>, S>;
+
+    /// A snapshot of this open state was taken for a peer, which may need it in etcd's format. The
+    /// snapshot's records keep this `Arc` alive, so a `Weak` reference suffices to find the state.
+    fn snapshot_taken(&self, _to: NodeId, _published: &Arc<Published>) {}
 }
 
 /// Something that the context must do. It carries out effects in the order in which it receives

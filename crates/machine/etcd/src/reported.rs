@@ -10,12 +10,14 @@ pub(crate) struct ClusterFacts {
     members: Arc<Members>,
     alarms: Arc<Alarms>,
     versions: (Option<Version>, Option<Version>, Level),
+    open_version: Option<Version>,
 }
 
 impl ClusterFacts {
     pub(crate) fn of(state: &Published) -> Self {
         let (members, alarms) = (Arc::clone(&state.members), Arc::clone(&state.alarms));
-        Self { members, alarms, versions: (state.cluster_version, state.downgrade, state.level) }
+        let versions = (state.cluster_version, state.downgrade, state.level);
+        Self { members, alarms, versions, open_version: state.open_version() }
     }
 
     /// Whether a later state has other facts. States share what has not changed.
@@ -23,5 +25,6 @@ impl ClusterFacts {
         !Arc::ptr_eq(&self.members, &state.members)
             || !Arc::ptr_eq(&self.alarms, &state.alarms)
             || self.versions != (state.cluster_version, state.downgrade, state.level)
+            || self.open_version != state.open_version()
     }
 }

@@ -1,19 +1,19 @@
 //! Runs the suite of the contract on etcd's state machine.
 
 use std::cell::{Cell, RefCell};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use backend::{Backend, MemBackend, MemDisk, Records};
 use bytes::Bytes;
-use machine::Marker;
 use machine::suite::{self, Subject};
+use machine::{Marker, StateMachine};
 use machine_etcd::{Context, Effect, EtcdMachine};
 use mvcc::Budget;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
-use state::{Command, Halt, LeaseConfig, Level, Machine, Member, Published};
+use state::{Command, Halt, LeaseConfig, Level, Machine, Member, Published, Version};
 use units::{Entry, EntryKind, Index, NodeId, Term, Time};
 use upkeep::{Digest, TaskError};
 use watch::Hub;
@@ -46,6 +46,7 @@ struct InMemory {
     published: RefCell<Option<Arc<Published>>>,
     answers: RefCell<Vec<(u64, Bytes)>>,
     durable: Cell<Index>,
+    taken: RefCell<Vec<(NodeId, Weak<Published>)>>,
 }
 
 impl InMemory {
@@ -89,6 +90,10 @@ impl Context<Halt> for InMemory {
 
     fn replace_with_copy(&self, _: &Marker) -> Result<Result<Machine, TaskError>, Halt> {
         unreachable!("no upkeep runs that could request a repair");
+    }
+
+    fn snapshot_taken(&self, to: NodeId, published: &Arc<Published>) {
+        self.taken.borrow_mut().push((to, Arc::downgrade(published)));
     }
 }
 
@@ -186,4 +191,23 @@ fn commands() -> Vec<Command> {
 #[test]
 fn etcds_machine_passes_the_suite() {
     suite::run::<InMemory>();
+}
+
+#[test]
+fn only_the_snapshot_of_an_open_state_keeps_that_state_for_the_context() {
+    let mut member = InMemory::create();
+    let machine = member.open();
+    drop(machine.snapshot_for(member.context(), NodeId(2)));
+    assert!(member.taken.borrow().is_empty());
+
+    let version = Version { major: 3, minor: 6, patch: 0 };
+    state::open::seed(&*member.engine(), version).unwrap();
+    member.crash(machine, 0);
+    let machine = member.open();
+    let records = machine.snapshot_for(member.context(), NodeId(2));
+    drop((machine, member.published.take()));
+    let (to, state) = member.taken.take().remove(0);
+    assert_eq!((to, state.upgrade().unwrap().open_version()), (NodeId(2), Some(version)));
+    drop(records);
+    assert!(state.upgrade().is_none());
 }
