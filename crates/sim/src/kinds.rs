@@ -59,6 +59,8 @@ pub enum FaultKind {
     Mend,
     /// One link is restored.
     MendOne,
+    /// An operator reopens the cluster for etcd, or closes it.
+    Migrate,
     /// A section of a write to a log goes to the wrong place, without an error.
     Misdirect,
     /// A member is asked to transfer its leadership.
@@ -109,7 +111,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 45] = [
         Self::AddMember,
         Self::AddLearner,
         Self::ClientDies,
@@ -131,6 +133,7 @@ impl FaultKind {
         Self::LoseEngine,
         Self::Mend,
         Self::MendOne,
+        Self::Migrate,
         Self::Misdirect,
         Self::MoveLeader,
         Self::OldCopy,

@@ -47,6 +47,8 @@ pub(crate) struct Member {
     pub(crate) random: Random,
     /// The version and the highest level that its program supports.
     pub(crate) program: Common,
+    /// Whether it answers only the questions that etcd's protocol has.
+    pub(crate) answers_like_etcd: bool,
     /// The number of starts. Events of an earlier start are recognized by it, and dropped.
     pub(crate) incarnation: u64,
     pub(crate) running: Option<Running>,
@@ -148,6 +150,7 @@ impl Member {
             clock: Clock::new(uptime),
             random,
             program: NEWEST,
+            answers_like_etcd: false,
             incarnation: 0,
             running: None,
             offline: None,

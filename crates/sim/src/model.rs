@@ -10,6 +10,7 @@ mod users;
 mod uses;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
@@ -20,7 +21,8 @@ use proto::etcdserverpb::{
 };
 use proto::spliced::{RangeResponse, TxnResponse};
 use state::auth::Caller;
-use state::{Command, Outcome, Refusal};
+use state::open::{self, ClusterTransition};
+use state::{Command, Level, Members, Outcome, Refusal};
 use units::{Entry, EntryKind, Index};
 
 pub(crate) use keyspace::{Happened, Keyspace, within};
@@ -53,6 +55,12 @@ pub(crate) struct Model {
     pub(crate) corrupt: BTreeSet<u64>,
     /// The cluster's level. It decides which commands exist.
     level: u16,
+    /// Whether the cluster is open for etcd.
+    pub(crate) is_open: bool,
+    /// The entries that have closed or reopened the cluster.
+    floors: Vec<Index>,
+    /// The members before the newest entry that was meant to do so.
+    pub(crate) members: Arc<Members>,
     /// The revisions that could be read after each entry. The first item is the initial state.
     states: Vec<At>,
     /// The request ID and the result of each command.
@@ -80,6 +88,9 @@ impl Default for Model {
             users,
             corrupt: BTreeSet::new(),
             level: 0,
+            is_open: false,
+            floors: Vec::new(),
+            members: Arc::default(),
             states,
             ends: BTreeMap::new(),
         }
@@ -108,7 +119,12 @@ impl Model {
 
     /// Whether all members support commands about users.
     pub(crate) fn supports_users(&self) -> bool {
-        self.level >= 2
+        self.level >= 2 || self.is_open
+    }
+
+    /// The last entry up to this one that has closed or reopened the cluster.
+    pub(crate) fn floor_at(&self, index: Index) -> Option<Index> {
+        self.floors.iter().copied().rfind(|floor| *floor <= index)
     }
 
     /// The users and roles after the last entry.
@@ -203,7 +219,11 @@ impl Model {
         if let Some(request) = &command.cluster_version_set {
             let level = request.ver.split_once('+').map_or(0, |(_, level)| number(level));
             self.level = self.level.max(level);
+            self.is_open &= self.level == 0;
             return Ok(Outcome::Done);
+        }
+        if let Some(transition) = open::transition(command) {
+            return self.migrate(index, command, transition);
         }
         if let Some(request) = &command.alarm {
             return Ok(Outcome::Alarm(self.alarm(request)));
@@ -224,6 +244,24 @@ impl Model {
         }
     }
 
+    /// Closes or reopens the cluster.
+    fn migrate(&mut self, index: Index, command: &Command, transition: ClusterTransition) -> End {
+        let (expected, is_possible, opens) = match transition {
+            ClusterTransition::Finish => (open::finish(&self.members), self.level == 0, false),
+            ClusterTransition::Reopen(version) => {
+                let is_possible = self.level >= Level::MIGRATION.0 && self.corrupt.is_empty();
+                (open::reopen(&self.members, version), is_possible, true)
+            }
+        };
+        // The command names the members that its proposer has asked.
+        if !is_possible || expected.alarm != command.alarm {
+            return Err(Refusal::Unsupported);
+        }
+        (self.is_open, self.level) = (opens, if opens { 0 } else { Level::MIGRATION.0 });
+        self.floors.push(index);
+        Ok(Outcome::Done)
+    }
+
     /// Members have no quota, so CORRUPT is the only alarm.
     fn alarm(&mut self, request: &AlarmRequest) -> AlarmResponse {
         let id = request.member_id;
@@ -241,7 +279,9 @@ impl Model {
 
     fn manage(&mut self, index: Index, command: &Command) -> End {
         let mut users = self.users().clone();
-        let outcome = users.run(index, command)?;
+        // etcd numbers a token with the index before its entry.
+        let number = if self.level == 0 { index.previous() } else { index };
+        let outcome = users.run(number, command)?;
         self.users.push((index, users));
         Ok(outcome)
     }

@@ -66,6 +66,7 @@ impl World {
             | FaultKind::OldCopy
             | FaultKind::RotCopy => return self.impair(kind, one),
             FaultKind::Downgrade if runs => return self.downgrade(one),
+            FaultKind::Migrate if runs => self.migrate_at_random(one)?,
             FaultKind::Repair if runs => {
                 let id = *self.nemesis.pick(ids);
                 self.request_repair(one, id)?;

@@ -279,6 +279,11 @@ impl Parameters {
         } else if !self.kinds.iter().any(|kind| DAMAGE.contains(kind)) {
             let requests = [FaultKind::Repair, FaultKind::Downgrade, FaultKind::Downgrade];
             self.kinds.extend(requests.iter().filter(|_| random.permille(400)));
+            // An open cluster has only the newest programs.
+            if !self.mixed && random.permille(600) {
+                self.kinds.retain(|kind| *kind != FaultKind::Downgrade);
+                self.kinds.extend([FaultKind::Migrate; 3]);
+            }
         }
         Self { upkeep: Some(upkeep), ..self }
     }

@@ -26,6 +26,8 @@ impl From<state::Halt> for MemberStop {
         match halt {
             state::Halt::Fault(fault) => Self::Fault(fault.to_string()),
             state::Halt::TooOld { .. } => Self::TooOld,
+            // No simulated member proposes what only etcd applies.
+            halt @ state::Halt::Incompatible { .. } => Violation(halt.to_string()).into(),
         }
     }
 }

@@ -5,6 +5,7 @@
 mod healing;
 mod keyspace;
 mod members;
+mod migration;
 mod repairs;
 mod snapshots;
 mod versions;

@@ -5,6 +5,7 @@ mod checking;
 mod dispatch;
 mod effects;
 mod healing;
+mod migration;
 mod offline;
 mod pending;
 mod programs;

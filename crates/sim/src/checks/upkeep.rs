@@ -142,7 +142,8 @@ impl UpkeepChecks {
         Ok(())
     }
 
-    fn right_at(&mut self, checks: &Checks, index: Index) -> Arc<Published> {
+    /// The right state after this entry.
+    pub(crate) fn right_at(&mut self, checks: &Checks, index: Index) -> Arc<Published> {
         while self.reference.published().applied.index < index {
             let next = self.reference.published().applied.index.next();
             let entry = checks.committed(next).expect("a member has applied the entry");

@@ -47,6 +47,8 @@ pub(crate) enum Fact {
     Ready(Time),
     /// A repair has replaced its data with this state.
     Repaired(Arc<Published>),
+    /// As the leader, it sends the entries after `previous`, although it has applied later ones.
+    SendsApplied { previous: Index, applied: Index },
     /// Its upkeep has read the status of consensus, to choose learners, at this applied index.
     StatusRead(Index),
     /// It synced its log.

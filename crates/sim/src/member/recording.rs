@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Change, Consensus, Effect, Marker, Message, ReadTicket, Refused, Role, Status, WriteTicket,
+    Body, Change, Consensus, Effect, Marker, Message, ReadTicket, Refused, Role, Status,
+    WriteTicket,
 };
 use raftlog::{Fault, LogReader, RaftLog};
 use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Term, Time};
@@ -26,6 +27,10 @@ pub(super) struct RecordingConsensus {
     /// The latest term that it led, even if no effect has reported that yet.
     pub(super) led: Term,
     pub(super) committed: Index,
+    /// The last index that was reported to it as applied.
+    pub(super) applied: Index,
+    /// That index when it last had no effects. It has made all present effects since then.
+    pub(super) applied_when_idle: Index,
 }
 
 impl RecordingConsensus {
@@ -64,6 +69,16 @@ impl RecordingConsensus {
                 self.leads = leadership.role == Role::Leader;
             }
             Effect::InstallSnapshot { marker } => self.last = marker.position.index,
+            Effect::Send(Message {
+                term, body: Body::Append { previous, entries, .. }, ..
+            }) if !entries.is_empty() && previous.index < self.applied_when_idle => {
+                // The messages of a former leader can have waited for its log.
+                let status = self.machine.status();
+                if status.role == Role::Leader && *term == Some(status.term) {
+                    let (previous, applied) = (previous.index, self.applied_when_idle);
+                    self.facts.note(Fact::SendsApplied { previous, applied });
+                }
+            }
             _ => {}
         }
     }
@@ -107,6 +122,7 @@ impl Consensus for RecordingConsensus {
     }
 
     fn applied(&mut self, now: Time, index: Index) {
+        self.applied = index;
         self.machine.applied(now, index);
         self.look();
     }
@@ -149,8 +165,9 @@ impl Consensus for RecordingConsensus {
         if let Some(Effect::Apply { entries }) = &mut effect {
             self.distorter.distort(entries);
         }
-        if let Some(effect) = &effect {
-            self.note(effect);
+        match &effect {
+            Some(effect) => self.note(effect),
+            None => self.applied_when_idle = self.applied,
         }
         effect
     }

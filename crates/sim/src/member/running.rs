@@ -142,6 +142,8 @@ impl Running {
             leads: false,
             led: Term(0),
             committed: Index(0),
+            applied: begin.applied.position.index,
+            applied_when_idle: begin.applied.position.index,
         };
         let config = node::Config {
             id,
@@ -157,7 +159,10 @@ impl Running {
         let hub = Hub::new(watching, machine.revision(), Revision(machine.at().compacted));
         let (reader, log) = (opened.log.reader(), opened.log);
         let log = RecordingLog { log, facts: facts.clone() };
-        let orderer = Orderer::new(Node::new(config, begin, Box::new(consensus)));
+        let mut node = Node::new(config, begin, Box::new(consensus));
+        if let Some(position) = state.published().floor() {
+            node.handle(now, Event::Floor { position });
+        }
         let upkeep = parameters.upkeep.as_ref().map(|upkeep| {
             RunningUpkeep::new(now, (id, options.program, seed), upkeep, state.published())
         });
@@ -165,7 +170,7 @@ impl Running {
             machine,
             upkeep,
             distorter,
-            orderer: ThreadQueue::new(orderer.gathering_after(Duration::ZERO)),
+            orderer: ThreadQueue::new(Orderer::new(node).gathering_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
             applier: ThreadQueue::new(Applier::new(EtcdMachine::new(
                 state,

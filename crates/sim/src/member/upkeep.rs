@@ -49,6 +49,7 @@ impl RunningUpkeep {
             checks: parameters.checks,
             auto_repair: parameters.auto_repair,
             has_second_engine: true,
+            speaks_etcd: true,
         };
         let queue = ThreadQueue::new(Upkeep::new(now, config, state));
         Self { queue, copy: RefCell::default(), compactions: RefCell::default() }

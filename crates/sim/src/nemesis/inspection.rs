@@ -70,7 +70,9 @@ impl World {
             Some("publish a name")
         } else if state.downgrade.is_some() {
             Some("end the downgrade")
-        } else if (state.cluster_version, Some(state.level)) != (lowest_version, lowest_level) {
+        } else if state.open_version().is_none()
+            && (state.cluster_version, Some(state.level)) != (lowest_version, lowest_level)
+        {
             Some("raise the version and the level")
         } else if checks.learners.is_some() && !state.conf_state.learners.is_empty() {
             Some("promote a learner")

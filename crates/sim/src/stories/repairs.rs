@@ -15,7 +15,7 @@ use crate::world::World;
 impl Story {
     /// Makes a member's data wrong, with the commands that each distortion needs.
     #[track_caller]
-    fn diverges(&mut self, id: u64, by: Option<Distortion>) {
+    pub(super) fn diverges(&mut self, id: u64, by: Option<Distortion>) {
         self.put("a", "first");
         self.put("b", "second");
         self.catches_up(id);
@@ -37,7 +37,7 @@ impl Story {
     }
 
     #[track_caller]
-    fn is_named(&mut self, id: u64) {
+    pub(super) fn is_named(&mut self, id: u64) {
         self.until("the alarm names the member", |world| {
             world.checks.model.corrupt.iter().eq([&id])
         });

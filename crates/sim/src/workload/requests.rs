@@ -73,7 +73,7 @@ impl World {
     ) -> Result<(), Violation> {
         match wanted {
             // A member proposes a command only if it knows that all members support it.
-            ClientRequest::Write(command) if state::needed_by(&command) > self.level_at(node) => {
+            ClientRequest::Write(command) if !self.may_propose(node, &command) => {
                 self.note("command above the level refused");
                 self.is_refused(ticket)
             }
@@ -84,7 +84,7 @@ impl World {
                     username: user.into(),
                     auth_revision: revision,
                 });
-                let command = state::encode(&command);
+                let command = self.encode(node, &command);
                 let urgency = Urgency::Ordinary;
                 self.send_to_node(
                     node,

@@ -92,6 +92,11 @@ impl World {
             self.reply(to, from, encoded(OfflineRepair::answer(question)));
             return self.with_offline(to, |repair, now| repair.contacted(now, from.node));
         }
+        if self.members[&to].answers_like_etcd && question != Question::Version(()) {
+            let answer = self.answer_like_etcd(to, question)?;
+            self.reply(to, from, encoded(answer));
+            return Ok(());
+        }
         let id = QuestionId(self.events);
         self.tasks_of(to).questions.insert(id, from);
         self.send_to_upkeep(to, Event::Asked { id, question })
@@ -99,6 +104,9 @@ impl World {
 
     /// A member answers a question.
     pub(super) fn answer(&mut self, id: NodeId, question: QuestionId, answer: Option<Answer>) {
+        if self.tasks_of(id).migrations.remove(&question) {
+            return self.migration_ended(id, answer.as_ref());
+        }
         let caller = self.tasks_of(id).questions.remove(&question);
         self.reply(id, caller.expect("a question is answered once"), encoded(answer));
     }

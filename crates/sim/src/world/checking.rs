@@ -70,6 +70,7 @@ impl World {
             Fact::Published(published) => self.check_published(id, &published)?,
             Fact::Repaired(state) => self.check_repaired(id, &state)?,
             Fact::Ready(now) => leads_from(now, member, checks),
+            Fact::SendsApplied { previous, applied } => self.check_floor(id, previous, applied)?,
             Fact::StatusRead(applied) => self.tasks_of(id).chosen_at = applied,
             Fact::Synced => member.durable.synced(),
             Fact::Violates(violation) => return Err(violation.into()),
@@ -127,9 +128,12 @@ impl World {
 
     /// Checks applied entries. Their results must be those of the model.
     fn check_applied(&mut self, id: NodeId, applied: &Applied) -> Result<(), Violation> {
-        let Self { checks, members, .. } = self;
         let Applied { now, entries, events, before, completions, published } = applied;
-        entries.iter().try_for_each(|entry| checks.handed_out(entry))?;
+        for entry in entries {
+            self.tell_members_to_model(entry);
+            self.checks.handed_out(entry)?;
+        }
+        let Self { checks, members, .. } = self;
         let member = members.get_mut(&id).expect("the member exists");
         if !member.is_suspect {
             checks.events(*before, events, published.snapshot.revision())?;
@@ -159,6 +163,7 @@ impl World {
         }
         self.upkeep_checks.alarms(state)?;
         self.check_programs(state)?;
+        self.check_transitions(state)?;
         let alarms = |state: &Published| state.alarms.of(AlarmType::Corrupt).len();
         if self.newest_state.as_deref().map_or(0, alarms) < alarms(state) {
             self.note("alarm raised");

@@ -130,7 +130,7 @@ impl World {
         let ticket = self.clients.ticket();
         // The header may name a user already. `host` adds the ID in the same way.
         command.header.get_or_insert_default().id = ticket.0;
-        let (command, urgency) = (state::encode(&command), Urgency::Urgent);
+        let (command, urgency) = (self.encode(id, &command), Urgency::Urgent);
         self.send_to_node(id, Event::Propose { ticket, command, urgency, by_leader_of })
     }
 
@@ -151,6 +151,7 @@ impl World {
             return Ok(());
         }
         self.replace_program(id);
+        self.seed_joiner(id)?;
         let member = self.members.get_mut(&id).expect("the member exists");
         let power_off_in_start = member.power_off_in_start.take();
         if let Some(calls) = power_off_in_start {

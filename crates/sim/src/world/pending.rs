@@ -20,6 +20,8 @@ pub(super) struct Tasks {
     pub(super) tickets: BTreeMap<Ticket, TaskId>,
     /// The questions of peers that it has not answered.
     pub(super) questions: BTreeMap<QuestionId, Caller>,
+    /// The operator's requests to close or reopen the cluster that it has not answered.
+    pub(super) migrations: BTreeSet<QuestionId>,
     /// The task that waits for a copy, with the sender and the header.
     pub(super) receiving: Option<(TaskId, NodeId, Bytes)>,
     /// The copy that has arrived.

@@ -16,17 +16,25 @@ use crate::workload::setup;
 /// The version before the newest one.
 const FORMER: Version = Version { major: 3, minor: 6, patch: 0 };
 
-/// Older programs.
-const OLDER: [CommonVersion; 3] = [
-    CommonVersion { version: FORMER, level: Level::FIRST },
-    CommonVersion { level: Level::FIRST, ..NEWEST },
-    CommonVersion { level: Level(1), ..NEWEST },
+/// Older programs, the oldest first. A run has those of one row. No cluster of etcdd has the former
+/// version at the first level, because that combination stands for etcd's rules of that version.
+const OLDER: [[CommonVersion; 2]; 2] = [
+    [CommonVersion { level: Level::FIRST, ..NEWEST }, CommonVersion { level: Level(1), ..NEWEST }],
+    [
+        CommonVersion { version: FORMER, level: Level(1) },
+        CommonVersion { level: Level(1), ..NEWEST },
+    ],
 ];
 
 impl World {
     /// The commands in the founders' log. If all members have the newest program, clients find
     /// users and roles. Otherwise the administrator creates them when the level allows it.
     pub(super) fn former_commands(&self) -> Vec<Command> {
+        let [oldest, _] = self.older_programs();
+        // A leader sets the first level if it misses the answers about levels.
+        if self.parameters.mixed && oldest.version == FORMER {
+            return vec![oldest.command()];
+        }
         if !self.parameters.users || self.parameters.mixed {
             return Vec::new();
         }
@@ -37,8 +45,13 @@ impl World {
     pub(super) fn draw_program(&mut self, id: NodeId) {
         let mut random = self.root.stream("program", id.0);
         if self.parameters.mixed && random.permille(500) {
-            self.members.get_mut(&id).expect("the member exists").program = *random.pick(&OLDER);
+            let older = self.older_programs();
+            self.members.get_mut(&id).expect("the member exists").program = *random.pick(&older);
         }
+    }
+
+    fn older_programs(&self) -> [CommonVersion; 2] {
+        *self.root.stream("older programs", 0).pick(&OLDER)
     }
 
     /// Gives some members a newer program when they restart, and all the former one during a

@@ -65,14 +65,11 @@ impl World {
             Task::Linearize => self.wait_for_node((id, task), |ticket| Event::Read { ticket })?,
             Task::Promote(learner) => self.promote(id, task, learner)?,
             Task::Propose { mut command, urgency, by_leader_of } => {
+                let Some(state) = self.published_at(id) else { return Ok(()) };
                 self.wait_for_node((id, task), |ticket| {
                     command.header.get_or_insert_default().id = ticket.0;
-                    Event::Propose {
-                        ticket,
-                        command: state::encode(&command),
-                        urgency,
-                        by_leader_of,
-                    }
+                    let command = state.encode(&command);
+                    Event::Propose { ticket, command, urgency, by_leader_of }
                 })?;
             }
             Task::ReceiveCopy { from, header } => {

@@ -1,0 +1,174 @@
+//! Scenarios about reopening a cluster for etcd, and closing it.
+
+use std::time::Duration;
+
+use state::open::ClusterTransition;
+use state::{Level, MemberChange, Version};
+use units::NodeId;
+
+use super::{Story, count, with_upkeep};
+use crate::member::described;
+use crate::member::distortion::Distortion;
+use crate::parameters::Parameters;
+use crate::part::ConsensusPart;
+use crate::workload::setup;
+use crate::world::World;
+
+const VERSION: Version = Version { major: 3, minor: 5, patch: 0 };
+
+const REOPEN: ClusterTransition = ClusterTransition::Reopen(VERSION);
+const FINISH: ClusterTransition = ClusterTransition::Finish;
+
+const OUTCOMES: [&str; 3] = ["migration done", "migration prevented", "migration refused"];
+
+/// Whether all members run, and have this level and this open version.
+fn all_have(world: &World, level: Level, version: Option<Version>) -> bool {
+    world.ids().iter().all(|id| {
+        let state = world.members[id].running.as_ref().map(|it| it.machine.published());
+        state.is_some_and(|state| (state.level, state.open_version()) == (level, version))
+    })
+}
+
+fn is_open(world: &World) -> bool {
+    all_have(world, Level::FIRST, Some(VERSION))
+}
+
+fn is_closed(world: &World) -> bool {
+    all_have(world, Level::NEWEST, None)
+}
+
+impl Story {
+    /// Starts three members, and waits until their level is the newest.
+    fn closed(part: ConsensusPart) -> Self {
+        let mut story = Self::like(Parameters { part, ..with_upkeep(3) });
+        story.until("the level is the newest", is_closed);
+        story
+    }
+
+    /// The same, and reopens the cluster. Also returns a follower.
+    fn reopened(part: ConsensusPart) -> (Self, u64) {
+        let mut story = Self::closed(part);
+        let follower = story.leader() % 3 + 1;
+        assert_eq!(story.migrates(follower, REOPEN), "migration done");
+        assert!(is_open(&story.0), "the answer waits for all members");
+        (story, follower)
+    }
+
+    /// Requests a transition, and returns its outcome.
+    #[track_caller]
+    fn migrates(&mut self, by: u64, transition: ClusterTransition) -> &'static str {
+        let before = OUTCOMES.map(|outcome| (outcome, self.count(outcome)));
+        let outcome = |world: &World| {
+            before.into_iter().find(|(outcome, times)| count(world, outcome) > *times)
+        };
+        self.sound(|world| world.migrate(NodeId(by), transition));
+        self.until("the operator has an answer", |world| outcome(world).is_some());
+        outcome(&self.0).expect("the operator has an answer").0
+    }
+}
+
+#[test]
+fn a_reopened_cluster_stays_open_until_it_is_finished() {
+    let (mut story, follower) = Story::reopened(ConsensusPart::Raft);
+    story.command(setup().remove(0));
+    assert_eq!(story.count("command above the level refused"), 0, "users need no level");
+    story.passes(Duration::from_secs(10));
+    assert!(is_open(&story.0));
+    assert_eq!(story.migrates(follower, FINISH), "migration done");
+    assert!(is_closed(&story.0));
+}
+
+#[test]
+fn a_repeated_request_succeeds_without_an_entry() {
+    let (mut story, follower) = Story::reopened(ConsensusPart::Raft);
+    assert_eq!(story.migrates(follower, REOPEN), "migration done");
+    let other = ClusterTransition::Reopen(Version { minor: 6, ..VERSION });
+    assert_eq!(story.migrates(follower, other), "migration prevented");
+    assert_eq!(story.migrates(follower, FINISH), "migration done");
+    assert_eq!(story.migrates(follower, FINISH), "migration done");
+    assert_eq!((story.count("cluster reopened"), story.count("cluster closed")), (1, 1));
+}
+
+#[test]
+fn only_one_request_runs_at_a_time() {
+    let mut story = Story::closed(ConsensusPart::Raft);
+    story.sound(|world| world.migrate(NodeId(1), REOPEN));
+    assert_eq!(story.migrates(1, REOPEN), "migration refused");
+    story.until_next("migration done");
+}
+
+#[test]
+fn an_unknown_version_or_a_silent_member_prevents_reopening() {
+    let mut story = Story::closed(ConsensusPart::Raft);
+    let leader = story.leader();
+    let unknown = ClusterTransition::Reopen(Version { minor: 3, ..VERSION });
+    assert_eq!(story.migrates(leader, unknown), "migration prevented");
+    story.crash(leader % 3 + 1);
+    assert_eq!(story.migrates(leader, REOPEN), "migration prevented");
+    assert_eq!(story.count("cluster reopened"), 0);
+}
+
+#[test]
+fn a_member_that_runs_etcd_prevents_finishing() {
+    let (mut story, follower) = Story::reopened(ConsensusPart::Raft);
+    let leader = story.leader();
+    story.0.member(NodeId(follower)).answers_like_etcd = true;
+    assert_eq!(story.migrates(leader, FINISH), "migration prevented");
+    assert!(is_open(&story.0));
+    story.0.member(NodeId(follower)).answers_like_etcd = false;
+    assert_eq!(story.migrates(leader, FINISH), "migration done");
+}
+
+/// The log still has all entries, so only the floor leads to a snapshot.
+#[test]
+fn a_joiner_gets_a_snapshot_instead_of_entries_below_the_floor() {
+    for part in [ConsensusPart::Raft, ConsensusPart::Raftrs] {
+        let (mut story, _) = Story::reopened(part);
+        story.put("key", "value");
+        story.passes(Duration::from_secs(1));
+        (1..=3).for_each(|id| story.crash(id));
+        (1..=3).for_each(|id| story.restart(id));
+        story.put("key", "other");
+        let (leader, id) = (NodeId(story.leader()), NodeId(4));
+        let snapshots = story.count("snapshot installed");
+        story.0.make(id);
+        story.restart(id.0);
+        assert_eq!(story.count("joiner seeded"), 1);
+        story.sound(|world| world.propose_change(leader, &MemberChange::Add(described(id))));
+        story.catches_up(id.0);
+        assert!(story.count("snapshot installed") > snapshots);
+        assert_eq!(story.migrates(id.0, FINISH), "migration done");
+        assert!(is_closed(&story.0));
+    }
+}
+
+#[test]
+fn a_transition_survives_a_power_failure_of_all_members() {
+    let mut story = Story::closed(ConsensusPart::Raft);
+    let transitions: [(_, _, fn(&World) -> bool); 2] =
+        [(REOPEN, "cluster reopened", is_open), (FINISH, "cluster closed", is_closed)];
+    for (transition, applied, is_reached) in transitions {
+        let leader = NodeId(story.leader());
+        story.sound(|world| world.migrate(leader, transition));
+        story.until_next(applied);
+        (1..=3).for_each(|id| story.crash(id));
+        (1..=3).for_each(|id| story.restart(id));
+        story.put("key", applied);
+        story.until("all members have applied the transition", is_reached);
+    }
+}
+
+#[test]
+fn the_leader_finds_wrong_data_in_etcd_and_nothing_is_repaired() {
+    let (mut story, follower) = Story::reopened(ConsensusPart::Raft);
+    story.0.member(NodeId(follower)).answers_like_etcd = true;
+    story.put("key", "value");
+    story.passes(Duration::from_secs(3));
+    assert!(story.count("keyspace hashed like etcd") > 0);
+    story.diverges(follower, Some(Distortion::WrongValue));
+    story.is_named(follower);
+    story.passes(Duration::from_secs(3));
+    assert_eq!((story.count("repair succeeded"), story.count("repair failed")), (0, 0));
+    story.sound(|world| world.request_repair(NodeId(1), NodeId(follower)));
+    story.until_next("repair failed");
+}

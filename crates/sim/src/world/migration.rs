@@ -1,0 +1,143 @@
+//! Clusters that are open for etcd: an operator reopens and closes them.
+//!
+//! etcd itself is not simulated. A scenario can let a member answer questions like etcd.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use state::open::{ClusterTransition, seed, transition};
+use state::read::hash_kv;
+use state::{Command, Published};
+use units::{Entry, EntryKind, Index, NodeId, Revision};
+use upkeep::question::{Answer, Question};
+use upkeep::{Event, QuestionId, RequestError};
+
+use super::World;
+use crate::checks::{Violation, ensure};
+use crate::member::NEWEST;
+use crate::stop::fault;
+
+impl World {
+    /// Sends `etcdctl migrate finish` or `etcdctl migrate reopen` to a member.
+    pub(crate) fn migrate(
+        &mut self,
+        by: NodeId,
+        transition: ClusterTransition,
+    ) -> Result<(), Violation> {
+        self.log.add(self.now, || format!("{by} is asked for {transition:?}"));
+        // The ids of questions count upwards.
+        let id = QuestionId(u64::MAX - self.clients.ticket().0);
+        self.tasks_of(by).migrations.insert(id);
+        self.send_to_upkeep(by, Event::Migrate { id, transition })
+    }
+
+    /// Requests either transition. The cluster is reopened for the newest version, because the
+    /// model has only its rules.
+    pub(crate) fn migrate_at_random(&mut self, by: NodeId) -> Result<(), Violation> {
+        let reopens = self.nemesis.permille(600);
+        let reopen = ClusterTransition::Reopen(NEWEST.version);
+        self.migrate(by, if reopens { reopen } else { ClusterTransition::Finish })
+    }
+
+    pub(super) fn migration_ended(&mut self, id: NodeId, answer: Option<&Answer>) {
+        self.log.add(self.now, || format!("{id} answers the operator with {answer:?}"));
+        self.note(match answer {
+            Some(Answer::Done(())) => "migration done",
+            Some(Answer::Prevented(_)) => "migration prevented",
+            Some(Answer::Refused(_)) => "migration refused",
+            _ => unreachable!("an operator cannot get {answer:?}"),
+        });
+    }
+
+    /// Before its first start, a member that joins an open cluster notes that in its engine.
+    pub(super) fn seed_joiner(&mut self, id: NodeId) -> Result<(), Violation> {
+        let member = &self.members[&id];
+        let version = self.newest_state.as_ref().and_then(|state| state.open_version());
+        let Some(version) = version.filter(|_| member.incarnation == 0) else { return Ok(()) };
+        let seeded = member.disk.open_engine().and_then(|engine| fault(seed(&engine, version)));
+        self.note("joiner seeded");
+        seeded.map_err(|stop| Violation(format!("{id} cannot be seeded: {stop:?}")))
+    }
+
+    /// The state of a member, if it runs.
+    pub(super) fn published_at(&self, id: NodeId) -> Option<Arc<Published>> {
+        Some(self.members.get(&id)?.running.as_ref()?.machine.published())
+    }
+
+    /// Whether a member proposes this command for a client.
+    pub(crate) fn may_propose(&self, id: NodeId, command: &Command) -> bool {
+        match self.published_at(id).filter(|state| state.open_version().is_some()) {
+            Some(open) => open.forbids(command).is_none(),
+            None => state::needed_by(command) <= self.level_at(id),
+        }
+    }
+
+    /// Encodes a command as this member does.
+    pub(crate) fn encode(&self, id: NodeId, command: &Command) -> Bytes {
+        self.published_at(id).map_or_else(|| state::encode(command), |it| it.encode(command))
+    }
+
+    /// The answer of etcd to a question other than that for its version.
+    pub(super) fn answer_like_etcd(
+        &mut self,
+        id: NodeId,
+        question: Question,
+    ) -> Result<Option<Answer>, Violation> {
+        let Question::Hash(revision) = question else { return Ok(None) };
+        if self.members[&id].is_suspect {
+            self.upkeep_checks.suspect_hashed(id);
+        }
+        self.note("keyspace hashed like etcd");
+        let hashed =
+            self.read(id, |it| fault(hash_kv(&it.machine.published(), Revision(revision))));
+        Ok(hashed?.map(|hashed| match hashed {
+            Ok(hashed) => Answer::Hashed(hashed.into()),
+            Err(refusal) => RequestError::Refused(refusal).into(),
+        }))
+    }
+
+    /// The model does not execute membership changes, but a transition depends on the members.
+    pub(super) fn tell_members_to_model(&mut self, entry: &Entry) {
+        let is_next = self.checks.model.at(entry.index).is_none();
+        if is_next
+            && entry.kind == EntryKind::Normal
+            && state::decode(entry.data.clone()).is_ok_and(|command| transition(&command).is_some())
+        {
+            let before = self.upkeep_checks.right_at(&self.checks, entry.index.previous());
+            self.checks.model.members = Arc::clone(&before.members);
+        }
+    }
+
+    /// A leader must send no entry up to the floor that it has applied.
+    pub(super) fn check_floor(
+        &self,
+        id: NodeId,
+        previous: Index,
+        applied: Index,
+    ) -> Result<(), Violation> {
+        let floor = self.checks.model.floor_at(applied).unwrap_or_default();
+        ensure!(previous >= floor, "{id} sends entries after {previous}, below its floor {floor}");
+        Ok(())
+    }
+
+    /// Checks the newest state of the cluster. It must be open exactly if the model is, and only
+    /// reopening may lower its level.
+    pub(super) fn check_transitions(&mut self, state: &Published) -> Result<(), Violation> {
+        let (model, index) = (&self.checks.model, state.applied.index);
+        let found = (state.open_version().is_some(), state.floor().map(|floor| floor.index));
+        let expected = (model.is_open, model.floor_at(index));
+        ensure!(found == expected, "openness and floor at {index} are {found:?}, not {expected:?}");
+        let Some(former) = self.newest_state.clone() else { return Ok(()) };
+        let has_changed = former.floor() != state.floor();
+        ensure!(
+            former.level <= state.level || has_changed && found.0,
+            "the level falls from {} to {} at {index}",
+            former.level,
+            state.level
+        );
+        if has_changed {
+            self.note(if found.0 { "cluster reopened" } else { "cluster closed" });
+        }
+        Ok(())
+    }
+}
