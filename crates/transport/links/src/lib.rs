@@ -7,9 +7,10 @@
 //!   send_snapshot ──► Departing ──► pieces, at a bounded rate ──► Arrivals ──► Sink
 //! ```
 //!
-//! `transport-grpc` and `transport-quic` pass the calls of a [`Transport`](transport::Transport)
-//! and everything they receive to this crate. They get batches of frames, verdicts about callers
-//! and pieces of snapshots to send. Each of them adds only how it connects and how it encodes.
+//! `transport-grpc`, `transport-quic` and `transport-etcd` pass the calls of a
+//! [`Transport`](transport::Transport) and everything they receive to this crate. They get batches
+//! of frames, verdicts about callers and pieces of snapshots to send. Each of them adds only how it
+//! connects and how it encodes.
 //!
 //! # Invariants
 //!
@@ -19,7 +20,8 @@
 //!   outcome.
 //! - A request and a snapshot have exactly one result, however they end.
 //! - A snapshot counts as arrived only if the receiver finds the length and checksum that the
-//!   sender computed, and the receiver's sink accepted it.
+//!   sender computed, and the receiver's sink accepted it. etcd's protocol has neither length nor
+//!   checksum, and only marks the end.
 //! - Nothing from a member of another cluster, from a removed member or for another member reaches
 //!   the sink.
 //!

@@ -7,6 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -253,6 +255,23 @@ impl<D: Dialer> IncomingSnapshots<D> {
         taken.await.unwrap_or_else(|error| Err(UnreadableSnapshot(error.to_string())))
     }
 
+    /// Like [`receive`](Self::receive), for a protocol that sends neither length nor checksum. The
+    /// stream must yield an error if the sender has not marked the end of the content.
+    ///
+    /// # Errors
+    ///
+    /// When the stream fails, or when the sink rejected the snapshot.
+    pub async fn receive_without_checksum(
+        &self,
+        from: NodeId,
+        header: Bytes,
+        content: BoxStream<'static, Result<Bytes, UnreadableSnapshot>>,
+    ) -> Result<(), UnreadableSnapshot> {
+        let mut pieces = Summing { sum: Sum::of_header(&header), header: Some(header), content };
+        let next = async move || pieces.next_piece().await;
+        self.receive(from, next).await
+    }
+
     fn turn(&self, peer: NodeId) -> Result<Turn, UnreadableSnapshot> {
         let mut from = self.from.lock();
         if from.len() == ARRIVALS_MAX || !from.insert(peer) {
@@ -261,6 +280,26 @@ impl<D: Dialer> IncomingSnapshots<D> {
             )));
         }
         Ok(Turn { from: Arc::clone(&self.from), peer })
+    }
+}
+
+/// Makes pieces of a snapshot that arrives without them.
+struct Summing {
+    header: Option<Bytes>,
+    content: BoxStream<'static, Result<Bytes, UnreadableSnapshot>>,
+    sum: Sum,
+}
+
+impl Summing {
+    async fn next_piece(&mut self) -> Result<Option<Piece>, UnreadableSnapshot> {
+        if let Some(header) = self.header.take() {
+            return Ok(Some(Piece::Header(header)));
+        }
+        let Some(content) = self.content.next().await.transpose()? else {
+            return Ok(Some(Piece::End { bytes: self.sum.bytes, checksum: self.sum.checksum }));
+        };
+        self.sum.add(&content);
+        Ok(Some(Piece::Content(content)))
     }
 }
 
