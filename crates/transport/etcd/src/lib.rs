@@ -1,1 +1,48 @@
 //! etcd's protocol between members, for clusters in which some members run etcd.
+//!
+//! ```text
+//!   send ──► a lane ──► the body of the peer's GET /raft/stream/…, or else POST /raft
+//!   this member's GET /raft/stream/…, and the peer's POST /raft ──► Sink::frame
+//!   call ──► /leases, /leases/internal, /members/promote/…, /members/hashkv, /version
+//!   send_snapshot ──► POST /raft/snapshot ──► Sink::snapshot
+//! ```
+//!
+//! [`Etcd`] speaks the protocol over HTTP/1.1. A [`Prober`] finds out which program a peer runs.
+//! [`Mixed`] uses both to choose the protocol for each peer.
+//!
+//! Unlike other transports, this one reads frames and questions, because it translates them. As in
+//! etcd, all messages except appends share one stream, so a large proposal can delay a heartbeat.
+//!
+//! # Invariants
+//!
+//! - While the cluster is closed, nothing is sent or accepted in etcd's protocol.
+//! - A message whose form stops etcd is not sent. Neither is an append from below the floor.
+//! - Only a removed member gets the status 403 or 410, because etcd exits when it gets them.
+//! - Every length and count that a peer sends is checked before memory is reserved for it.
+//! - A snapshot that cannot be read to its end never looks complete to its receiver.
+//!
+//! # What it does not know
+//!
+//! The contents of entries and of snapshots.
+//!
+//! # Where to start
+//!
+//! [`Etcd`], then the modules `sending`, `receiving` and `routes`.
+
+mod connection;
+mod etcd;
+mod link;
+mod message;
+mod mixed;
+mod probe;
+mod questions;
+mod receiving;
+mod routes;
+mod sending;
+mod snapshot;
+mod stream;
+mod wire;
+
+pub use self::etcd::Etcd;
+pub use self::mixed::Mixed;
+pub use self::probe::{ProbeError, Probed, Prober};

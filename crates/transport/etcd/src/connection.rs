@@ -1,0 +1,135 @@
+//! An outgoing HTTP/1.1 connection to a peer.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::http::request::Builder;
+use axum::http::{Response, StatusCode, Uri, header};
+use bytes::Bytes;
+use hyper::client::conn::http1::{self, SendRequest};
+use tls::{Connector, Settings, innermost};
+use tokio::task::JoinSet;
+use tower_service::Service;
+use urls::{Target, Url};
+
+/// The longest answer that is read whole. The longest ones list the members of a cluster.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// The most bytes of an answer that are shown in a message. etcd's errors have one short line.
+const SHOWN_BYTES_MAX: usize = 256;
+
+/// A connector for etcd's protocol. It does not offer HTTP/2, because that leads to the client API
+/// on the peer port of etcd 3.4 and 3.5.
+pub(crate) fn connector(
+    security: &Settings,
+    timeout: Duration,
+    local_address: Option<IpAddr>,
+) -> Connector {
+    Connector::new(security, &[b"http/1.1"])
+        .with_connect_timeout(timeout)
+        .with_local_address(local_address)
+}
+
+/// Why there is no connection.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DialError {
+    /// No server has accepted the connection in time.
+    #[error("{0}")]
+    Absent(String),
+    /// A server has accepted the connection, but the handshake failed.
+    #[error("{0}")]
+    Handshake(String),
+}
+
+/// A connection that carries one request at a time. Dropping it closes the socket.
+pub(crate) struct Connection {
+    sender: SendRequest<Body>,
+    host: String,
+    _task: JoinSet<hyper::Result<()>>,
+}
+
+impl Connection {
+    pub(crate) async fn open(connector: &Connector, url: &str) -> Result<Self, DialError> {
+        let (mut connector, uri) = route(connector, url).map_err(DialError::Absent)?;
+        let host = uri.authority().map(ToString::to_string).unwrap_or_default();
+        let stream = connector.call(uri).await.map_err(|error| {
+            let why = error.to_string();
+            // The connector's errors begin as those of Go do, if they precede the handshake.
+            if why.starts_with("dial ") {
+                DialError::Absent(why)
+            } else {
+                DialError::Handshake(why)
+            }
+        })?;
+        let (sender, connection) = http1::handshake::<_, Body>(stream)
+            .await
+            .map_err(|error| DialError::Handshake(innermost(&error)))?;
+        let mut task = JoinSet::new();
+        // An error of the connection also fails the request that uses it.
+        task.spawn(connection);
+        Ok(Self { sender, host, _task: task })
+    }
+
+    /// Waits until the connection can take a request. Returns `false` if it is closed.
+    pub(crate) async fn is_usable(&mut self) -> bool {
+        self.sender.ready().await.is_ok()
+    }
+
+    /// Sends a request, and waits for the head of the response.
+    pub(crate) async fn send(
+        &mut self,
+        request: Builder,
+        body: Body,
+    ) -> Result<Response<Body>, String> {
+        let request = request.header(header::HOST, self.host.as_str()).body(body);
+        let request = request.map_err(|error| error.to_string())?;
+        self.sender.ready().await.map_err(|error| innermost(&error))?;
+        let response = self.sender.send_request(request).await;
+        Ok(response.map_err(|error| innermost(&error))?.map(Body::new))
+    }
+
+    /// Sends a request, and reads the whole response.
+    pub(crate) async fn exchange(&mut self, request: Builder, body: Body) -> Result<Reply, String> {
+        let response = self.send(request, body).await?;
+        Reply::read(response).await
+    }
+}
+
+/// The connector and the URI for a peer's URL.
+fn route(connector: &Connector, url: &str) -> Result<(Connector, Uri), String> {
+    let Target { uri, socket } = Target::parse(url, false)?;
+    let mut connector = connector.clone();
+    if let Some(path) = socket {
+        // The path in the URL may contain escapes.
+        let path = url.parse::<Url>().map_or(path, |url| url.host().to_owned());
+        connector = connector.with_unix_socket(path);
+    }
+    Ok((connector, uri.parse::<Uri>().map_err(|error| error.to_string())?))
+}
+
+/// A whole response.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub(crate) status: StatusCode,
+    pub(crate) body: Bytes,
+}
+
+impl Reply {
+    pub(crate) async fn read(response: Response<Body>) -> Result<Self, String> {
+        let status = response.status();
+        let body = to_bytes(response.into_body(), REPLY_BYTES_MAX).await;
+        Ok(Self { status, body: body.map_err(|error| innermost(&error))? })
+    }
+
+    /// The beginning of the body as text, without the line feed that ends etcd's errors.
+    pub(crate) fn text(&self) -> String {
+        let shown = &self.body[..self.body.len().min(SHOWN_BYTES_MAX)];
+        String::from_utf8_lossy(shown).trim_end().to_owned()
+    }
+
+    /// Describes a response that the request did not expect.
+    pub(crate) fn unexpected(&self) -> String {
+        format!("unexpected http status {}: {:?}", self.status, self.text())
+    }
+}

@@ -1,0 +1,204 @@
+//! The state that all directions share: which peers are served, and the connections to each.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::http::request::Builder;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tls::Connector;
+use tokio::sync::{Semaphore, mpsc, watch};
+use transport::Standing;
+use units::NodeId;
+
+use crate::connection::{Connection, Reply};
+use crate::stream::StreamKind;
+use crate::wire;
+
+/// The most requests to one peer that are sent at the same time. Each needs a connection of its
+/// own. With a round trip of 10 ms, they renew 6,400 leases a second.
+const CONNECTIONS_MAX: usize = 64;
+
+/// How long an idle connection is used again. etcd closes it after five seconds, and a request
+/// that is sent at that moment is lost.
+const IDLE_MAX: Duration = Duration::from_secs(3);
+
+/// Why nothing is sent in a closed cluster.
+pub(crate) const CLOSED: &str = "the cluster is closed for etcd";
+
+pub(crate) type LocalMember = links::LocalMember<Dialer>;
+pub(crate) type PeerLink = links::PeerLink<Dialer>;
+pub(crate) type Peers = links::Peers<Dialer>;
+
+/// Connects to peers, and knows which of them are to be connected.
+pub(crate) struct Dialer {
+    pub(crate) connector: Connector,
+    pub(crate) routing: watch::Sender<Routing>,
+}
+
+impl links::Dialer for Dialer {
+    type Kept = Arc<PeerConnections>;
+}
+
+impl Dialer {
+    /// `None` until the member has started.
+    pub(crate) fn standing(&self) -> Option<Standing> {
+        self.routing.borrow().standing
+    }
+
+    /// The version that this member reports, if the cluster is open.
+    pub(crate) fn open_at(&self) -> Option<[u16; 3]> {
+        self.standing()?.open_at
+    }
+
+    /// Waits until the condition holds.
+    pub(crate) async fn until(&self, condition: impl FnMut(&Routing) -> bool + Send) {
+        let mut routing = self.routing.subscribe();
+        // This fails only without a sender, and `self` is one.
+        drop(routing.wait_for(condition).await);
+    }
+}
+
+/// With which members this member speaks etcd's protocol.
+#[derive(Default)]
+pub(crate) struct Routing {
+    pub(crate) standing: Option<Standing>,
+    /// All peers, whichever program they run.
+    pub(crate) peers: BTreeSet<NodeId>,
+    /// The peers that run etcd.
+    pub(crate) etcd_peers: BTreeSet<NodeId>,
+    /// The admitted callers that are not among the peers.
+    pub(crate) strangers: BTreeSet<NodeId>,
+}
+
+impl Routing {
+    pub(crate) fn is_open(&self) -> bool {
+        self.standing.is_some_and(|standing| standing.open_at.is_some())
+    }
+
+    /// Whether this member reads the streams of the other one.
+    pub(crate) fn dials(&self, id: NodeId) -> bool {
+        self.is_open() && (self.etcd_peers.contains(&id) || self.strangers.contains(&id))
+    }
+
+    /// Whether this is another member that has not been removed.
+    pub(crate) fn knows(&self, id: NodeId) -> bool {
+        self.peers.contains(&id) || self.strangers.contains(&id)
+    }
+}
+
+/// The connections on which this member writes to one peer.
+pub(crate) struct PeerConnections {
+    /// The streams that the peer has opened, by `StreamKind as usize`.
+    writers: Mutex<[Option<mpsc::Sender<Bytes>>; StreamKind::ALL.len()]>,
+    /// Connections for further requests, each with the end of its latest one.
+    idle: Mutex<Vec<(Instant, Connection)>>,
+    /// A permit for each question. Messages need none, so that they never wait for questions.
+    pub(crate) questions: Semaphore,
+}
+
+impl Default for PeerConnections {
+    fn default() -> Self {
+        let questions = Semaphore::new(CONNECTIONS_MAX);
+        Self { writers: Mutex::default(), idle: Mutex::default(), questions }
+    }
+}
+
+impl PeerConnections {
+    /// Uses a new stream. The former one of its kind ends.
+    pub(crate) fn attach(&self, kind: StreamKind, writer: mpsc::Sender<Bytes>) {
+        self.writers.lock()[kind as usize] = Some(writer);
+    }
+
+    /// Ends this stream, unless another one has replaced it.
+    pub(crate) fn detach(&self, kind: StreamKind, writer: &mpsc::Sender<Bytes>) {
+        self.writers.lock()[kind as usize].take_if(|current| current.same_channel(writer));
+    }
+
+    /// The stream of this kind, if the peer reads one.
+    pub(crate) fn writer(&self, kind: StreamKind) -> Option<mpsc::Sender<Bytes>> {
+        self.writers.lock()[kind as usize].clone().filter(|writer| !writer.is_closed())
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        let mut idle = self.idle.lock();
+        idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
+        idle.pop().map(|(_, connection)| connection)
+    }
+
+    fn keep_idle(&self, connection: Connection) {
+        let mut idle = self.idle.lock();
+        if idle.len() < CONNECTIONS_MAX {
+            idle.push((Instant::now(), connection));
+        }
+    }
+}
+
+/// Why a request has no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExchangeError {
+    /// The peer has not received the request.
+    #[error("{0}")]
+    Unsent(String),
+    /// The peer may have acted on the request.
+    #[error("{0}")]
+    Unanswered(String),
+}
+
+/// Opens a new connection to the peer.
+pub(crate) async fn dial(line: &PeerLink) -> Result<Connection, String> {
+    line.attempt(dial_current_url(line)).await
+}
+
+async fn dial_current_url(line: &PeerLink) -> Result<Connection, String> {
+    let url = line.url().ok_or("the peer has no URL")?;
+    let connection = Connection::open(&line.local.dialer.connector, url).await;
+    connection.map_err(|why| format!("cannot connect to {url}: {why}"))
+}
+
+/// Sends a request on an idle connection or on a new one. It is never sent twice, because a
+/// proposal would then be applied twice.
+pub(crate) async fn exchange(
+    line: &PeerLink,
+    request: Builder,
+    body: Bytes,
+) -> Result<Reply, ExchangeError> {
+    let connections = line.kept();
+    let mut connection = loop {
+        let Some(mut idle) = connections.take_idle() else {
+            break dial(line).await.map_err(ExchangeError::Unsent)?;
+        };
+        if idle.is_usable().await {
+            break idle;
+        }
+    };
+    let reply = connection.exchange(request, Body::from(body)).await;
+    let reply = reply.map_err(ExchangeError::Unanswered)?;
+    connections.keep_idle(connection);
+    Ok(reply)
+}
+
+/// Adds this member's introduction to a request. Fails in a closed cluster.
+pub(crate) fn introduced(line: &PeerLink, request: Builder) -> Result<Builder, String> {
+    let version = line.local.dialer.open_at().ok_or(CLOSED)?;
+    Ok(wire::introduce(request, &line.local.options, version))
+}
+
+/// Whether the peer has accepted a message or a snapshot that was posted.
+pub(crate) fn verdict(line: &PeerLink, reply: &Reply) -> Result<(), String> {
+    if reply.status == StatusCode::NO_CONTENT { Ok(()) } else { Err(rejection(line, reply)) }
+}
+
+/// Why the peer has rejected a stream, a message or a snapshot. If the reason is that this member
+/// was removed, reports that to the sink.
+pub(crate) fn rejection(line: &PeerLink, reply: &Reply) -> String {
+    // etcd also answers 403 to a message for another member, and a proxy can answer 403, too.
+    let is_forbidden = reply.status == StatusCode::FORBIDDEN;
+    if reply.status == StatusCode::GONE || (is_forbidden && reply.text().contains("removed")) {
+        line.local.sink.removed(line.peer.id);
+    }
+    reply.unexpected()
+}

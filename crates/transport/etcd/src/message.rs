@@ -1,0 +1,130 @@
+//! Translates between frames and etcd's messages. A frame is a version byte and a message.
+
+use bytes::Bytes;
+use prost::Message as _;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use proto::raftpb::{EntryType, Message, MessageType};
+use transport::Lane;
+use units::Index;
+
+/// The first byte of a frame.
+const FRAME_VERSION: u8 = 1;
+
+/// The most entries in a message. etcd sends up to 1 MiB of them, and each takes at least six
+/// bytes. A decoded entry takes far more memory than that.
+pub(crate) const ENTRIES_MAX: usize = 1 << 18;
+
+/// The most bytes of the field `snapshot` in a message of a lane. Up to 3.5, etcd writes an empty
+/// snapshot of about a dozen bytes into every message.
+const EMPTY_SNAPSHOT_BYTES_MAX: usize = 64;
+
+/// The length of a read request's id, and of the context of etcd's heartbeats.
+const READ_ID_BYTES: usize = 8;
+
+/// The fields of a message that hold other messages.
+const ENTRIES_FIELD: u32 = 7;
+const SNAPSHOT_FIELD: u32 = 9;
+const RESPONSES_FIELD: u32 = 14;
+
+const MALFORMED: &str = "the bytes are not a raft message";
+const NOT_OF_A_LANE: &str = "members do not send this kind of message in a stream or the pipeline";
+
+/// The first fields of a message. Decoding them reserves no memory for the others.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Envelope {
+    #[prost(int32, tag = "1")]
+    pub(crate) kind: i32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) to: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) from: u64,
+}
+
+/// Decodes a message of a stream or of the pipeline.
+pub(crate) fn decode(bytes: Bytes) -> Result<Message, &'static str> {
+    survey(&bytes)?;
+    Message::decode(bytes).map_err(|_| MALFORMED)
+}
+
+/// The frame for a message of etcd, and its lane.
+pub(crate) fn to_frame(mut message: Message) -> Result<(Lane, Bytes), &'static str> {
+    let lane = lane_of(message.r#type()).ok_or(NOT_OF_A_LANE)?;
+    message.snapshot = None;
+    let mut frame = Vec::with_capacity(1 + message.encoded_len());
+    frame.push(FRAME_VERSION);
+    message.encode(&mut frame).expect("a vector grows");
+    Ok((lane, frame.into()))
+}
+
+/// The kind and the bytes of the message in a frame, or why etcd must not get it.
+pub(crate) fn from_frame(
+    frame: &Bytes,
+    floor: Index,
+) -> Result<(MessageType, Bytes), &'static str> {
+    if frame.first() != Some(&FRAME_VERSION) {
+        return Err("the frame has a version that etcd cannot read");
+    }
+    let bytes = frame.slice(1..);
+    let message = Message::decode(bytes.clone()).map_err(|_| MALFORMED)?;
+    let kind = message.r#type();
+    let is_joint = message.entries.iter().any(|one| one.r#type() == EntryType::EntryConfChangeV2);
+    match kind {
+        _ if lane_of(kind).is_none() => Err(NOT_OF_A_LANE),
+        _ if is_joint => Err("etcd cannot apply a ConfChangeV2"),
+        MessageType::MsgApp if message.index() < floor.0 => {
+            Err("the append begins before the cluster was opened for etcd")
+        }
+        MessageType::MsgProp | MessageType::MsgReadIndex if message.entries.is_empty() => {
+            Err("a proposal or read request without entries stops etcd")
+        }
+        MessageType::MsgProp | MessageType::MsgReadIndex if message.term() != 0 => {
+            Err("a proposal or read request with a term stops etcd")
+        }
+        MessageType::MsgHeartbeatResp if (1..READ_ID_BYTES).contains(&message.context().len()) => {
+            Err("a heartbeat's answer with a context of less than eight bytes stops etcd")
+        }
+        _ => Ok((kind, bytes)),
+    }
+}
+
+fn lane_of(kind: MessageType) -> Option<Lane> {
+    match kind {
+        MessageType::MsgApp | MessageType::MsgAppResp => Some(Lane::Append),
+        MessageType::MsgProp => Some(Lane::Bulk),
+        MessageType::MsgHeartbeat
+        | MessageType::MsgHeartbeatResp
+        | MessageType::MsgPreVote
+        | MessageType::MsgPreVoteResp
+        | MessageType::MsgReadIndex
+        | MessageType::MsgReadIndexResp
+        | MessageType::MsgTimeoutNow
+        | MessageType::MsgTransferLeader
+        | MessageType::MsgVote
+        | MessageType::MsgVoteResp => Some(Lane::Heartbeat),
+        _ => None,
+    }
+}
+
+/// Checks the nested messages before they are decoded, because they can take far more memory than
+/// their encoding.
+fn survey(mut rest: &[u8]) -> Result<(), &'static str> {
+    let (mut entries, mut snapshot_bytes) = (0, 0);
+    while !rest.is_empty() {
+        let before = rest.len();
+        let (field, wire_type) = decode_key(&mut rest).map_err(|_| MALFORMED)?;
+        skip_field(wire_type, field, &mut rest, DecodeContext::default()).map_err(|_| MALFORMED)?;
+        match field {
+            ENTRIES_FIELD => entries += 1,
+            SNAPSHOT_FIELD => snapshot_bytes += before - rest.len(),
+            RESPONSES_FIELD => return Err(NOT_OF_A_LANE),
+            _ => {}
+        }
+    }
+    if entries > ENTRIES_MAX {
+        return Err("the message has too many entries");
+    }
+    if snapshot_bytes > EMPTY_SNAPSHOT_BYTES_MAX { Err(NOT_OF_A_LANE) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests;

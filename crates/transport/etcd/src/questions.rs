@@ -1,0 +1,218 @@
+//! Translates the questions between members to etcd's requests, and etcd's requests about leases
+//! to questions.
+
+use std::sync::Arc;
+
+use axum::http::request::Builder;
+use axum::http::{Request, StatusCode, header};
+use bytes::Bytes;
+use prost::Message as _;
+use proto::Reason;
+use proto::etcdserverpb::{
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    ResponseHeader,
+};
+use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use serde_json::{Value, json};
+use state::Refusal;
+use tracing::{debug, warn};
+use transport::CallError;
+use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, Question};
+use upkeep::{RequestError, TimeoutCause};
+
+use crate::connection::Reply;
+use crate::link::{self, ExchangeError, PeerLink};
+use crate::wire::{
+    self, HASH_PATH, JSON, KEEP_ALIVE_PATH, PROMOTE_PREFIX, PROTOBUF, TIME_TO_LIVE_PATH,
+    VERSION_PATH,
+};
+
+/// Texts of etcd's errors that clients never get, so [`Reason`] does not have them.
+const LEASE_NOT_FOUND: &str = "lease not found";
+const MEMBER_NOT_FOUND: &str = "membership: ID not found";
+const MEMBER_NOT_LEARNER: &str = "membership: can only promote a learner member";
+
+/// Asks etcd a question. `token` is that of the client for which this member asks.
+pub(crate) async fn ask(
+    line: Arc<PeerLink>,
+    question: Bytes,
+    token: Option<String>,
+) -> Result<Bytes, CallError> {
+    let question = Question::from_wire(&question).ok_or(CallError::NoAnswer)?;
+    let (request, body) = request_for(question, token.as_deref()).ok_or(CallError::NoAnswer)?;
+    let request = link::introduced(&line, request).map_err(|_| CallError::Unreachable)?;
+    let connections = line.kept();
+    let _permit = connections.questions.acquire().await.map_err(|_| CallError::Unreachable)?;
+    let reply = link::exchange(&line, request, body).await.map_err(|error| {
+        debug!("remote-peer-id" = %line.peer.id, "error" = %error, "failed to ask etcd");
+        match error {
+            ExchangeError::Unsent(_) => CallError::Unreachable,
+            ExchangeError::Unanswered(_) => CallError::NoAnswer,
+        }
+    })?;
+    let Some(answer) = answer_in(question, &reply) else {
+        warn!(
+            "remote-peer-id" = %line.peer.id,
+            "question" = ?question,
+            "error" = reply.unexpected(),
+            "etcd did not answer a question"
+        );
+        return Err(CallError::NoAnswer);
+    };
+    Ok(answer.into_wire())
+}
+
+/// The request and its body, or `None` if etcd does not know the question.
+fn request_for(question: Question, token: Option<&str>) -> Option<(Builder, Bytes)> {
+    let protobuf = |path: &str, body: Vec<u8>| {
+        (Request::post(path).header(header::CONTENT_TYPE, PROTOBUF), Bytes::from(body))
+    };
+    Some(match question {
+        Question::KeepAlive(id) => {
+            protobuf(KEEP_ALIVE_PATH, LeaseKeepAliveRequest { id }.encode_to_vec())
+        }
+        Question::TimeToLive(LeaseAsked { id, keys }) => {
+            let lease_time_to_live_request = Some(LeaseTimeToLiveRequest { id, keys });
+            let request = LeaseInternalRequest { lease_time_to_live_request };
+            protobuf(TIME_TO_LIVE_PATH, request.encode_to_vec())
+        }
+        Question::Promote(id) => {
+            let mut request = Request::post(format!("{PROMOTE_PREFIX}{id}"));
+            if let Some(token) = token {
+                request = request.header(header::AUTHORIZATION, token);
+            }
+            (request, Bytes::new())
+        }
+        Question::Version(()) => (Request::get(VERSION_PATH), Bytes::new()),
+        Question::Hash(revision) => {
+            let body = json!({ "revision": revision }).to_string();
+            (Request::get(HASH_PATH).header(header::CONTENT_TYPE, JSON), Bytes::from(body))
+        }
+        _ => return None,
+    })
+}
+
+/// The answer in etcd's response, or `None` if the response has none.
+fn answer_in(question: Question, reply: &Reply) -> Option<Answer> {
+    if reply.status != StatusCode::OK {
+        return refusal_in(question, reply);
+    }
+    let body = reply.body.clone();
+    match question {
+        Question::KeepAlive(id) => {
+            let renewed = LeaseKeepAliveResponse::decode(body).ok()?;
+            (renewed.id == id).then_some(Answer::Renewed(renewed.ttl))
+        }
+        Question::TimeToLive(asked) => {
+            let left = LeaseInternalResponse::decode(body).ok()?.lease_time_to_live_response?;
+            let LeaseTimeToLiveResponse { id, ttl, granted_ttl, keys, .. } = left;
+            let left = LeaseLeft { known: true, remaining_s: ttl, ttl_s: granted_ttl, keys };
+            (id == asked.id).then_some(Answer::Left(left))
+        }
+        Question::Promote(_) => Some(Answer::Done(())),
+        Question::Version(()) => {
+            Some(Answer::Version(wire::version_text(wire::read_versions(&body)?.server)))
+        }
+        Question::Hash(revision) => read_hash(&body, revision).map(Answer::Hashed),
+        _ => None,
+    }
+}
+
+fn refusal_in(question: Question, reply: &Reply) -> Option<Answer> {
+    let text = reply.text();
+    let error = match question {
+        // The status does not suffice, because a server without this path answers 404, too.
+        Question::KeepAlive(_) if text == LEASE_NOT_FOUND => return Some(Answer::Renewed(0)),
+        Question::TimeToLive(_) if text == LEASE_NOT_FOUND => {
+            return Some(Answer::Left(LeaseLeft::default()));
+        }
+        Question::KeepAlive(_) | Question::TimeToLive(_) => match reply.status {
+            StatusCode::REQUEST_TIMEOUT => RequestError::TimedOut(TimeoutCause::Applying),
+            StatusCode::BAD_REQUEST | StatusCode::INTERNAL_SERVER_ERROR => RequestError::NotPrimary,
+            _ => return None,
+        },
+        _ => error_named(&text)?,
+    };
+    Some(Answer::from(error))
+}
+
+fn error_named(text: &str) -> Option<RequestError> {
+    // The errors of etcd's storage get this prefix only on their way to a client.
+    let for_clients = format!("etcdserver: {}", text.trim_start_matches("etcdserver: "));
+    Some(match (text, Reason::of(&for_clients)) {
+        (MEMBER_NOT_FOUND, _) | (_, Reason::MemberNotFound) => Refusal::MemberNotFound.into(),
+        (MEMBER_NOT_LEARNER, _) | (_, Reason::MemberNotLearner) => Refusal::MemberNotLearner.into(),
+        (_, Reason::Compacted) => Refusal::Compacted.into(),
+        (_, Reason::FutureRevision) => Refusal::Future.into(),
+        (_, Reason::LeaderChanged) => RequestError::LeaderChanged,
+        (_, Reason::LearnerNotReady) => RequestError::LearnerNotReady,
+        (_, Reason::NoLeader) => RequestError::NoLeader,
+        (_, Reason::NotEnoughStartedMembers) => RequestError::NotEnoughStarted,
+        (_, Reason::NotLeader) => RequestError::NotLeader,
+        (_, Reason::Unhealthy) => RequestError::Unhealthy,
+        _ => return None,
+    })
+}
+
+fn read_hash(page: &[u8], asked: i64) -> Option<Hashed> {
+    let page: Value = serde_json::from_slice(page).ok()?;
+    // Go's JSON library leaves out numbers that are 0.
+    let number = |name: &str| page.get(name).map_or(Some(0), Value::as_i64);
+    let newest = page.get("header")?.get("revision")?.as_i64()?;
+    let revision = match number("hash_revision")? {
+        // Older versions of etcd do not report it.
+        0 if asked > 0 => asked,
+        0 => newest,
+        reported => reported,
+    };
+    let hash = u32::try_from(number("hash")?).ok()?;
+    Some(Hashed { hash, revision, compacted: number("compact_revision")?, newest })
+}
+
+/// The question in a request to one of the two paths for leases.
+pub(crate) fn lease_question(path: &str, body: Bytes) -> Option<Question> {
+    if path == KEEP_ALIVE_PATH {
+        return Some(Question::KeepAlive(LeaseKeepAliveRequest::decode(body).ok()?.id));
+    }
+    let asked = LeaseInternalRequest::decode(body).ok()?.lease_time_to_live_request?;
+    Some(Question::TimeToLive(LeaseAsked { id: asked.id, keys: asked.keys }))
+}
+
+/// The body of the response to a question about a lease, or the status and text of its failure.
+/// etcd tells its client that the lease has ended if the status is 404, and otherwise retries.
+pub(crate) fn lease_response(
+    question: Question,
+    answer: Answer,
+) -> Result<Vec<u8>, (StatusCode, String)> {
+    match (question, answer.into_result()) {
+        (_, Ok(Answer::Renewed(0) | Answer::Left(LeaseLeft { known: false, .. }))) => {
+            Err((StatusCode::NOT_FOUND, LEASE_NOT_FOUND.to_owned()))
+        }
+        (Question::KeepAlive(id), Ok(Answer::Renewed(ttl))) => {
+            Ok(LeaseKeepAliveResponse { header: None, id, ttl }.encode_to_vec())
+        }
+        (Question::TimeToLive(asked), Ok(Answer::Left(left))) => {
+            let lease_time_to_live_response = Some(LeaseTimeToLiveResponse {
+                // The member that has asked fills it in.
+                header: Some(ResponseHeader::default()),
+                id: asked.id,
+                ttl: left.remaining_s,
+                granted_ttl: left.ttl_s,
+                keys: left.keys,
+            });
+            Ok(LeaseInternalResponse { lease_time_to_live_response }.encode_to_vec())
+        }
+        (_, Err(error @ RequestError::TimedOut(_))) => {
+            Err((StatusCode::REQUEST_TIMEOUT, error.to_string()))
+        }
+        (Question::KeepAlive(_), Err(error)) => Err((StatusCode::BAD_REQUEST, error.to_string())),
+        (_, Err(error)) => Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
+        (_, Ok(_)) => {
+            let why = "the answer does not fit the question";
+            Err((StatusCode::INTERNAL_SERVER_ERROR, why.to_owned()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,218 @@
+//! The formats of etcd's two streams. All lengths and numbers have eight bytes, big-endian.
+//!
+//! The stream `message` is a sequence of lengths, each followed by a message. In `msgapp`, each
+//! record begins with a byte that tells its form.
+
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message as _;
+use proto::raftpb::{Entry, Message, MessageType};
+use transport::Lane;
+use units::NodeId;
+
+use crate::message::{self, ENTRIES_MAX};
+
+/// How long one read or write of a stream may take. etcd's value.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(5);
+
+/// The length of a number.
+pub(crate) const NUMBER_BYTES: usize = 8;
+
+/// The forms of records in `msgapp`: a keep-alive, entries that continue the previous append, and
+/// a whole append.
+const KEEP_ALIVE: u8 = 0;
+const CONTINUATION: u8 = 1;
+const WHOLE: u8 = 2;
+
+/// The keep-alive of `message`: a heartbeat whose receiver and sender are 0.
+const LINK_HEARTBEAT: &[u8] = b"\x08\x08\x10\x00\x18\x00";
+
+const TOO_LONG: &str = "the message exceeds the size limit";
+
+/// One of the two streams from a peer to a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StreamKind {
+    /// Carries appends.
+    Appends,
+    /// Carries any message.
+    Messages,
+}
+
+impl StreamKind {
+    pub(crate) const ALL: [Self; 2] = [Self::Appends, Self::Messages];
+
+    /// The name in the stream's path.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Appends => "msgapp",
+            Self::Messages => "message",
+        }
+    }
+
+    /// The lane that counts as connected while this stream is read.
+    pub(crate) fn lane(self) -> Lane {
+        match self {
+            Self::Appends => Lane::Append,
+            Self::Messages => Lane::Heartbeat,
+        }
+    }
+
+    /// The record for an encoded message.
+    pub(crate) fn record(self, message: &[u8]) -> Bytes {
+        let mut record = BytesMut::with_capacity(1 + NUMBER_BYTES + message.len());
+        if self == Self::Appends {
+            record.put_u8(WHOLE);
+        }
+        record.put_u64(message.len() as u64);
+        record.put_slice(message);
+        record.freeze()
+    }
+
+    /// The record that only shows that the writer is alive.
+    pub(crate) fn keep_alive(self) -> Bytes {
+        match self {
+            Self::Appends => Bytes::from_static(&[KEEP_ALIVE]),
+            Self::Messages => self.record(LINK_HEARTBEAT),
+        }
+    }
+}
+
+/// Decodes one stream, in chunks of any size. After an error the stream must be closed.
+pub(crate) struct StreamDecoder {
+    kind: StreamKind,
+    from: NodeId,
+    to: NodeId,
+    bytes_max: usize,
+    buffer: BytesMut,
+    /// The term of the latest append, and the index at which it ended.
+    term: u64,
+    index: u64,
+    continuation: Option<Continuation>,
+}
+
+/// A continuation that has not arrived whole.
+struct Continuation {
+    count: usize,
+    entries: Vec<Entry>,
+    /// How many bytes the remaining entries may have.
+    bytes_left: usize,
+}
+
+impl StreamDecoder {
+    /// A decoder that rejects messages of more than `bytes_max`.
+    pub(crate) fn new(kind: StreamKind, from: NodeId, to: NodeId, bytes_max: usize) -> Self {
+        let buffer = BytesMut::new();
+        Self { kind, from, to, bytes_max, buffer, term: 0, index: 0, continuation: None }
+    }
+
+    /// Adds the next bytes. Call [`poll`](Self::poll) until it returns `None` before adding more.
+    pub(crate) fn push(&mut self, chunk: &[u8]) {
+        self.buffer.extend_from_slice(chunk);
+    }
+
+    /// The next message, or `None` if more bytes are needed. Skips keep-alives.
+    pub(crate) fn poll(&mut self) -> Result<Option<Message>, &'static str> {
+        match self.kind {
+            StreamKind::Appends => self.poll_append(),
+            StreamKind::Messages => self.poll_message(),
+        }
+    }
+
+    fn poll_message(&mut self) -> Result<Option<Message>, &'static str> {
+        while let Some(bytes) = self.take_sized(0, self.bytes_max)? {
+            let message = message::decode(bytes)?;
+            let is_anonymous = message.from() == 0 && message.to() == 0;
+            if !(is_anonymous && message.r#type() == MessageType::MsgHeartbeat) {
+                return Ok(Some(message));
+            }
+        }
+        Ok(None)
+    }
+
+    fn poll_append(&mut self) -> Result<Option<Message>, &'static str> {
+        loop {
+            if let Some(continuation) = self.continuation.take() {
+                return self.poll_continuation(continuation);
+            }
+            match self.buffer.first().copied() {
+                None => return Ok(None),
+                Some(KEEP_ALIVE) => self.buffer.advance(1),
+                Some(CONTINUATION) => {
+                    let Some(count) = self.number_at(1) else { return Ok(None) };
+                    let count = at_most(count, ENTRIES_MAX).ok_or(TOO_LONG)?;
+                    self.buffer.advance(1 + NUMBER_BYTES);
+                    let (entries, bytes_left) = (Vec::new(), self.bytes_max);
+                    self.continuation = Some(Continuation { count, entries, bytes_left });
+                }
+                Some(WHOLE) => {
+                    let Some(bytes) = self.take_sized(1, self.bytes_max)? else { return Ok(None) };
+                    let append = message::decode(bytes)?;
+                    self.term = append.term();
+                    self.index = append.entries.last().map_or(append.index(), Entry::index);
+                    return Ok(Some(append));
+                }
+                Some(_) => return Err("the stream has a record of an unknown form"),
+            }
+        }
+    }
+
+    fn poll_continuation(
+        &mut self,
+        mut continuation: Continuation,
+    ) -> Result<Option<Message>, &'static str> {
+        while continuation.entries.len() < continuation.count {
+            let Some(bytes) = self.take_sized(0, continuation.bytes_left)? else { break };
+            continuation.bytes_left -= bytes.len();
+            let entry = Entry::decode(bytes).map_err(|_| "the bytes are not a raft entry")?;
+            continuation.entries.push(entry);
+        }
+        let is_whole = continuation.entries.len() == continuation.count;
+        let Some(commit) = self.number_at(0).filter(|_| is_whole) else {
+            self.continuation = Some(continuation);
+            return Ok(None);
+        };
+        self.buffer.advance(NUMBER_BYTES);
+        let previous = self.index;
+        self.index = previous.checked_add(continuation.count as u64).ok_or("an index overflows")?;
+        Ok(Some(Message {
+            r#type: Some(MessageType::MsgApp as i32),
+            to: Some(self.to.0),
+            from: Some(self.from.0),
+            term: Some(self.term),
+            log_term: Some(self.term),
+            index: Some(previous),
+            entries: continuation.entries,
+            commit: Some(commit),
+            ..Message::default()
+        }))
+    }
+
+    /// Takes the length at `offset` and the bytes that it announces, if all have arrived.
+    fn take_sized(
+        &mut self,
+        offset: usize,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>, &'static str> {
+        let Some(length) = self.number_at(offset) else { return Ok(None) };
+        let length = at_most(length, bytes_max).ok_or(TOO_LONG)?;
+        if self.buffer.len() - offset - NUMBER_BYTES < length {
+            return Ok(None);
+        }
+        self.buffer.advance(offset + NUMBER_BYTES);
+        Ok(Some(self.buffer.split_to(length).freeze()))
+    }
+
+    fn number_at(&self, offset: usize) -> Option<u64> {
+        let number = self.buffer.get(offset..)?.first_chunk::<NUMBER_BYTES>()?;
+        Some(u64::from_be_bytes(*number))
+    }
+}
+
+/// A length or count that a peer has sent, unless it exceeds the limit.
+pub(crate) fn at_most(number: u64, limit: usize) -> Option<usize> {
+    usize::try_from(number).ok().filter(|number| *number <= limit)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,115 @@
+use super::*;
+
+const BYTES_MAX: usize = 100;
+
+fn append(previous: u64, count: u64, commit: u64) -> Message {
+    let entry = |index| Entry { term: Some(3), index: Some(index), ..Entry::default() };
+    Message {
+        r#type: Some(MessageType::MsgApp as i32),
+        to: Some(1),
+        from: Some(2),
+        term: Some(3),
+        log_term: Some(3),
+        index: Some(previous),
+        entries: (1..=count).map(|offset| entry(previous + offset)).collect(),
+        commit: Some(commit),
+        ..Message::default()
+    }
+}
+
+/// The short form in which etcd writes an append that continues the previous one.
+fn continuation(append: &Message) -> Bytes {
+    let mut record = vec![CONTINUATION];
+    record.put_u64(append.entries.len() as u64);
+    for entry in &append.entries {
+        record.put_u64(entry.encoded_len() as u64);
+        record.extend(entry.encode_to_vec());
+    }
+    record.put_u64(append.commit());
+    record.into()
+}
+
+fn messages() -> Vec<Message> {
+    vec![append(5, 2, 4), append(7, 3, 5), append(10, 0, 10), append(20, 0, 10), append(20, 1, 20)]
+}
+
+fn encoded(kind: StreamKind) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for (at, message) in messages().iter().enumerate() {
+        let continues = kind == StreamKind::Appends && [1, 2, 4].contains(&at);
+        let whole = kind.record(&message.encode_to_vec());
+        bytes.extend(kind.keep_alive());
+        bytes.extend(if continues { continuation(message) } else { whole });
+    }
+    bytes
+}
+
+fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> Result<Vec<Message>, &'static str> {
+    let mut decoder = StreamDecoder::new(kind, NodeId(2), NodeId(1), BYTES_MAX);
+    let mut messages = Vec::new();
+    for chunk in bytes.chunks(chunk) {
+        decoder.push(chunk);
+        while let Some(message) = decoder.poll()? {
+            messages.push(message);
+        }
+        assert!(decoder.buffer.len() <= BYTES_MAX + NUMBER_BYTES);
+    }
+    Ok(messages)
+}
+
+#[test]
+fn both_streams_are_decoded_in_chunks_of_any_size() {
+    for kind in StreamKind::ALL {
+        let bytes = encoded(kind);
+        for chunk in 1..=bytes.len() {
+            assert_eq!(decoded(kind, &bytes, chunk), Ok(messages()), "{kind:?} in {chunk} bytes");
+        }
+    }
+}
+
+#[test]
+fn records_have_the_format_of_etcd() {
+    assert_eq!(StreamKind::Messages.record(b"m"), &b"\0\0\0\0\0\0\0\x01m"[..]);
+    assert_eq!(StreamKind::Appends.record(b"m"), &b"\x02\0\0\0\0\0\0\0\x01m"[..]);
+    assert_eq!(StreamKind::Appends.keep_alive(), &b"\0"[..]);
+}
+
+#[test]
+fn lengths_and_counts_above_the_limit_are_rejected_before_their_content_arrives() {
+    let length = (BYTES_MAX as u64 + 1).to_be_bytes();
+    let count = (ENTRIES_MAX as u64 + 1).to_be_bytes();
+    assert_eq!(decoded(StreamKind::Messages, &length, 1), Err(TOO_LONG));
+    for bytes in [
+        [&[WHOLE][..], &length[..]].concat(),
+        [&[CONTINUATION][..], &count[..]].concat(),
+        // Each of these entries is short.
+        continuation(&append(0, BYTES_MAX as u64, 0)).to_vec(),
+    ] {
+        assert_eq!(decoded(StreamKind::Appends, &bytes, 1), Err(TOO_LONG));
+    }
+}
+
+#[test]
+fn an_unknown_form_and_an_overflowing_index_are_rejected() {
+    assert!(decoded(StreamKind::Appends, &[3], 1).is_err());
+    let mut bytes = StreamKind::Appends.record(&append(u64::MAX, 0, 0).encode_to_vec()).to_vec();
+    bytes.extend(continuation(&append(0, 1, 0)));
+    assert!(decoded(StreamKind::Appends, &bytes, 1).is_err());
+}
+
+#[test]
+fn a_damaged_stream_gives_the_same_result_in_any_chunks() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for kind in StreamKind::ALL {
+        let whole = encoded(kind);
+        for _ in 0..3000 {
+            let mut bytes = whole.clone();
+            for _ in 0..random.usize(1..4) {
+                let at = random.usize(..bytes.len());
+                bytes[at] = if random.bool() { random.u8(..4) } else { random.u8(..) };
+            }
+            let at_once = decoded(kind, &bytes, bytes.len());
+            assert_eq!(decoded(kind, &bytes, random.usize(1..20)), at_once);
+        }
+    }
+}

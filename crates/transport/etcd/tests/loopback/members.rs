@@ -1,0 +1,168 @@
+//! Members on loopback ports, with sinks that record what they get.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+
+use axum::Router;
+use axum::routing::get;
+use bytes::Bytes;
+use harness::{PATIENCE, until};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use hyper_util::service::TowerToHyperService;
+use links::suite::Timeouts;
+use parking_lot::Mutex;
+use tls::{Acceptor, Settings};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use transport::{
+    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Standing, Transport,
+    UnreadableSnapshot,
+};
+use transport_etcd::Etcd;
+use units::{ClusterId, NodeId};
+use upkeep::question::{self, Question};
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Event {
+    Frame(NodeId, Lane, Bytes),
+    Called(CallTicket, Result<Bytes, CallError>),
+    /// The header, and the content if it arrived whole.
+    Snapshot(Bytes, Option<Vec<u8>>),
+    SnapshotSent(bool),
+    Removed(NodeId),
+}
+
+#[derive(Default)]
+pub(crate) struct Events(Mutex<Vec<Event>>);
+
+impl Events {
+    pub(crate) fn has(&self, event: &Event) -> bool {
+        self.0.lock().contains(event)
+    }
+
+    pub(crate) fn wait_for(&self, event: &Event) {
+        until("the event arrives", || self.has(event));
+    }
+}
+
+impl Sink for Events {
+    fn frame(&self, from: NodeId, lane: Lane, frame: Bytes) {
+        self.0.lock().push(Event::Frame(from, lane, frame));
+    }
+
+    /// Renews each lease for as many seconds as its id says.
+    fn call(&self, _: NodeId, request: Bytes, answer: Box<dyn Answer>) {
+        if let Some(Question::KeepAlive(id)) = Question::from_wire(&request) {
+            answer.give(question::Answer::Renewed(id).into_wire());
+        }
+    }
+
+    fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {
+        self.0.lock().push(Event::Called(ticket, result));
+    }
+
+    fn snapshot(
+        &self,
+        _: NodeId,
+        header: Bytes,
+        source: &mut dyn Source,
+    ) -> Result<(), UnreadableSnapshot> {
+        let mut content = Vec::new();
+        let ended = loop {
+            match source.next() {
+                Ok(Some(chunk)) => content.extend_from_slice(&chunk),
+                ended => break ended.map(|_| ()),
+            }
+        };
+        self.0.lock().push(Event::Snapshot(header, ended.is_ok().then_some(content)));
+        ended
+    }
+
+    fn snapshot_sent(&self, _: NodeId, arrived: bool) {
+        self.0.lock().push(Event::SnapshotSent(arrived));
+    }
+
+    fn unreachable(&self, _: NodeId) {}
+
+    fn removed(&self, by: NodeId) {
+        self.0.lock().push(Event::Removed(by));
+    }
+}
+
+pub(crate) fn open() -> Standing {
+    let mut standing = Standing::default();
+    standing.open_at = Some([3, 5, 0]);
+    standing
+}
+
+pub(crate) struct Member {
+    pub(crate) etcd: Etcd,
+    pub(crate) events: Arc<Events>,
+    pub(crate) peer: Peer,
+    address: SocketAddr,
+}
+
+impl Member {
+    /// A member of the cluster `c1` without a standing. It uses TLS if it has a certificate.
+    pub(crate) fn start(runtime: &Runtime, id: u64, security: &Settings) -> Self {
+        let acceptor = security.own.is_some().then(|| Acceptor::new(security, &[b"http/1.1"]));
+        let scheme = if acceptor.is_some() { "https" } else { "http" };
+        let (listener, address) = listen(runtime);
+        let peer = Peer { id: NodeId(id), urls: vec![format!("{scheme}://{address}")] };
+        let options = Timeouts::Endless.options(ClusterId(0xc1), peer.id, peer.urls.clone());
+        let events = Arc::new(Events::default());
+        let etcd = Etcd::new(options, security, runtime.handle().clone(), Arc::clone(&events) as _);
+        runtime.spawn(serve(listener, acceptor, etcd.router().merge(version_page())));
+        Self { etcd, events, peer, address }
+    }
+
+    /// Sends a request without TLS, and returns the status of its response.
+    pub(crate) fn status_of(&self, request: &str, headers: &[String], body: &[u8]) -> u16 {
+        let headers: String = headers.iter().flat_map(|header| [header.as_str(), "\r\n"]).collect();
+        let length = body.len();
+        let head =
+            format!("{request} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n{headers}\r\n");
+        let mut stream = TcpStream::connect(self.address).expect("the member listens");
+        stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
+        stream.write_all(&[head.as_bytes(), body].concat()).expect("the member reads");
+        let mut line = String::new();
+        BufReader::new(stream).read_line(&mut line).expect("the member answers");
+        line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status line")
+    }
+}
+
+pub(crate) fn version_page() -> Router {
+    let page = || async { r#"{"etcdserver":"3.5.33","etcdcluster":"3.5.0"}"# };
+    Router::new().route("/version", get(page))
+}
+
+/// Serves pages without TLS, and returns their URLs.
+pub(crate) fn serve_pages(runtime: &Runtime, pages: Router) -> Vec<String> {
+    let (listener, address) = listen(runtime);
+    runtime.spawn(serve(listener, None, pages));
+    vec![format!("http://{address}")]
+}
+
+fn listen(runtime: &Runtime) -> (TcpListener, SocketAddr) {
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port is free");
+    let address = listener.local_addr().expect("a bound listener has an address");
+    (listener, address)
+}
+
+async fn serve(listener: TcpListener, acceptor: Option<Acceptor>, router: Router) {
+    while let Ok((stream, from)) = listener.accept().await {
+        let (service, acceptor) = (TowerToHyperService::new(router.clone()), acceptor.clone());
+        tokio::spawn(async move {
+            let builder = auto::Builder::new(TokioExecutor::new());
+            if let Some(acceptor) = acceptor {
+                if let Ok(stream) = acceptor.accept(stream, Some(from.ip())).await {
+                    drop(builder.serve_connection(TokioIo::new(stream), service).await);
+                }
+            } else {
+                drop(builder.serve_connection(TokioIo::new(stream), service).await);
+            }
+        });
+    }
+}
