@@ -34,12 +34,20 @@ const RECORD_HEAD: usize = 9;
 /// Encodes records as content, chunk by chunk.
 pub struct Export {
     records: Box<dyn Records + Send>,
+    encoder: Encoder,
+}
+
+/// The position in content that is being encoded.
+#[derive(Default)]
+pub(crate) struct Encoder {
     checksum: u32,
     count: u64,
     state: Progress,
 }
 
+#[derive(Default)]
 enum Progress {
+    #[default]
     Begin,
     Blocks,
     Done,
@@ -48,18 +56,25 @@ enum Progress {
 impl Export {
     /// The content of these records.
     pub fn new(records: Box<dyn Records + Send>) -> Self {
-        Self { records, checksum: 0, count: 0, state: Progress::Begin }
+        Self { records, encoder: Encoder::default() }
     }
 
     /// The next bytes of the content; `None` after its end.
     pub(crate) fn chunk(&mut self) -> Result<Option<Bytes>, Fault> {
+        self.encoder.chunk(&mut *self.records)
+    }
+}
+
+impl Encoder {
+    /// The next bytes of the content of these records; `None` after its end.
+    pub(crate) fn chunk(&mut self, records: &mut dyn Records) -> Result<Option<Bytes>, Fault> {
         let mut chunk = BytesMut::with_capacity(MAGIC.len() + 8 + BLOCK_BYTES);
         match self.state {
             Progress::Begin => chunk.put_slice(&MAGIC),
             Progress::Blocks => {}
             Progress::Done => return Ok(None),
         }
-        let records = self.block()?;
+        let records = self.block(records)?;
         self.state = if records.is_empty() { Progress::Done } else { Progress::Blocks };
         let count = self.count.to_le_bytes();
         let body = if records.is_empty() { &count[..] } else { &records };
@@ -72,10 +87,10 @@ impl Export {
         Ok(Some(chunk.freeze()))
     }
 
-    fn block(&mut self) -> Result<BytesMut, Fault> {
+    fn block(&mut self, records: &mut dyn Records) -> Result<BytesMut, Fault> {
         let mut block = BytesMut::with_capacity(BLOCK_BYTES);
         while block.len() < BLOCK_BYTES {
-            let Some((table, key, value)) = self.records.next()? else { break };
+            let Some((table, key, value)) = records.next()? else { break };
             let number = |length: usize| u32::try_from(length).expect("records are below 4 GiB");
             block.reserve(RECORD_HEAD + key.len() + value.len());
             block.put_u8(table.id);

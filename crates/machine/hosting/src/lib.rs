@@ -29,6 +29,6 @@ pub use blocking::{BlockingQueue, CLIENT_WORK_MAX, FRAME_WORK_MAX, STATE_WORK_MA
 pub use clock::{Clock, Pause, unix_ms};
 pub use content::{Export, Import};
 pub use ids::{Ids, entropy};
-pub use spool::{Chunks, Spool};
+pub use spool::{Chunks, Spool, SpoolConversion};
 pub use steps::{catch_panic, on_the_wire, panic_message, read_entries};
 pub use waiters::Waiters;

@@ -3,18 +3,19 @@
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use backend::Table;
+use backend::{Records, Table};
 use bytes::{Buf, Bytes};
 use metrics::Histogram;
 use node::SpoolTicket;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use transport::{Source, UnreadableSnapshot};
 use units::Index;
 
-use crate::content::{Blocks, Import};
+use crate::content::{Blocks, Encoder, Import};
 
 /// The extension of a received snapshot's file. If there is one at a start, the member ended before
 /// it installed the snapshot. The file is then removed.
@@ -24,6 +25,10 @@ const RECEIVED: &str = "spool";
 /// index. If there is one at a start, the engine may hold the snapshot while the log does not know
 /// of it.
 const INSTALLING: &str = "installing";
+
+/// The directory for the files of a [`SpoolConversion`]. If there is one at a start, the member
+/// ended during the conversion. The directory is then removed.
+const CONVERTING: &str = "converting";
 
 /// A directory with at most one received snapshot, which may be incomplete.
 #[derive(Debug)]
@@ -43,6 +48,19 @@ struct SpoolState {
     held: Option<SpoolTicket>,
     /// The snapshot's index, while it is installed.
     installing: Option<Index>,
+    /// Is dropped when the snapshot is installed or discarded.
+    on_release: Option<oneshot::Sender<()>>,
+}
+
+/// A snapshot that arrives in another format, and is stored as records. The spool accepts no other
+/// snapshot meanwhile. Dropping this removes all files that were written for the snapshot.
+#[derive(Debug)]
+pub struct SpoolConversion<'a> {
+    spool: &'a Spool,
+    ticket: SpoolTicket,
+    /// The size of the original. Its space is free again before the engine needs any.
+    original_bytes: u64,
+    is_finished: bool,
 }
 
 impl Spool {
@@ -55,6 +73,7 @@ impl Spool {
     /// When the directory cannot be created or emptied.
     pub fn open(folder: PathBuf, bytes_max: u64) -> io::Result<(Self, Option<Index>)> {
         fs::create_dir_all(&folder)?;
+        remove_directory(&folder.join(CONVERTING))?;
         let mut installing = None;
         for entry in fs::read_dir(&folder)? {
             let path = entry?.path();
@@ -67,7 +86,7 @@ impl Spool {
                 _ => {}
             }
         }
-        let state = Mutex::new(SpoolState { next: 0, held: None, installing });
+        let state = Mutex::new(SpoolState { installing, ..SpoolState::default() });
         Ok((Self { folder, bytes_max, state, syncs: None }, installing))
     }
 
@@ -95,18 +114,7 @@ impl Spool {
         source: &mut dyn Source,
         spare: &dyn Fn() -> u64,
     ) -> Result<SpoolTicket, UnreadableSnapshot> {
-        // The lock is held only for this block, because a snapshot may take minutes to arrive.
-        // `held` keeps other snapshots out meanwhile.
-        let spool = {
-            let mut state = self.state.lock();
-            if state.held.is_some() {
-                return Err(UnreadableSnapshot("another snapshot is stored here".into()));
-            }
-            state.next += 1;
-            let spool = SpoolTicket(state.next);
-            state.held = Some(spool);
-            spool
-        };
+        let spool = self.hold().map_err(|error| UnreadableSnapshot(error.to_string()))?;
         match self.write(spool, source, spare) {
             Ok(()) => Ok(spool),
             Err(error) => {
@@ -114,6 +122,32 @@ impl Spool {
                 Err(UnreadableSnapshot(error.to_string()))
             }
         }
+    }
+
+    /// Begins to receive a snapshot in another format.
+    ///
+    /// # Errors
+    ///
+    /// When another snapshot is stored, or when the directory of the conversion cannot be created.
+    pub fn begin_conversion(&self) -> io::Result<SpoolConversion<'_>> {
+        let ticket = self.hold()?;
+        let conversion =
+            SpoolConversion { spool: self, ticket, original_bytes: 0, is_finished: false };
+        remove_directory(&conversion.directory())?;
+        fs::create_dir(conversion.directory())?;
+        Ok(conversion)
+    }
+
+    /// Returns a future that ends when this snapshot is installed or discarded. Only one such
+    /// future may exist for a snapshot.
+    pub fn released(&self, spool: SpoolTicket) -> impl Future<Output = ()> + use<> {
+        let (sender, released) = oneshot::channel::<()>();
+        let mut state = self.state.lock();
+        if state.held == Some(spool) {
+            state.on_release = Some(sender);
+        }
+        // Nothing is sent: the channel closes.
+        async move { _ = released.await }
     }
 
     /// Begins to install a received snapshot, and returns its records. That the installation has
@@ -147,7 +181,7 @@ impl Spool {
         let mut state = self.state.lock();
         if let Some(index) = state.installing.take() {
             fs::remove_file(self.installing(index))?;
-            state.held = None;
+            (state.held, state.on_release) = (None, None);
         }
         Ok(())
     }
@@ -156,7 +190,23 @@ impl Spool {
     /// at the next start.
     pub fn discard(&self, spool: SpoolTicket) {
         drop(fs::remove_file(self.received(spool)));
-        self.state.lock().held.take_if(|held| *held == spool);
+        let mut state = self.state.lock();
+        if state.held == Some(spool) {
+            (state.held, state.on_release) = (None, None);
+        }
+    }
+
+    /// Keeps other snapshots out. The lock is not held meanwhile, because a snapshot may take
+    /// minutes to arrive.
+    fn hold(&self) -> io::Result<SpoolTicket> {
+        let mut state = self.state.lock();
+        if state.held.is_some() {
+            return Err(io::Error::other("another snapshot is stored here"));
+        }
+        state.next += 1;
+        let spool = SpoolTicket(state.next);
+        state.held = Some(spool);
+        Ok(spool)
     }
 
     fn write(
@@ -165,22 +215,20 @@ impl Spool {
         source: &mut dyn Source,
         spare: &dyn Fn() -> u64,
     ) -> io::Result<()> {
-        let file = File::create_new(self.received(spool))?;
-        let copied = Copied {
-            source: Chunks::new(source),
-            copy: BufWriter::new(file),
-            copied: 0,
-            bytes_max: self.bytes_max,
-            spare,
-        };
-        let mut blocks = Blocks::new(copied);
+        let copy = LimitedFile::create(&self.received(spool), self.bytes_max, spare)?;
+        let mut blocks = Blocks::new(Copied { source: Chunks::new(source), copy });
         while blocks.next()?.is_some() {}
         let mut copied = blocks.into_inner();
         // The transport confirms that a snapshot is complete only when it is read to its end.
         if copied.read(&mut [0])? > 0 {
             return Err(io::Error::other("there is data after the snapshot's end"));
         }
-        let file = copied.copy.into_inner().map_err(|error| error.into_error())?;
+        self.persist(copied.copy)
+    }
+
+    /// Makes the file of a received snapshot durable.
+    fn persist(&self, file: LimitedFile<'_>) -> io::Result<()> {
+        let file = file.finish()?;
         let began = Instant::now();
         file.sync_all()?;
         if let Some(syncs) = &self.syncs {
@@ -201,6 +249,90 @@ impl Spool {
 
     fn installing(&self, index: Index) -> PathBuf {
         self.folder.join(format!("{index}.{INSTALLING}"))
+    }
+}
+
+impl SpoolConversion<'_> {
+    /// A directory for the original and for other files that the conversion needs.
+    #[must_use]
+    pub fn directory(&self) -> PathBuf {
+        self.spool.folder.join(CONVERTING)
+    }
+
+    /// Stores the snapshot as it arrives, and returns the path of its file. `spare` returns how
+    /// many bytes can be written before space is low.
+    ///
+    /// # Errors
+    ///
+    /// When the snapshot is incomplete or too large, when it cannot be written, or when the disk
+    /// has no room for it and for its records.
+    pub fn store_original(
+        &mut self,
+        source: &mut dyn Source,
+        spare: &dyn Fn() -> u64,
+    ) -> io::Result<PathBuf> {
+        let path = self.directory().join("original");
+        let mut file = LimitedFile::create(&path, self.spool.bytes_max, spare)?;
+        while let Some(chunk) = source.next().map_err(|error| io::Error::other(error.0))? {
+            file.append(&chunk)?;
+        }
+        self.original_bytes = file.written;
+        file.finish()?;
+        Ok(path)
+    }
+
+    /// Durably stores the records that the original was converted to.
+    ///
+    /// # Errors
+    ///
+    /// When the records cannot be read or written, when they are too large, or when the disk has no
+    /// room for them and for their copy in the engine.
+    pub fn store_records(
+        &self,
+        records: &mut dyn Records,
+        spare: &dyn Fn() -> u64,
+    ) -> io::Result<()> {
+        let spare = || match spare() {
+            0 => 0,
+            bytes => bytes.saturating_add(self.original_bytes),
+        };
+        let path = self.spool.received(self.ticket);
+        let mut file = LimitedFile::create(&path, self.spool.bytes_max, &spare)?;
+        let mut encoder = Encoder::default();
+        while let Some(chunk) = encoder.chunk(records).map_err(io::Error::other)? {
+            file.append(&chunk)?;
+        }
+        self.spool.persist(file)
+    }
+
+    /// Removes the [directory](Self::directory), and returns the snapshot, which is then like a
+    /// [received](Spool::receive) one.
+    ///
+    /// # Errors
+    ///
+    /// When no records were stored, or when the directory cannot be removed.
+    pub fn finish(mut self) -> io::Result<SpoolTicket> {
+        fs::metadata(self.spool.received(self.ticket))?;
+        remove_directory(&self.directory())?;
+        self.is_finished = true;
+        Ok(self.ticket)
+    }
+}
+
+impl Drop for SpoolConversion<'_> {
+    fn drop(&mut self) {
+        if !self.is_finished {
+            // If this fails, the next conversion or the next start removes the directory.
+            drop(remove_directory(&self.directory()));
+            self.spool.discard(self.ticket);
+        }
+    }
+}
+
+fn remove_directory(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 
@@ -234,26 +366,45 @@ impl Read for Chunks<'_> {
 /// Copies everything that is read to a file.
 struct Copied<'a> {
     source: Chunks<'a>,
-    copy: BufWriter<File>,
-    copied: u64,
-    bytes_max: u64,
-    spare: &'a dyn Fn() -> u64,
+    copy: LimitedFile<'a>,
 }
 
 impl Read for Copied<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.source.read(buffer)?;
-        self.copied += count as u64;
-        if self.copied > self.bytes_max {
+        self.copy.append(&buffer[..count])?;
+        Ok(count)
+    }
+}
+
+/// A new file that may only grow up to a limit, and while the disk has room.
+struct LimitedFile<'a> {
+    file: BufWriter<File>,
+    written: u64,
+    bytes_max: u64,
+    spare: &'a dyn Fn() -> u64,
+}
+
+impl<'a> LimitedFile<'a> {
+    fn create(path: &Path, bytes_max: u64, spare: &'a dyn Fn() -> u64) -> io::Result<Self> {
+        Ok(Self { file: BufWriter::new(File::create_new(path)?), written: 0, bytes_max, spare })
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.written += bytes.len() as u64;
+        if self.written > self.bytes_max {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        // The disk fills up while the copy is written. The room that is left must be enough for the
-        // engine, which stores the same records once more.
-        if self.copied > (self.spare)() {
+        // The disk fills up while the file is written. The room that is left must be enough to
+        // store the same records once more.
+        if self.written > (self.spare)() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.copy.write_all(&buffer[..count])?;
-        Ok(count)
+        self.file.write_all(bytes)
+    }
+
+    fn finish(self) -> io::Result<File> {
+        self.file.into_inner().map_err(io::IntoInnerError::into_error)
     }
 }
 

@@ -1,3 +1,5 @@
+use std::pin::{Pin, pin};
+use std::task::{Context, Waker};
 use std::vec;
 
 use backend::{Fault, Records};
@@ -154,4 +156,47 @@ fn a_snapshot_that_would_fill_the_disk_is_refused() {
     assert!(refused.is_err(), "the engine needs the same room again");
     assert_eq!(files(&folder), 0, "nothing of it is left");
     assert!(spool.receive(&mut export(&["a", "b"]), &|| bytes).is_ok());
+}
+
+fn has_ended(future: Pin<&mut impl Future<Output = ()>>) -> bool {
+    future.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+}
+
+#[test]
+fn a_converted_snapshot_is_installed_like_a_received_one() {
+    let (folder, spool) = spool();
+    let mut conversion = spool.begin_conversion().expect("the spool is free");
+    assert!(spool.begin_conversion().is_err());
+    assert!(spool.receive(&mut export(&["a"]), &ample).is_err());
+    let original = conversion.store_original(&mut Cut(vec![1, 2].into_iter()), &ample).unwrap();
+    assert_eq!(fs::read(&original).unwrap(), [1, 2]);
+    conversion.store_records(&mut Given(vec![Bytes::from("a")].into_iter()), &ample).unwrap();
+    let ticket = conversion.finish().expect("it has records");
+    assert!(!original.exists());
+    let mut released = pin!(spool.released(ticket));
+    let mut records = spool.install(ticket, Index(7), TABLES).expect("it is stored");
+    assert_eq!(records.next(), Ok(Some((TABLES[0], "a".into(), "value".into()))));
+    assert_eq!(records.next(), Ok(None));
+    assert!(!has_ended(released.as_mut()));
+    spool.installed().expect("it can be removed");
+    assert!(has_ended(released));
+    assert_eq!(files(&folder), 0);
+}
+
+#[test]
+fn a_conversion_that_fails_or_is_interrupted_leaves_nothing() {
+    let (folder, spool) = spool();
+    for (bytes, spare, kind) in
+        [(10_001, 20_000, io::ErrorKind::FileTooLarge), (50, 49, io::ErrorKind::StorageFull)]
+    {
+        let mut conversion = spool.begin_conversion().expect("the spool is free");
+        let stored = conversion.store_original(&mut Cut(vec![0; bytes].into_iter()), &|| spare);
+        assert_eq!(stored.map_err(|error| error.kind()), Err(kind));
+        assert!(conversion.finish().is_err());
+        assert_eq!(files(&folder), 0);
+    }
+    std::mem::forget(spool.begin_conversion().expect("the spool is free"));
+    assert_eq!(files(&folder), 1);
+    open(&folder);
+    assert_eq!(files(&folder), 0);
 }
