@@ -67,7 +67,8 @@ pub struct Config {
     pub force_new_cluster: bool,
     /// What the member checks regularly while it leads.
     pub checks: Checks,
-    /// Where a repair verifies its copy; `None` if this member cannot be repaired.
+    /// Where a repair verifies its copy; `None` if this member cannot be repaired. An engine of the
+    /// same kind sorts the records of a snapshot from etcd.
     pub scratch: Option<Scratch>,
     /// Whether the member repairs itself when the alarm CORRUPT names it.
     pub auto_repair: bool,

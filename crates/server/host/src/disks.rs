@@ -2,6 +2,7 @@
 
 mod defragment;
 mod engine_sync;
+mod from_etcd;
 mod hashes;
 mod metered;
 mod pace;
@@ -10,10 +11,12 @@ mod second_engine;
 mod snapshot_file;
 pub(crate) mod space;
 mod stores;
+mod to_etcd;
 
 pub use self::defragment::Defragmented;
 pub(crate) use self::defragment::Defragmenter;
 pub(crate) use self::engine_sync::EngineSync;
+pub(crate) use self::from_etcd::EtcdSnapshots;
 pub use self::hashes::KeyspaceHash;
 pub(crate) use self::hashes::{CompactionHashes, paced};
 pub(crate) use self::metered::{MeteredEngine, MeteredLog};
@@ -24,3 +27,4 @@ pub use self::second_engine::{OpenEngine, Scratch};
 pub(crate) use self::second_engine::{SecondEngine, thread_failure};
 pub use self::snapshot_file::{SnapshotChunk, send_snapshot_file};
 pub(crate) use self::stores::Stores;
+pub(crate) use self::to_etcd::snapshot_for_etcd;

@@ -43,6 +43,16 @@ impl StopReason {
         ))
     }
 
+    /// The cluster is open, and the transport cannot connect to etcd.
+    pub(crate) fn cannot_reach_etcd() -> Self {
+        Self::Unfit(
+            "the cluster is open for etcd, but this member's transport does not speak etcd's peer \
+             protocol; use --peer-transport grpc in a build with the feature transport-etcd, \
+             until `etcdctl migrate finish` has closed the cluster"
+                .to_owned(),
+        )
+    }
+
     /// An operation on a file has failed.
     pub(crate) fn io(doing: &str, error: &std::io::Error) -> Self {
         Self::Engine(backend::Fault::Io { doing: doing.into(), error: error.to_string() })
@@ -124,7 +134,9 @@ macro_rules! from_faults {
             fn from(halt: state::Halt) -> Self {
                 match halt {
                     state::Halt::Fault(fault) => Self::Engine(fault),
-                    too_old @ state::Halt::TooOld { .. } => Self::Unfit(too_old.to_string()),
+                    unfit @ (state::Halt::Incompatible { .. } | state::Halt::TooOld { .. }) => {
+                        Self::Unfit(unfit.to_string())
+                    }
                 }
             }
         }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use metrics::Page;
 use node::Urgency;
+use proto::ApplyRule;
 use raftlog::Identity;
+use state::open::ClusterTransition;
 use state::{Command, Fault, MemberChange, Members, Outcome, Published, TimeToLive, Version};
 use tokio::sync::watch;
 use units::{LeaseId, NodeId, Revision};
@@ -134,6 +136,55 @@ impl Handle {
     /// When the request is refused, or when its outcome is unknown.
     pub async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
         self.0.members.change(change).await
+    }
+
+    /// Makes a learner a voter, like [`change`](Self::change). A leader that runs etcd is sent the
+    /// client's token, because it checks the client's permission itself.
+    ///
+    /// # Errors
+    ///
+    /// When the request is refused, or when its outcome is unknown.
+    pub async fn promote_with_token(
+        &self,
+        id: NodeId,
+        token: Option<&str>,
+    ) -> Result<Arc<Members>, Error> {
+        self.0.members.promote(id, token).await
+    }
+
+    /// Makes a learner a voter, without asking another member.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotLeader`] unless this member leads; otherwise like [`change`](Self::change).
+    pub async fn promote_here(&self, id: NodeId) -> Result<Arc<Members>, Error> {
+        self.0.members.promote_here(id).await
+    }
+
+    /// Closes the cluster for etcd, or opens it. The inner error lists the reasons that prevent
+    /// this. The work continues if this future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// When the request is refused, or when its outcome is unknown.
+    pub async fn migrate(
+        &self,
+        transition: ClusterTransition,
+    ) -> Result<Result<(), Vec<String>>, Error> {
+        self.0.answers.migrate(transition).await
+    }
+
+    /// Asks all members which program they run: `etcdd`, `etcd 3.5.33` or `unreachable`. The
+    /// members are in the order of their ids.
+    pub async fn programs(&self) -> Vec<(NodeId, String)> {
+        self.0.peers.programs().await
+    }
+
+    /// A current member whose last known program is a release of etcd without the rule, and that
+    /// release. Always `None` in a closed cluster.
+    #[must_use]
+    pub fn etcd_without(&self, rule: ApplyRule) -> Option<(NodeId, [u16; 3])> {
+        self.0.peers.etcd_without(rule)
     }
 
     /// Waits until the [published](Self::published) state contains every write that was completed

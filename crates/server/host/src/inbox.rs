@@ -12,11 +12,15 @@ use pipeline::OrderWork as Work;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Semaphore;
 use tracing::warn;
-use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSnapshot};
+use transport::{
+    Answer, CallError, CallTicket, ETCD_SNAPSHOT, Lane, Sink, Source, UnreadableSnapshot,
+};
 use units::{EntryKind, NodeId};
 use upkeep::question::{Question, is_copy};
 
+use crate::disks::EtcdSnapshots;
 use crate::disks::space::FreeSpace;
+use crate::latest::Latest;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, SnapshotPurpose};
 use crate::queues::Queues;
@@ -43,7 +47,9 @@ pub struct Inbox {
 /// The jobs that take what a transport delivers.
 pub(crate) struct Recipients {
     pub(crate) effects: Arc<Effects>,
+    pub(crate) etcd_snapshots: EtcdSnapshots,
     pub(crate) free_space: Arc<FreeSpace>,
+    pub(crate) latest: Arc<Latest>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) queues: Arc<Queues>,
@@ -79,7 +85,7 @@ impl Sink for Inbox {
         let is_short = frame.len() <= SHORT_BYTES_MAX;
         // The node decodes each frame itself. To decode all of them here as well would double the
         // work, so this checks only frames with proposals.
-        if frame::proposes(&frame) && !proposes_commands(from, member.node, &frame) {
+        if frame::proposes(&frame) && !member.admits_proposals(from, &frame) {
             return member.refuse_frame(from);
         }
         let work = Work::Event(Event::Receive { from, frame });
@@ -120,6 +126,9 @@ impl Sink for Inbox {
         let member = self.member().ok_or_else(stopped)?;
         if is_copy(&header) {
             return member.effects.second_engine.accept(&(from, header), source);
+        }
+        if header.starts_with(ETCD_SNAPSHOT) {
+            return member.install_from_etcd(from, &header, source);
         }
         let (began, metrics) = (Instant::now(), &member.metrics);
         metrics.snapshots_received.begin(from);
@@ -175,6 +184,44 @@ impl Sink for Inbox {
 }
 
 impl Recipients {
+    /// Converts a snapshot of etcd, and waits until it is installed or discarded. etcd keeps the
+    /// entries after the snapshot only for 30 s once it has the answer, and a large snapshot takes
+    /// longer to install.
+    fn install_from_etcd(
+        &self,
+        from: NodeId,
+        header: &[u8],
+        source: &mut dyn Source,
+    ) -> Result<(), UnreadableSnapshot> {
+        let began = Instant::now();
+        self.metrics.snapshots_received.begin(from);
+        let received = self.etcd_snapshots.receive(from, header, source);
+        self.metrics.snapshots_received.end(from, received.is_ok());
+        let (header, spool) = received.map_err(|error| {
+            warn!("remote-peer-id" = %from, "error" = %error, "rejected a snapshot of etcd");
+            UnreadableSnapshot(error.to_string())
+        })?;
+        self.metrics.spooled.took(began.elapsed());
+        let released = self.spool.released(spool);
+        self.queues.post(Event::SnapshotReceived { from, header, spool });
+        let released = self.runtime.block_on(self.shutdown.unless_stopped(released));
+        released.ok_or_else(|| UnreadableSnapshot("the member has stopped".into()))
+    }
+
+    /// Whether the state machine can apply the commands that a frame proposes. This must be known
+    /// before they enter the log: every member has to stop at a committed command that it cannot
+    /// decode. A frame that is malformed itself passes, because the node rejects it.
+    fn admits_proposals(&self, from: NodeId, frame: &Bytes) -> bool {
+        let Ok((message, _)) = frame::decode(from, self.node, frame) else { return true };
+        let Body::Propose { entries } = message.body else { return true };
+        let mut commands = entries.into_iter().filter(|(kind, _)| *kind == EntryKind::Normal);
+        if self.peers.is_open() {
+            let published = self.latest.published();
+            return commands.all(|(_, data)| published.admits_proposal(&data));
+        }
+        commands.all(|(_, data)| state::decode(data).is_ok())
+    }
+
     /// Counts a rejected frame. Only counts that are a power of two are logged, so that a broken
     /// peer cannot fill the log.
     fn refuse_frame(&self, from: NodeId) {
@@ -188,14 +235,4 @@ impl Recipients {
             );
         }
     }
-}
-
-/// Whether the state machine can decode the commands that a frame proposes. This must be known
-/// before they enter the log: every member has to stop at a committed command that it cannot
-/// decode. A frame that is malformed itself passes, because the node rejects it.
-fn proposes_commands(from: NodeId, to: NodeId, frame: &Bytes) -> bool {
-    let Ok((message, _)) = frame::decode(from, to, frame) else { return true };
-    let Body::Propose { entries } = message.body else { return true };
-    let mut commands = entries.into_iter().filter(|(kind, _)| *kind == EntryKind::Normal);
-    commands.all(|(_, data)| state::decode(data).is_ok())
 }

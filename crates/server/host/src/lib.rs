@@ -40,6 +40,8 @@
 //! - Watchers are sent a revision before it can be read.
 //! - A write is acknowledged only after it is durable. A disk that fails stops the member. A full
 //!   disk does not: the member refuses requests that take space before it writes anything for them.
+//! - While the cluster is open for etcd, the member proposes only what etcd applies alike, and
+//!   exchanges snapshots with etcd as database files.
 //! - The engine holds a snapshot durably before the log drops the entries that the snapshot
 //!   replaces.
 //!

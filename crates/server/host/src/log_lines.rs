@@ -13,8 +13,10 @@ use go::format_size;
 use node::Marker;
 use proto::ETCD_VERSION;
 use proto::etcdserverpb::{AlarmMember, AlarmType};
+use state::open::Doubt;
 use state::{Alarms, Applied, Level, Published, Refusal, Version, describe};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
+use transport::PeerProgram;
 use units::{Entry, EntryKind, NodeId};
 use upkeep::short_version;
 
@@ -45,6 +47,9 @@ pub(crate) fn starting(latest: &Latest, quota_bytes: Option<u64>) {
         "cluster-version" = version.map_or_else(|| "to_be_decided".to_owned(), short_version),
         "starting etcd server"
     );
+    if let Some(version) = published.open_version() {
+        opened(version);
+    }
     let term = latest.leading().leadership.term;
     info!("logger" = "raft", "{node} became follower at term {term}");
 }
@@ -73,6 +78,23 @@ fn restored(latest: &Latest, published: &Published) {
 /// Logs that the cluster's version is known or has changed.
 fn capabilities(version: Version) {
     info!("cluster-version" = short_version(version), "enabled capabilities for version");
+}
+
+/// Logs that members can run this version of etcd.
+fn opened(version: Version) {
+    info!("etcd-version" = short_version(version), "the cluster is open for etcd");
+}
+
+/// Logs that this member has refused an entry that a peer with this release of etcd applies.
+pub(crate) fn doubt(doubt: &Doubt, peer: NodeId, release: [u16; 3]) {
+    error!(
+        "index" = doubt.index.0,
+        "remote-peer-id" = %peer,
+        "program" = %PeerProgram::Etcd(release),
+        "difference" = %doubt.rule,
+        "refused an entry that an outdated etcd applies; raising the alarm CORRUPT; update etcd, \
+         and replace this member"
+    );
 }
 
 /// Logs that the leader's snapshot begins to replace this member's state.
@@ -161,8 +183,14 @@ pub(crate) fn cluster_changes(latest: &Latest, published: &Published) {
     {
         info!("target-version" = %target, "The server is ready to downgrade");
     }
+    match (former.open_version(), published.open_version()) {
+        (from, Some(to)) if from != Some(to) => opened(to),
+        (Some(_), None) => info!("cluster-id" = %cluster, "the cluster is closed"),
+        _ => {}
+    }
     let (Level(from), Level(to)) = (former.level, published.level);
-    if from != to {
+    // The level falls only when the cluster is opened.
+    if from < to {
         info!(
             "cluster-id" = %cluster,
             "local-member-id" = %node,

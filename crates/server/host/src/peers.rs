@@ -2,23 +2,24 @@
 
 pub(crate) mod first_election;
 pub(crate) mod probing;
+mod programs;
 mod questions;
 mod snapshots;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hosting::{Export, Ids, Waiters};
+use hosting::{Ids, Waiters};
 use parking_lot::Mutex;
-use state::Members;
+use state::{Level, Members, Published, Version};
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 use tracing::info;
-use transport::{CallError, Peer, Transport};
-use units::NodeId;
+use transport::{CallError, Peer, Source, Standing, Transport};
+use units::{Index, NodeId};
 
 use crate::latest::Latest;
 
@@ -40,10 +41,12 @@ pub(crate) struct Peers {
     snapshots: Mutex<BTreeMap<NodeId, (SnapshotPurpose, SharedContent)>>,
     /// How many frames of peers were rejected before they reached the node.
     frames_rejected: AtomicU64,
+    /// Whether the cluster is open for etcd, for threads that must not wait for a lock.
+    is_open: AtomicBool,
 }
 
 /// The content of a snapshot that is being sent; `None` once the member has stopped.
-type SharedContent = Arc<Mutex<Option<Export>>>;
+type SharedContent = Arc<Mutex<Option<Box<dyn Source>>>>;
 
 /// What a snapshot is sent for.
 pub(crate) enum SnapshotPurpose {
@@ -60,6 +63,8 @@ struct Routes {
     /// members stays: it may be in a later list that this member has not applied yet.
     peers: BTreeMap<NodeId, Peer>,
     members: Option<Arc<Members>>,
+    /// The standing that the transport knows.
+    standing: Standing,
 }
 
 impl Peers {
@@ -73,6 +78,7 @@ impl Peers {
             calls: Waiters::new(),
             snapshots: Mutex::default(),
             frames_rejected: AtomicU64::new(0),
+            is_open: AtomicBool::new(false),
         }
     }
 
@@ -83,10 +89,12 @@ impl Peers {
 
     /// Starts to use the transport, with these peers.
     pub(crate) fn connect(&self, transport: Arc<dyn Transport>, peers: Vec<Peer>) {
+        let standing = standing(&self.latest.published());
         let mut routes = self.routes.lock();
         peers.iter().for_each(|peer| self.log(None, peer));
         routes.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
         routes.transport = Some(transport);
+        self.set_standing(&mut routes, standing);
         routes.announce();
     }
 
@@ -98,9 +106,18 @@ impl Peers {
         self.note_connection_change();
     }
 
-    /// Updates the transport's peers if members were added, moved or removed.
-    pub(crate) fn update(&self, members: &Arc<Members>) {
+    /// Whether the cluster is open for etcd.
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Relaxed)
+    }
+
+    /// Tells the transport if the standing has changed, or if members were added, moved or removed.
+    pub(crate) fn update(&self, published: &Published) {
+        let (members, standing) = (&published.members, standing(published));
         let mut routes = self.routes.lock();
+        if routes.standing != standing {
+            self.set_standing(&mut routes, standing);
+        }
         // This function runs after each group of entries, but members seldom change.
         if routes.members.as_ref().is_some_and(|known| Arc::ptr_eq(known, members)) {
             return;
@@ -186,6 +203,14 @@ impl Peers {
         self.frames_rejected.load(Ordering::Relaxed)
     }
 
+    fn set_standing(&self, routes: &mut Routes, standing: Standing) {
+        routes.standing = standing;
+        self.is_open.store(standing.open_at.is_some(), Ordering::Relaxed);
+        if let Some(transport) = &routes.transport {
+            transport.set_standing(standing);
+        }
+    }
+
     /// Logs, in etcd's words, that a peer is new or has other URLs.
     fn log(&self, former: Option<&Peer>, peer: &Peer) {
         match former {
@@ -214,4 +239,15 @@ impl Routes {
             transport.set_removed(&members.removed.iter().copied().collect::<Vec<_>>());
         }
     }
+}
+
+/// What a state says about the programs that peers may run.
+fn standing(published: &Published) -> Standing {
+    let mut standing = Standing::default();
+    standing.open_at =
+        published.open_version().map(|Version { major, minor, patch }| [major, minor, patch]);
+    standing.level = published.level.0;
+    standing.can_reopen = published.level >= Level::MIGRATION;
+    standing.floor = published.floor().map_or(Index(0), |floor| floor.index);
+    standing
 }

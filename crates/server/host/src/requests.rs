@@ -1,9 +1,11 @@
 //! Sends requests to the node, and waits for their answers.
 
 mod answers;
+pub(crate) mod doubts;
 mod handover;
 mod leases;
 mod members;
+mod open;
 pub(crate) mod own_proposals;
 pub(crate) mod v2_expiry;
 mod watches;
@@ -11,6 +13,7 @@ mod watches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use hosting::{CLIENT_WORK_MAX, Ids, STATE_WORK_MAX};
 use machine_etcd::{Answer, Request};
 use node::{Event, Ticket, Urgency};
@@ -84,15 +87,16 @@ impl Requests {
         let proposal = if is_early {
             Err(Box::new(command))
         } else {
-            Ok(self.proposal(command, urgency, proposer))
+            Ok(self.proposal(command, urgency, proposer, encode))
         };
         async move {
             let proposal = match proposal {
                 Ok(proposal) => proposal,
                 Err(command) => {
                     // Boxed, because it happens seldom and would enlarge this future.
-                    Box::pin(self.reach_level(&command)).await?;
-                    self.proposal(*command, urgency, proposer)
+                    Box::pin(self.admit(&command)).await?;
+                    let published = self.latest.published();
+                    self.proposal(*command, urgency, proposer, |command| published.encode(command))
                 }
             };
             let (ticket, event) = proposal?;
@@ -101,6 +105,21 @@ impl Requests {
             self.metrics.requests.took(kind, outcome.is_ok(), began.elapsed());
             outcome
         }
+    }
+
+    /// Decides whether a command may be proposed while the cluster's level is low. An open cluster
+    /// has the lowest level, so all its commands pass here.
+    async fn admit(&self, command: &Command) -> Result<(), Error> {
+        let is_open = || self.latest.peek(|state| state.open_version().is_some());
+        if !is_open() {
+            self.reach_level(command).await?;
+        }
+        // The cluster may have been opened during the wait.
+        if !is_open() {
+            return Ok(());
+        }
+        let linearize = self.linearize(self.config.request_timeout);
+        open::admit(command, &self.latest, &self.shutdown, linearize).await
     }
 
     /// Waits until the cluster has reached the level that a command needs. In a new cluster, that
@@ -125,6 +144,7 @@ impl Requests {
         mut command: Command,
         urgency: Urgency,
         proposer: Proposer,
+        encode: impl FnOnce(&Command) -> Bytes,
     ) -> Result<(Ticket, Event), Error> {
         // Deletions cost nothing, so clients can free space although it is low.
         if cost(&command) > 0 && !self.free_space.is_ample() {

@@ -76,6 +76,11 @@ impl Shutdown {
         self.reason.borrow().is_some()
     }
 
+    /// The reason, once the member has stopped. Unlike this struct, it keeps no job alive.
+    pub(crate) fn watch_reason(&self) -> watch::Receiver<Option<StopReason>> {
+        self.reason.subscribe()
+    }
+
     /// Waits until the member has stopped.
     pub(crate) fn stopped(&self) -> impl Future<Output = StopReason> + use<> {
         let mut reason = self.reason.subscribe();

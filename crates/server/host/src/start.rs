@@ -11,7 +11,7 @@ use consensus::{Consensus, StartMismatch};
 use hosting::{Clock, Ids, Spool, entropy, unix_ms};
 use machine_etcd::{EtcdMachine, marker};
 use mvcc::Budget;
-use node::{Marker, Node, ReadTicket};
+use node::{Event, Marker, Node, ReadTicket};
 use pipeline::{Applier, LogWriter, Orderer};
 use raftlog::Opened;
 use state::{CommonVersion, Machine, Member, Published};
@@ -86,7 +86,7 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
     (config.state.node, config.watch.seed) = (identity.node, entropy());
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(|error| StopReason::io("opening the folder for snapshots", &error))?;
-    let (machine, begin) = open_state(&mut opened, &backend, &config, installing)?;
+    let (machine, begin) = open_state(&mut opened, &backend, &*transport, &config, installing)?;
     let published = Arc::clone(machine.published());
     // The file is removed only after `reconcile`. If the start fails before, the next one needs the
     // file to explain why the engine is ahead of the log.
@@ -104,13 +104,17 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
     // another start or another member again, so it is drawn like the ids of requests.
     let first_read = ReadTicket(ids.draw());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
-    let node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
+    let mut node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
+    if let Some(position) = published.floor() {
+        node.handle(clock.now(), Event::Floor { position });
+    }
     let snapshot = &published.snapshot;
     let hub = Hub::new(config.watch, snapshot.revision(), snapshot.compacted());
     let stores = Stores::new(backend, opened.log.reader());
     let orderer = Orderer::new(node).gathering_after(GATHERING_AFTER);
     let log_writer = LogWriter::new(Box::new(MeteredLog::new(opened.log, Arc::clone(&metrics))));
-    let (applier, upkeep) = (applier(machine, hub, &config), upkeep(clock, &config, &published));
+    let applier = applier(machine, hub, &config);
+    let upkeep = upkeep(clock, &config, &published, &*transport);
     let foundation = Foundation {
         queues: Arc::new(Queues::new(orderer, log_writer, applier, upkeep, clock)),
         latest: Arc::new(Latest::new(identity, term, published)),
@@ -130,12 +134,16 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
 fn open_state(
     opened: &mut Opened,
     backend: &Arc<dyn Backend>,
+    transport: &dyn Transport,
     config: &Config,
     installing: Option<Index>,
 ) -> Result<(Machine, consensus::Start), StopReason> {
     let mut machine = Machine::open(Arc::clone(backend), config.state)?;
     if machine.published().members.removed.contains(&opened.identity.node) {
         return Err(StopReason::Removed);
+    }
+    if machine.published().open_version().is_some() && !transport.speaks_etcd() {
+        return Err(StopReason::cannot_reach_etcd());
     }
     if config.force_new_cluster {
         reconcile(opened, &marker(machine.published()), installing)?;
@@ -209,7 +217,12 @@ fn applier(machine: Machine, hub: Hub, config: &Config) -> Applier<HostedMachine
     Applier::new(machine.with_compaction_rest(config.compaction_rest))
 }
 
-fn upkeep(clock: Clock, config: &Config, published: &Published) -> Upkeep {
+fn upkeep(
+    clock: Clock,
+    config: &Config,
+    published: &Published,
+    transport: &dyn Transport,
+) -> Upkeep {
     let node = config.state.node;
     if let Some(pause) = config.checks.keyspace {
         let interval = go::format_duration(pause);
@@ -226,6 +239,7 @@ fn upkeep(clock: Clock, config: &Config, published: &Published) -> Upkeep {
         checks: config.checks,
         auto_repair: config.auto_repair,
         has_second_engine: config.scratch.is_some(),
+        speaks_etcd: transport.speaks_etcd(),
     };
     Upkeep::new(clock.now(), config, published)
 }

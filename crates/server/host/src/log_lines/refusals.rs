@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use state::{Applied, Refusal, auth, describe};
+use state::{Applied, Command, Refusal, auth, describe};
 use tracing::warn;
 use units::{Entry, EntryKind};
 
@@ -17,6 +17,9 @@ pub(crate) fn log(entries: &[Entry], applied: &Applied, took: Duration) {
             && refusal != Refusal::Compacted
         {
             let command = state::decode(entry.data.clone()).ok();
+            if command.as_ref().is_some_and(only_reads) {
+                continue;
+            }
             warn!(
                 "took" = ?took,
                 "request" = command.as_ref().map(describe::command),
@@ -26,6 +29,16 @@ pub(crate) fn log(entries: &[Entry], applied: &Applied, took: Duration) {
             );
         }
     }
+}
+
+/// Whether the command is one of the reads that etcd sends through the log. Only the member of etcd
+/// that has proposed it answers it.
+fn only_reads(command: &Command) -> bool {
+    command.auth_status.is_some()
+        || command.auth_user_get.is_some()
+        || command.auth_user_list.is_some()
+        || command.auth_role_get.is_some()
+        || command.auth_role_list.is_some()
 }
 
 /// A refusal as etcd's log has it. Clients get other texts.

@@ -33,7 +33,16 @@ impl Peers {
     /// Sends a question to a member, and waits for the answer. If there is none, the member may
     /// still have done what the question asks for.
     pub(crate) async fn ask(&self, to: NodeId, question: Question) -> Result<Answer, Error> {
-        let answer = self.call(to, question).await?;
+        self.ask_with_token(to, question, None).await
+    }
+
+    async fn ask_with_token(
+        &self,
+        to: NodeId,
+        question: Question,
+        token: Option<&str>,
+    ) -> Result<Answer, Error> {
+        let answer = self.call_with_token(to, question, token).await?;
         let bytes = answer.map_err(|_| Error::TimedOut(TimeoutCause::ConnectionLost))?;
         Answer::from_wire(&bytes).ok_or(Error::TimedOut(TimeoutCause::Unknown))?.into_result()
     }
@@ -44,11 +53,24 @@ impl Peers {
         to: NodeId,
         question: Question,
     ) -> Result<Result<Bytes, CallError>, Error> {
+        self.call_with_token(to, question, None).await
+    }
+
+    async fn call_with_token(
+        &self,
+        to: NodeId,
+        question: Question,
+        token: Option<&str>,
+    ) -> Result<Result<Bytes, CallError>, Error> {
         let ticket = Ticket(self.ids.draw());
         let answered = self.calls.register(ticket)?;
         let asking = Asking { peers: self, ticket };
         let transport = self.transport().ok_or(Error::Stopped)?;
-        transport.call(to, CallTicket(ticket.0), question.into_wire());
+        let (call, request) = (CallTicket(ticket.0), question.into_wire());
+        match token {
+            Some(token) => transport.call_with_token(to, call, request, token),
+            None => transport.call(to, call, request),
+        }
         let answer = answered.await.map_err(|_| Error::Stopped);
         drop(asking);
         answer
@@ -56,15 +78,19 @@ impl Peers {
 
     /// Sends a question to the leader. Repeats it, if necessary to a new leader, until there is an
     /// answer. The caller limits the time. Fails with [`Error::LeaderChanged`] if this member
-    /// leads.
-    pub(crate) async fn ask_the_leader(&self, question: Question) -> Result<Answer, Error> {
+    /// leads. `token` is that of the client for which this member asks, if etcd would check it.
+    pub(crate) async fn ask_the_leader(
+        &self,
+        question: Question,
+        token: Option<&str>,
+    ) -> Result<Answer, Error> {
         let mut leading = self.latest.watch_leading();
         loop {
             let known = leading.wait_for(|leading| leading.leadership.leader.is_some()).await;
             let leader = known.map_err(|_| Error::Stopped)?.leadership.leader;
             let leader =
                 leader.filter(|leader| *leader != self.node).ok_or(Error::LeaderChanged)?;
-            match self.ask(leader, question).await {
+            match self.ask_with_token(leader, question, token).await {
                 // After these errors, another attempt or another leader can succeed. All other
                 // errors are final.
                 Err(

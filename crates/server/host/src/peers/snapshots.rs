@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hosting::Export;
-use machine::Snapshot;
 use parking_lot::Mutex;
 use state::Published;
 use tokio::sync::oneshot;
@@ -23,11 +22,11 @@ impl Peers {
     pub(crate) fn send_snapshot(
         &self,
         to: NodeId,
-        (header, records): (Bytes, Snapshot),
+        (header, content): (Bytes, Box<dyn Source>),
         purpose: SnapshotPurpose,
     ) -> bool {
         let Some(transport) = self.transport() else { return false };
-        let content = Arc::new(Mutex::new(Some(Export::new(records))));
+        let content = Arc::new(Mutex::new(Some(content)));
         match self.snapshots.lock().entry(to) {
             Entry::Vacant(free) => free.insert((purpose, Arc::clone(&content))),
             Entry::Occupied(_) => return false,
@@ -44,8 +43,8 @@ impl Peers {
         state: &Published,
     ) -> Result<(), TaskError> {
         let (report, arrived) = oneshot::channel();
-        let records: Snapshot = Box::new(state::Export::new(state));
-        if !self.send_snapshot(to, (header, records), SnapshotPurpose::Repair(report)) {
+        let content: Box<dyn Source> = Box::new(Export::new(Box::new(state::Export::new(state))));
+        if !self.send_snapshot(to, (header, content), SnapshotPurpose::Repair(report)) {
             return Err(TaskError::Busy);
         }
         if arrived.await == Ok(true) { Ok(()) } else { Err(TaskError::NotArrived) }
@@ -57,7 +56,9 @@ impl Peers {
 
     /// Records the end of a transfer, and returns what it was for.
     pub(crate) fn snapshot_ended(&self, to: NodeId) -> Option<SnapshotPurpose> {
-        Some(self.snapshots.lock().remove(&to)?.0)
+        // The content is dropped without the lock, because that may wait for its thread.
+        let (purpose, _content) = self.snapshots.lock().remove(&to)?;
+        Some(purpose)
     }
 
     /// Takes their content from the transfers that run, because its view keeps the engine open.

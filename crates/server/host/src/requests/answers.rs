@@ -6,6 +6,7 @@ use std::time::Instant;
 use hosting::Ids;
 use node::Ticket;
 use state::Level;
+use state::open::ClusterTransition;
 use state::read::hash_kv;
 use units::{LeaseId, NodeId, Revision};
 use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, Question};
@@ -54,6 +55,21 @@ impl Answers {
             }
         };
         Some(answer.unwrap_or_else(Answer::from))
+    }
+
+    /// Has upkeep close or open the cluster. The inner error lists the reasons that prevent it.
+    pub(crate) async fn migrate(
+        &self,
+        transition: ClusterTransition,
+    ) -> Result<Result<(), Vec<String>>, Error> {
+        let id = self.ids.draw();
+        let answer = self.queues.questions.register(Ticket(id))?;
+        self.queues.upkeep.post(Event::Migrate { id: QuestionId(id), transition });
+        match answer.await.ok().flatten().ok_or(Error::Stopped)?.into_result()? {
+            Answer::Done(()) => Ok(Ok(())),
+            Answer::Prevented(obstacles) => Ok(Err(obstacles.reasons)),
+            _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
+        }
     }
 
     async fn renewed(&self, id: LeaseId) -> Result<Answer, Error> {

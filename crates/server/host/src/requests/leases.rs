@@ -54,7 +54,7 @@ impl Leases {
             if self.latest.leads() {
                 return self.keep_alive_here(id).await;
             }
-            self.peers.ask_the_leader(Question::KeepAlive(id.0)).await.and_then(renewed)
+            self.peers.ask_the_leader(Question::KeepAlive(id.0), None).await.and_then(renewed)
         })
         .await
     }
@@ -71,7 +71,7 @@ impl Leases {
                 return self.time_to_live_here(id, keys).await;
             }
             let question = Question::TimeToLive(LeaseAsked { id: id.0, keys: false });
-            let answer = self.peers.ask_the_leader(question).await?;
+            let answer = self.peers.ask_the_leader(question, None).await?;
             let Some(mut left) = remaining(answer)? else { return Ok(None) };
             // The leader names no keys to callers of its peer port.
             if keys == LeaseKeys::Named {

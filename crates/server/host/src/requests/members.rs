@@ -32,9 +32,13 @@ pub(crate) struct MemberChanges {
 impl MemberChanges {
     /// Proposes a change of members if it is safe, and waits until it is applied.
     pub(crate) async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
+        if let Some(forbidden) = self.latest.peek(|state| state.forbids_change(&change)) {
+            warn!("error" = %forbidden, "rejecting a change of members");
+            return Err(Error::NotCapable);
+        }
         match &change {
             MemberChange::Add(member) => self.may_add(member),
-            MemberChange::Promote { id } => return self.promote(*id).await,
+            MemberChange::Promote { id } => return self.promote(*id, None).await,
             MemberChange::Remove { id } => self.may_remove(*id),
             MemberChange::Update { .. } => Ok(()),
         }
@@ -53,8 +57,12 @@ impl MemberChanges {
     }
 
     /// Makes a learner a voter. Only the leader knows whether the learner is ready, so other
-    /// members ask it.
-    async fn promote(&self, id: NodeId) -> Result<Arc<Members>, Error> {
+    /// members ask it. A leader that runs etcd checks the client's token.
+    pub(crate) async fn promote(
+        &self,
+        id: NodeId,
+        token: Option<&str>,
+    ) -> Result<Arc<Members>, Error> {
         if self.latest.leads() {
             match self.promote_here(id).await {
                 // This member has just lost the leadership, so the new leader is asked.
@@ -62,7 +70,7 @@ impl MemberChanges {
                 promoted => return promoted,
             }
         }
-        let asked = self.peers.ask_the_leader(Question::Promote(id.0));
+        let asked = self.peers.ask_the_leader(Question::Promote(id.0), token);
         match timeout(self.config.request_timeout, asked).await {
             Ok(Ok(Answer::Done(_))) => {
                 // The list of members that this returns must show the change.

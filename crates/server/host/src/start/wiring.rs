@@ -6,12 +6,12 @@ use std::sync::atomic::AtomicU64;
 use hosting::{Clock, Ids, Spool};
 use node::Event;
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::{Mutex, Semaphore, mpsc};
+use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use transport::{Peer, Transport};
 
 use crate::config::Config;
 use crate::disks::space::{FreeSpace, Space};
-use crate::disks::{CompactionHashes, Defragmenter, EngineSync, Reads, Stores};
+use crate::disks::{CompactionHashes, Defragmenter, EngineSync, EtcdSnapshots, Reads, Stores};
 use crate::inbox::{Inbox, QUESTIONS_MAX, Recipients};
 use crate::latest::Latest;
 use crate::log_lines;
@@ -20,7 +20,7 @@ use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
 use crate::requests::{
-    Answers, Handover, Leases, MemberChanges, Requests, own_proposals, v2_expiry,
+    Answers, Handover, Leases, MemberChanges, Requests, doubts, own_proposals, v2_expiry,
 };
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
@@ -66,10 +66,16 @@ impl Foundation {
         let effects = Arc::new(self.effects(proposer, upkeep_sender));
         let (answers, upkeep) = self.requests(&effects);
         let recipients = Arc::new(wire!(Recipients {
-            self: [free_space, metrics, queues, spool, runtime],
+            self: [free_space, latest, metrics, queues, spool, runtime],
             effects: [peers, shutdown];
             effects: Arc::clone(&effects),
             answers: Arc::clone(&answers),
+            etcd_snapshots: wire!(EtcdSnapshots {
+                self: [free_space, latest, spool],
+                effects: [shutdown];
+                scratch: self.config.scratch.clone(),
+                version: self.config.version
+            }),
             node: self.latest.identity.node,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX))
         }));
@@ -79,13 +85,14 @@ impl Foundation {
         inbox.open(Arc::downgrade(&recipients));
         effects.peers.connect(transport, peers);
         // This comes after `connect`, because `connect` replaces all peers.
-        effects.peers.update(&self.latest.published().members);
+        effects.peers.update(&self.latest.published());
         log_lines::starting(&self.latest, self.config.state.quota_bytes);
 
         let threads = Threads::start(&effects, space);
         effects.shutdown.spawn(own_proposals::run(Arc::clone(&upkeep.requests), proposals));
         let expiry = v2_expiry::run(Arc::clone(&upkeep.requests), Arc::clone(&effects.reads));
         effects.shutdown.spawn(expiry);
+        effects.shutdown.spawn(doubts::run(Arc::clone(&upkeep.requests)));
         self.spawn_tasks(&effects, Arc::clone(&upkeep.handover));
         let teardown = wire!(Teardown {
             self: [latest, queues, stores, runtime],
@@ -140,6 +147,8 @@ impl Foundation {
             peers, shutdown, hashes, engine_sync, own_proposals, upkeep_effects,
             reads: Arc::new(reads),
             second_engine: Arc::default(),
+            snapshot_states: parking_lot::Mutex::default(),
+            may_differ: Notify::new(),
             tokens: Arc::new(Tokens::new(config.token_ttl)),
             timers_handled_ms: AtomicU64::new(0)
         })

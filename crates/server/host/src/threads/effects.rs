@@ -1,28 +1,32 @@
 //! Carries out the pipeline's effects with threads, disks and the transport.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use backend::Records;
 use bytes::Bytes;
-use hosting::{BlockingQueue, Clock, Spool, on_the_wire, read_entries};
+use hosting::{BlockingQueue, Clock, Export, Spool, on_the_wire, read_entries};
 use machine::Snapshot;
 use machine_etcd::{Context, Effect as MachineEffect, Request, upkeep_event};
 use node::{Event, Marker, SpoolTicket, Ticket};
+use parking_lot::Mutex;
 use pipeline::{
     Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner,
 };
-use state::{Applied, Command, Compacted, Machine, TABLES};
+use state::open::Doubt;
+use state::{Applied, Command, Compacted, Machine, Published, TABLES};
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::mpsc;
-use tracing::info;
+use tokio::sync::{Notify, mpsc};
+use tracing::{info, warn};
+use transport::{Source, UnreadableSnapshot};
 use units::{Entry, Index, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::ReadRequest;
 
 use crate::config::Config;
-use crate::disks::{CompactionHashes, EngineSync, Reads, SecondEngine, Stores};
+use crate::disks::{CompactionHashes, EngineSync, Reads, SecondEngine, Stores, snapshot_for_etcd};
 use crate::error::{Error, StopReason};
 use crate::latest::Latest;
 use crate::log_lines;
@@ -58,6 +62,11 @@ pub(crate) struct Effects {
     pub(crate) own_proposals: mpsc::UnboundedSender<OwnProposal>,
     /// Takes the effects of upkeep that need Tokio.
     pub(crate) upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
+    /// The state of each peer's newest snapshot in an open cluster. The records of the snapshot
+    /// keep that state alive.
+    pub(crate) snapshot_states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
+    /// Is notified when this member has refused an entry that another member has applied.
+    pub(crate) may_differ: Notify,
     /// When the node last handled its timers, in milliseconds.
     pub(crate) timers_handled_ms: AtomicU64,
 }
@@ -192,12 +201,7 @@ impl Context<StopReason> for Effects {
                 // The receiver is gone if the member has stopped.
                 drop(self.own_proposals.send((command, by_leader_of)));
             }
-            MachineEffect::Publish(published) => {
-                log_lines::cluster_changes(&self.latest, published);
-                self.latest.publish(Arc::clone(published));
-                self.peers.update(&published.members);
-                self.engine_sync.note_published(published.applied.index);
-            }
+            MachineEffect::Publish(published) => self.publish(published)?,
             MachineEffect::ReadChanges(request) => self.read_for_watchers(request),
             MachineEffect::Tokens(changes) => self.tokens.change(changes),
         }
@@ -209,6 +213,12 @@ impl Context<StopReason> for Effects {
         let machine = self.stores.open_machine(self.config.state)?;
         self.metrics.snapshot_installs.set(0);
         Ok(machine)
+    }
+
+    fn snapshot_taken(&self, to: NodeId, published: &Arc<Published>) {
+        let mut states = self.snapshot_states.lock();
+        states.retain(|_, state| state.strong_count() > 0);
+        states.insert(to, Arc::downgrade(published));
     }
 
     fn notify_upkeep(&self, event: upkeep::Event) {
@@ -269,6 +279,28 @@ impl Effects {
         }
     }
 
+    /// Makes a state visible, unless the transport cannot serve its cluster.
+    fn publish(&self, published: &Arc<Published>) -> Result<(), StopReason> {
+        if published.open_version().is_some()
+            && self.peers.transport().is_some_and(|transport| !transport.speaks_etcd())
+        {
+            return Err(StopReason::cannot_reach_etcd());
+        }
+        log_lines::cluster_changes(&self.latest, published);
+        self.latest.publish(Arc::clone(published));
+        self.peers.update(published);
+        self.engine_sync.note_published(published.applied.index);
+        Ok(())
+    }
+
+    /// Has the alarm CORRUPT raised if a member lacks the rule by which an entry was refused.
+    fn note_doubt(&self, doubt: &Doubt) {
+        if let Some((peer, release)) = self.peers.etcd_without(doubt.rule) {
+            log_lines::doubt(doubt, peer, release);
+            self.may_differ.notify_one();
+        }
+    }
+
     /// Counts and logs what a group of entries has done. Its state is not published yet.
     fn note_applied(&self, entries: &[Entry], applied: &Applied, took: Duration) {
         self.engine_sync.note_applied(entries);
@@ -279,6 +311,7 @@ impl Effects {
         }
         applied.managed.iter().for_each(log_lines::accounts::log);
         log_lines::refusals::log(entries, applied, took);
+        applied.doubts.iter().for_each(|doubt| self.note_doubt(doubt));
         log_lines::space(applied, config.quota_bytes);
         self.metrics.applied(&applied.tally, took);
         if took > self.config.slow_apply {
@@ -307,12 +340,35 @@ impl Effects {
         if self.peers.is_sending_snapshot(to) {
             return self.queues.post(Event::SnapshotSent { to, arrived: false });
         }
+        let snapshot = match self.snapshot_in_format_of(to, header, records) {
+            Ok(snapshot) => snapshot,
+            Err(error) => {
+                warn!("remote-peer-id" = %to, "error" = %error, "failed to send database snapshot");
+                return self.queues.post(Event::SnapshotSent { to, arrived: false });
+            }
+        };
         info!("remote-peer-id" = %to, "sending database snapshot");
         self.metrics.snapshots_sent.begin(to);
-        if !self.peers.send_snapshot(to, (header, records), SnapshotPurpose::CatchUp) {
+        if !self.peers.send_snapshot(to, snapshot, SnapshotPurpose::CatchUp) {
             self.metrics.snapshots_sent.end(to, false);
             self.queues.post(Event::SnapshotSent { to, arrived: false });
         }
+    }
+
+    /// The header and the content of a snapshot, in the format that the peer's program reads.
+    fn snapshot_in_format_of(
+        &self,
+        to: NodeId,
+        header: Bytes,
+        records: Snapshot,
+    ) -> Result<(Bytes, Box<dyn Source>), UnreadableSnapshot> {
+        let state = self.snapshot_states.lock().remove(&to).and_then(|state| state.upgrade());
+        if self.peers.etcd_release(to).is_none() {
+            return Ok((header, Box::new(Export::new(records))));
+        }
+        let closed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
+        let route = (self.latest.identity.node, to);
+        snapshot_for_etcd(route, &header, state.ok_or_else(closed)?, &self.shutdown)
     }
 
     /// Reads old changes for watchers that are behind, on another thread.

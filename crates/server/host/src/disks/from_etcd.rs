@@ -1,0 +1,214 @@
+//! Converts a snapshot of etcd into one that the node can install.
+//!
+//! ```text
+//!   header ──► position, raft configuration, v2 store ──┐
+//!   content ──► database file in the spool ─────────────┴──► records in the spool
+//! ```
+//!
+//! A second engine sorts the records. The member's own engine changes only when the node installs
+//! them, so a snapshot that is rejected changes nothing.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use backend::Fault;
+use bolt::Reader;
+use bytes::Bytes;
+use consensus::Body;
+use hosting::Spool;
+use node::frame::{self, FrameError};
+use node::{Intake, Marker, SpoolTicket};
+use prost::Message;
+use proto::raftpb;
+use state::database::{Bucket, CONSISTENT_INDEX, File, KEY, META, OpenState, stream_open};
+use state::open::{StoreJson, read_store};
+use state::{Members, Version};
+use transport::{ETCD_SNAPSHOT, Source};
+use units::{ConfState, Index, NodeId};
+
+use super::Scratch;
+use super::space::FreeSpace;
+use crate::latest::Latest;
+use crate::shutdown::Shutdown;
+
+/// The first byte of a frame that contains a `raftpb.Message`.
+const FRAME_VERSION: u8 = 1;
+
+/// From this cluster version on, etcd takes the members and the version from its database. Before,
+/// it takes them from the v2 store, and those in the database can be outdated.
+const MEMBERS_IN_DATABASE: Version = Version { major: 3, minor: 6, patch: 0 };
+
+/// The name of the file in errors.
+const FILE_NAME: &str = "the snapshot of etcd";
+
+/// Why a snapshot of etcd is not installed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EtcdSnapshotError {
+    #[error("its database has applied entry {file}, but its message names the earlier {message}")]
+    AheadOfMessage { file: Index, message: Index },
+    #[error("the cluster is closed; `etcdctl migrate reopen` opens it for etcd")]
+    Closed,
+    #[error("its database cannot be read: {0}")]
+    Database(#[from] bolt::Error),
+    #[error("{0}")]
+    Fault(#[from] Fault),
+    #[error("its header is invalid: {0}")]
+    Header(#[from] FrameError),
+    #[error("it cannot be stored: {0}")]
+    Io(#[from] io::Error),
+    #[error("its members give the raft configuration {members:?}, but its message has {message:?}")]
+    Members { members: Box<ConfState>, message: Box<ConfState> },
+    #[error("its database has no bucket \"{0}\"")]
+    MissingBucket(&'static str),
+    #[error("this member has no second engine in which to convert it")]
+    NoScratch,
+    #[error("its v2 store cannot be parsed")]
+    Store,
+    #[error("its cluster version {0} needs a newer version of etcdd")]
+    TooNew(Version),
+    #[error("it has keys of the v2 API; delete them in etcd before etcdd joins")]
+    V2Data,
+}
+
+/// Receives the snapshots of members that run etcd.
+pub(crate) struct EtcdSnapshots {
+    pub(crate) free_space: Arc<FreeSpace>,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) spool: Arc<Spool>,
+    pub(crate) scratch: Option<Scratch>,
+    /// The version of etcd that this member implements.
+    pub(crate) version: Version,
+}
+
+/// What the message of a snapshot says.
+struct Header {
+    /// The message without the v2 store, for the node.
+    frame: Bytes,
+    marker: Marker,
+    store: StoreJson,
+}
+
+impl EtcdSnapshots {
+    /// Stores a snapshot as records, on a thread that may block. Returns its header for the node.
+    pub(crate) fn receive(
+        &self,
+        from: NodeId,
+        header: &[u8],
+        source: &mut dyn Source,
+    ) -> Result<(Bytes, SpoolTicket), EtcdSnapshotError> {
+        let open_version = self.latest.peek(|state| state.open_version());
+        let open_version = open_version.ok_or(EtcdSnapshotError::Closed)?;
+        let scratch = self.scratch.as_ref().ok_or(EtcdSnapshotError::NoScratch)?;
+        let Header { frame, marker, store } = read_header(from, self.latest.identity.node, header)?;
+        let spare = || self.free_space.spare();
+        let mut conversion = self.spool.begin_conversion()?;
+        let path = conversion.store_original(source, &spare)?;
+        // The file and the engine are closed before their directory is removed.
+        {
+            let reader = open_database(&path)?;
+            let file = self.buckets(&reader);
+            let state = open_state(&file, &marker, store, open_version)?;
+            if let Some(version) = state.version.filter(|version| *version > self.version) {
+                return Err(EtcdSnapshotError::TooNew(version));
+            }
+            let directory = conversion.directory().join("engine");
+            fs::create_dir(&directory)?;
+            let engine = (scratch.open)(&directory)?;
+            stream_open(&file, &*engine, &state, &mut |records| {
+                conversion.store_records(records, &spare).map_err(fault)
+            })?;
+        }
+        Ok((frame, conversion.finish()?))
+    }
+
+    /// The buckets of a file. Reading them fails once the member has stopped.
+    fn buckets<'a>(&'a self, reader: &'a Reader) -> File<'a> {
+        let bucket = move |name: &str| -> Result<Bucket<'a>, Fault> {
+            let records = reader.records(name.as_bytes()).map_err(fault)?;
+            Ok(Box::new(records.map(move |record| {
+                if self.shutdown.has_stopped() {
+                    return Err(fault("the member has stopped"));
+                }
+                record.map_err(fault)
+            })))
+        };
+        File { name: FILE_NAME.to_owned(), bucket: Box::new(bucket) }
+    }
+}
+
+/// Parses a header that begins with [`ETCD_SNAPSHOT`].
+fn read_header(from: NodeId, to: NodeId, header: &[u8]) -> Result<Header, EtcdSnapshotError> {
+    let wire = header.strip_prefix(ETCD_SNAPSHOT).ok_or(FrameError::Malformed)?;
+    let whole = Bytes::from([&[FRAME_VERSION][..], wire].concat());
+    // This comes first, because it limits the memory that decoding takes.
+    let (message, _) = frame::decode(from, to, &whole)?;
+    let Body::Snapshot { marker } = &message.body else {
+        return Err(FrameError::Nonsense { what: "a snapshot with another message" }.into());
+    };
+    let wire = raftpb::Message::decode(whole.slice(1..)).map_err(|_| FrameError::Malformed)?;
+    let json = wire.snapshot.and_then(|snapshot| snapshot.data).unwrap_or_default();
+    let store = if json.is_empty() {
+        StoreJson { members: Members::default(), version: None, has_v2_data: false }
+    } else {
+        read_store(&json).ok_or(EtcdSnapshotError::Store)?
+    };
+    if store.has_v2_data {
+        return Err(EtcdSnapshotError::V2Data);
+    }
+    Ok(Header { frame: frame::encode(&message, Intake::Open), marker: marker.clone(), store })
+}
+
+/// Opens a file. Without the check of its buckets, any bbolt file would pass as an empty keyspace.
+fn open_database(path: &Path) -> Result<Reader, EtcdSnapshotError> {
+    let reader = Reader::open(path)?;
+    let buckets = reader.buckets()?;
+    match [KEY, META].into_iter().find(|name| !buckets.iter().any(|bucket| bucket == name)) {
+        Some(name) => Err(EtcdSnapshotError::MissingBucket(name)),
+        None => Ok(reader),
+    }
+}
+
+/// Finds the members and the versions of the state, and checks that they fit the message.
+fn open_state(
+    file: &File<'_>,
+    marker: &Marker,
+    store: StoreJson,
+    open_version: Version,
+) -> Result<OpenState, EtcdSnapshotError> {
+    // A leader that has just restarted replays entries that its database contains. etcd would skip
+    // them, but this member would apply them twice. The leader's next snapshot is consistent.
+    let parse = |bytes: &[u8]| Some(Index(u64::from_be_bytes(bytes.try_into().ok()?)));
+    let message = marker.position.index;
+    if let Some(file) = file.value(META, CONSISTENT_INDEX, parse)?.filter(|file| *file > message) {
+        return Err(EtcdSnapshotError::AheadOfMessage { file, message });
+    }
+    let version = match store.version {
+        Some(version) if version < MEMBERS_IN_DATABASE => Some(version),
+        in_store => file.cluster_version()?.or(in_store),
+    };
+    let is_in_file = version >= Some(MEMBERS_IN_DATABASE) || store.members.current.is_empty();
+    let members = if is_in_file { file.members()? } else { store.members };
+    let learners: Vec<u64> = marker.conf_state.learners.iter().map(|id| id.0).collect();
+    let members = members.with_learners(&learners);
+    let conf_state = conf_state(&members);
+    if conf_state != marker.conf_state {
+        let (members, message) = (Box::new(conf_state), Box::new(marker.conf_state.clone()));
+        return Err(EtcdSnapshotError::Members { members, message });
+    }
+    let open_version = version.map_or(open_version, |version| version.max(open_version));
+    Ok(OpenState { members, applied: marker.position, version, open_version })
+}
+
+/// The raft configuration of these members, sorted like that of a decoded frame.
+fn conf_state(members: &Members) -> ConfState {
+    let ids = members.current.keys().copied().filter(|id| !members.removed.contains(id));
+    let (learners, voters) = ids.partition(|id| members.current[id].is_learner);
+    ConfState { voters, learners, ..ConfState::default() }
+}
+
+fn fault(error: impl ToString) -> Fault {
+    Fault::Io { doing: format!("converting {FILE_NAME}"), error: error.to_string() }
+}

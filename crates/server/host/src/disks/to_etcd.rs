@@ -1,0 +1,158 @@
+//! Sends a snapshot to a member that runs etcd: a database file without a checksum.
+//!
+//! The file begins with its size, so the state is read twice, as for a snapshot that a client
+//! saves. The first chunk follows the first pass. Nothing is written to the disk.
+
+use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{Builder, JoinHandle};
+
+use bolt::{Head, Writer};
+use bytes::Bytes;
+use consensus::Body;
+use hosting::panic_message;
+use machine_etcd::marker;
+use node::frame;
+use prost::Message;
+use proto::raftpb;
+use state::Published;
+use state::database::{Item, dump_open};
+use state::open::write_store;
+use tokio::sync::watch;
+use transport::{ETCD_SNAPSHOT, Source, UnreadableSnapshot};
+use units::NodeId;
+
+use crate::error::StopReason;
+use crate::shutdown::Shutdown;
+
+/// The most bytes in a chunk. Messages of this size cost little for each record.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Chunks that may wait for the transport. With two, the disk and the network work at once.
+const CHUNKS_MAX: usize = 2;
+
+/// Converts the header that the node has made for a snapshot of this state, and returns it with the
+/// content. The state is not read before the content is.
+pub(crate) fn snapshot_for_etcd(
+    (from, to): (NodeId, NodeId),
+    header: &Bytes,
+    state: Arc<Published>,
+    shutdown: &Shutdown,
+) -> Result<(Bytes, Box<dyn Source>), UnreadableSnapshot> {
+    let (message, _) = frame::decode(from, to, header).map_err(unreadable)?;
+    if !matches!(&message.body, Body::Snapshot { marker: named } if *named == marker(&state)) {
+        return Err(unreadable("its header belongs to another state"));
+    }
+    // A frame is one byte with its version, and etcd's message.
+    let mut message = raftpb::Message::decode(header.slice(1..)).map_err(unreadable)?;
+    let store = write_store(&state.members, state.cluster_version);
+    message.snapshot.get_or_insert_default().data = Some(store.into());
+    let header = [ETCD_SNAPSHOT, &message.encode_to_vec()].concat();
+    let dump = Dump { state, stopped: shutdown.watch_reason(), is_abandoned: Arc::default() };
+    Ok((header.into(), Box::new(DatabaseFile { waiting: Some(dump), running: None })))
+}
+
+/// The chunks of the file. A thread writes them, because a dump cannot be interrupted and resumed.
+struct DatabaseFile {
+    /// `None` once the first chunk was requested.
+    waiting: Option<Dump>,
+    /// `None` before that, and after the thread has ended.
+    running: Option<DumpThread>,
+}
+
+struct DumpThread {
+    chunks: Receiver<Bytes>,
+    thread: JoinHandle<io::Result<()>>,
+    is_abandoned: Arc<AtomicBool>,
+}
+
+/// Writes the file of a state.
+struct Dump {
+    state: Arc<Published>,
+    stopped: watch::Receiver<Option<StopReason>>,
+    is_abandoned: Arc<AtomicBool>,
+}
+
+impl Source for DatabaseFile {
+    fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        if let Some(dump) = self.waiting.take() {
+            self.running = Some(dump.spawn().map_err(unreadable)?);
+        }
+        if let Some(chunk) = self.running.as_ref().and_then(|running| running.chunks.recv().ok()) {
+            return Ok(Some(chunk));
+        }
+        // Only the thread's result shows whether the file is complete.
+        self.running.take().map_or(Ok(()), DumpThread::join).map(|()| None)
+    }
+}
+
+impl Drop for DatabaseFile {
+    fn drop(&mut self) {
+        // This waits for the thread, because its view keeps the engine open. The transfer has
+        // ended, so the result is not needed.
+        drop(self.running.take().map(DumpThread::join));
+    }
+}
+
+impl DumpThread {
+    /// Ends the thread at its next record, unless it has ended before.
+    fn join(self) -> Result<(), UnreadableSnapshot> {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+        drop(self.chunks);
+        let written = self.thread.join().map_err(|panic| unreadable(panic_message(&*panic)))?;
+        written.map_err(unreadable)
+    }
+}
+
+impl Dump {
+    fn spawn(self) -> io::Result<DumpThread> {
+        let (sender, chunks) = sync_channel(CHUNKS_MAX);
+        let is_abandoned = Arc::clone(&self.is_abandoned);
+        let thread = Builder::new().name("snapshot".into()).spawn(move || self.send(sender))?;
+        Ok(DumpThread { chunks, thread, is_abandoned })
+    }
+
+    fn send(&self, sender: SyncSender<Bytes>) -> io::Result<()> {
+        let head = self.pass(&mut io::sink())?;
+        let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkSender(sender));
+        out.write_all(&head.pages())?;
+        let again = self.pass(&mut out)?;
+        assert_eq!(head, again, "a view does not change");
+        Ok(())
+    }
+
+    /// Writes all pages after the head, and flushes them.
+    fn pass(&self, out: &mut dyn Write) -> io::Result<Head> {
+        let mut writer = Writer::new(out);
+        let has_ended =
+            || self.is_abandoned.load(Ordering::Relaxed) || self.stopped.borrow().is_some();
+        let dumped = dump_open(&self.state, &mut |item| match item {
+            _ if has_ended() => Err(io::Error::other("the transfer has ended")),
+            Item::Bucket(name) => writer.bucket(name.as_bytes()),
+            Item::Record(key, value) => writer.put(key, value),
+        });
+        dumped.map_err(io::Error::other)??;
+        Ok(writer.finish()?.1)
+    }
+}
+
+/// Sends each write as a chunk.
+struct ChunkSender(SyncSender<Bytes>);
+
+impl Write for ChunkSender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = bytes.len().min(CHUNK_BYTES);
+        let sent = self.0.send(Bytes::copy_from_slice(&bytes[..count]));
+        sent.map(|()| count).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn unreadable(error: impl ToString) -> UnreadableSnapshot {
+    UnreadableSnapshot(error.to_string())
+}
