@@ -7,6 +7,8 @@ mod full_disks;
 mod leases;
 mod levels;
 mod members;
+mod open;
+mod programs;
 mod recovery;
 mod repair;
 mod small_disk;

@@ -15,11 +15,12 @@ use state::{Command, Level, Member, Outcome, Published};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
 use tokio::time::timeout;
+use transport::Peer;
 use transport::memory::Network;
-use transport::{Peer, Transport};
 use units::{ClusterId, Index, LeaseId, NodeId, Position, Revision};
 
 use crate::elections::Leaders;
+use crate::programs::Programs;
 use crate::small_disk::SmallDisk;
 use crate::stall::{Stall, StallingBackend};
 
@@ -31,6 +32,7 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) seats: BTreeMap<NodeId, Seat>,
+    pub(crate) programs: Arc<Programs>,
     leaders: Leaders,
     /// What is different from the usual configuration.
     adjust: fn(&mut Config),
@@ -62,8 +64,8 @@ impl World {
 
     /// A new cluster whose members have a changed configuration.
     pub(crate) fn with(count: u64, adjust: fn(&mut Config)) -> Self {
-        let (network, leaders) = Default::default();
-        let mut world = Self { network, leaders, seats: BTreeMap::new(), adjust };
+        let (network, programs, leaders) = Default::default();
+        let mut world = Self { network, programs, leaders, seats: BTreeMap::new(), adjust };
         let members: Vec<_> = (1..=count).map(|id| member(NodeId(id))).collect();
         for member in &members {
             let id = NodeId(member.id);
@@ -93,10 +95,15 @@ impl World {
 
     /// Starts a new member that knows its peers, with an empty log.
     pub(crate) fn join(&mut self, id: NodeId) {
+        self.seat_empty(id);
+        self.start(id);
+    }
+
+    /// Creates the disks of a new member, with an empty log.
+    pub(crate) fn seat_empty(&mut self, id: NodeId) {
         let log = Disk::new();
         drop(log.create(Identity { node: id, cluster: CLUSTER }).expect("it is new"));
         self.seat(id, log);
-        self.start(id);
     }
 
     /// Starts a member from its disks.
@@ -110,7 +117,8 @@ impl World {
         let backend = MemBackend::open(&seat.engine).expect("no other member uses the disk");
         let backend = StallingBackend { backend, stall: seat.stall.clone() };
         let inbox = Arc::new(Inbox::default());
-        let transport: Arc<dyn Transport> = Arc::new(self.network.join(CLUSTER, id, inbox.clone()));
+        let memory = self.network.join(CLUSTER, id, inbox.clone());
+        let transport = self.programs.transport(id, memory, &inbox);
         let parts = Parts {
             log: seat.log.open().expect("no other member uses the disk"),
             backend: Arc::new(backend),
@@ -260,8 +268,9 @@ impl Seat {
     }
 }
 
+/// URLs that etcd could parse. The network in memory does not connect to them.
 pub(crate) fn urls(id: NodeId) -> Vec<String> {
-    vec![format!("memory://{id}")]
+    vec![format!("http://member-{id}.invalid:2380")]
 }
 
 pub(crate) fn member(id: NodeId) -> Member {
