@@ -33,7 +33,8 @@ use crate::{ChosenStores, Error, LogSite, Parts, Progress, Step, machine};
 /// A data directory to convert, its destination, and the new parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conversion {
-    /// The source. It is only read, and no server may use it meanwhile.
+    /// The source. No server may use it meanwhile. Only
+    /// [`to_etcd_in_place`](Self::to_etcd_in_place) changes it.
     pub data_dir: PathBuf,
     /// The directory of the source's raft log, if this is not in the data directory (`--wal-dir`).
     pub wal_dir: Option<PathBuf>,

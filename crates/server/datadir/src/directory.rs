@@ -11,6 +11,7 @@
 //!
 //!   DIR/member/converting    a conversion from etcd that is in progress
 //!   DIR/member/etcd-former   etcd's files after the conversion, which nothing reads
+//!   DIR/member/leaving       a conversion for etcd that is in progress
 //! ```
 
 mod note;
@@ -29,7 +30,7 @@ use crate::{ChosenStores, Error, LogSite};
 
 pub(crate) use self::note::FILE as NOTE;
 pub use self::note::PartNames;
-pub(crate) use self::owner::{CONVERTING, Owner, write_placeholder};
+pub(crate) use self::owner::{COMMITTED, CONVERTING, LEAVING, Owner, write_placeholder};
 pub(crate) use home::sync_names as sync_directory;
 
 /// Only the owner has access, as with etcd.

@@ -46,7 +46,7 @@ impl From<Halt> for Error {
     fn from(halt: Halt) -> Self {
         match halt {
             Halt::Fault(fault) => Self::Engine(fault),
-            too_old @ Halt::TooOld { .. } => Self::DataDir(too_old.to_string()),
+            Halt::Incompatible { .. } | Halt::TooOld { .. } => Self::DataDir(halt.to_string()),
         }
     }
 }

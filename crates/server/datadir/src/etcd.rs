@@ -9,11 +9,17 @@
 //! A directory of etcd has its raft log in `member/wal`, its database in `member/snap/db`, and its
 //! members in the `.snap` files beside that. A snapshot file is such a database, followed by its
 //! SHA-256.
+//!
+//! If the whole cluster stops, each conversion translates the entries of the log. In an open
+//! cluster the other members keep running, so no entry may change: [`adopt_beside`] and
+//! [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place) convert one member of it.
 
 mod adopt;
+mod beside;
 mod database;
 mod entries;
 mod exchange;
+mod handover;
 mod import;
 mod inspect;
 mod leave;
@@ -26,7 +32,7 @@ mod v2;
 
 use std::path::{Path, PathBuf};
 
-pub use self::adopt::{Adoption, adopt};
+pub use self::adopt::{Adoption, Others, adopt, adopt_beside};
 pub(crate) use self::database::Database;
 pub use self::exchange::{former_files, remove_former_files};
 pub(crate) use self::import::{Import, hold};
@@ -58,3 +64,6 @@ pub(crate) fn wal_folder(root: &Path) -> PathBuf {
 pub(crate) fn is_used_by_etcd(root: &Path) -> Result<bool, Error> {
     Ok(Owner::of(root)? == Owner::Etcd && separate::find(root)?.is_none())
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,8 +14,8 @@
 //! - Only the parts that wrote a directory open it. A note in the directory contains their names.
 //! - [`DataDir::inspect`] changes nothing in a directory.
 //! - All data of a member is in its data directory and the directory of its log. etcd refuses them.
-//! - A conversion changes no file of its source. Servers open the new files only after the
-//!   conversion has checked that both contain the same data.
+//! - A conversion changes no file of its source until it has checked that the new files contain the
+//!   same data. Servers open the new files only after that.
 //!
 //! # What it does not know
 //!

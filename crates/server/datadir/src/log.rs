@@ -110,6 +110,23 @@ pub(crate) fn each_chunk(
     Ok(())
 }
 
+/// Passes all entries after an index to `visit`, one by one.
+pub(crate) fn each_entry(
+    opened: &Opened,
+    after: Index,
+    visit: &mut dyn FnMut(Entry) -> Result<(), Error>,
+) -> Result<(), Error> {
+    each_chunk(opened, after, &mut |chunk| chunk.into_iter().try_for_each(&mut *visit))
+}
+
+/// The position of an entry that is not before the log's marker.
+pub(crate) fn position(opened: &Opened, index: Index) -> Position {
+    let marker = opened.marker.position;
+    // An entry at the marker's index may be one that a snapshot has replaced.
+    let run = opened.runs.iter().rfind(|run| run.first <= index && marker.index < index);
+    Position { term: run.map_or(marker.term, |run| run.term), index }
+}
+
 fn read(reader: &dyn LogReader, first: Index, last: Index) -> Result<Vec<Entry>, Error> {
     reader.read(first, last, CHUNK_BYTES).map_err(|error| match error {
         ReadError::Fault(fault) => Error::Raftlog(fault),

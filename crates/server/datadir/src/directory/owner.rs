@@ -13,6 +13,12 @@ use crate::target::create;
 /// The folder in `member` that has the files of a conversion from etcd.
 pub(crate) const CONVERTING: &str = "converting";
 
+/// The folder in `member` that has the files of a conversion for etcd.
+pub(crate) const LEAVING: &str = "leaving";
+
+/// The file in [`LEAVING`] that commits that conversion.
+pub(crate) const COMMITTED: &str = "committed";
+
 /// The program whose data is in a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
@@ -22,6 +28,8 @@ pub(crate) enum Owner {
     Etcd,
     /// etcd's data is converted, but not all files are in their places.
     Converting,
+    /// The data is converted for etcd, but not all files are in their places.
+    Leaving,
     /// The directory is etcdd's, but a database of etcd was put into it.
     Both,
 }
@@ -43,9 +51,11 @@ impl Owner {
         }
         let has_our_data = PartNames::is_noted(&member) || member.join("lsm").exists();
         let is_etcds = || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
+        let is_leaving = || member.join(LEAVING).join(COMMITTED).exists();
         Ok(match Db::of(&member)? {
             Db::Other if has_our_data => Self::Both,
             Db::Other => Self::Etcd,
+            Db::Missing | Db::Placeholder if is_leaving() => Self::Leaving,
             Db::Missing if !has_our_data && is_etcds() => Self::Etcd,
             Db::Missing | Db::Placeholder if member.join(CONVERTING).exists() => Self::Converting,
             Db::Missing | Db::Placeholder => Self::Etcdd,
@@ -100,6 +110,10 @@ pub(super) fn check_ours(root: &Path) -> Result<(), Error> {
         Owner::Converting => format!(
             "the conversion of {shown} is not finished: start etcdd with this --data-dir to \
              finish it"
+        ),
+        Owner::Leaving => format!(
+            "the conversion of {shown} for etcd is not finished: run etcdutl convert --to etcd \
+             --data-dir {shown} again"
         ),
         Owner::Both => format!(
             "{shown} contains the data of etcdd, and a database of etcd in {member}/snap/db: if a \

@@ -1,12 +1,15 @@
 //! Lets a member start on the data directory of a stopped member of etcd, by converting it in
-//! place. `import.rs` writes the new files, and `exchange.rs` puts them into the places of the old
-//! ones.
+//! place. `import.rs` writes the new files, or `beside.rs` if the other members run. `exchange.rs`
+//! puts them into the places of the old ones.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use state::Member;
+
+use super::beside::OpenImport;
 use super::exchange::Exchange;
-use super::import::{Import, hold};
+use super::import::{EtcdFiles, Import, hold};
 use super::{separate, snap_folder, wal_folder};
 use crate::directory::{Owner, log_folder, refused};
 use crate::progress::Tell;
@@ -27,15 +30,50 @@ pub struct Adoption {
     pub chosen: ChosenStores,
 }
 
+/// What the other members do while a directory of etcd is converted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Others {
+    /// They are stopped, or were converted while all were stopped. The cluster becomes closed.
+    Stopped,
+    /// They run etcd, or etcdd in an open cluster. The member continues in that cluster.
+    Running {
+        /// Names an etcd that does not check all permissions in transactions. The conversion then
+        /// fails if authentication is enabled.
+        outdated: Option<String>,
+    },
+}
+
+/// Finds out what these members do.
+type Ask<'a> = &'a mut dyn FnMut(&[Member]) -> Result<Others, String>;
+
 /// Converts the data directory if it is etcd's, or continues a conversion that was interrupted. If
 /// an earlier version has converted it to a separate directory, moves that data back. Afterwards
 /// all data of the member is in the data directory and the directory of the log.
+///
+/// The other members must be [stopped](Others::Stopped).
 ///
 /// # Errors
 ///
 /// Another process uses the directory, its data cannot be converted, or the disk fails. The
 /// directory is then either etcd's as before, or the next call continues.
 pub fn adopt(adoption: &Adoption, tell: &mut dyn FnMut(Progress)) -> Result<(), Error> {
+    adopt_beside(adoption, &mut |_| Ok(Others::Stopped), tell)
+}
+
+/// Like [`adopt`], but the other members may run.
+///
+/// `ask` gets the other members that the directory lists. It is called at most once, before the
+/// database is read. It is not called if there are no others, or if no conversion begins.
+///
+/// # Errors
+///
+/// As [`adopt`]. If `ask` fails, or if the member cannot run beside etcd, the directory stays
+/// etcd's.
+pub fn adopt_beside(
+    adoption: &Adoption,
+    ask: &mut dyn FnMut(&[Member]) -> Result<Others, String>,
+    tell: &mut dyn FnMut(Progress),
+) -> Result<(), Error> {
     if adoption.task()?.is_none() {
         return Ok(());
     }
@@ -49,7 +87,7 @@ pub fn adopt(adoption: &Adoption, tell: &mut dyn FnMut(Progress)) -> Result<(), 
             let snap = snap_folder(&adoption.data_dir);
             return fs::remove_dir(&snap).map_err(|error| refused("removing", &snap, &error));
         }
-        Some(Task::Convert) => vec![adoption.convert(&exchange, tell)?],
+        Some(Task::Convert) => vec![adoption.convert(&exchange, ask, tell)?],
         Some(Task::MoveBack(separate)) => {
             let sources = adoption.hold_with(&separate)?;
             exchange.begin()?;
@@ -93,13 +131,29 @@ impl Adoption {
     }
 
     /// Writes the new files, and commits the exchange. Returns the locks on etcd's files.
-    fn convert(&self, exchange: &Exchange<'_>, tell: Tell<'_>) -> Result<Source, Error> {
+    fn convert(
+        &self,
+        exchange: &Exchange<'_>,
+        ask: Ask<'_>,
+        tell: Tell<'_>,
+    ) -> Result<Source, Error> {
         let source = hold(&self.data_dir, self.wal())?;
         let written = exchange.begin().and_then(|()| {
             let target = Target::begin(&exchange.new_root(), &[])?;
             let settings = (&self.chosen, self.learners_max);
-            Import::load(&self.data_dir, &source, settings, &target, tell)?
-                .into_member(&self.chosen, &target)?;
+            let files = EtcdFiles::open(&self.data_dir, &source, &target, tell)?;
+            let members = files.others()?;
+            let others = if members.is_empty() { Ok(Others::Stopped) } else { ask(&members) };
+            match others.map_err(Error::DataDir)? {
+                Others::Stopped => {
+                    Import::of(files, settings, &target, tell)?
+                        .into_member(&self.chosen, &target)?;
+                }
+                Others::Running { outdated } => {
+                    let import = OpenImport { root: &self.data_dir, files, outdated };
+                    import.into_member(settings, &target, tell)?;
+                }
+            }
             target.finish(&self.chosen.names)
         });
         written.map_err(|error| undone(error, exchange.abandon()))?;

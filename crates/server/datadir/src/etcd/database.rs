@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use backend::{Backend, Fault};
 use bolt::{Reader, Writer};
-use state::database::{self, Bucket, Item, KEY, META, STORAGE_VERSION, V2};
+use bytes::Bytes;
+use state::database::{self, Bucket, Item, KEY, META, OpenState, STORAGE_VERSION, V2};
 use state::{CommonVersion, Level, Published, Version};
 
 use crate::directory::refused;
@@ -24,12 +25,18 @@ pub(super) const fn release(minor: u16) -> Version {
 /// The newest storage version that can be read.
 pub(super) const NEWEST: Version = release(7);
 
+/// Fills the second engine from a file. The first engine is for temporary data.
+type Fill<'a> = &'a dyn Fn(&database::File<'_>, &dyn Backend, &dyn Backend) -> Result<(), Fault>;
+
+/// Receives the buckets and the records of a state.
+type Visit<'a> = &'a mut dyn FnMut(Item<'_>) -> io::Result<()>;
+
 /// An open database or snapshot file.
 pub(crate) struct Database {
     path: PathBuf,
     pub(crate) reader: Reader,
-    /// Whether the bucket of the v2 store counts as empty.
-    skips_v2: bool,
+    /// The records that are read instead of the bucket of the v2 store.
+    v2: Option<Vec<(Bytes, Bytes)>>,
 }
 
 impl Database {
@@ -58,13 +65,13 @@ impl Database {
                 )));
             }
         }
-        Ok(Self { path: path.to_owned(), reader, skips_v2: false })
+        Ok(Self { path: path.to_owned(), reader, v2: None })
     }
 
     /// The database of a member of etcd. If that was restored from a snapshot of etcdd, it has a
     /// bucket with the v2 store, which etcd has never served.
     pub(super) fn without_v2(self) -> Self {
-        Self { skips_v2: true, ..self }
+        Self { v2: Some(Vec::new()), ..self }
     }
 
     /// A version that is stored as text. A level may follow it, if this program knows that.
@@ -92,8 +99,8 @@ impl Database {
             error: error.to_string(),
         };
         let bucket = move |name: &str| -> Result<Bucket<'a>, Fault> {
-            if name == V2 && self.skips_v2 {
-                return Ok(Box::new(std::iter::empty()));
+            if let Some(records) = self.v2.as_ref().filter(|_| name == V2) {
+                return Ok(Box::new(records.iter().cloned().map(Ok::<_, Fault>)));
             }
             let records = self.reader.records(name.as_bytes()).map_err(fault)?;
             let records = records.map(move |record| record.map_err(fault));
@@ -143,11 +150,34 @@ impl Database {
         target: &Target,
         tell: Tell<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
+        self.load_with(chosen, target, tell, &database::load)
+    }
+
+    /// Like [`load`](Self::load), for a member of an open cluster.
+    pub(super) fn load_open(
+        &self,
+        state: &OpenState,
+        chosen: &ChosenStores,
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<Arc<dyn Backend>, Error> {
+        self.load_with(chosen, target, tell, &|file, scratch, into| {
+            database::stream_open(file, scratch, state, &mut |records| into.replace(records))
+        })
+    }
+
+    fn load_with(
+        &self,
+        chosen: &ChosenStores,
+        target: &Target,
+        tell: Tell<'_>,
+        fill: Fill<'_>,
+    ) -> Result<Arc<dyn Backend>, Error> {
         let open = |path: &Path| chosen.engine.open_for_tools(path);
         let engine = target.member.join(&chosen.names.engine);
         let scratch = target.scratch.join("engine");
         let versions = self.step((Step::Move, None), tell, |file| {
-            database::load(file, &*open(&scratch)?, &*open(&engine)?)
+            fill(file, &*open(&scratch)?, &*open(&engine)?)
         })?;
         remove(&scratch)?;
         // The engine is opened again, because only this shows what is on the disk.
@@ -173,9 +203,47 @@ pub(super) fn write(
 
 /// Writes a state as a database file, and compares the two. Returns the number of records.
 pub(super) fn dump(path: &Path, published: &Published, tell: Tell<'_>) -> Result<u64, Error> {
+    let records = write_items(path, tell, |visit| database::dump(published, visit))?;
+    Database::open(path)?.compare(published, None, tell)?;
+    Ok(records)
+}
+
+/// Like [`dump`], for an etcd that takes this member's place in an open cluster.
+pub(super) fn dump_open(path: &Path, published: &Published, tell: Tell<'_>) -> Result<u64, Error> {
+    let records = write_items(path, tell, |visit| database::dump_open(published, visit))?;
+    // A v2 store without nodes still has an index and a history, which etcd does not get.
+    let written = Database { v2: Some(v2_records(published)?), ..Database::open(path)? };
+    written.compare(published, None, tell)?;
+    Ok(records)
+}
+
+/// The records that [`dump`] writes to the bucket of the v2 store.
+fn v2_records(published: &Published) -> Result<Vec<(Bytes, Bytes)>, Fault> {
+    let (mut records, mut bucket) = (Vec::new(), "");
+    // The visitor ends the dump after that bucket, because the large ones follow.
+    let _ended = database::dump(published, &mut |item| {
+        match item {
+            Item::Bucket(name) if name > V2 => return Err(()),
+            Item::Bucket(name) => bucket = name,
+            Item::Record(key, value) if bucket == V2 => {
+                records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            }
+            Item::Record(..) => {}
+        }
+        Ok(())
+    })?;
+    Ok(records)
+}
+
+/// Writes the items that `list` passes on. Returns the number of records.
+fn write_items(
+    path: &Path,
+    tell: Tell<'_>,
+    list: impl FnOnce(Visit<'_>) -> Result<io::Result<()>, Fault>,
+) -> Result<u64, Error> {
     let mut done = 0_u64;
     write(path, |writer| {
-        let dumped = database::dump(published, &mut |item| match item {
+        let dumped = list(&mut |item: Item<'_>| match item {
             Item::Bucket(name) => writer.bucket(name.as_bytes()),
             Item::Record(key, value) => {
                 if done.is_multiple_of(TOLD_EVERY) {
@@ -187,6 +255,5 @@ pub(super) fn dump(path: &Path, published: &Published, tell: Tell<'_>) -> Result
         });
         dumped.map_err(io::Error::other)?
     })?;
-    Database::open(path)?.compare(published, None, tell)?;
     Ok(done)
 }

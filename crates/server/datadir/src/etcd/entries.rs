@@ -10,12 +10,15 @@ use prost::Message;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 use state::auth::ROOT;
-use state::{Auth, Command, Level, Published};
+use state::{Auth, Command, Level, Published, Version};
 use units::{Entry, EntryKind, Index};
 
 use super::snap;
 use super::v2::{V2Request, attributes_of};
 use crate::Error;
+
+/// From this version on, entries contain the hashes of passwords, and not the passwords.
+pub(super) const FIRST_WITH_HASHES: Version = Version { major: 3, minor: 5, patch: 0 };
 
 /// Why an entry whose [effect depends on the version](depends_on_version) is not converted.
 const NOT_SETTLED: &str = "versions of etcd apply it differently, and it is not in the database \
@@ -71,6 +74,14 @@ pub(super) fn with_result_of_etcd(
         Err(_) if is_next => Ok(Entry { data: Bytes::new(), ..entry }),
         Ok(_) | Err(_) => Err(failed(&entry, log, NOT_SETTLED)),
     }
+}
+
+/// Whether a member of an open cluster would stop at this entry.
+pub(super) fn stops_member(entry: &Entry, version: Version, log: &Path) -> Result<bool, Error> {
+    let command = command(entry, log)?;
+    Ok(V2Request::of(entry).is_some_and(|request| request.may_create())
+        || password(&command).is_some_and(|(plain, _)| !plain.is_empty())
+        || (command.auth_enable.is_some() && version < FIRST_WITH_HASHES))
 }
 
 /// Translates an entry of etcdd for every etcd from 3.4 on.
@@ -147,7 +158,8 @@ fn password(command: &Command) -> Option<(&String, &String)> {
     added.or(changed.map(|user| (&user.password, &user.hashed_password)))
 }
 
-fn failed(entry: &Entry, log: &Path, why: &str) -> Error {
+/// The error for an entry that cannot be converted.
+pub(super) fn failed(entry: &Entry, log: &Path, why: &str) -> Error {
     let (index, log) = (entry.index, log.display());
     Error::DataDir(format!("entry {index} of the raft log in {log} cannot be converted: {why}"))
 }

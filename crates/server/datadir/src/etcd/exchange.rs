@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 use super::separate::{self, ORIGIN};
 use super::{DB, snap_folder, wal_folder};
-use crate::directory::{CONVERTING, NOTE, log_folder, refused, sync, write_placeholder};
+use crate::directory::{CONVERTING, LEAVING, NOTE, log_folder, refused, sync, write_placeholder};
 use crate::target::{create, make, parent, remove};
 use crate::{Error, PartNames};
 
@@ -86,6 +86,8 @@ impl<'a> Exchange<'a> {
     /// Begins with an empty folder. The exchange must not be committed.
     pub(super) fn begin(&self) -> Result<(), Error> {
         self.abandon()?;
+        // With the placeholder, the rest of a conversion for etcd would count as unfinished again.
+        remove(&self.member.join(LEAVING))?;
         make(&self.former().join("snap"))?;
         let note = |path: &Path| self.note("wal-dir", path.as_os_str().as_encoded_bytes());
         self.wal_dir.map_or(Ok(()), note)
@@ -246,7 +248,11 @@ pub(super) fn names(directory: &Path) -> Result<Vec<OsString>, Error> {
 }
 
 /// Moves the chosen entries of a directory to another one, durably.
-fn move_entries(from: &Path, to: &Path, chosen: &dyn Fn(&OsString) -> bool) -> Result<(), Error> {
+pub(super) fn move_entries(
+    from: &Path,
+    to: &Path,
+    chosen: &dyn Fn(&OsString) -> bool,
+) -> Result<(), Error> {
     if !from.exists() {
         return Ok(());
     }

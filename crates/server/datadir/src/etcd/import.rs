@@ -15,8 +15,8 @@ use std::{fs, io};
 use backend::Backend;
 use raftlog::{Identity, Opened};
 use state::database::{self, CLUSTER, CLUSTER_VERSION, CONSISTENT_INDEX, KEY, META};
-use state::{Machine, Members, Published};
-use units::{Entry, Index, Position, Time};
+use state::{Machine, Member, MemberChange, Members, Published};
+use units::{Entry, Index, NodeId, Position, Time};
 
 use super::database::{Database, release, write};
 use super::exchange::names;
@@ -28,6 +28,74 @@ use crate::progress::Tell;
 use crate::source::Source;
 use crate::target::Target;
 use crate::{ChosenStores, Error, Parts, log, machine};
+
+/// The opened files of a member of etcd.
+pub(super) struct EtcdFiles {
+    /// A copy of the log.
+    pub(super) opened: Opened,
+    pub(super) database: Database,
+    /// The last index whose effect the database has.
+    pub(super) stored: Index,
+    /// The position of the next two fields. It is not after `stored`.
+    pub(super) position: Position,
+    pub(super) members: Members,
+    pub(super) v2_store: V2Store,
+    /// The directory of etcd's log, for errors.
+    pub(super) log: PathBuf,
+}
+
+impl EtcdFiles {
+    /// Copies the log to the target's temporary folder, and opens all files.
+    pub(super) fn open(
+        root: &Path,
+        source: &Source,
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<Self, Error> {
+        let mut opened = open_log(source, target.scratch.join("log"), tell)?;
+        let folder = snap_folder(root);
+        let (database, stored) = open_database(&folder, &opened, &target.scratch)?;
+        // etcd does not sync a new commit index, but it applies only committed entries.
+        opened.hard_state.commit = opened.hard_state.commit.max(stored);
+        if opened.hard_state.commit == Index(0) {
+            let text = "has not joined its cluster yet: remove it, and start again";
+            return Err(Error::DataDir(format!("the member in {} {text}", root.display())));
+        }
+        let (members, v2_store, position) = members(&database, &folder, &opened, stored)?;
+        let log = source.log().to_owned();
+        Ok(Self { opened, database, stored, position, members, v2_store, log })
+    }
+
+    /// The other members. A change that is not committed yet only adds members and URLs.
+    pub(super) fn others(&self) -> Result<Vec<Member>, Error> {
+        let mut members = self.members.clone();
+        log::each_entry(&self.opened, self.position.index, &mut |entry| {
+            let is_committed = entry.index <= self.opened.hard_state.commit;
+            let change = MemberChange::of_entry(&entry);
+            match change.filter(|change| members.admit(change, usize::MAX).is_ok()) {
+                Some(MemberChange::Add(member)) => {
+                    members.current.insert(NodeId(member.id), member);
+                }
+                Some(MemberChange::Remove { id }) if is_committed => {
+                    members.current.remove(&id);
+                }
+                Some(MemberChange::Promote { id }) if is_committed => {
+                    members.current.entry(id).and_modify(|member| member.is_learner = false);
+                }
+                Some(MemberChange::Update { id, peer_urls }) => {
+                    members.current.entry(id).and_modify(|member| {
+                        member.peer_urls.retain(|url| !is_committed && !peer_urls.contains(url));
+                        member.peer_urls.extend(peer_urls);
+                    });
+                }
+                Some(_) | None => {}
+            }
+            Ok(())
+        })?;
+        members.current.remove(&self.opened.identity.node);
+        Ok(members.current.into_values().collect())
+    }
+}
 
 /// A new engine with the content of etcd's database, and a copy of etcd's log.
 pub(crate) struct Import {
@@ -51,19 +119,23 @@ impl Import {
         target: &Target,
         tell: Tell<'_>,
     ) -> Result<Self, Error> {
-        let opened = open_log(source, target.scratch.join("log"), tell)?;
-        let folder = snap_folder(root);
-        let (database, stored) = open_database(&folder, &opened, &target.scratch)?;
-        if opened.hard_state.commit.max(stored) == Index(0) {
-            let text = "has not joined its cluster yet: remove it, and start again";
-            return Err(Error::DataDir(format!("the member in {} {text}", root.display())));
-        }
-        let (members, v2_store, position) = members(&database, &folder, &opened, stored)?;
+        Self::of(EtcdFiles::open(root, source, target, tell)?, (chosen, learners_max), target, tell)
+    }
+
+    /// The same for files that are open already.
+    pub(super) fn of(
+        files: EtcdFiles,
+        (chosen, learners_max): (&ChosenStores, usize),
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<Self, Error> {
+        let EtcdFiles { opened, database, stored, position, members, v2_store, log } = files;
         let backend = database.load(chosen, target, tell)?;
         database::set_members(&*backend, &members, position)?;
-        let v2 = V2Log::begin(v2_store, &*backend, members, learners_max)?;
+        v2_store.write(&*backend)?;
+        let v2 = V2Log::new(&v2_store, members, learners_max);
         let machine = machine::open(&backend, learners_max)?;
-        Ok(Self { opened, backend, machine, stored, v2, log: source.log().to_owned() })
+        Ok(Self { opened, backend, machine, stored, v2, log })
     }
 
     /// Applies the committed entries, and writes the target's log with the others.
@@ -72,9 +144,7 @@ impl Import {
         chosen: &ChosenStores,
         target: &Target,
     ) -> Result<(), Error> {
-        // etcd does not sync a new commit index, but it applies only committed entries.
-        let commit = self.opened.hard_state.commit.max(self.stored);
-        self.apply_up_to(commit)?;
+        self.apply_up_to(self.opened.hard_state.commit)?;
         self.backend.sync()?;
         let published = self.machine.published();
         let folder = target.member.join(log_folder(&chosen.names.log));
@@ -221,17 +291,15 @@ fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Databas
 fn members(
     database: &Database,
     folder: &Path,
-    log: &Opened,
+    opened: &Opened,
     stored: Index,
 ) -> Result<(Members, V2Store, Position), Error> {
-    let marker = log.marker.position;
+    let marker = opened.marker.position;
     // Before etcd 3.6, the list in the database can lack changes, or have members of the cluster
     // from which a snapshot was restored.
     if database.version(CLUSTER, CLUSTER_VERSION)? < Some(release(6)) {
         let (members, v2_store) = snap::read(folder, marker)?;
         return Ok((members, v2_store, marker));
     }
-    let run = log.runs.iter().rfind(|run| run.first <= stored);
-    let term = run.map_or(marker.term, |run| run.term);
-    Ok((database.file().members()?, V2Store::default(), Position { term, index: stored }))
+    Ok((database.file().members()?, V2Store::default(), log::position(opened, stored)))
 }

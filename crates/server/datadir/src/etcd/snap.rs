@@ -1,13 +1,6 @@
 //! The `.snap` files of etcd. Each contains the v2 store as JSON, in which etcd 3.4 and 3.5 keep
-//! the members of the cluster.
-//!
-//! ```text
-//!   /0/members/ID/raftAttributes   {"peerURLs": […], "isLearner": true}
-//!   /0/members/ID/attributes       {"name": …, "clientURLs": […]}
-//!   /0/removed_members/ID          empty
-//!   /1/…                           the keys of the v2 API
-//!   /2/…                           its users and roles
-//! ```
+//! the members of the cluster. [`state::open`] reads and writes that part, below `/0`. The keys of
+//! the v2 API are below `/1`, and its users and roles below `/2`.
 
 use std::fs;
 use std::io::Write;
@@ -16,7 +9,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use prost::Message;
 use proto::{raftpb, snappb};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use state::open::{read_store, write_store};
 use state::{Member, Members, Published};
 use units::{NodeId, Position};
 use v2store::Node;
@@ -38,20 +32,22 @@ pub(super) fn read(folder: &Path, position: Position) -> Result<(Members, V2Stor
     let path = path_of(folder, position);
     let bytes = fs::read(&path).map_err(|error| refused("reading", &path, &error))?;
     let failed = |why| Error::DataDir(format!("{} cannot be converted: {why}", path.display()));
-    let (store, learners) = decode(bytes.into()).ok_or_else(|| failed("it is damaged"))?;
-    let top = &store["Root"]["Children"];
-    let members = members(&top["0"]["Children"]);
+    let damaged = || failed("it is damaged");
+    let (json, learners) = decode(bytes.into()).ok_or_else(damaged)?;
+    let store: Value = serde_json::from_slice(&json).map_err(|_| damaged())?;
+    let members = read_store(&json).map(|store| store.members);
+    let members = members.filter(|members| !members.current.is_empty());
     let members = members.ok_or_else(|| failed("its members are malformed"))?;
     let v2 = v2_store(&store).ok_or_else(|| failed("its keys of the v2 API are malformed"))?;
     Ok((members.with_learners(&learners), v2))
 }
 
-/// The store, and the learners of the raft configuration.
-fn decode(bytes: Bytes) -> Option<(Value, Vec<u64>)> {
+/// The JSON of the store, and the learners of the raft configuration.
+fn decode(bytes: Bytes) -> Option<(Bytes, Vec<u64>)> {
     let file = snappb::Snapshot::decode(bytes).ok()?;
     let data = file.data.filter(|data| Some(crc32c::crc32c(data)) == file.crc)?;
     let raftpb::Snapshot { data, metadata } = raftpb::Snapshot::decode(data).ok()?;
-    Some((serde_json::from_slice(&data?).ok()?, metadata?.conf_state?.learners))
+    Some((data?, metadata?.conf_state?.learners))
 }
 
 fn children(node: &Value) -> impl Iterator<Item = (&String, &Value)> {
@@ -100,20 +96,6 @@ fn collect_nodes(json: &Value, nodes: &mut Vec<Node>) -> Option<()> {
     children(json).try_for_each(|(_, child)| collect_nodes(child, nodes))
 }
 
-fn members(cluster: &Value) -> Option<Members> {
-    let mut members = Members::default();
-    for (id, node) in children(&cluster["members"]) {
-        let texts: Option<Vec<_>> =
-            children(node).map(|(_, part)| part["Value"].as_str()).collect();
-        let member = member(id, &texts?)?;
-        members.current.insert(NodeId(member.id), member);
-    }
-    for (id, _) in children(&cluster["removed_members"]) {
-        members.removed.insert(NodeId(u64::from_str_radix(id, 16).ok()?));
-    }
-    Some(members).filter(|members| !members.current.is_empty())
-}
-
 /// Builds a member from its hexadecimal id and from JSON objects with some of its fields.
 pub(super) fn member(id: &str, objects: &[&str]) -> Option<Member> {
     let mut fields = Map::new();
@@ -134,8 +116,10 @@ pub(super) fn write(folder: &Path, published: &Published) -> Result<(), Error> {
     };
     let Position { term, index } = published.applied;
     let (conf_state, term, index) = (Some(conf_state), Some(term.0), Some(index.0));
+    // Without a version, the file suits every etcd. A member of an open cluster needs the real one.
+    let version = published.open_version().and(published.cluster_version);
     let snapshot = raftpb::Snapshot {
-        data: Some(store(&published.members).to_string().into()),
+        data: Some(write_store(&published.members, version).into()),
         metadata: Some(raftpb::SnapshotMetadata { conf_state, index, term }),
     };
     let data = snapshot.encode_to_vec();
@@ -146,29 +130,4 @@ pub(super) fn write(folder: &Path, published: &Published) -> Result<(), Error> {
         file.sync_all()
     });
     written.map_err(|error| refused("writing", &path, &error))
-}
-
-fn store(members: &Members) -> Value {
-    let mut tree = json!({"0": {"members": {}, "removed_members": {}}, "1": {}});
-    for member in members.current.values() {
-        let raft = json!({"peerURLs": member.peer_urls, "isLearner": member.is_learner});
-        let others = json!({"name": member.name, "clientURLs": member.client_urls});
-        tree["0"]["members"][format!("{:x}", member.id)] =
-            json!({"raftAttributes": raft.to_string(), "attributes": others.to_string()});
-    }
-    for id in &members.removed {
-        tree["0"]["removed_members"][format!("{:x}", id.0)] = "".into();
-    }
-    json!({"Root": node("/", &tree), "CurrentIndex": 0, "CurrentVersion": 2})
-}
-
-/// A directory of the store for an object, and a key for a text.
-fn node(path: &str, content: &Value) -> Value {
-    let Some(directory) = content.as_object() else {
-        return json!({"Path": path, "Value": content});
-    };
-    let child = |(name, content): (&String, &Value)| {
-        (name.clone(), node(&format!("{}/{name}", path.trim_end_matches('/')), content))
-    };
-    json!({"Path": path, "Children": directory.iter().map(child).collect::<Map<_, _>>()})
 }

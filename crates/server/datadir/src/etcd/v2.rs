@@ -80,6 +80,13 @@ impl V2Request {
         request.ok().filter(|request| !request.method.is_empty())
     }
 
+    /// Whether the request may create a key, a directory, a user or a role.
+    pub(super) fn may_create(&self) -> bool {
+        let is_about_cluster = self.path == "/0/version"
+            || attributes_of(&String::from_utf8_lossy(&self.path)).is_some();
+        matches!(self.method.as_str(), "PUT" | "POST") && !is_about_cluster
+    }
+
     /// The same request for the store; `None` for a read, and for a path of the cluster's own data.
     fn for_store(&self) -> Option<Request> {
         let method = match self.method.as_str() {
@@ -104,24 +111,32 @@ impl V2Request {
     }
 }
 
-impl V2Log {
-    /// Writes the store to an engine that has none, and begins to follow it.
-    pub(super) fn begin(
-        store: V2Store,
-        backend: &dyn Backend,
-        members: Members,
-        learners_max: usize,
-    ) -> Result<Self, Error> {
-        let V2Store { nodes, index, last_write, version } = store;
-        let loaded = || {
-            let mut tables = Overlay::new(Arc::new(NoRecords));
-            v2store::load(&mut tables, &nodes, last_write);
-            tables
-        };
-        if !nodes.is_empty() {
-            backend.write(loaded().into_batch())?;
+impl V2Store {
+    /// Writes the store to an engine that has none.
+    pub(super) fn write(&self, backend: &dyn Backend) -> Result<(), Error> {
+        if !self.nodes.is_empty() {
+            backend.write(self.tables().into_batch())?;
         }
-        Ok(Self { tables: loaded(), index, version, members: Arc::new(members), learners_max })
+        Ok(())
+    }
+
+    fn tables(&self) -> Overlay {
+        let mut tables = Overlay::new(Arc::new(NoRecords));
+        v2store::load(&mut tables, &self.nodes, self.last_write);
+        tables
+    }
+}
+
+impl V2Log {
+    /// Begins to follow a store.
+    pub(super) fn new(store: &V2Store, members: Members, learners_max: usize) -> Self {
+        let (tables, members) = (store.tables(), Arc::new(members));
+        Self { tables, index: store.index, version: store.version, members, learners_max }
+    }
+
+    /// Whether the store has keys, directories, users or roles.
+    pub(super) fn has_data(&self) -> Result<bool, Error> {
+        Ok(Store::open(&self.tables)?.has_data()?)
     }
 
     /// Takes the next entry into account. Returns its command if it changes keys, users or roles of
@@ -182,7 +197,7 @@ impl V2Log {
 }
 
 /// The cluster's version that an entry sets, and the member whose attributes it sets.
-fn published_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
+pub(super) fn published_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
     if let Some(request) = V2Request::of(entry) {
         let text = str::from_utf8(&request.value).ok().filter(|_| request.path == "/0/version");
         let path = String::from_utf8_lossy(&request.path);

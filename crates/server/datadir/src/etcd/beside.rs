@@ -1,0 +1,194 @@
+//! Reads the data directory of etcd into a new engine and a new log, while the other members run.
+//!
+//! ```text
+//!   position        stored          commit          last
+//!      ├───────────────┼───────────────┼───────────────┤
+//!       only members    applied as      not applied
+//!       and their names they are
+//!               ├──────────── new log, unchanged ──────┤
+//! ```
+//!
+//! This member can become the leader and send its entries to etcd, so none of them may change. What
+//! it cannot apply exactly as etcd does is an error.
+
+use std::path::Path;
+
+use raftlog::Marker;
+use state::database::OpenState;
+use state::{Machine, Published, Version};
+use units::{EntryKind, Index, Time};
+
+use super::database::{NEWEST, release};
+use super::entries::{self, FIRST_WITH_HASHES};
+use super::import::EtcdFiles;
+use super::v2::{V2Log, published_by};
+use crate::convert::site;
+use crate::directory::log_folder;
+use crate::progress::Tell;
+use crate::target::Target;
+use crate::{ChosenStores, Error, log, machine};
+
+/// The oldest version of a cluster in which a member can run.
+const OLDEST: Version = release(4);
+
+/// Limit of the committed entries in the new log. etcd keeps as many for members that lag, so that
+/// they need no snapshot.
+pub(super) const KEPT_ENTRIES: u64 = 5000;
+
+/// Why an entry that only etcd can apply is not converted.
+const NOT_STORED: &str = "only etcd can apply it, and it is not in the database yet; start this \
+    member with etcd, write any key with the v3 API, and stop it with SIGTERM";
+
+/// The conversion of one member of a running cluster.
+pub(super) struct OpenImport<'a> {
+    /// The data directory, for errors.
+    pub(super) root: &'a Path,
+    pub(super) files: EtcdFiles,
+    /// Names an etcd that does not check all permissions in transactions.
+    pub(super) outdated: Option<String>,
+}
+
+impl OpenImport<'_> {
+    /// Writes the target's engine and log. The number is `--max-learners`.
+    pub(super) fn into_member(
+        self,
+        (chosen, learners_max): (&ChosenStores, usize),
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<(), Error> {
+        let state = self.state()?;
+        let kept_after = self.check_log(state.open_version)?;
+        let empty = chosen.engine.open_for_tools(&target.scratch.join("empty"))?;
+        let any = machine::published(&empty)?;
+        self.check_v2(&any, learners_max)?;
+
+        let EtcdFiles { opened, database, .. } = &self.files;
+        let backend = database.load_open(&state, chosen, target, tell)?;
+        let mut machine = machine::open(&backend, learners_max)?;
+        self.apply_committed(&mut machine)?;
+        self.check_state(machine.published(), state.open_version)?;
+        machine::compact(&mut machine)?;
+        backend.sync()?;
+
+        let position = log::position(opened, kept_after);
+        let marker = Marker { position, ..machine::marker(machine.published()) };
+        // The segment does not get the name of etcd's last one, as it does in `import.rs`. etcd
+        // must not start on a backup that is copied over it, because it would lose votes.
+        let folder = target.member.join(log_folder(&chosen.names.log));
+        let new = chosen.log.create(&site(&folder), opened.identity)?;
+        log::copy(opened, new, &marker, &mut Ok)
+    }
+
+    /// The state that the database is loaded with. It has the cluster's version at `stored`.
+    fn state(&self) -> Result<OpenState, Error> {
+        let EtcdFiles { opened, database, stored, position, members, v2_store, .. } = &self.files;
+        let mut version = v2_store.version.or(database.file().cluster_version()?);
+        let mut newest = version;
+        log::each_entry(opened, position.index, &mut |entry| {
+            if entry.index <= opened.hard_state.commit {
+                newest = published_by(&entry).0.or(newest);
+            }
+            if entry.index <= *stored {
+                version = newest;
+            }
+            Ok(())
+        })?;
+        match newest {
+            Some(open_version) if (OLDEST..=NEWEST).contains(&open_version) => {
+                let (members, applied) = (members.clone(), *position);
+                Ok(OpenState { members, applied, version, open_version })
+            }
+            Some(version) if version > release(0) => Err(self.refusal(&format!(
+                "the cluster's version is {version}; it must be from {OLDEST} to {NEWEST}"
+            ))),
+            Some(_) | None => Err(self.refusal(
+                "the cluster has no version yet; start all its members with etcd, and wait until \
+                 /version shows one",
+            )),
+        }
+    }
+
+    /// Checks the entries that the database lacks. Returns the index after which the new log
+    /// begins.
+    fn check_log(&self, version: Version) -> Result<Index, Error> {
+        let EtcdFiles { opened, stored, log, .. } = &self.files;
+        let commit = opened.hard_state.commit;
+        let oldest = Index(commit.0.saturating_sub(KEPT_ENTRIES));
+        let mut kept_after = opened.marker.position.index.max(oldest);
+        log::each_entry(opened, kept_after.min(*stored), &mut |entry| {
+            let stops_member = entries::stops_member(&entry, version, log)?;
+            if stops_member && entry.index > *stored {
+                return Err(entries::failed(&entry, log, NOT_STORED));
+            }
+            // The marker has the present members. A peer that would stop gets a snapshot instead.
+            if entry.index <= commit && (stops_member || entry.kind != EntryKind::Normal) {
+                kept_after = kept_after.max(entry.index);
+            }
+            Ok(())
+        })?;
+        Ok(kept_after)
+    }
+
+    /// Fails if the v2 store has data after the committed entries. `any` can be any state.
+    fn check_v2(&self, any: &Published, learners_max: usize) -> Result<(), Error> {
+        let EtcdFiles { opened, position, members, v2_store, log, .. } = &self.files;
+        let mut v2 = V2Log::new(v2_store, members.clone(), learners_max);
+        log::each_entry(opened, position.index, &mut |entry| {
+            if entry.index <= opened.hard_state.commit {
+                v2.follow(&entry, any, log)?;
+            }
+            Ok(())
+        })?;
+        if !v2.has_data()? {
+            return Ok(());
+        }
+        Err(self.refusal(
+            "it has keys, directories, users or roles of the v2 API; start this member with etcd \
+             and delete them, or stop all members and move them together",
+        ))
+    }
+
+    fn apply_committed(&self, machine: &mut Machine) -> Result<(), Error> {
+        let EtcdFiles { opened, stored, position, log, .. } = &self.files;
+        log::each_entry(opened, position.index, &mut |entry| {
+            if entry.index <= *stored {
+                let rest = entries::of_etcd(entry, *stored, &machine.published().auth, log)?;
+                machine.apply(Time::default(), &[rest])?;
+            } else if entry.index <= opened.hard_state.commit {
+                let applied = machine.apply(Time::default(), std::slice::from_ref(&entry))?;
+                // Older patches of etcd apply such an entry, and newer ones refuse it.
+                if !applied.doubts.is_empty() {
+                    return Err(entries::failed(&entry, log, NOT_STORED));
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Checks that a member with this state can run beside etcd.
+    fn check_state(&self, published: &Published, version: Version) -> Result<(), Error> {
+        let has_auth = published.auth.is_enabled();
+        let why = match (published.downgrade, &self.outdated) {
+            (Some(target), _) => format!(
+                "a downgrade to {target} is in progress; start this member with etcd, and finish \
+                 or cancel it"
+            ),
+            _ if has_auth && version < FIRST_WITH_HASHES => format!(
+                "authentication is enabled, and the cluster's version is {version}; upgrade etcd \
+                 to 3.5 first, or stop all members and move them together"
+            ),
+            (None, Some(outdated)) if has_auth => format!(
+                "authentication is enabled, and a member does not check all permissions in \
+                 transactions ({outdated}); upgrade etcd to its newest patch first, or accept the \
+                 risk with --unsafe-allow-outdated-etcd"
+            ),
+            (None, _) => return Ok(()),
+        };
+        Err(self.refusal(&why))
+    }
+
+    fn refusal(&self, why: &str) -> Error {
+        let root = self.root.display();
+        Error::DataDir(format!("{root} cannot be converted while other members run: {why}"))
+    }
+}
