@@ -1,5 +1,5 @@
 //! The command `convert`: copies a data directory to another storage engine or raft log, or for
-//! etcd.
+//! etcd. It can also convert a member of an open cluster in place.
 
 use std::path::PathBuf;
 
@@ -17,11 +17,11 @@ pub(crate) static FLAGS: [Flag; 6] = [
         FlagType::String,
         "new storage engine: lsm, fjall, redb, rocksdb or sled; if empty, the source's",
     ),
-    Flag::new("data-dir", FlagType::String, "data directory to convert; it is not changed"),
+    Flag::new("data-dir", FlagType::String, "data directory to convert"),
     Flag::new(
         "output-dir",
         FlagType::String,
-        "data directory to create; it must be empty or missing",
+        "data directory to create; without it, --to=etcd converts in place",
     ),
     Flag::new(
         "raft-log",
@@ -45,7 +45,9 @@ pub(crate) fn convert(call: &Parsed) -> Result<(), Failure> {
     if format == Format::Table {
         return Err(Failure::feature("table not supported as output format"));
     }
-    require(call, &["data-dir", "output-dir"])?;
+    let required: &[&str] =
+        if call.string("to") == "etcd" { &["data-dir"] } else { &["data-dir", "output-dir"] };
+    require(call, required)?;
     let given = |name| given(call, name);
     let conversion = Conversion {
         data_dir: PathBuf::from(call.string("data-dir")),
@@ -68,6 +70,12 @@ pub(crate) fn convert(call: &Parsed) -> Result<(), Failure> {
         }
         "etcd" if given("backend").or(given("raft-log")).is_some() => {
             return Err(Failure::arguments("--to=etcd does not go with --backend or --raft-log"));
+        }
+        "etcd" if given("output-dir").is_none() => {
+            let converted = when_unused(call, || conversion.to_etcd_in_place(&parts, tell))?;
+            eprintln!("{} is ready for etcd", conversion.data_dir.display());
+            let Some(converted) = converted else { return Ok(()) };
+            converted
         }
         "etcd" => {
             let converted = when_unused(call, || conversion.to_etcd(&parts, tell))?;

@@ -42,7 +42,9 @@ static DATA: [Command; 6] = [
         "",
         "Copies a data directory to another storage engine or raft log, or for etcd.\n\n\
          The source is not changed. No member may use it during the conversion.\n\
-         The disk needs free space for two copies.",
+         The disk needs free space for two copies.\n\n\
+         With --to=etcd and no --output-dir, the source itself becomes a directory of etcd.\n\
+         The cluster must be open for etcd, and its other members may run.",
         convert::convert,
     )
     .flags(&convert::FLAGS),

@@ -55,6 +55,8 @@ fn invalid_arguments_are_reported_and_create_no_output() {
         (&["-w", "bogus"], 4, "Error: unsupported output format\n"),
         (&["--to=zk"], 128, "Error: --to=\"zk\": expected etcdd or etcd\n"),
         (&["--to=etcd"], 1, nothing.as_str()),
+        (&["--to=etcd", "--output-dir="], 1, nothing.as_str()),
+        (&["--output-dir="], 1, "Error: required flag(s) \"output-dir\" not set\n"),
         (&["--data-dir="], 1, "Error: required flag(s) \"data-dir\" not set\n"),
     ] {
         let arguments = [&["convert"], &flags[..], more].concat();
