@@ -1,0 +1,204 @@
+//! [`Mixed`], the transport that chooses a protocol for each peer.
+//!
+//! In a closed cluster, everything goes to the native transport. In an open one, a task probes each
+//! peer (`probing.rs`) and stores its route (`routes.rs`). The routes decide which transport sends,
+//! and which events reach the sink (`filter.rs`).
+
+mod filter;
+mod probing;
+mod routes;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use bytes::Bytes;
+use links::Options;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use transport::{
+    CallError, CallTicket, ETCD_SNAPSHOT, Lane, Peer, PeerProgram, Sink, Source, Standing, Traffic,
+    Transport,
+};
+use units::NodeId;
+
+use self::filter::{Filter, Protocol};
+use self::probing::Transports;
+use self::routes::{PeerRoute, Route, Routes};
+use crate::{Etcd, Prober};
+
+/// Uses etcd's protocol for peers that run etcd, and a native transport for all others. The cluster
+/// counts as closed until [`Transport::set_standing`] opens it. Its tasks end when it is dropped.
+pub struct Mixed {
+    id: NodeId,
+    runtime: Handle,
+    transports: Arc<Transports>,
+    settings: Mutex<Settings>,
+}
+
+/// What the member has set, and the tasks that follow from it.
+#[derive(Default)]
+struct Settings {
+    standing: Standing,
+    peers: Vec<Peer>,
+    /// The task that probes each peer. Empty while the cluster is closed.
+    probes: BTreeMap<NodeId, JoinSet<()>>,
+}
+
+impl Mixed {
+    /// A transport without peers. `native` creates the native transport, which must deliver to the
+    /// sink that it is given.
+    #[must_use]
+    pub fn new(
+        options: Options,
+        security: &tls::Settings,
+        runtime: Handle,
+        sink: Arc<dyn Sink>,
+        native: impl FnOnce(Arc<dyn Sink>) -> Arc<dyn Transport>,
+    ) -> Self {
+        let (id, routes) = (options.id, Arc::new(Routes::default()));
+        let filter = |of| Arc::new(Filter::new(of, Arc::clone(&routes), Arc::clone(&sink)));
+        let (native_filter, etcd_filter) = (filter(Protocol::Native), filter(Protocol::Etcd));
+        let native = native(Arc::clone(&native_filter) as _);
+        native_filter.follow_connections(&native);
+        let prober = Prober::new(security, options.connect_timeout, options.local_address);
+        let etcd = Etcd::new(options, security, runtime.clone(), etcd_filter);
+        let transports = Arc::new(Transports::new(native, etcd, routes, prober, sink));
+        Self { id, runtime, transports, settings: Mutex::default() }
+    }
+
+    /// The paths of etcd's protocol, for the peer port.
+    pub fn router(&self) -> Router {
+        self.transports.etcd.router()
+    }
+
+    /// Gives each peer a route and a task if the cluster is open, and removes all others. A peer
+    /// without a route starts with `first`.
+    fn update_routes(&self, settings: &mut Settings, first: Route) {
+        let Settings { standing, peers, probes } = settings;
+        let routes = &self.transports.routes;
+        let (mut table, mut added) = (BTreeMap::new(), Vec::new());
+        for peer in peers.iter().filter(|_| standing.open_at.is_some()) {
+            let route = match routes.get(peer.id) {
+                Some(route) if route.peer == *peer => route,
+                former => {
+                    let program = former.and_then(|former| former.program());
+                    let route = Arc::new(PeerRoute::new(peer.clone(), first, program));
+                    added.push(Arc::clone(&route));
+                    route
+                }
+            };
+            table.insert(peer.id, route);
+        }
+        probes.retain(|id, _| table.contains_key(id));
+        routes.replace(standing.open_at.is_some().then_some(table));
+        self.transports.announce_etcd_peers();
+        for route in added {
+            let (id, mut task) = (route.peer.id, JoinSet::new());
+            task.spawn_on(Arc::clone(&self.transports).keep_probing(route), &self.runtime);
+            probes.insert(id, task);
+        }
+    }
+}
+
+impl Transport for Mixed {
+    fn send(&self, to: NodeId, lane: Lane, frame: Bytes) {
+        match self.transports.chosen(to) {
+            Some(transport) => transport.send(to, lane, frame),
+            None => self.transports.sink.unreachable(to),
+        }
+    }
+
+    fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
+        match self.transports.chosen(to) {
+            Some(transport) => transport.call(to, ticket, request),
+            None => self.transports.sink.called(ticket, Err(CallError::Unreachable)),
+        }
+    }
+
+    fn call_with_token(&self, to: NodeId, ticket: CallTicket, request: Bytes, token: &str) {
+        match self.transports.chosen(to) {
+            Some(transport) => transport.call_with_token(to, ticket, request, token),
+            None => self.transports.sink.called(ticket, Err(CallError::Unreachable)),
+        }
+    }
+
+    fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>) {
+        match (self.transports.route(to), header.starts_with(ETCD_SNAPSHOT)) {
+            (Route::Etcd, true) => self.transports.etcd.send_snapshot(to, header, source),
+            (Route::Native, false) => self.transports.native.send_snapshot(to, header, source),
+            // The peer may have changed its program since the member chose the format.
+            _ => self.transports.sink.snapshot_sent(to, false),
+        }
+    }
+
+    fn set_peers(&self, peers: &[Peer]) {
+        let mut settings = self.settings.lock();
+        settings.peers = peers.iter().filter(|peer| peer.id != self.id).cloned().collect();
+        // Each transport gets all peers, because it takes a missing one for removed.
+        self.transports.native.set_peers(peers);
+        self.transports.etcd.set_peers(peers);
+        self.update_routes(&mut settings, Route::Unknown);
+    }
+
+    fn set_removed(&self, members: &[NodeId]) {
+        let mut settings = self.settings.lock();
+        settings.peers.retain(|peer| !members.contains(&peer.id));
+        self.transports.native.set_removed(members);
+        self.transports.etcd.set_removed(members);
+        self.update_routes(&mut settings, Route::Unknown);
+    }
+
+    fn connected(&self, peer: NodeId) -> Option<Duration> {
+        self.transports.chosen(peer)?.connected(peer)
+    }
+
+    fn reports_connections(&self) -> bool {
+        self.transports.native.reports_connections()
+    }
+
+    fn traffic(&self, peer: NodeId) -> Option<Traffic> {
+        let both = [self.transports.native.traffic(peer), self.transports.etcd.traffic(peer)];
+        both.into_iter().flatten().reduce(|one, other| Traffic {
+            sent_bytes: one.sent_bytes + other.sent_bytes,
+            received_bytes: one.received_bytes + other.received_bytes,
+            send_failures: one.send_failures + other.send_failures,
+            receive_failures: one.receive_failures + other.receive_failures,
+            disconnections: one.disconnections + other.disconnections,
+        })
+    }
+
+    fn speaks_etcd(&self) -> bool {
+        true
+    }
+
+    fn set_standing(&self, standing: Standing) {
+        let mut settings = self.settings.lock();
+        let former = std::mem::replace(&mut settings.standing, standing);
+        self.transports.etcd.set_standing(standing);
+        if former.open_at.is_some() == standing.open_at.is_some() {
+            return;
+        }
+        // All members of a cluster that can be reopened know open clusters, so their connections
+        // continue while they are probed.
+        let first = if former.can_reopen { Route::Native } else { Route::Unknown };
+        self.update_routes(&mut settings, first);
+        let peers: Vec<NodeId> = settings.peers.iter().map(|peer| peer.id).collect();
+        let sink = Arc::clone(&self.transports.sink);
+        // A task reports the change, because the caller may hold a lock that the sink needs.
+        self.runtime.spawn(async move {
+            for peer in peers {
+                sink.connection_changed(peer);
+            }
+        });
+    }
+
+    fn program(&self, peer: NodeId) -> Option<PeerProgram> {
+        self.transports.routes.get(peer)?.program()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,250 @@
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use axum::Router;
+use axum::routing::get;
+use bytes::Bytes;
+use harness::{PATIENCE, free_address, until};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use links::{Options, SNAPSHOT_BYTES_PER_SECOND};
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use transport::memory::{Memory, Network};
+use transport::{
+    Answer, CallError, CallTicket, ETCD_SNAPSHOT, Lane, Peer, PeerProgram, Sink, Source, Standing,
+    Transport, UnreadableSnapshot,
+};
+use units::{ClusterId, NodeId};
+
+use super::Mixed;
+
+const CLUSTER: ClusterId = ClusterId(0xc1);
+const OWN: NodeId = NodeId(1);
+const PEER: NodeId = NodeId(2);
+const STRANGER: NodeId = NodeId(3);
+
+#[derive(Debug, PartialEq)]
+enum Event {
+    Frame(NodeId, Bytes),
+    Called(Result<Bytes, CallError>),
+    SnapshotSent(bool),
+    Unreachable(NodeId),
+}
+
+#[derive(Default)]
+struct Events(Mutex<Vec<Event>>);
+
+impl Events {
+    fn has(&self, event: &Event) -> bool {
+        self.0.lock().contains(event)
+    }
+
+    fn wait_for(&self, event: &Event) {
+        until(&format!("{event:?} arrives"), || self.has(event));
+    }
+}
+
+impl Sink for Events {
+    fn frame(&self, from: NodeId, _: Lane, frame: Bytes) {
+        self.0.lock().push(Event::Frame(from, frame));
+    }
+
+    fn call(&self, _: NodeId, request: Bytes, answer: Box<dyn Answer>) {
+        answer.give(request);
+    }
+
+    fn called(&self, _: CallTicket, result: Result<Bytes, CallError>) {
+        self.0.lock().push(Event::Called(result));
+    }
+
+    fn snapshot(&self, _: NodeId, _: Bytes, _: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
+        Ok(())
+    }
+
+    fn snapshot_sent(&self, _: NodeId, arrived: bool) {
+        self.0.lock().push(Event::SnapshotSent(arrived));
+    }
+
+    fn unreachable(&self, peer: NodeId) {
+        self.0.lock().push(Event::Unreachable(peer));
+    }
+
+    fn removed(&self, _: NodeId) {}
+}
+
+struct Empty;
+
+impl Source for Empty {
+    fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        Ok(None)
+    }
+}
+
+/// A member, and a peer that has a transport in memory and a peer port with exchangeable pages.
+struct Scene {
+    own: Mixed,
+    events: Arc<Events>,
+    peer: Memory,
+    peer_events: Arc<Events>,
+    pages: Arc<Mutex<Router>>,
+    connections: Arc<AtomicUsize>,
+    network: Network,
+    runtime: Runtime,
+}
+
+impl Scene {
+    fn new(standing: Standing, pages: impl FnOnce(&Runtime) -> Router) -> Self {
+        let runtime = Runtime::new().expect("threads can be started");
+        let (network, address) = (Network::default(), free_address());
+        let pages = Arc::new(Mutex::new(pages(&runtime)));
+        let connections = Arc::new(AtomicUsize::new(0));
+        let listener = runtime.block_on(TcpListener::bind(&address)).expect("the port is free");
+        runtime.spawn(serve(listener, Arc::clone(&pages), Arc::clone(&connections)));
+        let (events, peer_events) = (Arc::new(Events::default()), Arc::new(Events::default()));
+        let own = mixed(OWN, &network, &runtime, Arc::clone(&events));
+        let peer = network.join(CLUSTER, PEER, Arc::clone(&peer_events) as _);
+        peer.set_peers(&[Peer { id: OWN, urls: Vec::new() }]);
+        own.set_standing(standing);
+        own.set_peers(&[Peer { id: PEER, urls: vec![format!("http://{address}")] }]);
+        Self { own, events, peer, peer_events, pages, connections, network, runtime }
+    }
+
+    fn wait_for_program(&self, program: PeerProgram) {
+        until("the peer is probed", || self.own.program(PEER) == Some(program));
+    }
+
+    fn exchange_natively(&self, text: &'static str) {
+        self.own.send(PEER, Lane::Append, text.into());
+        self.peer_events.wait_for(&Event::Frame(OWN, text.into()));
+        self.peer.send(OWN, Lane::Append, text.into());
+        self.events.wait_for(&Event::Frame(PEER, text.into()));
+    }
+}
+
+async fn serve(listener: TcpListener, pages: Arc<Mutex<Router>>, connections: Arc<AtomicUsize>) {
+    while let Ok((stream, _)) = listener.accept().await {
+        connections.fetch_add(1, Ordering::SeqCst);
+        let service = TowerToHyperService::new(pages.lock().clone());
+        tokio::spawn(async move {
+            let builder = Builder::new(TokioExecutor::new());
+            drop(builder.serve_connection(TokioIo::new(stream), service).await);
+        });
+    }
+}
+
+fn mixed(id: NodeId, network: &Network, runtime: &Runtime, events: Arc<Events>) -> Mixed {
+    let options = Options {
+        cluster: CLUSTER,
+        id,
+        urls: vec![format!("http://{}", free_address())],
+        frame_bytes_max: 1 << 20,
+        call_timeout: PATIENCE,
+        connect_timeout: PATIENCE,
+        snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
+        local_address: None,
+    };
+    Mixed::new(options, &tls::Settings::default(), runtime.handle().clone(), events, |sink| {
+        Arc::new(network.join(CLUSTER, id, sink))
+    })
+}
+
+fn open() -> Standing {
+    let mut standing = Standing::default();
+    standing.open_at = Some([3, 5, 0]);
+    standing
+}
+
+fn finished() -> Standing {
+    let mut standing = Standing::default();
+    standing.level = 7;
+    standing.can_reopen = true;
+    standing
+}
+
+fn version_page(version: &str) -> Router {
+    let text = format!(r#"{{"etcdserver":"{version}","etcdcluster":"3.5.0"}}"#);
+    Router::new().route("/version", get(move || ready(text.clone())))
+}
+
+fn etcd_pages() -> Router {
+    let probing = r#"{"OK":true,"Now":"2026-01-01T00:00:00Z"}"#;
+    version_page("3.5.33").route("/raft/probing", get(move || ready(probing)))
+}
+
+fn etcdd_pages(standing: Standing, runtime: &Runtime) -> Router {
+    let peer = Arc::new(mixed(PEER, &Network::default(), runtime, Arc::default()));
+    peer.set_standing(standing);
+    // This route keeps the transport alive for as long as its pages are served.
+    let (router, keep) = (peer.router(), move || ready(peer.speaks_etcd().to_string()));
+    version_page("3.7.1").merge(router).route("/kept", get(keep))
+}
+
+#[test]
+fn a_closed_cluster_uses_the_native_transport_and_probes_no_peer() {
+    let scene = Scene::new(finished(), |_| etcd_pages());
+    scene.exchange_natively("closed");
+    assert!(scene.own.settings.lock().probes.is_empty());
+    assert_eq!(scene.connections.load(Ordering::SeqCst), 0);
+    assert_eq!(scene.own.program(PEER), None);
+}
+
+#[test]
+fn reopening_interrupts_no_connection_and_closing_ends_the_probes() {
+    let scene = Scene::new(finished(), |runtime| etcdd_pages(finished(), runtime));
+    scene.own.set_standing(open());
+    scene.exchange_natively("opened");
+    scene.wait_for_program(PeerProgram::Etcdd(finished()));
+    scene.own.set_standing(finished());
+    assert!(scene.own.settings.lock().probes.is_empty());
+    assert_eq!(scene.own.program(PEER), None);
+    scene.exchange_natively("closed");
+    assert!(!scene.events.has(&Event::Unreachable(PEER)));
+}
+
+#[test]
+fn the_route_follows_the_program_of_the_peer() {
+    let scene = Scene::new(open(), |_| etcd_pages());
+    scene.wait_for_program(PeerProgram::Etcd([3, 5, 33]));
+    assert_eq!(scene.own.transports.routes.etcd_peers(), [PEER]);
+    scene.own.send_snapshot(PEER, "native".into(), Box::new(Empty));
+    assert!(scene.events.has(&Event::SnapshotSent(false)));
+
+    *scene.pages.lock() = etcdd_pages(open(), &scene.runtime);
+    scene.wait_for_program(PeerProgram::Etcdd(open()));
+    assert!(scene.own.transports.routes.etcd_peers().is_empty());
+    scene.exchange_natively("replaced");
+    scene.events.0.lock().clear();
+    scene.own.send_snapshot(PEER, ETCD_SNAPSHOT.into(), Box::new(Empty));
+    assert!(scene.events.has(&Event::SnapshotSent(false)));
+    scene.own.send_snapshot(PEER, "native".into(), Box::new(Empty));
+    scene.events.wait_for(&Event::SnapshotSent(true));
+}
+
+#[test]
+fn an_unsuitable_peer_is_cut_off_and_a_stranger_is_not() {
+    for program in [PeerProgram::EtcddWithoutOpenClusters, PeerProgram::Etcdd(Standing::default())]
+    {
+        let scene = Scene::new(open(), |runtime| match program {
+            PeerProgram::Etcdd(standing) => etcdd_pages(standing, runtime),
+            _ => version_page("3.7.1"),
+        });
+        scene.wait_for_program(program);
+        assert_eq!(scene.own.connected(PEER), None);
+        scene.own.send(PEER, Lane::Append, "entries".into());
+        assert!(scene.events.has(&Event::Unreachable(PEER)));
+        scene.own.call(PEER, CallTicket(1), "question".into());
+        assert!(scene.events.has(&Event::Called(Err(CallError::Unreachable))));
+
+        // One thread delivers both frames, in this order.
+        scene.peer.send(OWN, Lane::Append, "entries".into());
+        let stranger = scene.network.join(CLUSTER, STRANGER, Arc::new(Events::default()));
+        stranger.set_peers(&[Peer { id: OWN, urls: Vec::new() }]);
+        stranger.send(OWN, Lane::Append, "entries".into());
+        scene.events.wait_for(&Event::Frame(STRANGER, "entries".into()));
+        assert!(!scene.events.has(&Event::Frame(PEER, "entries".into())));
+    }
+}
