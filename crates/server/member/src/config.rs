@@ -6,6 +6,7 @@ mod compaction;
 mod diagnostics;
 mod file;
 mod flags;
+mod former;
 mod gates;
 mod http;
 mod logging;

@@ -183,6 +183,11 @@ fn remark(settings: &Settings, config: &Config) {
                 "loaded server configuration, other configuration command line flags and \
                  environment variables will be ignored if provided"
             ),
+            Remark::Former { setting, replacement } => warn!(
+                "setting" = setting,
+                "replacement" = replacement,
+                "this setting has another name in etcd 3.7"
+            ),
             Remark::Idle { setting, why } => {
                 warn!("setting" = setting, "reason" = why, "this setting has no effect");
             }

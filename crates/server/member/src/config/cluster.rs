@@ -18,6 +18,8 @@ const PROMOTE_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterConfig {
+    /// `--unsafe-allow-outdated-etcd`
+    pub allow_outdated_etcd: bool,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
     /// `--auto-repair`
@@ -52,6 +54,7 @@ impl ClusterConfig {
             ["discovery-srv", "discovery-srv-name", "discovery-token"]
                 .map(|flag| settings.text(flag).to_owned());
         Ok(Self {
+            allow_outdated_etcd: settings.bool("unsafe-allow-outdated-etcd"),
             auto_promote_learners: settings.bool("auto-promote-learners"),
             auto_repair: settings.bool("auto-repair"),
             enable_v2: settings.bool("enable-v2"),

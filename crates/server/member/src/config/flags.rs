@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use api::secrets::{HIDDEN, SECRETS};
 
 use super::file::ConfigFile;
+use super::former::FormerFlag;
 use super::gates::Gates;
 use super::table::{FLAGS, Flag, Group, IGNORED, Support};
 use super::value::{SettingType, Value};
@@ -49,6 +50,13 @@ enum Origin {
 pub(crate) enum Remark {
     /// The configuration file that replaces all other flags and variables.
     File(String),
+    /// A flag or variable of an earlier version of etcd.
+    Former {
+        /// The flag or variable.
+        setting: String,
+        /// The flag and the value that replace it.
+        replacement: String,
+    },
     /// A setting without effect.
     Idle {
         /// The flag, variable or key.
@@ -191,22 +199,29 @@ impl Settings {
                 self.remarks.push(Remark::IgnoredFlag(name.to_owned()));
                 continue;
             }
-            let Some(flag) = find(name) else {
+            let former = FormerFlag::find(name);
+            let Some(flag) = find(former.map_or(name, |former| former.flag)) else {
                 if name == "help" || name == "h" {
                     return Ok(Some(Stop::Help));
                 }
                 return Err(Misuse::Syntax(format!("flag provided but not defined: -{name}")));
             };
+            let is_switch = flag.kind == SettingType::Bool
+                || former.is_some_and(|former| former.gate.is_some());
             let value = match value {
                 Some(value) => value,
-                None if flag.kind == SettingType::Bool => "true".to_owned(),
+                None if is_switch => "true".to_owned(),
                 None => arguments
                     .next()
                     .ok_or_else(|| Misuse::Syntax(format!("flag needs an argument: -{name}")))?,
             };
-            self.set(flag, &value, Origin::Flag).map_err(|error| {
-                let kind = if flag.kind == SettingType::Bool { "boolean value" } else { "value" };
-                let flag_word = if flag.kind == SettingType::Bool { "" } else { "flag " };
+            let set = match former {
+                Some(former) => self.set_former(former, &value, Origin::Flag),
+                None => self.set(flag, &value, Origin::Flag),
+            };
+            set.map_err(|error| {
+                let kind = if is_switch { "boolean value" } else { "value" };
+                let flag_word = if is_switch { "" } else { "flag " };
                 Misuse::Syntax(format!("invalid {kind} {value:?} for {flag_word}-{name}: {error}"))
             })?;
         }
@@ -241,6 +256,18 @@ impl Settings {
                 Err(error) => wrong = Some(format!("invalid value {value:?} for {name}: {error}")),
             }
         }
+        for former in FormerFlag::all() {
+            // The newer name wins. The variable is then reported as unknown.
+            if former.gate.is_none() && self.is_given(former.flag) {
+                continue;
+            }
+            let name = variable(&former.name());
+            if let Some(value) = variables.remove(&name).filter(|value| !value.is_empty())
+                && let Err(error) = self.set_former(former, &value, Origin::Variable)
+            {
+                wrong = Some(format!("invalid value {value:?} for {name}: {error}"));
+            }
+        }
         let unknown = variables.into_iter().map(|(name, value)| {
             // Images of etcd have variables of their own, such as `ETCD_ROOT_PASSWORD`.
             let is_secret = ["PASS", "SECRET"].iter().any(|word| name.contains(word));
@@ -262,6 +289,16 @@ impl Settings {
             self.values.insert(flag.name, value);
         }
         self.given.insert(flag.name, origin);
+        Ok(())
+    }
+
+    /// Sets the flag that replaces a former one.
+    fn set_former(&mut self, former: FormerFlag, text: &str, origin: Origin) -> Result<(), String> {
+        let (name, value) = (former.name(), former.translate(text));
+        self.set(find(former.flag).expect("the tables name flags that exist"), &value, origin)?;
+        let setting = if origin == Origin::Flag { format!("--{name}") } else { variable(&name) };
+        let replacement = format!("--{}={value}", former.flag);
+        self.remarks.push(Remark::Former { setting, replacement });
         Ok(())
     }
 

@@ -100,7 +100,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 120] = [
+pub(crate) static FLAGS: [Flag; 121] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -787,6 +787,14 @@ pub(crate) static FLAGS: [Flag; 120] = [
         "",
         Group::Security,
         "CA bundle for client certificates",
+    ),
+    ours(
+        "unsafe-allow-outdated-etcd",
+        SettingType::Bool,
+        "false",
+        Group::Unsafe,
+        "with authentication, run beside an etcd that does not check all permissions in \
+         transactions; the data of the members can then differ",
     ),
     ours(
         "unsafe-no-fsync",

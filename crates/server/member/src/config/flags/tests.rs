@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::{Invocation, Misuse, Remark, Settings, help, parse};
+use crate::config::former::FormerFlag;
 use crate::config::table::FLAGS;
 use crate::config::tests::settings;
 
@@ -37,6 +38,43 @@ fn flags_are_written_in_many_ways() {
     assert!(is_on("LeaseCheckpoint") && is_on("LeaseCheckpointPersist"));
     let value = settings(&["--initial-cluster", "a=b"]);
     assert_eq!(value.text("initial-cluster"), "a=b", "only the first = counts");
+}
+
+#[test]
+fn flags_of_earlier_versions_set_the_flags_that_replace_them() {
+    let of_kubeadm = settings(&[
+        "--experimental-initial-corrupt-check=true",
+        "--experimental-watch-progress-notify-interval=5s",
+        "--experimental-enable-lease-checkpoint",
+    ]);
+    let gates = of_kubeadm.gates();
+    assert!(gates.is_on("InitialCorruptCheck") && gates.is_on("LeaseCheckpoint"));
+    let interval = of_kubeadm.value("watch-progress-notify-interval").positive_duration();
+    assert_eq!(interval.map(|interval| interval.as_secs()), Some(5));
+
+    let variable = [("ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED", "true")];
+    let by_variable = try_settings(&[], &variable).expect("the variable is known");
+    assert!(by_variable.gates().is_on("CompactHashCheck"));
+    assert!(matches!(by_variable.remarks[..], [Remark::Former { .. }]));
+
+    let wrong = refusal(&["--experimental-initial-corrupt-check=maybe"], &[]).to_string();
+    assert!(wrong.contains("\"maybe\" for -experimental-initial-corrupt-check"), "{wrong}");
+    for former in FormerFlag::all() {
+        assert!(FLAGS.iter().any(|flag| flag.name == former.flag), "{former:?}");
+        if let Some(gate) = former.gate {
+            assert!(settings(&[&format!("--{}", former.name())]).gates().is_on(gate));
+        }
+    }
+}
+
+#[test]
+fn an_outdated_etcd_is_allowed_only_by_its_flag() {
+    let is_allowed = |flags: &[&str]| {
+        let config = crate::Config::from_flags(flags.iter().copied());
+        config.expect("the flags are valid").cluster.allow_outdated_etcd
+    };
+    assert!(!is_allowed(&[]));
+    assert!(is_allowed(&["--unsafe-allow-outdated-etcd"]));
 }
 
 #[test]
