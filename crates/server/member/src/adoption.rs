@@ -2,33 +2,47 @@
 
 use std::sync::Arc;
 
-use datadir::etcd::{Adoption, adopt, former_files};
-use datadir::{ChosenStores, throttled};
+use datadir::etcd::{Adoption, Others, adopt_beside, former_files};
+use datadir::throttled;
 use host::Handle;
-use state::Level;
+use state::{Level, Member};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use crate::ask::{self, Reach};
 use crate::assemble::Plan;
+use crate::parts::ChosenParts;
+use crate::security::Security;
 use crate::start::blocking;
+use crate::survey::{self, OutdatedEtcd};
 use crate::{Config, Error};
 
 /// Converts the data directory in place, if it is etcd's.
-pub(crate) async fn convert(config: &Config, chosen: &ChosenStores) -> Result<(), Error> {
+pub(crate) async fn convert(config: &Config, chosen: &ChosenParts) -> Result<(), Error> {
     let adoption = Adoption {
         data_dir: config.data_dir.clone(),
         wal_dir: config.wal_dir.clone(),
         learners_max: config.learners_max,
-        chosen: chosen.clone(),
+        chosen: chosen.stores.clone(),
     };
     let (sender, result) = oneshot::channel();
+    let (question, asked) = oneshot::channel::<Vec<Member>>();
+    let (answer, answered) = oneshot::channel::<Result<Others, String>>();
     // The runtime would wait for a blocking task, but a signal must end a long conversion.
     let spawned = std::thread::Builder::new().name("convert".to_owned()).spawn(move || {
         let mut tell = throttled(|progress| {
             info!("progress" = %progress, "converting the data directory of etcd");
         });
-        let former = adopt(&adoption, &mut tell).and_then(|()| former_files(&adoption.data_dir));
+        let mut channels = Some((question, answered));
+        let mut ask = |members: &[Member]| -> Result<Others, String> {
+            let (question, answered) = channels.take().expect("the conversion asks only once");
+            let answer = question.send(members.to_vec()).ok();
+            let answer = answer.and_then(|()| answered.blocking_recv().ok());
+            answer.unwrap_or_else(|| Err("the start was cancelled".to_owned()))
+        };
+        let former = adopt_beside(&adoption, &mut ask, &mut tell)
+            .and_then(|()| former_files(&adoption.data_dir));
         // The receiver is gone if the start was cancelled.
         drop(sender.send(former));
     });
@@ -36,6 +50,10 @@ pub(crate) async fn convert(config: &Config, chosen: &ChosenStores) -> Result<()
         Error::System(format!("the thread that inspects the data directory failed: {error}"))
     };
     spawned.map_err(|error| failed(&error))?;
+    // If the thread ends without a question, its result says why.
+    if let Ok(members) = asked.await {
+        drop(answer.send(others(config, chosen, members).await));
+    }
     for folder in result.await.map_err(|error| failed(&error))?? {
         info!(
             "path" = %folder.display(),
@@ -46,12 +64,28 @@ pub(crate) async fn convert(config: &Config, chosen: &ChosenStores) -> Result<()
     Ok(())
 }
 
-/// Gives the data directory its placeholder if the cluster's level allows that. From this level on,
-/// the versions that would take the file for a database refuse to start anyway.
-async fn write_placeholder(plan: &Arc<Plan>, level: Level) {
-    if level >= Level::PLACEHOLDER
-        && let Err(error) = blocking(plan, |plan| Ok(plan.data.write_placeholder()?)).await
-    {
+/// Finds out whether the other members in etcd's directory run.
+async fn others(
+    config: &Config,
+    chosen: &ChosenParts,
+    members: Vec<Member>,
+) -> Result<Others, String> {
+    let transport = &*chosen.transport;
+    let tls = Security::peer_settings(config, transport).map_err(|error| error.to_string())?;
+    let reach = Reach::new(config, transport, &tls);
+    let others = ask::programs(members, &reach, config.connect_timeout()).await;
+    for other in &others {
+        info!("result" = %other, "probed a member before the conversion");
+    }
+    let is_allowed = config.cluster.allow_outdated_etcd;
+    let outdated = if is_allowed { OutdatedEtcd::Allowed } else { OutdatedEtcd::Refused };
+    survey::converting(&others, outdated)
+}
+
+/// Gives the data directory its placeholder. Earlier versions take the file for a database, so this
+/// needs a cluster in which they cannot run: an open one, or one with [`Level::PLACEHOLDER`].
+pub(crate) async fn write_placeholder(plan: &Arc<Plan>) {
+    if let Err(error) = blocking(plan, |plan| Ok(plan.data.write_placeholder()?)).await {
         warn!("error" = %error, "failed to write member/snap/db; the next start tries again");
     }
 }
@@ -60,13 +94,14 @@ async fn write_placeholder(plan: &Arc<Plan>, level: Level) {
 pub(crate) async fn keep_etcd_out(plan: &Arc<Plan>, handle: &Handle) -> JoinSet<()> {
     let (mut states, mut task) = (handle.watch_published(), JoinSet::new());
     let level = states.borrow().level;
-    write_placeholder(plan, level).await;
-    if level < Level::PLACEHOLDER {
+    if level >= Level::PLACEHOLDER {
+        write_placeholder(plan).await;
+    } else {
         let plan = Arc::clone(plan);
         task.spawn(async move {
             if states.wait_for(|state| state.level >= Level::PLACEHOLDER).await.is_ok() {
                 drop(states);
-                write_placeholder(&plan, Level::PLACEHOLDER).await;
+                write_placeholder(&plan).await;
             }
         });
     }

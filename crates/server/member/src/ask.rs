@@ -1,10 +1,11 @@
-//! Asks other members for the list of members over HTTP, as etcd's members do.
+//! Asks other members over HTTP for the list of members, and for the programs that they run.
 
 use std::error::Error;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper::{Request, StatusCode, Uri, header};
@@ -18,7 +19,9 @@ use tower_service::Service;
 use units::ClusterId;
 use urls::{Scheme, Target, Url};
 
+use crate::Config;
 use crate::parts::TransportPart;
+use crate::survey::{Finding, Surveyed};
 
 /// Limit of an answer, in bytes. It has room for thousands of members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -41,6 +44,36 @@ pub(crate) struct Reach<'a> {
     pub(crate) local_address: Option<IpAddr>,
 }
 
+impl<'a> Reach<'a> {
+    pub(crate) fn new(
+        config: &Config,
+        transport: &'a dyn TransportPart,
+        tls: &'a tls::Settings,
+    ) -> Self {
+        let local_address = config.local_address();
+        let connector = Connector::new(tls, &[b"http/1.1"])
+            .with_connect_timeout(config.connect_timeout())
+            .with_local_address(local_address);
+        Self { connector, transport, tls, local_address }
+    }
+}
+
+/// Asks all these members at the same time which programs they run.
+pub(crate) async fn programs(
+    members: Vec<Member>,
+    reach: &Reach<'_>,
+    timeout: Duration,
+) -> Vec<Surveyed> {
+    let mut probes = Vec::new();
+    for member in members {
+        probes.push(async move {
+            let finding = probe(&member.peer_urls, reach, timeout).await;
+            Surveyed { member, finding }
+        });
+    }
+    join_all(probes).await
+}
+
 /// Asks one member after the other for the list of members. Returns `None` if none of them has one.
 pub(crate) async fn membership(
     urls: &[Url],
@@ -61,31 +94,71 @@ pub(crate) async fn membership(
     None
 }
 
+async fn probe(urls: &[String], reach: &Reach<'_>, timeout: Duration) -> Finding {
+    #[cfg(feature = "transport-etcd")]
+    if reach.transport.speaks_etcd() {
+        let prober = transport_etcd::Prober::new(reach.tls, timeout, reach.local_address);
+        return match prober.probe(urls).await {
+            Ok(probed) => Finding::Runs(probed.program, probed.cluster_version),
+            Err(transport_etcd::ProbeError::Absent(why)) => Finding::Absent(why),
+            Err(error) => Finding::Failed(error.to_string()),
+        };
+    }
+    for url in urls {
+        // A member without etcd's protocol asks only to explain why it cannot reach its peers.
+        // Every other member answers with an error.
+        if let Ok(url) = url.parse::<Url>()
+            && url.scheme() != Scheme::Quic
+            && let Ok(Ok(version)) = time::timeout(timeout, version_of_etcd(&url, reach)).await
+        {
+            return Finding::OutOfReach(version);
+        }
+    }
+    Finding::NotProbed
+}
+
+/// The version of a member that serves etcd's protocol.
+async fn version_of_etcd(url: &Url, reach: &Reach<'_>) -> Result<String, String> {
+    page(url, "/raft/probing", reach).await?;
+    let (answer, _) = page(url, "/version", reach).await?;
+    let versions: serde_json::Value = serde_json::from_slice(&answer).map_err(described)?;
+    Ok(versions["etcdserver"].as_str().ok_or("the answer has no version")?.to_owned())
+}
+
 async fn members_of(url: &Url, reach: &Reach<'_>) -> Result<Membership, String> {
-    let (answer, cluster) = match url.scheme() {
+    let (answer, cluster) = page(url, "/members", reach).await?;
+    let cluster = cluster.ok_or("the answer has no header x-etcd-cluster-id")?;
+    let members = serde_json::from_slice(&answer).map_err(described)?;
+    Ok(Membership { cluster, members })
+}
+
+/// Connects to a member, and returns what [`get`] returns.
+async fn page(
+    url: &Url,
+    path: &str,
+    reach: &Reach<'_>,
+) -> Result<(Bytes, Option<ClusterId>), String> {
+    match url.scheme() {
         Scheme::Http => {
             let stream = reach.connector.connect_plain(url.host(), url.port()).await;
-            get(stream.map_err(described)?, url, "/members").await?
+            get(stream.map_err(described)?, url, path).await
         }
         Scheme::Https => {
             let stream = reach.connector.connect(url.host(), url.port()).await;
-            get(stream.map_err(described)?, url, "/members").await?
+            get(stream.map_err(described)?, url, path).await
         }
         Scheme::Unix | Scheme::Unixs => {
             let Target { uri, .. } = Target::parse(url.as_str(), false)?;
             let uri: Uri = uri.parse().map_err(described)?;
             let mut connector = reach.connector.clone().with_unix_socket(url.host());
             let stream = connector.call(uri).await.map_err(described)?;
-            get(stream.into_inner(), url, "/members").await?
+            get(stream.into_inner(), url, path).await
         }
         Scheme::Quic => {
             let stream = reach.transport.open_tunnel(reach.local_address, url, reach.tls).await;
-            get(stream.map_err(described)?, url, "/members").await?
+            get(stream.map_err(described)?, url, path).await
         }
-    };
-    let cluster = cluster.ok_or("the answer has no header x-etcd-cluster-id")?;
-    let members = serde_json::from_slice(&answer).map_err(described)?;
-    Ok(Membership { cluster, members })
+    }
 }
 
 /// Sends a GET request. Returns the body, and the cluster in the answer's headers.

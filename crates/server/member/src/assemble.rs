@@ -266,16 +266,7 @@ impl Plan {
 
     /// How to connect to other members before the transport runs.
     pub(crate) fn reach(&self) -> Reach<'_> {
-        Reach {
-            connector: self
-                .security
-                .connector()
-                .with_connect_timeout(self.config.connect_timeout())
-                .with_local_address(self.config.local_address()),
-            local_address: self.config.local_address(),
-            transport: &*self.chosen.transport,
-            tls: &self.security.among_peers,
-        }
+        Reach::new(&self.config, &*self.chosen.transport, &self.security.among_peers)
     }
 
     /// Starts the member. Also returns what the peer port serves for the transport. Must be called

@@ -4,6 +4,8 @@
 //! A member answers its peers only after this check. Members that run the check at the same time
 //! therefore skip each other, and a single corrupt member cannot keep all of them from starting.
 //! QUIC is different: this transport answers peers as soon as it starts.
+//!
+//! A member of an open cluster runs the check at every start, after it has joined.
 
 use std::sync::Arc;
 
@@ -14,14 +16,15 @@ use tracing::{info, warn};
 use units::{NodeId, Revision};
 
 use crate::Error;
+use crate::repair::OPEN_REMEDY;
 
 /// Compares this member's keyspace with that of every other member, at this member's newest
 /// revision. A member that does not answer, or has compacted this revision, is skipped.
 ///
 /// # Errors
 ///
-/// When the data of another member differs, unless a majority of the voters has this member's
-/// hash.
+/// When the data of another member differs, unless the cluster is closed and a majority of the
+/// voters has this member's hash.
 pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
     let own = handle.identity().node;
     info!("local-member-id" = %own, "starting initial corruption check");
@@ -43,6 +46,13 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
                 "failed to get hash from remote peer"
             ),
         }
+    }
+    // An open cluster has no repairs, and a majority of one program proves nothing about the other.
+    if differ && handle.peek(|state| state.open_version().is_some()) {
+        return Err(Error::Inconsistent(format!(
+            "{own} found data inconsistency with peers; {OPEN_REMEDY}, or stop the member that \
+             differs first (see `etcdctl migrate status`)"
+        )));
     }
     if differ {
         // The member that differs may need this one for its repair.

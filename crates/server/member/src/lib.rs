@@ -46,6 +46,7 @@ mod repair;
 mod run;
 mod security;
 mod start;
+mod survey;
 
 pub use self::member::Member;
 pub use assembly::Assembly;

@@ -9,6 +9,7 @@ use host::{Ending, Handle};
 use identity::{AuthToken, Passwords};
 use listen::{Bound, Client, Listening, Options, Ports, Workers, for_all_clients};
 use port::{Access, MetricsLevel, ServedRequests};
+use proto::ApplyRule;
 use services::{Connection, Services};
 use tls::Acceptor;
 use tokio::sync::watch;
@@ -26,7 +27,7 @@ use crate::parts::ChosenParts;
 use crate::run::GO_VERSION;
 use crate::security::Security;
 use crate::start::{begin, blocking};
-use crate::{Assembly, Config, Error, adoption, corruption, repair};
+use crate::{Assembly, Config, Error, adoption, corruption, repair, survey};
 
 /// etcd warns of higher limits than these, and operators search their logs for its lines.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
@@ -74,22 +75,12 @@ impl Member {
         let Settled { config, chosen, routes, restart } = settled;
         let logins = logins(&config)?;
         let diagnostics = Diagnostics::start(&config.diagnostics)?;
-        info!(
-            "listen-peer-urls" = ?config.listen_peer_urls.to_strings(),
-            "configuring peer listeners"
-        );
         let ports = if config.socket_reuse_port { Ports::Shared } else { Ports::Exclusive };
-        let mut peers = Bound::bind(&config.listen_peer_urls, ports).await?;
-        info!(
-            "listen-client-urls" = ?config.listen_client_urls.to_strings(),
-            "configuring client listeners"
-        );
-        // As with etcd, clients can connect from here on, and wait until the member has joined.
-        let clients = Bound::bind(&config.listen_client_urls, ports).await?.listen()?;
+        let (mut peers, clients) = bind(&config, ports).await?;
         let pages = bind_if_any(config.http.listen_urls.as_ref(), ports).await?;
         let pages = pages.map(Bound::listen).transpose()?;
         let checks = bind_if_any(config.listen_metrics_urls.as_ref(), ports).await?;
-        adoption::convert(&config, &chosen.stores).await?;
+        adoption::convert(&config, &chosen).await?;
         let data = repair::inspect(&config, &chosen)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;
@@ -115,8 +106,11 @@ impl Member {
                 return Err(error);
             }
         };
-        // A new member has no data of its own, and a majority has just confirmed a repaired one.
-        if config.initial_corrupt_check && is_restarted && !is_repaired {
+        let was_open = is_open(&handle);
+        if was_open {
+            adoption::write_placeholder(&plan).await;
+        } else if config.initial_corrupt_check && is_restarted && !is_repaired {
+            // A new member has no data, and a majority has just confirmed a repaired one.
             corruption::check(&handle).await.inspect_err(note)?;
         }
         let stop = watch::Sender::new(false);
@@ -128,6 +122,9 @@ impl Member {
         announce_peers(config, identity.node);
 
         joined(&handle).await.inspect_err(note)?;
+        if was_open || is_open(&handle) {
+            check_beside_etcd(config, &handle).await?;
+        }
         let _placeholder = adoption::keep_etcd_out(&plan, &handle).await;
         announce_membership(&plan, &handle);
         let offer = if pages.is_some() { ServedRequests::Calls } else { ServedRequests::All };
@@ -214,6 +211,22 @@ impl Member {
             ending => Err(Error::Ended(ending)),
         }
     }
+}
+
+/// Binds the peer URLs, and listens on the client URLs.
+async fn bind(config: &Config, ports: Ports) -> Result<(Bound, Listening), Error> {
+    info!(
+        "listen-peer-urls" = ?config.listen_peer_urls.to_strings(),
+        "configuring peer listeners"
+    );
+    let peers = Bound::bind(&config.listen_peer_urls, ports).await?;
+    info!(
+        "listen-client-urls" = ?config.listen_client_urls.to_strings(),
+        "configuring client listeners"
+    );
+    // As with etcd, clients can connect from here on, and wait until the member has joined.
+    let clients = Bound::bind(&config.listen_client_urls, ports).await?.listen()?;
+    Ok((peers, clients))
 }
 
 async fn bind_if_any(urls: Option<&Urls>, ports: Ports) -> Result<Option<Bound>, Error> {
@@ -418,6 +431,24 @@ async fn joined(handle: &Handle) -> Result<(), Error> {
         }
     }
     Err(Error::Ended(handle.ended().await))
+}
+
+fn is_open(handle: &Handle) -> bool {
+    handle.peek(|state| state.open_version().is_some())
+}
+
+/// Checks that a member of an open cluster has the data of its peers, and that they check
+/// permissions as it does.
+async fn check_beside_etcd(config: &Config, handle: &Handle) -> Result<(), Error> {
+    if handle.peek(|state| state.auth.is_enabled())
+        && let Some((id, release)) = handle.etcd_without(ApplyRule::PermissionsInTransactions)
+    {
+        if !config.cluster.allow_outdated_etcd {
+            return Err(Error::Bootstrap(survey::outdated_etcd(id, release)));
+        }
+        warn!("remote-peer-id" = %id, "serving beside an outdated etcd; the data can differ");
+    }
+    corruption::check(handle).await
 }
 
 /// How users log in. Reads the files with the keys of tokens.

@@ -26,11 +26,15 @@ use crate::bootstrap::Origin;
 use crate::member::{among_peers, serve_peers};
 use crate::parts::ChosenParts;
 use crate::start::blocking;
-use crate::{Config, Error};
+use crate::{Config, Error, ask};
 
 /// The pause before the program restarts, so that a disk that damages every copy does not keep the
 /// other members busy without a break.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// What to do with a damaged member of an open cluster.
+pub(crate) const OPEN_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
+     this member: remove it, and add it again with an empty data directory";
 
 /// Whether a member has noted damage that its next start repairs. Clones share the value.
 #[derive(Clone, Default)]
@@ -181,6 +185,7 @@ pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
 /// Fetches a verified copy, unless an earlier start has refused repairs.
 async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result<Marker, Error> {
     blocking(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
+    check_closed(plan).await?;
     let (workers, among_peers) = among_peers(&mut peers)?;
     let rescue = Arc::new(Rescue::default());
     let (transport, carried) = plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
@@ -191,6 +196,22 @@ async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result
     serving.end().await;
     let engine = plan.data.engine.display();
     copy.map_err(|why| Error::DataDir(format!("cannot repair {engine}: {why}")))
+}
+
+/// Fails if a member in the flags belongs to an open cluster. This member cannot read that in its
+/// own engine. Members that the flags do not list refuse the repair themselves.
+async fn check_closed(plan: &Plan) -> Result<(), Error> {
+    let config = &plan.config;
+    let mut others =
+        datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
+    others.retain(|member| member.name != config.name);
+    let others = ask::programs(others, &plan.reach(), config.connect_timeout()).await;
+    let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(()) };
+    let (engine, name) = (plan.data.engine.display(), &open.member.name);
+    Err(Error::DataDir(format!(
+        "cannot repair {engine}: member {name} {}; {OPEN_REMEDY}",
+        open.finding
+    )))
 }
 
 /// Rejects a copy that cannot contain the log's committed entries. The refusal is stored, because

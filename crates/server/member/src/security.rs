@@ -46,14 +46,7 @@ impl Security {
                 "ignoring TLS cipher suites that etcdd does not support"
             );
         }
-        let side = Side {
-            name: "peer",
-            urls: &config.listen_peer_urls,
-            settings: &config.peer_tls,
-            is_automatic: config.peer_auto_tls,
-            is_always_secure: transport.always_encrypts(),
-        };
-        let (peers, among_peers) = side.open(config)?;
+        let (peers, among_peers) = Side::of_peers(config, transport).open(config)?;
         if among_peers.own.is_some() {
             // The member also connects to its peers, and their URLs may not be known yet.
             Connector::new(&among_peers, &[]).config().map_err(Error::Tls)?;
@@ -90,13 +83,26 @@ impl Security {
         }
     }
 
-    /// Connects to peers over HTTP/1.
-    pub(crate) fn connector(&self) -> Connector {
-        Connector::new(&self.among_peers, &[b"http/1.1"])
+    /// Only the settings for connections between peers. Makes the certificate if it is missing.
+    pub(crate) fn peer_settings(
+        config: &Config,
+        transport: &dyn TransportPart,
+    ) -> Result<tls::Settings, Error> {
+        Side::of_peers(config, transport).effective(config)
     }
 }
 
-impl Side<'_> {
+impl<'a> Side<'a> {
+    fn of_peers(config: &'a Config, transport: &dyn TransportPart) -> Self {
+        Self {
+            name: "peer",
+            urls: &config.listen_peer_urls,
+            settings: &config.peer_tls,
+            is_automatic: config.peer_auto_tls,
+            is_always_secure: transport.always_encrypts(),
+        }
+    }
+
     fn open(self, config: &Config) -> Result<(Option<Acceptor>, tls::Settings), Error> {
         let settings = self.effective(config)?;
         if settings.own.is_some() {

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use raftlog::Opened;
+use state::Version;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 use transport::Peer;
 use units::NodeId;
 
-use crate::Error;
 use crate::assemble::{Engine, Plan};
-use crate::bootstrap::origin;
+use crate::bootstrap::{Origin, origin};
 use crate::config::ClusterState;
 use crate::discovery::discover;
+use crate::{Error, ask, survey};
 
 /// How a member starts.
 enum Start {
@@ -102,6 +103,7 @@ impl Start {
         let peer =
             |member: &state::Member| Peer { id: NodeId(member.id), urls: member.peer_urls.clone() };
         let peers = others.map(peer).collect();
+        let open_version = open_version(plan, &origin).await?;
         blocking(plan, move |plan| {
             // A log in memory is empty at every start, and the start has warned of that.
             if origin.has_started() && plan.chosen.stores.log.is_durable() {
@@ -110,6 +112,10 @@ impl Start {
             plan.data.make(&plan.chosen.stores)?;
             // The engine is made first, because a log without an engine means that it was lost.
             let engine = engine.map_or_else(|| plan.engine(), Ok)?;
+            // This precedes the log, because a member with a log does not ask its peers again.
+            if let Some(version) = open_version {
+                state::open::seed(&*engine.0, version).map_err(Error::Engine)?;
+            }
             let mut log = log.map_or_else(|| plan.create_log(&origin), Ok)?;
             if (log.identity.node, log.identity.cluster) != (origin.id, origin.cluster) {
                 return Err(Error::DataDir(format!(
@@ -125,6 +131,19 @@ impl Start {
         })
         .await
     }
+}
+
+/// The version for which the cluster of a new member is open, or `None` if it is closed.
+async fn open_version(plan: &Plan, origin: &Origin) -> Result<Option<Version>, Error> {
+    let mut others = origin.members.clone();
+    others.retain(|member| member.id != origin.id.0);
+    let others = ask::programs(others, &plan.reach(), plan.config.connect_timeout()).await;
+    let version = if origin.founds {
+        survey::check_founding(&others).map(|()| None)
+    } else {
+        survey::joining(&others)
+    };
+    version.map_err(Error::Bootstrap)
 }
 
 /// Runs a function that blocks on the disk.

@@ -40,6 +40,12 @@ pub trait TransportPart: Send + Sync {
         self.schemes().iter().any(|scheme| scheme.always_encrypts())
     }
 
+    /// What [`Transport::speaks_etcd`] returns for its transports. Only then does a member join a
+    /// cluster with etcd, or convert its directory for such a cluster.
+    fn speaks_etcd(&self) -> bool {
+        false
+    }
+
     /// Checks whether the transport supports the TLS settings.
     ///
     /// # Errors
@@ -142,6 +148,21 @@ mod grpc {
     pub(super) struct GrpcPart;
 
     impl TransportPart for GrpcPart {
+        #[cfg(feature = "transport-etcd")]
+        fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier> {
+            let TransportSite { options, tls, runtime, .. } = site;
+            let mut served = axum::Router::new();
+            let mixed =
+                transport_etcd::Mixed::new(options.clone(), &tls, runtime.clone(), sink, |sink| {
+                    let grpc = Grpc::new(options, &tls, runtime, sink);
+                    served = grpc.router();
+                    Arc::new(grpc)
+                });
+            let served = served.merge(mixed.router());
+            Ok(Carrier { transport: Arc::new(mixed), served, visitors: None })
+        }
+
+        #[cfg(not(feature = "transport-etcd"))]
         fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier> {
             let grpc = Grpc::new(site.options, &site.tls, site.runtime, sink);
             let served = grpc.router();
@@ -150,6 +171,10 @@ mod grpc {
 
         fn schemes(&self) -> &'static [Scheme] {
             &[Scheme::Http, Scheme::Https, Scheme::Unix, Scheme::Unixs]
+        }
+
+        fn speaks_etcd(&self) -> bool {
+            cfg!(feature = "transport-etcd")
         }
     }
 }

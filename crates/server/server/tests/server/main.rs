@@ -1,5 +1,6 @@
 //! Tests of whole members with real sockets and disks, in one process.
 
+mod beside_etcd;
 mod checks;
 mod convert;
 mod embedded;

@@ -1,0 +1,217 @@
+//! Which programs the other members run, and what follows for a member that is about to start.
+
+use std::fmt;
+
+use datadir::etcd::Others;
+use proto::ApplyRule;
+use state::{Member, Version};
+use tracing::warn;
+use transport::PeerProgram;
+use units::NodeId;
+
+/// The oldest and the newest minor version of etcd that etcdd can run beside.
+const OLDEST: [u16; 2] = [3, 4];
+const NEWEST: [u16; 2] = [3, 7];
+
+/// What a member needs to run beside etcd.
+const NEEDS_TRANSPORT: &str = "running beside etcd needs a build with the feature transport-etcd, \
+                               the transport grpc, and peer URLs without quic://";
+
+/// Another member, and what it has answered.
+#[derive(Clone, Debug)]
+pub(crate) struct Surveyed {
+    pub(crate) member: Member,
+    pub(crate) finding: Finding,
+}
+
+/// The result of probing a member.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "transport-etcd"), expect(dead_code, reason = "nothing probes"))]
+pub(crate) enum Finding {
+    /// It runs this program, and reports this version of its cluster.
+    Runs(PeerProgram, Option<[u16; 3]>),
+    /// It accepts no connection, or does not answer in time.
+    Absent(String),
+    /// It accepts connections, but TLS or HTTP fails.
+    Failed(String),
+    /// It reports this version and serves etcd's protocol, which this member's transport lacks.
+    OutOfReach(String),
+    /// This member's transport lacks etcd's protocol, and nothing shows that it is needed.
+    NotProbed,
+}
+
+/// Whether a member may run beside an etcd that does not check all permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OutdatedEtcd {
+    Allowed,
+    Refused,
+}
+
+impl Surveyed {
+    fn program(&self) -> Option<PeerProgram> {
+        match self.finding {
+            Finding::Runs(program, _) => Some(program),
+            _ => None,
+        }
+    }
+
+    /// Whether the member runs etcd, or etcdd in an open cluster.
+    pub(crate) fn is_open(&self) -> bool {
+        match self.finding {
+            Finding::Runs(PeerProgram::Etcd(_), _) | Finding::OutOfReach(_) => true,
+            Finding::Runs(PeerProgram::Etcdd(standing), _) => standing.open_at.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Whether the member runs an etcdd that applies the entries of etcd by other rules.
+    fn is_unsuitable(&self) -> bool {
+        match self.program() {
+            None | Some(PeerProgram::Etcd(_)) => false,
+            Some(PeerProgram::Etcdd(standing)) => !standing.suits_open_cluster(),
+            Some(_) => true,
+        }
+    }
+
+    /// The version of the cluster, if the member reports it and the cluster is open.
+    fn open_version(&self) -> Option<[u16; 3]> {
+        match self.finding {
+            Finding::Runs(PeerProgram::Etcd(_), cluster_version) => cluster_version,
+            Finding::Runs(PeerProgram::Etcdd(standing), _) => standing.open_at,
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Surveyed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { member, finding } = self;
+        write!(f, "member {} at {} {finding}", NodeId(member.id), member.peer_urls.join(","))
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Runs(program, _) => write!(f, "runs {program}"),
+            Self::Absent(why) => write!(f, "does not answer ({why})"),
+            Self::Failed(why) => write!(f, "cannot be probed ({why})"),
+            Self::OutOfReach(version) => write!(f, "runs etcd {version}, or etcdd beside it"),
+            Self::NotProbed => f.write_str("was not probed"),
+        }
+    }
+}
+
+/// Checks that a member may found a cluster with these members.
+pub(crate) fn check_founding(others: &[Surveyed]) -> Result<(), String> {
+    match others.iter().find(|other| other.is_open()) {
+        Some(other) => Err(format!(
+            "{other}: etcdd cannot found a cluster together with etcd; when that cluster runs, \
+             join it with --initial-cluster-state=existing"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Decides how a member with an empty directory joins these members. Returns the version for which
+/// their cluster is open, or `None` if it is closed.
+pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
+    let is_silent =
+        |other: &Surveyed| matches!(other.finding, Finding::Absent(_) | Finding::Failed(_));
+    if !others.is_empty() && others.iter().all(is_silent) {
+        return Err(format!("cannot find out which program the cluster runs: {}", list(others)));
+    }
+    let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(None) };
+    check_supported(others)?;
+    match others.iter().filter_map(Surveyed::open_version).max() {
+        Some([major, minor, _]) => Ok(Some(Version { major, minor, patch: 0 })),
+        None => Err(format!(
+            "{open}, but its cluster has no version yet; start this member again when all other \
+             members have run"
+        )),
+    }
+}
+
+/// Decides how the directory of etcd is converted while these are the other members.
+pub(crate) fn converting(others: &[Surveyed], outdated: OutdatedEtcd) -> Result<Others, String> {
+    let open = others.iter().find(|other| other.is_open());
+    let is_out_of_reach = |other: &Surveyed| matches!(other.finding, Finding::OutOfReach(_));
+    let obstacle = match others.iter().find(|other| other.is_unsuitable()) {
+        Some(closed) => Some(closed.to_string()),
+        None => others.iter().any(is_out_of_reach).then(|| NEEDS_TRANSPORT.to_owned()),
+    };
+    if let Some(obstacle) = obstacle {
+        if let Some(open) = open {
+            warn!(
+                "peer" = %open,
+                "reason" = obstacle,
+                "converting for a closed cluster; this member does not connect to etcd"
+            );
+        }
+        return Ok(Others::Stopped);
+    }
+    if others.iter().any(|other| other.program().is_some()) {
+        check_supported(others)?;
+        let is_outdated = |other: &&Surveyed| {
+            matches!(other.program(), Some(PeerProgram::Etcd(release))
+                if !ApplyRule::PermissionsInTransactions.is_in(release))
+        };
+        let found = others.iter().find(is_outdated).filter(|_| outdated == OutdatedEtcd::Refused);
+        return Ok(Others::Running { outdated: found.map(ToString::to_string) });
+    }
+    if others.iter().any(|other| matches!(other.finding, Finding::Failed(_))) {
+        return Err(format!(
+            "cannot find out whether the other members run: {}; check the TLS settings for \
+             peers, or stop all members before the conversion",
+            list(others)
+        ));
+    }
+    Ok(Others::Stopped)
+}
+
+/// The error of a member that must not serve beside this release of etcd.
+pub(crate) fn outdated_etcd(id: NodeId, release: [u16; 3]) -> String {
+    let rule = ApplyRule::PermissionsInTransactions;
+    let upgrade = match rule.first_release(release) {
+        Some(first) => format!("upgrade it to {} or later", PeerProgram::Etcd(first)),
+        None => "upgrade it".to_owned(),
+    };
+    format!(
+        "authentication is enabled, and member {id} runs {}, which {rule}, so the data of the \
+         members could differ: {upgrade}, or set --unsafe-allow-outdated-etcd",
+        PeerProgram::Etcd(release)
+    )
+}
+
+/// Checks that this member can run beside the members of an open cluster.
+fn check_supported(others: &[Surveyed]) -> Result<(), String> {
+    let is_supported = |[major, minor, _]: [u16; 3]| (OLDEST..=NEWEST).contains(&[major, minor]);
+    let supported = || {
+        let dotted = |[major, minor]: [u16; 2]| format!("{major}.{minor}");
+        format!("etcdd can run only beside etcd {} to {}", dotted(OLDEST), dotted(NEWEST))
+    };
+    for other in others {
+        let has_quic = other.member.peer_urls.iter().any(|url| url.starts_with("quic://"));
+        if has_quic || matches!(other.finding, Finding::OutOfReach(_)) {
+            return Err(format!("{other}: {NEEDS_TRANSPORT}"));
+        }
+        if matches!(other.program(), Some(PeerProgram::Etcd(release)) if !is_supported(release)) {
+            return Err(format!("{other}: {}", supported()));
+        }
+    }
+    // A member that is behind reports an older version than its cluster has.
+    let versions = others.iter().filter_map(|other| Some((other.open_version()?, other)));
+    match versions.max_by_key(|(version, _)| *version) {
+        Some((version @ [major, minor, _], other)) if !is_supported(version) => {
+            Err(format!("{other} with the cluster version {major}.{minor}: {}", supported()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn list(others: &[Surveyed]) -> String {
+    others.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests;

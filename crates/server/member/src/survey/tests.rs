@@ -1,0 +1,116 @@
+use datadir::etcd::Others;
+use state::{Member, Version};
+use transport::{PeerProgram, Standing};
+use units::NodeId;
+
+use super::{Finding, OutdatedEtcd, Surveyed, check_founding, converting, joining, outdated_etcd};
+
+fn others(findings: impl IntoIterator<Item = Finding>) -> Vec<Surveyed> {
+    let surveyed = |(finding, id): (Finding, u64)| {
+        let (peer_urls, name) = (vec![format!("http://127.0.0.1:{id}")], String::new());
+        let member = Member { id, peer_urls, is_learner: false, name, client_urls: Vec::new() };
+        Surveyed { member, finding }
+    };
+    findings.into_iter().zip(1..).map(surveyed).collect()
+}
+
+fn etcd(minor: u16, patch: u16) -> Finding {
+    Finding::Runs(PeerProgram::Etcd([3, minor, patch]), Some([3, minor, 0]))
+}
+
+fn etcdd(open_at: Option<[u16; 3]>, level: u16) -> Finding {
+    let mut standing = Standing::default();
+    (standing.open_at, standing.level, standing.can_reopen) = (open_at, level, level >= 7);
+    Finding::Runs(PeerProgram::Etcdd(standing), Some([3, 7, 0]))
+}
+
+fn released() -> Finding {
+    Finding::Runs(PeerProgram::EtcddWithoutOpenClusters, Some([3, 7, 0]))
+}
+
+fn absent() -> Finding {
+    Finding::Absent("connection refused".to_owned())
+}
+
+fn failed() -> Finding {
+    Finding::Failed("bad certificate".to_owned())
+}
+
+fn out_of_reach() -> Finding {
+    Finding::OutOfReach("3.6.14".to_owned())
+}
+
+#[test]
+fn a_member_joins_an_open_cluster_at_the_highest_reported_version() {
+    let at = |minor| Ok(Some(Version { major: 3, minor, patch: 0 }));
+    assert_eq!(joining(&others([failed(), etcd(4, 45)])), at(4));
+    assert_eq!(joining(&others([etcd(5, 33), etcdd(Some([3, 6, 0]), 0)])), at(6));
+    let upgraded = Finding::Runs(PeerProgram::Etcd([3, 6, 14]), Some([3, 5, 0]));
+    assert_eq!(joining(&others([upgraded, etcd(5, 33)])), at(5));
+}
+
+#[test]
+fn failed_probes_do_not_keep_a_member_out_of_a_closed_cluster() {
+    for closed in [etcdd(None, 7), etcdd(None, 2), released(), Finding::NotProbed] {
+        assert_eq!(joining(&others([failed(), absent(), closed])), Ok(None));
+    }
+}
+
+#[test]
+fn a_member_that_cannot_join_names_the_program_of_its_peer() {
+    let undecided = Finding::Runs(PeerProgram::Etcd([3, 5, 33]), None);
+    let behind = Finding::Runs(PeerProgram::Etcd([3, 4, 45]), Some([3, 3, 0]));
+    for (finding, words) in [
+        (etcd(3, 27), "runs etcd 3.3.27: etcdd can run only beside etcd 3.4 to 3.7"),
+        (etcd(8, 0), "runs etcd 3.8.0: etcdd can run only beside"),
+        (behind, "runs etcd 3.4.45 with the cluster version 3.3"),
+        (undecided, "runs etcd 3.5.33, but its cluster has no version yet"),
+        (out_of_reach(), "runs etcd 3.6.14, or etcdd beside it: running beside etcd needs"),
+        (failed(), "cannot be probed (bad certificate)"),
+    ] {
+        let refusal = joining(&others([finding, absent()])).expect_err("it cannot join");
+        assert!(refusal.contains(&format!("member 1 at http://127.0.0.1:1 {words}")), "{refusal}");
+    }
+    let mut with_quic = others([etcd(6, 14), absent()]);
+    with_quic[1].member.peer_urls = vec!["quic://127.0.0.1:2".to_owned()];
+    assert!(joining(&with_quic).is_err_and(|refusal| refusal.contains("without quic://")));
+}
+
+#[test]
+fn no_cluster_is_founded_together_with_etcd() {
+    assert_eq!(check_founding(&others([absent(), failed(), released(), etcdd(None, 0)])), Ok(()));
+    let refusal = check_founding(&others([absent(), etcd(7, 1)])).expect_err("one runs etcd");
+    assert!(refusal.contains("runs etcd 3.7.1: etcdd cannot found a cluster"), "{refusal}");
+}
+
+#[test]
+fn the_conversion_is_open_only_beside_suitable_members() {
+    let decide = |findings: [Finding; 2]| converting(&others(findings), OutdatedEtcd::Refused);
+    for running in [etcd(6, 14), etcdd(Some([3, 5, 0]), 0), etcdd(None, 7)] {
+        assert!(matches!(decide([failed(), running]), Ok(Others::Running { outdated: None })));
+    }
+    for stopped in [
+        [absent(), absent()],
+        [etcd(6, 14), released()],
+        [etcd(6, 14), etcdd(None, 2)],
+        [out_of_reach(), Finding::NotProbed],
+    ] {
+        assert!(matches!(decide(stopped), Ok(Others::Stopped)));
+    }
+    assert!(decide([absent(), failed()]).is_err_and(|why| why.contains("bad certificate")));
+    assert!(decide([absent(), etcd(3, 27)]).is_err_and(|why| why.contains("etcd 3.3.27")));
+}
+
+#[test]
+fn an_outdated_etcd_is_named_unless_it_is_allowed() {
+    let others = others([etcd(5, 33), etcd(5, 1)]);
+    let outdated = |rule| match converting(&others, rule) {
+        Ok(Others::Running { outdated }) => outdated,
+        _ => panic!("the other members run"),
+    };
+    let named = "member 2 at http://127.0.0.1:2 runs etcd 3.5.1";
+    assert_eq!(outdated(OutdatedEtcd::Refused).as_deref(), Some(named));
+    assert_eq!(outdated(OutdatedEtcd::Allowed), None);
+    let remedy = "upgrade it to etcd 3.5.30 or later, or set --unsafe-allow-outdated-etcd";
+    assert!(outdated_etcd(NodeId(2), [3, 5, 1]).ends_with(remedy));
+}
