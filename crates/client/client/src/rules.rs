@@ -3,7 +3,10 @@
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::request_op::Request;
-use proto::{Reason, etcdserverpb as pb, health, inspectpb, repairpb, v3electionpb, v3lockpb};
+use proto::{
+    MigrationAction, Reason, etcdserverpb as pb, health, inspectpb, repairpb, v3electionpb,
+    v3lockpb,
+};
 use tonic::Code;
 
 use crate::error::Error;
@@ -126,8 +129,13 @@ impl Rules for pb::AlarmRequest {
 
 impl Rules for pb::DowngradeRequest {
     fn repeat(&self) -> Repeat {
-        let only_checks = self.action == i32::from(DowngradeAction::Validate);
+        let only_checks = self.action == i32::from(DowngradeAction::Validate)
+            || MigrationAction::of(self.action).is_some_and(MigrationAction::only_reads);
         if only_checks { Repeat::Always } else { Repeat::IfUndone }
+    }
+
+    fn wait(&self) -> Wait {
+        if self.action == MigrationAction::Hash.number() { Wait::Unlimited } else { Wait::Short }
     }
 }
 

@@ -33,6 +33,7 @@ extern crate alloc;
 mod gateway;
 mod generated;
 mod method;
+mod migration;
 mod nesting;
 mod prefix;
 mod reason;
@@ -50,6 +51,7 @@ pub use generated::{
     v3lockpb, walpb,
 };
 pub use method::Method;
+pub use migration::MigrationAction;
 pub use nesting::NESTING_MAX;
 pub use prefix::prefix_end;
 pub use reason::Reason;
