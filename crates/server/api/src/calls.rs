@@ -218,7 +218,7 @@ calls! {
             snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
         MaintenanceMoveLeader voter Root move_leader:
             move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
-        MaintenanceDowngrade voter Root downgrade:
+        MaintenanceDowngrade any Root downgrade_or_migrate:
             downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
     };
 

@@ -88,11 +88,12 @@ impl Service {
 
     pub(crate) async fn member_promote(
         &self,
-        _: &Caller,
+        caller: &Caller,
         request: MemberPromoteRequest,
     ) -> Result<MemberPromoteResponse, Status> {
         let id = NodeId(request.id);
-        let members = self.change(MemberChange::Promote { id }).await?;
+        let promoted = self.handle.promote_with_token(id, caller.token.as_deref()).await;
+        let members = promoted.map_err(error::of_host)?;
         let header = Some(self.header_without_revision());
         Ok(MemberPromoteResponse { header, members: listed(&members) })
     }
@@ -111,6 +112,9 @@ impl Service {
     }
 
     async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Status> {
+        if let Some(why) = self.handle.published().forbids_change(&change) {
+            return Err(error::forbidden(why));
+        }
         self.handle.change(change).await.map_err(error::of_host)
     }
 }

@@ -41,6 +41,9 @@ impl Service {
 
     /// Checks that the cluster can be downgraded to this version. Returns the cluster's version.
     async fn validate_downgrade(&self, text: &str) -> Result<Version, Status> {
+        if let Some(why) = self.handle.published().forbids(&downgrade_to(None)) {
+            return Err(error::forbidden(why));
+        }
         let asked = major_and_minor(text).ok_or_else(error::wrong_downgrade_format)?;
         let (current, target) = self.versions().await?;
         if current.previous().map(|to| (to.major.into(), to.minor.into())) != Some(asked) {
@@ -59,7 +62,7 @@ impl Service {
 }
 
 /// Reads `3.6`, or a semantic version such as `3.6.2-rc.1`.
-fn major_and_minor(text: &str) -> Option<(i64, i64)> {
+pub(crate) fn major_and_minor(text: &str) -> Option<(i64, i64)> {
     let core = text.split(['-', '+']).next()?;
     let numbers: Option<Vec<i64>> = core.splitn(3, '.').map(|part| part.parse().ok()).collect();
     match numbers?[..] {

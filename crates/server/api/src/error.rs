@@ -4,11 +4,12 @@
 //! `ErrGRPC…` in etcd's client library.
 
 use host::TimeoutCause;
-use proto::Reason;
+use proto::{ApplyRule, Reason};
 use state::check::InvalidRequest;
+use state::open::Forbidden;
 use state::{Refusal, auth};
 use tonic::{Code, Status};
-
+use units::NodeId;
 use urls::{Scheme, Url};
 
 /// Defines a function for each error that etcd has a name for.
@@ -92,6 +93,8 @@ macro_rules! others {
 
 others! {
     busy => Unavailable "etcdserver: too many requests are waiting, try again",
+    changed_meanwhile =>
+        FailedPrecondition "the cluster has changed while it was examined: repeat the command",
     deadline_exceeded => DeadlineExceeded "context deadline exceeded",
     leader_transfer_timed_out =>
         Unknown "etcdserver: request timed out, leader transfer took too long",
@@ -101,6 +104,11 @@ others! {
     range_stream_filters => Unimplemented "RangeStream does not support revision filters",
     range_stream_sort => Unimplemented "RangeStream does not support custom sort orders",
     unknown_action => Unknown "etcdserver: unknown method",
+    unanswered_ranges =>
+        Unknown "etcdd: the writes of the transaction were executed, but there is no answer: a \
+                 range has an invalid revision or lacks a permission, or the answer is too large",
+    wrong_etcd_version => InvalidArgument "etcdd: the version of etcd must look like 3.6",
+    wrong_hash_argument => InvalidArgument "etcdd: expected the id of a member and a revision",
 }
 
 /// The status for a peer URL that the members' transport cannot connect to. It adds the schemes
@@ -110,6 +118,22 @@ pub(crate) fn member_out_of_reach(url: &Url, schemes: &[Scheme]) -> Status {
     let (bad_urls, reached) = (member_bad_urls(), reached.join(" or "));
     let why = format!("{url}: this cluster needs peer URLs with {reached}");
     Status::new(bad_urls.code(), format!("{} ({why})", bad_urls.message()))
+}
+
+/// The status for a request that an open cluster does not accept.
+pub(crate) fn forbidden(why: Forbidden) -> Status {
+    Status::failed_precondition(format!("etcdd: {why}"))
+}
+
+/// The status for enabling authentication beside a release of etcd that lacks a rule.
+pub(crate) fn outdated_etcd(member: NodeId, release: [u16; 3], rule: ApplyRule) -> Status {
+    let dotted = |[major, minor, patch]: [u16; 3]| format!("{major}.{minor}.{patch}");
+    let upgrade = rule.first_release(release).map_or("a newer version".to_owned(), dotted);
+    Status::failed_precondition(format!(
+        "etcdd: cannot enable authentication, because member {member} runs etcd {}, which {rule}: \
+         upgrade it to {upgrade}, or replace it and run `etcdctl migrate finish`",
+        dotted(release)
+    ))
 }
 
 /// The status for a refusal by the state machine.

@@ -15,7 +15,7 @@ use proto::etcdserverpb::{AlarmType, RangeRequest};
 use state::read;
 
 use crate::metrics_page::metrics;
-use crate::peer_pages::{downgrade_enabled, hash_kv, members};
+use crate::peer_pages::{downgrade_enabled, hash_kv, members, promote};
 use crate::service::Service;
 use crate::{VERSION, error};
 
@@ -46,16 +46,28 @@ pub(crate) fn peer_pages(service: Service) -> Router {
         .route("/downgrade/enabled", page(downgrade_enabled))
         .route("/members", page(members))
         .route("/members/hashkv", page(hash_kv))
-        .route("/version", page(version))
+        .route("/members/promote/{id}", any(promote))
+        .route("/version", page(peer_version))
         .fallback(not_found)
         .with_state(service)
 }
 
 async fn version(State(service): State<Service>) -> Response {
+    version_page(&service, VERSION)
+}
+
+/// A leader of etcd raises the cluster's version to the lowest one on these pages. So the members
+/// of an open cluster report the version for which it is open.
+async fn peer_version(State(service): State<Service>) -> Response {
+    let server = service.open_version().map_or(VERSION.to_owned(), |open| open.to_string());
+    version_page(&service, &server)
+}
+
+fn version_page(service: &Service, server: &str) -> Response {
     let cluster = service.handle.published().cluster_version;
     let known = |unknown: &str| cluster.map_or(unknown.to_owned(), |version| version.to_string());
     let text = format!(
-        "{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
+        "{{\"etcdserver\":\"{server}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
         known("not_decided"),
         known("unknown")
     );

@@ -94,7 +94,7 @@ impl Service {
         let user = match (&caller.token, &self.logins.tokens) {
             (Some(token), AuthToken::Simple) => {
                 self.reach(token).await?;
-                self.handle.user_of(token).ok_or_else(error::invalid_auth_token)?
+                self.user_of(token).await?
             }
             (Some(token), AuthToken::Jwt(jwt)) => {
                 let claims = jwt.verify(token, SystemTime::now());
@@ -109,6 +109,17 @@ impl Service {
         };
         let revision = self.handle.published().auth.revision();
         Ok(Identity { user: Some(user), revision })
+    }
+
+    /// The user of a simple token. In an open cluster, the login can be the entry after the index
+    /// in the token, because etcd builds its tokens so.
+    async fn user_of(&self, token: &str) -> Result<Arc<str>, Status> {
+        let mut user = self.handle.user_of(token);
+        if user.is_none() && self.open_version().is_some() {
+            self.linearize().await?;
+            user = self.handle.user_of(token);
+        }
+        user.ok_or_else(error::invalid_auth_token)
     }
 
     /// Waits until this member has applied the login that created the token. The token ends with

@@ -14,8 +14,8 @@ use proto::etcdserverpb::{
 use proto::spliced::{DeleteRangeResponse, PutResponse, RangeStreamResponse, TxnResponse};
 use services::{Caller, Messages, PayloadKind, Unsent};
 use state::{
-    Command, Published, RangePiece, RangeRest, RangeStream, Refusal, StreamRefusal, check, permit,
-    read,
+    Command, Outcome, Published, RangePiece, RangeRest, RangeStream, Refusal, StreamRefusal, check,
+    permit, read,
 };
 use tonic::Status;
 use units::Revision;
@@ -161,7 +161,12 @@ impl Service {
             let header = self.identify(caller).await?.header();
             let proposed =
                 self.propose(Command { header, txn: Some(request), ..Command::default() });
-            expect_outcome!(proposed.await?, Txn)
+            match proposed.await? {
+                Outcome::Done if self.ignores_failed_ranges() => {
+                    return Err(error::unanswered_ranges());
+                }
+                outcome => expect_outcome!(outcome, Txn),
+            }
         };
         self.complete(&mut response.header);
         if let Some(request) = kept {
@@ -234,6 +239,11 @@ impl Service {
             Err(refusal) => Ok(Err(refusal)),
         };
         self.read(read).await?.ok_or_else(error::answer_too_large)
+    }
+
+    /// Whether a transaction writes although one of its ranges fails, as in etcd up to 3.6.
+    fn ignores_failed_ranges(&self) -> bool {
+        self.open_version().is_some_and(|version| (version.major, version.minor) <= (3, 6))
     }
 
     fn may_answer_much(&self, request: &TxnRequest) -> bool {

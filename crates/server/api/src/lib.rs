@@ -47,6 +47,7 @@ mod long_range;
 mod maintenance;
 mod member;
 mod metrics_page;
+mod migrate;
 mod monitor;
 mod peer_pages;
 mod raft_status;

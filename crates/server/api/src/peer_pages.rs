@@ -1,12 +1,16 @@
 //! The HTTP pages that only the peer port has.
 
+use std::sync::Arc;
+
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use port::{JSON, failure};
+use port::{JSON, failure, not_found, skip_body};
 use serde_json::Value;
-use units::Revision;
+use services::Caller;
+use state::{Members, Refusal};
+use units::{NodeId, Revision};
 
 use crate::error;
 use crate::service::Service;
@@ -18,11 +22,33 @@ const REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// `/members`
 pub(crate) async fn members(State(service): State<Service>) -> Response {
-    let members: Vec<_> = service.handle.published().members.current.values().cloned().collect();
-    match serde_json::to_string(&members) {
-        Ok(text) => answer(&service, JSON, text + "\n"),
-        Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+    members_page(&service, &service.handle.published().members)
+}
+
+/// `/members/promote/ID`, with which a follower that runs etcd asks its leader for a promotion.
+pub(crate) async fn promote(State(service): State<Service>, request: Request) -> Response {
+    if service.open_version().is_none() {
+        return not_found(request).await;
     }
+    // The connection's certificate is that of a member, so only a token can name a user.
+    let caller = Caller::new(&Arc::default(), request.headers());
+    let id = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+    let is_post = request.method() == Method::POST;
+    skip_body(request).await;
+    if !is_post {
+        let refused = failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
+        return ([(header::ALLOW, "POST")], refused).into_response();
+    }
+    let (code, why) = match (id.parse::<u64>(), service.require_root(&caller).await) {
+        (Err(_), _) => (StatusCode::NOT_FOUND, format!("member {id} not found in cluster")),
+        (Ok(_), Err(status)) => (StatusCode::UNAUTHORIZED, error::in_words(&status)),
+        (Ok(id), Ok(())) => match service.handle.promote_here(NodeId(id)).await {
+            Ok(members) => return members_page(&service, &members),
+            Err(why) => not_promoted(why),
+        },
+    };
+    ([(CLUSTER_ID, service.handle.identity().cluster.to_string())], failure(code, why + "\n"))
+        .into_response()
 }
 
 /// `/downgrade/enabled`
@@ -62,6 +88,30 @@ pub(crate) async fn hash_kv(State(service): State<Service>, request: Request) ->
         text.push_str(&format!(",\"{name}\":{number}"));
     }
     answer(&service, JSON, text + "}")
+}
+
+/// The status and the text by which etcd recognizes why a promotion has failed.
+fn not_promoted(why: host::Error) -> (StatusCode, String) {
+    let words = error::in_words(&error::of_host(why));
+    match why {
+        host::Error::Refused(Refusal::MemberNotFound) => {
+            (StatusCode::NOT_FOUND, "membership: ID not found".to_owned())
+        }
+        host::Error::Refused(Refusal::MemberNotLearner) => {
+            (StatusCode::PRECONDITION_FAILED, words.replace("etcdserver: ", "membership: "))
+        }
+        host::Error::LearnerNotReady => (StatusCode::PRECONDITION_FAILED, words),
+        host::Error::TimedOut(_) => (StatusCode::REQUEST_TIMEOUT, words),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, words),
+    }
+}
+
+fn members_page(service: &Service, members: &Members) -> Response {
+    let members: Vec<_> = members.current.values().collect();
+    match serde_json::to_string(&members) {
+        Ok(text) => answer(service, JSON, text + "\n"),
+        Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+    }
 }
 
 fn revision_in(body: &[u8]) -> Option<i64> {

@@ -10,7 +10,7 @@ use proto::Method;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
 use services::{Caller, Services};
-use state::{Command, Fault, Outcome, Published, Quota, Refusal};
+use state::{Command, Fault, Outcome, Published, Quota, Refusal, Version};
 use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 use tracing::warn;
@@ -123,6 +123,11 @@ impl Service {
         self.handle.peek(|state| state.conf_state.learners.contains(&id))
     }
 
+    /// The version of etcd for which the cluster is open; `None` if it is closed.
+    pub(crate) fn open_version(&self) -> Option<Version> {
+        self.handle.peek(Published::open_version)
+    }
+
     /// The leader, if this member knows one.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.handle.leading().leadership.leader
@@ -166,12 +171,16 @@ impl Service {
         let cost = state::cost(&command);
         // Commands that are not applied yet are not counted here. The state machine checks the
         // quota exactly.
-        let size = self.handle.peek(Published::size);
-        let is_allowed = self.options.quota.allows(size, cost);
-        let proposed = is_allowed.then(|| self.handle.propose(command));
+        let (size, forbidden) = self.handle.peek(|state| (state.size(), state.forbids(&command)));
+        let proposed = match forbidden {
+            Some(why) => Err(error::forbidden(why)),
+            None => Ok(self.options.quota.allows(size, cost).then(|| self.handle.propose(command))),
+        };
         async move {
-            if let Some(proposed) = proposed {
-                return proposed.await.map_err(error::of_proposal);
+            match proposed {
+                Ok(Some(proposed)) => return proposed.await.map_err(error::of_proposal),
+                Ok(None) => {}
+                Err(forbidden) => return Err(forbidden),
             }
             // Boxed, because it happens seldom and its future is large.
             Box::pin(self.raise_no_space()).await;

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use identity::{AuthToken, Password, fresh_prefix};
+use proto::ApplyRule;
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
@@ -46,7 +47,6 @@ macro_rules! commands {
 }
 
 commands! {
-    auth_enable(AuthEnableRequest) -> AuthEnableResponse, auth_enable;
     auth_disable(AuthDisableRequest) -> AuthDisableResponse, auth_disable;
     user_delete(AuthUserDeleteRequest) -> AuthUserDeleteResponse, auth_user_delete;
     user_grant_role(AuthUserGrantRoleRequest) -> AuthUserGrantRoleResponse, auth_user_grant_role;
@@ -61,6 +61,22 @@ commands! {
 }
 
 impl Service {
+    /// Enables authentication, unless a member would apply transactions that this one refuses.
+    pub(crate) async fn auth_enable(
+        &self,
+        caller: &Caller,
+        request: AuthEnableRequest,
+    ) -> Result<AuthEnableResponse, Status> {
+        let rule = ApplyRule::PermissionsInTransactions;
+        if self.handle.peek(|state| state.open_version().is_some() && !state.auth.is_enabled())
+            && let Some((member, release)) = self.handle.etcd_without(rule)
+        {
+            return Err(error::outdated_etcd(member, release, rule));
+        }
+        self.manage(caller, Command { auth_enable: Some(request), ..Command::default() }).await?;
+        Ok(AuthEnableResponse { header: Some(self.header()) })
+    }
+
     pub(crate) async fn auth_status(
         &self,
         caller: &Caller,

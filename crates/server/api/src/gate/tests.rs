@@ -23,11 +23,13 @@ fn a_learner_answers_few_calls() {
     let learner = Standing { is_learner: true, ..LEADING };
     let none = HeaderMap::new();
     let answered = Method::all().filter(|method| admit(*method, &none, learner).is_ok());
-    // Only serializable ranges are answered. `Service::range` checks that.
+    // Only serializable ranges are answered, and only the actions of `Downgrade` that examine a
+    // migration. Their handlers check that.
     let own = [
         Method::KvRange,
         Method::MaintenanceStatus,
         Method::MaintenanceSnapshot,
+        Method::MaintenanceDowngrade,
         Method::InspectTop,
     ];
     assert_eq!(answered.collect::<Vec<_>>(), own);

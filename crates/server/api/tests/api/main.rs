@@ -6,6 +6,7 @@ mod keys;
 mod leases;
 mod locks;
 mod maintenance;
+mod migrate;
 mod pages;
 mod users;
 mod v2;

@@ -12,7 +12,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use backend::{MemBackend, MemDisk};
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use gateway::Gateway;
 use grpc::Grpc;
 use host::testing::ELECTION_TIMEOUT;
@@ -38,7 +38,8 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::watch;
 use tonic::codegen::Service;
 use tonic::{Code, Status};
-use transport::memory::Network;
+use transport::memory::{Memory, Network};
+use transport::{CallTicket, Lane, Peer, PeerProgram, Source, Transport};
 use units::{ClusterId, NodeId};
 use urls::Scheme;
 
@@ -93,7 +94,7 @@ impl World {
             log: opened,
             backend: Arc::new(MemBackend::open(&MemDisk::new()).expect("it is new")),
             consensus: Box::new(|now, config, start| Box::new(Raft::new(now, config, start))),
-            transport: Arc::new(network.join(CLUSTER, MEMBER, inbox.clone())),
+            transport: Arc::new(BesideEtcd(network.join(CLUSTER, MEMBER, inbox.clone()))),
             inbox,
             space: Space::of_directories(&[]),
             runtime: Runtime::current(),
@@ -189,6 +190,51 @@ impl World {
         let body = within("its end", body.collect()).await.expect("it ends").to_bytes();
         let text = String::from_utf8(body.to_vec()).expect("it is text");
         (Response::from_parts(head, ()), text)
+    }
+}
+
+/// Lets the cluster be opened. Each peer then counts as etcd 3.5.1.
+struct BesideEtcd(Memory);
+
+impl Transport for BesideEtcd {
+    fn send(&self, to: NodeId, lane: Lane, frame: Bytes) {
+        self.0.send(to, lane, frame);
+    }
+
+    fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
+        self.0.call(to, ticket, request);
+    }
+
+    fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>) {
+        self.0.send_snapshot(to, header, source);
+    }
+
+    fn set_peers(&self, peers: &[Peer]) {
+        self.0.set_peers(peers);
+    }
+
+    fn set_removed(&self, members: &[NodeId]) {
+        self.0.set_removed(members);
+    }
+
+    fn connected(&self, peer: NodeId) -> Option<Duration> {
+        self.0.connected(peer)
+    }
+
+    fn reports_connections(&self) -> bool {
+        self.0.reports_connections()
+    }
+
+    fn traffic(&self, peer: NodeId) -> Option<transport::Traffic> {
+        self.0.traffic(peer)
+    }
+
+    fn speaks_etcd(&self) -> bool {
+        true
+    }
+
+    fn program(&self, peer: NodeId) -> Option<PeerProgram> {
+        (peer != MEMBER).then_some(PeerProgram::Etcd([3, 5, 1]))
     }
 }
 

@@ -1,0 +1,149 @@
+//! A cluster that is open for etcd.
+
+use axum::body::Body;
+use axum::http::{Method, Request};
+use http_body_util::BodyExt;
+use proto::MigrationAction::{self, Finish, Hash, Reopen};
+use proto::etcdserverpb::{
+    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
+    DowngradeRequest, HashKvRequest, MemberAddRequest, MemberRemoveRequest, MemberUpdateRequest,
+};
+use serde_json::{Value, json};
+use services::{Caller, v2};
+use state::Level;
+use tonic::codegen::Service as _;
+use tonic::{Code, Status};
+
+use crate::world::{MEMBER, World, assert_refused, put, within};
+
+const REMEDY: &str = "etcdctl migrate finish";
+
+async fn migrate(world: &World, action: MigrationAction, argument: &str) -> Result<String, Status> {
+    let request = DowngradeRequest { action: action.number(), version: argument.to_owned() };
+    Ok(world.maintenance().downgrade(request).await?.into_inner().version)
+}
+
+async fn read(world: &World, action: MigrationAction, argument: &str) -> Value {
+    let answer = migrate(world, action, argument).await.expect("it is answered");
+    serde_json::from_str(&answer).expect("it is JSON")
+}
+
+/// A member whose cluster is open for etcd 3.5.
+async fn opened() -> World {
+    let world = World::new().await;
+    world.until("the newest level", |state| state.level == Level::NEWEST).await;
+    assert_eq!(migrate(&world, Reopen, "3.5.33").await.expect("nothing prevents it"), "3.5");
+    world
+}
+
+async fn add_learner(world: &World) -> u64 {
+    let peer_urls = vec!["http://127.0.0.1:2381".to_owned()];
+    let added = world.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await;
+    added.expect("it is the first learner").into_inner().member.expect("it is listed").id
+}
+
+async fn peer_page(world: &World, method: Method, path: &str, token: &str) -> (u16, String) {
+    let mut request = Request::builder().method(method).uri(path);
+    if !token.is_empty() {
+        request = request.header("authorization", token);
+    }
+    let (mut peers, request) = (world.peers.clone(), request.body(Body::empty()));
+    let response = within("a page", peers.call(request.expect("it is a request"))).await;
+    let (head, body) = response.expect("routers do not fail").into_parts();
+    let body = body.collect().await.expect("it ends").to_bytes();
+    (head.status.as_u16(), String::from_utf8_lossy(&body).into_owned())
+}
+
+#[track_caller]
+fn assert_prevented<T: std::fmt::Debug>(answer: Result<T, Status>, words: &str) {
+    let status = answer.expect_err(words);
+    assert!(
+        status.code() == Code::FailedPrecondition && status.message().contains(words),
+        "{status}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_peers_of_an_open_cluster_see_the_version_of_etcd() {
+    let world = opened().await;
+    let members = json!([{ "id": MEMBER.0, "program": "etcdd" }]);
+    let status = read(&world, MigrationAction::Status, "").await;
+    assert_eq!(status, json!({ "open": "3.5", "members": members }));
+    let (_, page) = peer_page(&world, Method::GET, "/version", "").await;
+    assert!(page.starts_with("{\"etcdserver\":\"3.5.0\",\"etcdcluster\":\"3.5.0\""), "{page}");
+    let request = Request::get("/version").body(Body::empty()).expect("it is a request");
+    assert!(world.page(request).await.1.starts_with("{\"etcdserver\":\"3.7.1\""));
+
+    migrate(&world, Finish, "").await.expect("no etcd is left");
+    assert!(read(&world, MigrationAction::Status, "").await["open"].is_null());
+    let (_, page) = peer_page(&world, Method::GET, "/version", "").await;
+    assert!(page.starts_with("{\"etcdserver\":\"3.7.1\""), "{page}");
+    let promotion = peer_page(&world, Method::POST, "/members/promote/5", "").await;
+    assert_eq!(promotion, (404, "404 page not found\n".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_gives_hashes_and_refuses_bad_arguments() {
+    let world = World::new().await;
+    world.kv().put(put("k", "v")).await.expect("it is written");
+    let own = world.maintenance().hash_kv(HashKvRequest { revision: 2 }).await;
+    let hashed = read(&world, Hash, &format!("{} 2", MEMBER.0)).await;
+    assert_eq!(hashed["hash"], own.expect("the revision exists").into_inner().hash);
+    let unknown = migrate(&world, Hash, "5 2").await;
+    assert_refused(unknown, Code::NotFound, "etcdserver: member not found");
+    for (action, argument) in [(Hash, "5"), (Reopen, ""), (Reopen, "3.99999")] {
+        let status = migrate(&world, action, argument).await.expect_err("it is invalid");
+        assert_eq!(status.code(), Code::InvalidArgument, "{argument}");
+    }
+    assert_prevented(migrate(&world, Reopen, "3.3").await, "3.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_cluster_refuses_what_etcd_would_apply_differently() {
+    let world = opened().await;
+    world.kv().put(put("k", "v")).await.expect("etcd knows puts");
+    let downgrade = DowngradeRequest { action: 1, version: "3.4".to_owned() };
+    assert_prevented(world.maintenance().downgrade(downgrade).await, REMEDY);
+    let session = world.api.v2_store().log_in(&Caller::default(), None).await;
+    let write = v2::Request::new(v2::Method::Put, &v2::Path::key(b"/k"));
+    let written = session.expect("no user is needed").apply(&write, v2::Suffix::Name).await;
+    assert!(written.is_err_and(|failure| failure.to_string().contains(REMEDY)));
+
+    let id = add_learner(&world).await;
+    let update = MemberUpdateRequest { id, peer_urls: vec!["http://127.0.0.1:2382".to_owned()] };
+    assert_prevented(world.cluster().member_update(update).await, REMEDY);
+    assert_prevented(world.auth().auth_enable(AuthEnableRequest {}).await, "upgrade it to 3.5.30");
+    assert_prevented(migrate(&world, Finish, "").await, "runs etcd");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_for_etcd_needs_the_token_of_root_and_fails_in_etcds_words() {
+    let world = opened().await;
+    let mut auth = world.auth();
+    let (name, password) = ("root".to_owned(), "secret".to_owned());
+    let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
+    let user = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
+    auth.user_add(user).await.expect("the name is free");
+    let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+    auth.user_grant_role(grant).await.expect("both exist");
+    let learner = add_learner(&world).await;
+    let promote = async |id: u64, token: &str| {
+        peer_page(&world, Method::POST, &format!("/members/promote/{id}"), token).await
+    };
+    let behind = "etcdserver: can only promote a learner member which is in sync with leader\n";
+    assert_eq!(promote(learner, "").await, (412, behind.to_owned()));
+    let removal = MemberRemoveRequest { id: learner };
+    world.cluster().member_remove(removal).await.expect("it has no vote");
+
+    auth.auth_enable(AuthEnableRequest {}).await.expect("no etcd is a member");
+    let token = auth.authenticate(login).await.expect("the password is right").into_inner().token;
+    assert_eq!(promote(5, "").await.0, 401);
+    assert_eq!(promote(5, "wrong.1").await.0, 401);
+    assert_eq!(promote(5, &token).await, (404, "membership: ID not found\n".to_owned()));
+    let voter = "membership: can only promote a learner member\n";
+    assert_eq!(promote(MEMBER.0, &token).await, (412, voter.to_owned()));
+    assert_eq!(peer_page(&world, Method::GET, "/members/promote/5", &token).await.0, 405);
+    assert_eq!(peer_page(&world, Method::POST, "/members/promote/x", &token).await.0, 404);
+    let status = migrate(&world, Finish, "").await.expect_err("only root can do that");
+    assert_eq!(status.message(), "etcdserver: user name is empty");
+}
