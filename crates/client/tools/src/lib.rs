@@ -3,6 +3,7 @@
 //! ```text
 //!   inspect: du, tree, top, diff, export, import ─┐            ┌─► a cluster
 //!   checks:  loads of puts, and their verdict ────┼─► Client ──┼─► a member in this process
+//!   migrate: a move from etcd, and back ──────────┤            │
 //!   mirror:  copies keys and their changes ───────┘            └─► a snapshot or a directory
 //! ```
 //!
@@ -29,5 +30,9 @@
 pub mod checks;
 #[cfg(feature = "inspect")]
 pub mod inspect;
+#[cfg(feature = "migrate")]
+pub mod migrate;
 #[cfg(feature = "mirror")]
 pub mod mirror;
+#[cfg(any(feature = "checks", feature = "migrate"))]
+mod page;

@@ -1,0 +1,20 @@
+//! Guides the move of a running cluster from etcd to etcdd, and back.
+//!
+//! A cluster is *open* while etcd may be a member. [`check`] examines a cluster of etcd before the
+//! first member is replaced, and [`status`] names each further step. [`finish`] closes the cluster,
+//! and [`reopen`] opens it again. Only these two change anything.
+//!
+//! All of them ask each member at its client URLs, or at an endpoint of the client.
+
+mod examine;
+mod findings;
+mod hashes;
+mod progress;
+mod survey;
+mod transitions;
+
+pub use self::examine::check;
+pub use self::findings::{Finding, Severity};
+pub use self::progress::{ClusterState, MemberProgress, Progress, status};
+pub use self::survey::{MigrateError, MigrateOptions, Program};
+pub use self::transitions::{finish, reopen};

@@ -1,0 +1,101 @@
+//! Collects the facts about a cluster that decide whether it can move to etcdd.
+
+use client::{Client, Error, Reason};
+use futures_util::future::join_all;
+use hyper::StatusCode;
+use proto::etcdserverpb::downgrade_request::DowngradeAction;
+use serde_json::Value;
+
+use super::findings::{Facts, Finding, MemberFacts, V2Keys, findings};
+use super::survey::{MigrateError, MigrateOptions, Program, Survey, Surveyed};
+use crate::page;
+
+/// Examines a running cluster, and says what to mend before its members are replaced. Some of them
+/// may run etcdd already.
+///
+/// # Errors
+///
+/// If the members cannot be listed, or if the user lacks a permission.
+pub async fn check(
+    client: &Client,
+    options: &MigrateOptions,
+) -> Result<Vec<Finding>, MigrateError> {
+    let mut survey = Survey::take(client, options).await?;
+    survey.find_etcdd().await?;
+    let members = join_all(survey.members.iter().map(|member| examine(member, options))).await;
+    let in_words = |error: Error| error.to_string();
+    Ok(findings(&Facts {
+        members,
+        has_auth: has_auth(client, &survey).await.map_err(in_words),
+        is_downgrading: is_downgrading(&survey).await.map_err(in_words),
+        free_bytes: options.free_bytes,
+    }))
+}
+
+async fn examine(member: &Surveyed, options: &MigrateOptions) -> MemberFacts {
+    let may_serve_v2 = member.program.release().is_some_and(|release| release < [3, 6, 0]);
+    let v2 = match member.contact.as_ref().filter(|_| may_serve_v2) {
+        None => V2Keys::Impossible,
+        Some(contact) => {
+            let (tls, within) = (options.tls.as_ref(), options.page_timeout);
+            v2_keys(page::get(&contact.endpoint, "/v2/keys", tls, within).await)
+        }
+    };
+    MemberFacts {
+        listed: member.listed.clone(),
+        program: member.program.clone(),
+        status: member.contact.as_ref().map(|contact| contact.status.clone()),
+        v2,
+    }
+}
+
+fn v2_keys(page: Result<(StatusCode, String), String>) -> V2Keys {
+    let (code, text) = match page {
+        Ok(page) => page,
+        Err(why) => return V2Keys::Unknown(why),
+    };
+    let listing: Value = serde_json::from_str(&text).unwrap_or_default();
+    match listing.get("node") {
+        Some(root) => V2Keys::Listed(root["nodes"].as_array().map_or(0, Vec::len)),
+        None if code == StatusCode::NOT_FOUND => V2Keys::Unknown("the v2 API is off".to_owned()),
+        None => V2Keys::Unknown(format!("/v2/keys answers {code}")),
+    }
+}
+
+async fn has_auth(client: &Client, survey: &Survey) -> Result<bool, Error> {
+    let knows_status = |member: &Surveyed| {
+        member.program == Program::Etcdd || member.program.release() >= Some([3, 5, 0])
+    };
+    // etcd sends `AuthStatus` through its log, where it stops some releases of 3.4. A login without
+    // a name fails before it is proposed.
+    let answer = if survey.members.iter().all(knows_status) {
+        client.auth_status().await.map(|status| status.enabled)
+    } else {
+        client.authenticate("", "").await.map(|_| true)
+    };
+    answer.or_else(|error| match error.reason() {
+        Reason::AuthNotEnabled => Ok(false),
+        Reason::AuthFailed | Reason::PermissionDenied | Reason::UserEmpty => Ok(true),
+        _ => Err(error),
+    })
+}
+
+async fn is_downgrading(survey: &Survey) -> Result<bool, Error> {
+    let mut downgrades = survey.contacts().filter_map(|one| one.status.downgrade_info.as_ref());
+    if downgrades.any(|downgrade| downgrade.enabled) {
+        return Ok(true);
+    }
+    // The status of 3.5 does not tell. It refuses to validate a downgrade while one is enabled, and
+    // when one has lowered the cluster's version.
+    let mut voters = survey.contacts().filter(|contact| !contact.status.is_learner);
+    let Some(voter) = voters.find(|contact| contact.status.version.starts_with("3.5.")) else {
+        return Ok(false);
+    };
+    match voter.client.downgrade(DowngradeAction::Validate, "3.4".to_owned()).await {
+        Ok(_) => Ok(false),
+        Err(error) => match error.reason() {
+            Reason::DowngradeInProcess | Reason::InvalidDowngradeTargetVersion => Ok(true),
+            _ => Err(error),
+        },
+    }
+}

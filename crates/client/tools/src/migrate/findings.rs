@@ -1,0 +1,290 @@
+//! Decides from the facts about a cluster whether it can move to etcdd.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use go::format_size;
+use proto::ApplyRule;
+use proto::etcdserverpb::{Member, StatusResponse};
+use urls::{Url, Urls};
+
+use super::survey::{Program, called};
+
+#[cfg(test)]
+mod tests;
+
+/// The versions of etcd beside which etcdd can run.
+const VERSIONS: RangeInclusive<[u16; 2]> = [3, 4]..=[3, 7];
+
+/// With fewer voters, the cluster has no quorum while one of them is stopped.
+const VOTERS_MIN: usize = 3;
+
+/// A member that receives etcd's snapshot has the data so many times: the file, its converted copy,
+/// and the engine. A conversion in place needs less.
+const COPIES: u64 = 3;
+
+/// One result of a check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// Whether it prevents the move.
+    pub severity: Severity,
+    /// What was found, and what to do about it.
+    pub text: String,
+}
+
+/// Whether a finding prevents the move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Severity {
+    /// There is nothing to do.
+    Ok,
+    /// The move is possible, but needs care.
+    Warning,
+    /// It must be mended first.
+    Problem,
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ok => "ok",
+            Self::Warning => "warning",
+            Self::Problem => "problem",
+        })
+    }
+}
+
+/// What is known about a cluster. An error says why a fact is unknown.
+pub(super) struct Facts {
+    pub(super) members: Vec<MemberFacts>,
+    pub(super) has_auth: Result<bool, String>,
+    pub(super) is_downgrading: Result<bool, String>,
+    pub(super) free_bytes: Option<u64>,
+}
+
+pub(super) struct MemberFacts {
+    pub(super) listed: Member,
+    pub(super) program: Program,
+    /// `None` if the member does not answer.
+    pub(super) status: Option<StatusResponse>,
+    pub(super) v2: V2Keys,
+}
+
+/// What a member tells about keys of the v2 API.
+pub(super) enum V2Keys {
+    /// It does not answer, or its program cannot serve such keys beside etcdd.
+    Impossible,
+    /// It serves the v2 API, and lists so many nodes in the root.
+    Listed(usize),
+    /// They cannot be listed, for this reason.
+    Unknown(String),
+}
+
+impl MemberFacts {
+    fn called(&self) -> String {
+        called(self.listed.id, &self.listed.name)
+    }
+}
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let members = &facts.members;
+    let topics = [
+        (health(members), "all members answer, have a leader and report no alarm"),
+        (versions(facts), "etcdd can run beside this version of etcd"),
+        (rules(facts), "authentication and the patch releases of etcd need no change"),
+        (v2(members), "there are no keys of the v2 API"),
+        (membership(members), "the voters keep a quorum while one is replaced"),
+        (peer_urls(members), "etcd and etcdd can use all peer URLs"),
+    ];
+    let or_ok = |(found, text): (Vec<Finding>, &str)| {
+        if found.is_empty() { vec![ok(text.to_owned())] } else { found }
+    };
+    topics.into_iter().flat_map(or_ok).chain([space(facts)]).collect()
+}
+
+fn health(members: &[MemberFacts]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for member in members {
+        let called = member.called();
+        let Some(status) = &member.status else {
+            let urls = member.listed.client_urls.join(",");
+            found.push(problem(format!(
+                "{called} does not answer at its client URLs [{}]: start it, remove it, or add its \
+                 address to --endpoints",
+                urls.escape_debug()
+            )));
+            continue;
+        };
+        if member.program == Program::Unreachable {
+            found.push(problem(format!("{called} answers clients, but not its peers")));
+        }
+        found.extend(status.errors.iter().map(|error| {
+            let error = error.trim().escape_debug();
+            problem(format!("{called} reports \"{error}\": mend that, and disarm all alarms"))
+        }));
+    }
+    found
+}
+
+fn versions(facts: &Facts) -> Vec<Finding> {
+    let (mut found, mut versions) = (Vec::new(), BTreeSet::<[u16; 2]>::new());
+    for member in facts.members.iter().filter(|one| matches!(one.program, Program::Etcd(_))) {
+        let version = member.program.release().map(|[major, minor, _]| [major, minor]);
+        versions.extend(version);
+        if !version.is_some_and(|version| VERSIONS.contains(&version)) {
+            found.push(problem(format!(
+                "{} runs {}, and etcdd runs only beside etcd {} to {}",
+                member.called(),
+                member.program.to_string().escape_debug(),
+                dotted(VERSIONS.start()),
+                dotted(VERSIONS.end())
+            )));
+        }
+    }
+    if versions.len() > 1 {
+        let all: Vec<String> = versions.iter().map(|version| dotted(version)).collect();
+        let all = all.join(" and ");
+        found.push(problem(format!("the members run etcd {all}: complete the upgrade first")));
+    }
+    if facts.members.iter().all(|member| member.program == Program::Etcdd) {
+        found.push(warning("no member runs etcd: see `etcdctl migrate status`".to_owned()));
+    }
+    match &facts.is_downgrading {
+        Ok(false) => {}
+        Ok(true) => found.push(problem(
+            "a downgrade is enabled, or the cluster's version is below that of a member: complete \
+             the change, or run `etcdctl downgrade cancel`"
+                .to_owned(),
+        )),
+        Err(why) => found.push(problem(format!("cannot find out about downgrades: {why}"))),
+    }
+    found
+}
+
+/// The releases that would apply an entry differently than etcdd.
+fn rules(facts: &Facts) -> Vec<Finding> {
+    let has_auth = match &facts.has_auth {
+        Ok(has_auth) => *has_auth,
+        Err(why) => return vec![problem(format!("cannot find out about authentication: {why}"))],
+    };
+    let releases = facts.members.iter().filter_map(|member| member.program.release());
+    let releases: BTreeSet<[u16; 3]> = releases.collect();
+    if has_auth && releases.iter().any(|release| release[..2] == [3, 4]) {
+        return vec![problem(
+            "authentication is enabled, and etcd 3.4 sends passwords in a form that etcdd cannot \
+             apply: upgrade to 3.5, or run `etcdctl auth disable`"
+                .to_owned(),
+        )];
+    }
+    // Each rule, whether it can decide an entry of this cluster, and what its absence means.
+    let rules = [
+        (ApplyRule::PermissionsInTransactions, has_auth, Severity::Problem),
+        (ApplyRule::PermissionsDuringAlarms, has_auth, Severity::Warning),
+        (ApplyRule::GrantedRanges, true, Severity::Warning),
+        (ApplyRule::NestedPutsNeedSpace, true, Severity::Warning),
+    ];
+    let mut found = Vec::new();
+    for release in releases {
+        for (rule, matters, severity) in rules {
+            if !matters || rule.is_in(release) {
+                continue;
+            }
+            let remedy = match rule.first_release(release) {
+                Some(first) => format!("upgrade to {} or later", dotted(&first)),
+                None => "avoid such requests until the move is finished".to_owned(),
+            };
+            let release = dotted(&release);
+            let text = format!("etcd {release} {rule}, so its data could differ: {remedy}");
+            found.push(Finding { severity, text });
+        }
+    }
+    found
+}
+
+fn v2(members: &[MemberFacts]) -> Vec<Finding> {
+    let finding = |member: &MemberFacts| {
+        let called = member.called();
+        match &member.v2 {
+            V2Keys::Impossible => None,
+            // The list leaves out keys that begin with an underscore.
+            V2Keys::Listed(0) => Some(warning(format!(
+                "{called} serves the v2 API, and a write through it would stop each etcdd: remove \
+                 --enable-v2. It lists no v2 keys; the conversion also checks for hidden ones"
+            ))),
+            V2Keys::Listed(_) => Some(problem(format!(
+                "{called} has v2 keys: delete them, or move while all members are stopped"
+            ))),
+            V2Keys::Unknown(why) => Some(warning(format!(
+                "cannot list the v2 keys of {called} ({why}): the conversion checks that there are \
+                 none"
+            ))),
+        }
+    };
+    members.iter().filter_map(finding).collect()
+}
+
+fn membership(members: &[MemberFacts]) -> Vec<Finding> {
+    let learners = members.iter().filter(|member| member.listed.is_learner);
+    let mut found: Vec<Finding> = learners
+        .map(|learner| {
+            warning(format!(
+                "{} is a learner: promote or remove it before you add another one, and give all \
+                 members the same --max-learners",
+                learner.called()
+            ))
+        })
+        .collect();
+    let voters = members.len() - found.len();
+    if voters < VOTERS_MIN {
+        found.push(warning(format!(
+            "the cluster has fewer than {VOTERS_MIN} voters, so it does not serve while one is \
+             stopped: add etcdd as a new member to avoid that"
+        )));
+    }
+    found
+}
+
+fn peer_urls(members: &[MemberFacts]) -> Vec<Finding> {
+    let finding = |member: &MemberFacts| {
+        let urls = &member.listed.peer_urls;
+        let is_usable = Urls::parse(urls).is_ok_and(|urls| !urls.iter().any(Url::is_quic));
+        (!is_usable).then(|| {
+            let called = member.called();
+            problem(format!("{called} has the peer URLs {urls:?}: run `etcdctl member update`"))
+        })
+    };
+    members.iter().filter_map(finding).collect()
+}
+
+fn space(facts: &Facts) -> Finding {
+    let statuses = facts.members.iter().filter_map(|member| member.status.as_ref());
+    let largest = statuses.map(|status| status.db_size).fold(0, i64::max).unsigned_abs();
+    let needed = largest.saturating_mul(COPIES);
+    let needs = format!("each member needs {} of free disk space", format_size(needed));
+    match facts.free_bytes {
+        None => warning(format!("{needs}: --data-dir checks that on the member's machine")),
+        Some(free) if free >= needed => ok(format!("{needs}, and this has {}", format_size(free))),
+        Some(free) => problem(format!(
+            "{needs}, and this has only {}: free some, or compact and defragment",
+            format_size(free)
+        )),
+    }
+}
+
+fn dotted(numbers: &[u16]) -> String {
+    numbers.iter().map(u16::to_string).collect::<Vec<_>>().join(".")
+}
+
+fn ok(text: String) -> Finding {
+    Finding { severity: Severity::Ok, text }
+}
+
+fn warning(text: String) -> Finding {
+    Finding { severity: Severity::Warning, text }
+}
+
+fn problem(text: String) -> Finding {
+    Finding { severity: Severity::Problem, text }
+}

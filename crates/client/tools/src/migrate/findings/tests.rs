@@ -1,0 +1,84 @@
+use proto::etcdserverpb::{Member, StatusResponse};
+
+use super::{Facts, MemberFacts, Program, Severity, V2Keys, findings};
+
+/// Three healthy voters with authentication, and just enough space.
+fn cluster(version: &str) -> Facts {
+    let member = |id| MemberFacts {
+        listed: Member {
+            id,
+            name: format!("m{id}"),
+            peer_urls: vec![format!("https://m{id}:2380")],
+            ..Member::default()
+        },
+        program: Program::Etcd(version.to_owned()),
+        status: Some(StatusResponse { db_size: 1_000, ..StatusResponse::default() }),
+        v2: V2Keys::Impossible,
+    };
+    Facts {
+        members: (1..=3).map(member).collect(),
+        has_auth: Ok(true),
+        is_downgrading: Ok(false),
+        free_bytes: Some(3_000),
+    }
+}
+
+fn texts(facts: &Facts, severity: Severity) -> Vec<String> {
+    let found = findings(facts).into_iter().filter(|finding| finding.severity == severity);
+    found.map(|finding| finding.text).collect()
+}
+
+/// Checks that a change to a sound cluster gives a finding with these words.
+#[track_caller]
+fn assert_found(severity: Severity, words: &str, change: impl FnOnce(&mut Facts)) {
+    let mut facts = cluster("3.6.14");
+    change(&mut facts);
+    let found = texts(&facts, severity);
+    assert!(found.iter().any(|text| text.contains(words)), "{words}: {found:?}");
+    assert_eq!(texts(&facts, Severity::Problem).is_empty(), severity != Severity::Problem);
+}
+
+#[test]
+fn a_sound_cluster_is_ready_also_when_a_member_runs_etcdd() {
+    let mut facts = cluster("3.6.14");
+    assert_eq!(texts(&facts, Severity::Ok).len(), findings(&facts).len());
+    facts.members[0].program = Program::Etcdd;
+    assert_eq!(texts(&facts, Severity::Ok).len(), findings(&facts).len());
+}
+
+#[test]
+fn each_obstacle_is_a_problem() {
+    let problem = Severity::Problem;
+    assert_found(problem, "member 2 (m2) does not answer", |facts| facts.members[1].status = None);
+    assert_found(problem, "alarm:NOSPACE", |facts| {
+        facts.members[0].status.get_or_insert_default().errors.push("alarm:NOSPACE".to_owned());
+    });
+    for version in ["3.3.27", "3.8.0-rc.1", "three"] {
+        assert_found(problem, "only beside etcd 3.4 to 3.7", |facts| *facts = cluster(version));
+    }
+    assert_found(problem, "etcd 3.6 and 3.7", |facts| {
+        facts.members[0].program = Program::Etcd("3.7.1".to_owned());
+    });
+    assert_found(problem, "downgrade cancel", |facts| facts.is_downgrading = Ok(true));
+    assert_found(problem, "no leader", |facts| facts.has_auth = Err("no leader".to_owned()));
+    assert_found(problem, "auth disable", |facts| *facts = cluster("3.4.45"));
+    assert_found(problem, "upgrade to 3.5.30", |facts| *facts = cluster("3.5.1"));
+    assert_found(problem, "has v2 keys", |facts| facts.members[2].v2 = V2Keys::Listed(1));
+    assert_found(problem, "member update", |facts| {
+        facts.members[0].listed.peer_urls = vec!["no URL".to_owned()];
+    });
+    assert_found(problem, "disk space", |facts| facts.free_bytes = Some(2_999));
+}
+
+#[test]
+fn risks_are_warnings() {
+    let warning = Severity::Warning;
+    assert_found(warning, "during an alarm", |facts| *facts = cluster("3.5.33"));
+    assert_found(warning, "upgrade to 3.4.25", |facts| {
+        *facts = Facts { has_auth: Ok(false), ..cluster("3.4.23") };
+    });
+    assert_found(warning, "--enable-v2", |facts| facts.members[0].v2 = V2Keys::Listed(0));
+    assert_found(warning, "is a learner", |facts| facts.members[0].listed.is_learner = true);
+    assert_found(warning, "fewer than 3 voters", |facts| facts.members.truncate(2));
+    assert_found(warning, "--data-dir", |facts| facts.free_bytes = None);
+}

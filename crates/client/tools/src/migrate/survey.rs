@@ -1,0 +1,237 @@
+//! Finds the members of a cluster, the endpoints at which they answer, and their programs.
+
+use std::fmt;
+use std::time::Duration;
+
+use client::{Client, Code, Consistency, Error, Reason};
+use futures_util::future::join_all;
+use proto::MigrationAction;
+use proto::etcdserverpb::{Member, StatusResponse};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// Enough for a member to hash 8 GiB.
+const WORK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How the members are examined. The client's own timeout decides which of them are reachable.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct MigrateOptions {
+    /// How long a reachable member may take for a hash, or to close or open the cluster.
+    pub work_timeout: Duration,
+    /// How long a member may take for an HTTP page.
+    pub page_timeout: Duration,
+    /// The TLS settings for HTTP pages.
+    pub tls: Option<tls::Settings>,
+    /// The free space on the disk of a member, if it is known.
+    pub free_bytes: Option<u64>,
+}
+
+impl Default for MigrateOptions {
+    fn default() -> Self {
+        let page_timeout = Duration::from_secs(5);
+        Self { work_timeout: WORK_TIMEOUT, page_timeout, tls: None, free_bytes: None }
+    }
+}
+
+/// Why a cluster cannot be examined, closed or opened.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MigrateError {
+    /// A request has failed.
+    #[error(transparent)]
+    Client(#[from] Error),
+    /// The answer of a member is invalid.
+    #[error("cannot read the answer of a member: {0}")]
+    Answer(String),
+    /// The members never had the same compacted revision.
+    #[error(
+        "cannot compare hashes, because the members have compacted different revisions: repeat \
+         the command when the compaction has ended"
+    )]
+    Compacting,
+    /// The cluster stays open, for these reasons.
+    #[error("cannot finish: {0}")]
+    CannotFinish(String),
+    /// The cluster is not opened, for these reasons.
+    #[error("cannot reopen: {0}")]
+    CannotReopen(String),
+}
+
+/// The program that a member runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Program {
+    /// etcd, with its version. A release of etcdd without these commands looks the same.
+    Etcd(String),
+    /// etcdd.
+    Etcdd,
+    /// The member does not answer.
+    Unreachable,
+}
+
+impl Program {
+    fn named(name: &str) -> Self {
+        match name.strip_prefix("etcd ") {
+            Some(version) => Self::Etcd(version.to_owned()),
+            None if name == "etcdd" => Self::Etcdd,
+            None => Self::Unreachable,
+        }
+    }
+
+    /// The three numbers of etcd's version, without a suffix such as `-rc.1`.
+    pub(super) fn release(&self) -> Option<[u16; 3]> {
+        let Self::Etcd(version) = self else { return None };
+        let numbers = version.split(['-', '+']).next()?.split('.');
+        let numbers: Option<Vec<u16>> = numbers.map(|number| number.parse().ok()).collect();
+        numbers?.try_into().ok()
+    }
+}
+
+impl fmt::Display for Program {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Etcd(version) => write!(f, "etcd {version}"),
+            Self::Etcdd => f.write_str("etcdd"),
+            Self::Unreachable => f.write_str("unreachable"),
+        }
+    }
+}
+
+/// All members of a cluster.
+pub(super) struct Survey {
+    pub(super) members: Vec<Surveyed>,
+    /// A member that runs etcdd. It is a learner only if no voter that answers runs etcdd.
+    pub(super) etcdd: Option<Contact>,
+    /// The version of etcd for which that member says that the cluster is open.
+    pub(super) open: Option<String>,
+}
+
+pub(super) struct Surveyed {
+    pub(super) listed: Member,
+    pub(super) program: Program,
+    /// `None` if the member answers at no known endpoint.
+    pub(super) contact: Option<Contact>,
+}
+
+/// An endpoint that has answered.
+#[derive(Clone)]
+pub(super) struct Contact {
+    pub(super) endpoint: String,
+    /// Has the timeout for work.
+    pub(super) client: Client,
+    pub(super) status: StatusResponse,
+}
+
+/// The answer to [`MigrationAction::Status`].
+#[derive(Deserialize)]
+struct Programs {
+    open: Option<String>,
+    members: Vec<MemberProgram>,
+}
+
+#[derive(Deserialize)]
+struct MemberProgram {
+    id: u64,
+    program: String,
+}
+
+impl Survey {
+    /// Asks all members for their status. Each one that answers counts as etcd.
+    pub(super) async fn take(client: &Client, options: &MigrateOptions) -> Result<Self, Error> {
+        let mut list = match client.members(Consistency::Linearizable).await {
+            // The cluster may have no quorum.
+            Err(Error::Deadline { .. }) => client.members(Consistency::Serializable).await?,
+            list => list?,
+        };
+        list.members.sort_by_key(|member| member.id);
+        // The client's endpoints come last, because a proxy can stand for several members.
+        let mut endpoints: Vec<String> = Vec::new();
+        let advertised = list.members.iter().flat_map(|member| &member.client_urls);
+        for endpoint in advertised.chain(client.endpoints()) {
+            if !endpoints.contains(endpoint) {
+                endpoints.push(endpoint.clone());
+            }
+        }
+        let asking = endpoints.into_iter().map(|endpoint| contact(client, endpoint, options));
+        let answers = join_all(asking).await;
+        let is_denied =
+            |error: &&Error| matches!(error.reason(), Reason::PermissionDenied | Reason::UserEmpty);
+        if let Some(error) = answers.iter().filter_map(|one| one.as_ref().err()).find(is_denied) {
+            return Err(error.clone());
+        }
+        let cluster = list.header.map(|header| header.cluster_id);
+        let surveyed = |listed: Member| {
+            let contact = answers.iter().flatten().find(|contact| {
+                let header = contact.status.header.unwrap_or_default();
+                Some(header.cluster_id) == cluster && header.member_id == listed.id
+            });
+            let version = contact.map(|contact| contact.status.version.clone());
+            let program = version.map_or(Program::Unreachable, Program::Etcd);
+            Surveyed { listed, program, contact: contact.cloned() }
+        };
+        let members = list.members.into_iter().map(surveyed).collect();
+        Ok(Self { members, etcdd: None, open: None })
+    }
+
+    /// Looks for a member that runs etcdd, and takes the programs of all members from it.
+    pub(super) async fn find_etcdd(&mut self) -> Result<(), MigrateError> {
+        let mut contacts: Vec<Contact> = self.contacts().cloned().collect();
+        contacts.sort_by_key(|contact| contact.status.is_learner);
+        let mut failure = None;
+        for contact in contacts {
+            let programs: Programs = match contact.client.migrate(MigrationAction::Status, "").await
+            {
+                Ok(answer) => decode(&answer)?,
+                Err(error) if is_from_etcd(&error) => continue,
+                Err(error) => {
+                    failure = Some(error);
+                    continue;
+                }
+            };
+            for member in &mut self.members {
+                let id = member.listed.id;
+                if let Some(known) = programs.members.iter().find(|known| known.id == id) {
+                    member.program = Program::named(&known.program);
+                }
+            }
+            (self.etcdd, self.open) = (Some(contact), programs.open);
+            return Ok(());
+        }
+        failure.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    pub(super) fn contacts(&self) -> impl Iterator<Item = &Contact> {
+        self.members.iter().filter_map(|member| member.contact.as_ref())
+    }
+}
+
+/// A member in a sentence.
+pub(super) fn called(id: u64, name: &str) -> String {
+    match name {
+        "" => format!("member {id:x}"),
+        name => format!("member {id:x} ({})", name.escape_debug()),
+    }
+}
+
+pub(super) fn decode<T: DeserializeOwned>(answer: &str) -> Result<T, MigrateError> {
+    serde_json::from_str(answer).map_err(|error| MigrateError::Answer(error.to_string()))
+}
+
+async fn contact(
+    client: &Client,
+    endpoint: String,
+    options: &MigrateOptions,
+) -> Result<Contact, Error> {
+    let client = client.separate(vec![endpoint.clone()])?;
+    let status = client.status().await?;
+    Ok(Contact { endpoint, client: client.with_timeout(Some(options.work_timeout)), status })
+}
+
+/// Whether this is how etcd rejects a [`MigrationAction`]. Version 3.4 lacks the whole method.
+fn is_from_etcd(error: &Error) -> bool {
+    let Error::Refused { code, message, reason } = error else { return false };
+    *code == Code::Unimplemented
+        || *reason == Reason::NotSupportedForLearner
+        || message.ends_with("unknown method")
+}

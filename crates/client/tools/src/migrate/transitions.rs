@@ -1,0 +1,63 @@
+//! Closes a cluster for etcd, and opens it again.
+
+use client::{Client, Code, Error, Reason};
+use proto::MigrationAction;
+
+use super::progress::Progress;
+use super::survey::{MigrateError, MigrateOptions, Survey};
+
+/// Closes the cluster, if all members run etcdd and have the same hash.
+///
+/// # Errors
+///
+/// [`MigrateError::CannotFinish`] with the reasons, or as [`status`](super::status).
+pub async fn finish(client: &Client, options: &MigrateOptions) -> Result<(), MigrateError> {
+    let (survey, voter) = find_voter(client, options, MigrateError::CannotFinish).await?;
+    let obstacles = Progress::of(&survey).await?.obstacles_to_finish();
+    if !obstacles.is_empty() {
+        return Err(MigrateError::CannotFinish(obstacles.join("; ")));
+    }
+    let answer = voter.migrate(MigrationAction::Finish, "").await;
+    answer.map(drop).map_err(|error| explained(error, MigrateError::CannotFinish))
+}
+
+/// Opens the cluster for a version of etcd, such as `3.6`. Returns the version without a patch.
+///
+/// # Errors
+///
+/// [`MigrateError::CannotReopen`] with the reasons, or if a request fails.
+pub async fn reopen(
+    client: &Client,
+    version: &str,
+    options: &MigrateOptions,
+) -> Result<String, MigrateError> {
+    let (_, voter) = find_voter(client, options, MigrateError::CannotReopen).await?;
+    let answer = voter.migrate(MigrationAction::Reopen, version).await;
+    answer.map_err(|error| explained(error, MigrateError::CannotReopen))
+}
+
+/// The members, and a client of a voter that runs etcdd.
+async fn find_voter(
+    client: &Client,
+    options: &MigrateOptions,
+    prevented: fn(String) -> MigrateError,
+) -> Result<(Survey, Client), MigrateError> {
+    let mut survey = Survey::take(client, options).await?;
+    survey.find_etcdd().await?;
+    let Some(voter) = survey.etcdd.clone().filter(|contact| !contact.status.is_learner) else {
+        let why = "each voter runs etcd or an etcdd without this command, or is not reachable";
+        return Err(prevented(why.to_owned()));
+    };
+    Ok((survey, voter.client))
+}
+
+fn explained(error: Error, prevented: fn(String) -> MigrateError) -> MigrateError {
+    match error {
+        Error::Refused {
+            code: Code::FailedPrecondition | Code::InvalidArgument,
+            reason: Reason::Other,
+            message,
+        } => prevented(message),
+        error => error.into(),
+    }
+}
