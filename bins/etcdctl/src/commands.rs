@@ -11,6 +11,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
 pub(crate) mod member;
+pub(crate) mod migrate;
 pub(crate) mod mirror;
 pub(crate) mod own;
 pub(crate) mod role;

@@ -14,6 +14,8 @@ pub(crate) const FILES: Feature =
     Feature { name: "files", is_on: cfg!(any(feature = "files", not(feature = "minimal"))) };
 pub(crate) const INSPECT: Feature =
     Feature { name: "inspect", is_on: cfg!(any(feature = "inspect", not(feature = "minimal"))) };
+pub(crate) const MIGRATE: Feature =
+    Feature { name: "migrate", is_on: cfg!(any(feature = "migrate", not(feature = "minimal"))) };
 pub(crate) const MIRROR: Feature =
     Feature { name: "mirror", is_on: cfg!(any(feature = "mirror", not(feature = "minimal"))) };
 pub(crate) const V2: Feature =

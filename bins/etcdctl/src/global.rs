@@ -120,7 +120,9 @@ impl Settings {
         variables: impl IntoIterator<Item = (String, String)>,
         ask: impl FnOnce() -> Result<String, Failure>,
     ) -> Result<Self, Failure> {
-        let offline = Offline::named(flags, "")?;
+        // `migrate check` examines a cluster. Its `--data-dir` only names a disk.
+        let is_migrate_check = flags.command == ["migrate", "check"];
+        let offline = if is_migrate_check { None } else { Offline::named(flags, "")? };
         let mut flags = flags.clone();
         let mut remarks = take_variables(&mut flags, variables)?;
         let format = match flags.string("write-out") {

@@ -5,8 +5,8 @@ use cmdline::complete;
 use crate::call::Call;
 use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
-    auth, backup, check, concurrency, downgrade, endpoint, kv, lease, maintenance, member, mirror,
-    own, role, snapshot, txn, user, watch,
+    auth, backup, check, concurrency, downgrade, endpoint, kv, lease, maintenance, member, migrate,
+    mirror, own, role, snapshot, txn, user, watch,
 };
 use crate::features;
 use crate::global::FLAGS;
@@ -177,7 +177,7 @@ static INSPECT: [Command; 6] = [
     .shared(&offline::FLAGS),
 ];
 
-static CLUSTER: [Command; 8] = [
+static CLUSTER: [Command; 9] = [
     Command::group("alarm", "Lists and disarms alarms.", &[("Commands:", &ALARM)]),
     Command::group(
         "backup",
@@ -206,6 +206,12 @@ static CLUSTER: [Command; 8] = [
         "member",
         "Lists, adds, updates, promotes, repairs and removes members.",
         &[("Commands:", &MEMBER)],
+    ),
+    Command::group(
+        "migrate",
+        "Guides the move of a running cluster from etcd to etcdd, and back.\n\n\
+         If authentication is enabled, these commands need the role root.",
+        &[("Commands:", &migrate::COMMANDS)],
     ),
     Command::new(
         "move-leader",

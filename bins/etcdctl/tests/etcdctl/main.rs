@@ -9,6 +9,7 @@ mod cluster;
 mod keys;
 mod leases;
 mod locks;
+mod migrate;
 mod mirrors;
 mod offline;
 mod pair;

@@ -1,6 +1,7 @@
 //! Runs etcd servers and commands as child processes.
 
-use std::path::PathBuf;
+use std::env;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use harness::{MemberSetup, PATIENCE, Process, installed};
@@ -9,7 +10,7 @@ use harness::{MemberSetup, PATIENCE, Process, installed};
 pub(crate) const PATIENT: [&str; 3] =
     ["--command-timeout=1m", "--dial-timeout=1m", "--keepalive-timeout=1m"];
 
-/// An etcd 3.5.1 server that is the only member of its cluster.
+/// A server, usually etcd 3.5.1, that is the only member of its cluster.
 pub(crate) struct Member {
     pub(crate) endpoint: String,
     running: (Process, MemberSetup),
@@ -18,6 +19,12 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn start() -> Self {
         Self::start_with("http", &[])
+    }
+
+    pub(crate) fn start_etcdd() -> Self {
+        let setup = MemberSetup::new("m0");
+        let process = setup.start(&mut Command::new(etcdd()));
+        Self { endpoint: setup.client_url.clone(), running: (process, setup) }
     }
 
     /// Starts a member whose client URL has this scheme, with additional flags.
@@ -65,6 +72,14 @@ pub(crate) struct Outcome {
     pub(crate) code: Option<i32>,
     pub(crate) out: Vec<u8>,
     pub(crate) err: String,
+}
+
+/// The path of our server.
+pub(crate) fn etcdd() -> PathBuf {
+    let beside = || Path::new(env!("CARGO_BIN_EXE_etcdctl")).with_file_name("etcdd");
+    let etcdd = env::var_os("ETCDD_BIN").map_or_else(beside, PathBuf::from);
+    assert!(etcdd.exists(), "{} is missing: run `cargo build --bins`", etcdd.display());
+    etcdd
 }
 
 /// Runs a command until it exits.

@@ -1,11 +1,13 @@
 //! Compares our `etcdctl` with that of etcd 3.4.23, both with `ETCDCTL_API=2`.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 use harness::{MemberSetup, PATIENCE, Process, eventually, free_address, installed, output};
 use tls::authority::{Authority, Subject};
+
+use crate::program::etcdd;
 
 const OURS: &str = env!("CARGO_BIN_EXE_etcdctl");
 const GENUINE_ETCDCTL: &str = "etcd-3.4.23/bin/etcdctl";
@@ -13,10 +15,7 @@ const GENUINE_ETCD: &str = "etcd-3.4.23/bin/etcd";
 
 /// The servers with which our `etcdctl` must print what etcd's prints with etcd.
 fn servers() -> Vec<PathBuf> {
-    let beside = || Path::new(OURS).with_file_name("etcdd");
-    let etcdd = env::var_os("ETCDD_BIN").map_or_else(beside, PathBuf::from);
-    assert!(etcdd.exists(), "{} is missing: run `cargo build --bins`", etcdd.display());
-    vec![installed(GENUINE_ETCD), etcdd]
+    vec![installed(GENUINE_ETCD), etcdd()]
 }
 
 /// One command a line. The word after ` < ` is standard input, and `''` is an empty argument.
