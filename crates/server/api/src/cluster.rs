@@ -26,7 +26,6 @@ impl Service {
     ) -> Result<MemberAddResponse, Status> {
         let MemberAddRequest { peer_urls, is_learner } = request;
         let urls = Urls::parse(&peer_urls).map_err(|_| error::member_bad_urls())?;
-        self.check_reach(&urls)?;
         let peer_urls = urls.to_strings();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let added = state::Member {
@@ -61,12 +60,6 @@ impl Service {
         request: MemberUpdateRequest,
     ) -> Result<MemberUpdateResponse, Status> {
         let MemberUpdateRequest { id, peer_urls } = request;
-        for url in &peer_urls {
-            // Like etcd, this accepts a text that is not a URL.
-            if let Ok(url) = Urls::parse(slice::from_ref(url)) {
-                self.check_reach(&url)?;
-            }
-        }
         let id = NodeId(id);
         let members = self.change(MemberChange::Update { id, peer_urls }).await?;
         let header = Some(self.header_without_revision());
@@ -114,6 +107,16 @@ impl Service {
     async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Status> {
         if let Some(why) = self.handle.published().forbids_change(&change) {
             return Err(error::forbidden(why));
+        }
+        if let MemberChange::Add(state::Member { peer_urls, .. })
+        | MemberChange::Update { peer_urls, .. } = &change
+        {
+            for url in peer_urls {
+                // Like etcd, an update accepts a text that is not a URL.
+                if let Ok(url) = Urls::parse(slice::from_ref(url)) {
+                    self.check_reach(&url)?;
+                }
+            }
         }
         self.handle.change(change).await.map_err(error::of_host)
     }

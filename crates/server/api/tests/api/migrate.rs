@@ -109,6 +109,9 @@ async fn an_open_cluster_refuses_what_etcd_would_apply_differently() {
     let written = session.expect("no user is needed").apply(&write, v2::Suffix::Name).await;
     assert!(written.is_err_and(|failure| failure.to_string().contains(REMEDY)));
 
+    let peer_urls = vec!["quic://127.0.0.1:2381".to_owned()];
+    let added = world.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await;
+    assert_prevented(added, REMEDY);
     let id = add_learner(&world).await;
     let update = MemberUpdateRequest { id, peer_urls: vec!["http://127.0.0.1:2382".to_owned()] };
     assert_prevented(world.cluster().member_update(update).await, REMEDY);
