@@ -1,18 +1,23 @@
 //! A simple gRPC client for tests. It sends one request at a time and never retries.
 
+use std::fmt;
 use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use proto::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest, StatusRequest};
+use proto::etcdserverpb::{
+    AuthenticateRequest, HashKvRequest, MoveLeaderRequest, PutRequest, RangeRequest, StatusRequest,
+};
 use proto::mvccpb::KeyValue;
 use tokio::runtime::{Builder, Runtime};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{self, Channel, Endpoint};
 use ureq::Agent;
 
 /// A server times out a request after 7 s (5 s and two election timeouts). The client waits longer,
@@ -35,6 +40,7 @@ pub struct Client {
     endpoints: Vec<String>,
     current: usize,
     user: Option<User>,
+    dialer: Dialer,
     /// The connection to the current member; `None` before the first request to it.
     connection: Option<Connection>,
 }
@@ -43,11 +49,17 @@ pub struct Client {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct User(pub &'static str);
 
-type Connection = InterceptedService<Channel, Token>;
+/// How a client opens its gRPC connections. The default one uses no TLS.
+#[derive(Clone)]
+pub struct Dialer(Arc<dyn Fn(Endpoint) -> Dialing + Send + Sync>);
+
+type Dialing = Pin<Box<dyn Future<Output = Result<Channel, transport::Error>>>>;
+
+pub(crate) type Connection = InterceptedService<Channel, Token>;
 
 /// Adds the token of a user to each request; `None` if authentication is disabled.
 #[derive(Clone)]
-struct Token(Option<MetadataValue<Ascii>>);
+pub(crate) struct Token(Option<MetadataValue<Ascii>>);
 
 impl Interceptor for Token {
     fn call(
@@ -119,6 +131,28 @@ pub struct Status {
     pub errors: Vec<String>,
 }
 
+impl Dialer {
+    /// A dialer that calls this function for each connection.
+    pub fn new<F>(dial: impl Fn(Endpoint) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Channel, transport::Error>> + 'static,
+    {
+        Self(Arc::new(move |endpoint: Endpoint| -> Dialing { Box::pin(dial(endpoint)) }))
+    }
+}
+
+impl Default for Dialer {
+    fn default() -> Self {
+        Self::new(|endpoint: Endpoint| async move { endpoint.connect().await })
+    }
+}
+
+impl fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Dialer").finish_non_exhaustive()
+    }
+}
+
 impl Client {
     /// A client of these members.
     pub fn new(endpoints: Vec<String>) -> Self {
@@ -136,7 +170,22 @@ impl Client {
             .new_agent();
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a Tokio runtime for one thread can be created");
-        Self { runtime, agent, timeout, endpoints, current: 0, user: None, connection: None }
+        let dialer = Dialer::default();
+        Self {
+            runtime,
+            agent,
+            timeout,
+            endpoints,
+            current: 0,
+            user: None,
+            dialer,
+            connection: None,
+        }
+    }
+
+    /// The same client, which opens its gRPC connections with this dialer.
+    pub fn with_dialer(self, dialer: Dialer) -> Self {
+        Self { dialer, connection: None, ..self }
     }
 
     /// The same client, which sends its requests as this user if authentication is enabled.
@@ -151,18 +200,18 @@ impl Client {
     }
 
     /// Sends one request. After a failure, the next request goes to the next member.
-    fn call<T, F>(&mut self, ask: impl FnOnce(Connection) -> F) -> Result<T, Failure>
+    pub(crate) fn call<T, F>(&mut self, ask: impl FnOnce(Connection) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
         let address = self.endpoints[self.current].clone();
         let (connected, user) = (self.connection.clone(), self.user);
-        let timeout = self.timeout;
+        let (timeout, dialer) = (self.timeout, &self.dialer);
         let result = self.runtime.block_on(async {
             let exchange = async {
                 let connection = match connected {
                     Some(connection) => connection,
-                    None => connect(address, user).await?,
+                    None => connect(dialer, address, user).await?,
                 };
                 let answer = ask(connection.clone()).await.map_err(|status| refused(&status))?;
                 Ok((connection, answer.into_inner()))
@@ -269,6 +318,22 @@ impl Client {
         })
     }
 
+    /// The current member's hash at a revision, and the compacted revision at which it begins.
+    pub(crate) fn hash(&mut self, revision: i64) -> Result<(u32, i64), Failure> {
+        let answer = self.call(|channel| async move {
+            MaintenanceClient::new(channel).hash_kv(HashKvRequest { revision }).await
+        })?;
+        Ok((answer.hash, answer.compact_revision))
+    }
+
+    /// Asks the current member, which must lead, to transfer its leadership.
+    pub(crate) fn move_leader(&mut self, target_id: u64) -> Result<(), Failure> {
+        let moved = self.call(|channel| async move {
+            MaintenanceClient::new(channel).move_leader(MoveLeaderRequest { target_id }).await
+        });
+        moved.map(drop)
+    }
+
     /// Sends an HTTP GET request to the current member, for a path such as `health`. Returns the
     /// status code and the body.
     ///
@@ -306,9 +371,13 @@ impl From<KeyValue> for Record {
 }
 
 /// Connects to a member, and gets a token for the user.
-async fn connect(address: String, user: Option<User>) -> Result<Connection, Failure> {
+async fn connect(
+    dialer: &Dialer,
+    address: String,
+    user: Option<User>,
+) -> Result<Connection, Failure> {
     let endpoint = Endpoint::from_shared(address).map_err(|error| lost(&error))?;
-    let channel = endpoint.connect().await.map_err(|error| lost(&error))?;
+    let channel = (dialer.0)(endpoint).await.map_err(|error| lost(&error))?;
     let Some(User(name)) = user else { return Ok(Connection::new(channel, Token(None))) };
     let request = AuthenticateRequest { name: name.to_owned(), password: name.to_owned() };
     let token = match AuthClient::new(channel.clone()).authenticate(request).await {

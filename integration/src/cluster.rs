@@ -8,7 +8,7 @@ use std::thread;
 use harness::{PATIENCE, eventually};
 use tempfile::TempDir;
 
-use crate::client::{Client, Consistency, Status, User};
+use crate::client::{Client, Consistency, Dialer, Status, User};
 use crate::etcdctl::Etcdctl;
 use crate::load::Ledger;
 use crate::member::{Member, MemberNetwork};
@@ -31,6 +31,8 @@ pub struct Cluster {
     pub user: Option<User>,
     server: Server,
     flags: Vec<String>,
+    /// The flags of `etcdctl` for TLS; empty if [`Cluster::secure_clients`] was not called.
+    client_flags: Vec<String>,
     dir: Option<TempDir>,
 }
 
@@ -106,7 +108,25 @@ impl Cluster {
             member.add_flag("--initial-cluster-state=new".to_owned());
             member.add_flag("--initial-cluster-token=integration".to_owned());
         }
-        Self { members, user: None, server: server.clone(), flags, dir: Some(dir) }
+        let (server, client_flags) = (server.clone(), Vec::new());
+        Self { members, user: None, server, flags, client_flags, dir: Some(dir) }
+    }
+
+    /// Lets the clients of a [secured](Self::prepare_secured) cluster connect with this dialer, and
+    /// `etcdctl` with these flags. Members that are added later use TLS, too.
+    pub fn secure_clients(&mut self, dialer: &Dialer, etcdctl_flags: Vec<String>) {
+        self.members.iter_mut().for_each(|member| member.dialer.clone_from(dialer));
+        self.client_flags = etcdctl_flags;
+    }
+
+    /// Starts a new cluster of etcd, and waits until each member has applied the cluster's version.
+    /// A member serves clients before that, but cannot move to etcdd.
+    pub fn start_etcd(&mut self) {
+        self.start_all();
+        let version = format!("\"{}\"", self.server.minor_version());
+        for member in &mut self.members {
+            member.wait_for_log(&["enabled capabilities for version", &version]);
+        }
     }
 
     /// Starts every member that is not running, and waits until these serve clients.
@@ -150,7 +170,7 @@ impl Cluster {
 
     /// A client of all members, running or not.
     pub fn client(&self) -> Client {
-        Client::new(self.endpoints())
+        Client::new(self.endpoints()).with_dialer(self.members[0].dialer.clone())
     }
 
     /// etcd's own `etcdctl` of this release, with all members as endpoints.
@@ -158,14 +178,14 @@ impl Cluster {
         Etcdctl {
             path: Tools::installed().etcdctl(version),
             endpoints: self.endpoints(),
-            flags: Vec::new(),
+            flags: self.client_flags.clone(),
         }
     }
 
     /// The `etcdctl` of the same build as the server under test, with all members as endpoints.
     pub fn own_etcdctl(&self) -> Etcdctl {
         let path = Server::under_test().beside("etcdctl");
-        Etcdctl { path, endpoints: self.endpoints(), flags: Vec::new() }
+        Etcdctl { path, endpoints: self.endpoints(), flags: self.client_flags.clone() }
     }
 
     /// The positions of the running members and their statuses.
@@ -190,6 +210,20 @@ impl Cluster {
                 .map(|(position, _)| *position)
                 .ok_or_else(|| format!("the members report {statuses:?}"))
         })
+    }
+
+    /// Transfers the leadership to a member, and waits until all running members report that.
+    pub fn make_leader(&mut self, position: usize) {
+        let id = self.member_id(position);
+        eventually(PATIENCE, "a transfer of the leadership", || {
+            let leader = self.leader();
+            if leader == position {
+                return Ok(());
+            }
+            let member = &self.members[leader];
+            let moved = member.client().with_user(self.user).move_leader(id);
+            Err(format!("{} leads, and answers {moved:?}", member.name))
+        });
     }
 
     /// Runs a check that needs a steady leader, and passes it the leader's position. A member that
@@ -260,6 +294,10 @@ impl Cluster {
         let mut etcdctl = self.etcdctl("3.5.1").to(&self.running_endpoints());
         let name = format!("m{}", self.members.len());
         let mut member = Member::new(name.clone(), &self.server, self.path(), &self.flags);
+        if !self.client_flags.is_empty() {
+            member.speak_tls();
+            member.dialer.clone_from(&self.members[0].dialer);
+        }
         if member.peer_url.starts_with("quic") {
             // etcd's own `etcdctl` rejects URLs with this scheme.
             etcdctl.path = self.server.beside("etcdctl");
@@ -284,6 +322,11 @@ impl Cluster {
     /// Promotes a learner to a voter, as soon as it has caught up with the leader.
     pub fn promote(&mut self, position: usize) {
         let etcdctl = self.etcdctl("3.5.1").to(&self.running_endpoints());
+        self.promote_by(&etcdctl, position);
+    }
+
+    /// As [`Cluster::promote`], with this program and its endpoints.
+    pub fn promote_by(&mut self, etcdctl: &Etcdctl, position: usize) {
         let id = format!("{:x}", self.member_id(position));
         let mut client = self.members[position].client().with_user(self.user);
         eventually(PATIENCE, "member promote", || {
@@ -324,6 +367,25 @@ impl Cluster {
     /// If their hashes differ.
     pub fn check_same_data_so_far(&mut self) {
         self.etcdctl("3.5.1").to(&self.running_endpoints()).check_same_data_so_far();
+    }
+
+    /// Waits until the running members have applied the revision that the newest one has, and have
+    /// the same hash there. Clients may write meanwhile, and a compaction may be unfinished.
+    ///
+    /// # Panics
+    ///
+    /// If their hashes differ until the timeout.
+    pub fn wait_for_same_hashes(&mut self) {
+        let statuses = eventually(PATIENCE, "the statuses of all members", || self.statuses());
+        let revisions = statuses.iter().map(|(_, status)| status.revision);
+        let revision = revisions.max().expect("a member is running");
+        let client = |position: usize| self.members[position].client().with_user(self.user);
+        let mut clients: Vec<Client> = statuses.iter().map(|(at, _)| client(*at)).collect();
+        eventually(PATIENCE, &format!("equal hashes at revision {revision}"), || {
+            let hashes: Vec<_> = clients.iter_mut().map(|client| client.hash(revision)).collect();
+            let are_equal = hashes.iter().all(|hash| hash.is_ok() && *hash == hashes[0]);
+            if are_equal { Ok(()) } else { Err(format!("the running members have {hashes:?}")) }
+        });
     }
 
     /// Checks that the data of all members is equal, and that each of them has the writes of the

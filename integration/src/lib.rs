@@ -9,6 +9,7 @@
 //!   test ──► Cluster ──► Member ──► Process     one server process per member, with its log
 //!     │         └─► Client, Etcdctl             requests by gRPC and by the command line
 //!     ├──► Load ──► Ledger                      writers, and the writes that were acknowledged
+//!     ├──► Workload                             writers, watchers and leases, as in Kubernetes
 //!     └──► run_script                           a client program that asks for faults
 //! ```
 //!
@@ -38,8 +39,9 @@ mod relay;
 mod script;
 mod spoiled;
 mod tools;
+mod workload;
 
-pub use client::{Client, Consistency, Failure, Record, Status, User};
+pub use client::{Client, Consistency, Dialer, Failure, Record, Status, User};
 pub use cluster::{Cluster, Joining};
 pub use etcdctl::Etcdctl;
 pub use harness::{Missing, PATIENCE, Process, eventually, free_address, skip, succeed};
@@ -49,3 +51,4 @@ pub use relay::Relay;
 pub use script::run_script;
 pub use spoiled::{LEASE_EXPIRED, OTHER_LEADER, repeat_if_spoiled};
 pub use tools::{Release, Server, Tools};
+pub use workload::Workload;

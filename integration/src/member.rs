@@ -8,7 +8,7 @@ use std::process::{Command, ExitStatus};
 use harness::{PATIENCE, Process, free_address, member_flags};
 use rustix::process::Signal;
 
-use crate::client::Client;
+use crate::client::{Client, Dialer};
 use crate::tools::Server;
 
 /// A member, running or not.
@@ -22,6 +22,7 @@ pub struct Member {
     pub client_url: String,
     /// The URL for the other members.
     pub peer_url: String,
+    pub(crate) dialer: Dialer,
     server: Server,
     flags: Vec<String>,
     /// The command that runs the server in its [`MemberNetwork`]; empty if it has none.
@@ -55,6 +56,7 @@ impl Member {
             log: dir.join(format!("{name}.log")),
             client_url: format!("http://{}", free_address()),
             peer_url: format!("{peer_scheme}://{}", free_address()),
+            dialer: Dialer::default(),
             server: server.clone(),
             flags: flags.to_vec(),
             prefix: Vec::new(),
@@ -101,6 +103,23 @@ impl Member {
     /// Runs another server program from the next start on.
     pub fn replace_program(&mut self, server: &Server) {
         self.server = server.clone();
+    }
+
+    /// The server program of the member.
+    pub fn server(&self) -> &Server {
+        &self.server
+    }
+
+    /// Stops the member with SIGTERM, and starts another program with the same flags on its data.
+    pub fn restart_as(&mut self, server: &Server) {
+        self.terminate();
+        self.replace_program(server);
+        self.start();
+    }
+
+    /// How many snapshots of a leader the current process has applied.
+    pub fn snapshots_applied(&mut self) -> usize {
+        self.process().lines().iter().filter(|line| line.contains("\"applied snapshot\"")).count()
     }
 
     /// The command that starts the member.
@@ -226,7 +245,7 @@ impl Member {
 
     /// A client that connects to this member only.
     pub fn client(&self) -> Client {
-        Client::new(vec![self.client_url.clone()])
+        Client::new(vec![self.client_url.clone()]).with_dialer(self.dialer.clone())
     }
 
     /// The last lines of the member's log, which continues over all its starts.

@@ -97,11 +97,12 @@ impl Server {
 
     /// The log line that the server prints when it has joined its cluster and serves clients.
     pub fn ready_line(&self) -> &'static str {
-        if self.version < (3, 5, 0) {
-            "serving client traffic insecurely"
-        } else {
-            harness::READY_LINE
-        }
+        if self.version < (3, 5, 0) { "serving client traffic" } else { harness::READY_LINE }
+    }
+
+    /// The major and the minor version, such as `3.6`.
+    pub fn minor_version(&self) -> String {
+        format!("{}.{}", self.version.0, self.version.1)
     }
 
     /// Whether this is etcdd and not etcd itself, whose program is called `etcd`.
@@ -146,8 +147,12 @@ impl Tools {
         installed(&format!("etcd-{version}/bin/etcdctl"))
     }
 
-    /// etcd itself, of an installed release: 3.4.23, 3.5.1 or 3.6.
+    /// etcd itself, of an installed release: 3.4.23, 3.5.1, 3.6 or 3.7. `integration/setup
+    /// migration` also installs the newest 3.5.
     pub fn etcd(&self, version: &str) -> PathBuf {
+        if version == "3.7" {
+            return self.etcd_3_7();
+        }
         installed(&format!("etcd-{version}/bin/etcd"))
     }
 

@@ -1,5 +1,8 @@
 //! `cargo xtask integration`: runs the tests in containers. Builds an image of the current
 //! programs, starts a Docker engine if there is none, and writes a report.
+//!
+//! `cargo xtask integration migration` runs the long tests of clusters with etcd instead. They need
+//! no containers.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -15,8 +18,9 @@ use crate::dist::Options;
 use crate::image::{REPOSITORY, image, tag};
 use crate::test::Parts;
 
-pub(crate) const DOES: &str =
-    "test members in containers, with all parts; --quick: only default parts; NAME …: these tests";
+pub(crate) const DOES: &str = "test members in containers, with all parts; \
+    --quick: only default parts; NAME …: these tests; \
+    migration [NAME …]: test clusters with each version of etcd instead";
 
 /// The names of the tests of a quick run: the default parts with each transport, and the compose
 /// file.
@@ -29,8 +33,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let names: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let tests: &[&str] = match &names[..] {
         ["--quick"] => &QUICK,
+        ["migration", names @ ..] => return migration(names),
         names if names.iter().all(|name| !name.starts_with('-')) => names,
-        _ => usage("integration [--quick | NAME …]"),
+        _ => usage("integration [--quick | NAME … | migration [NAME …]]"),
     };
     finish(Command::new("integration/setup").arg("containers"))?;
     finish(Parts::All.cargo("build").args(["--bins", "--test", "containers"]))?;
@@ -45,6 +50,20 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     // The tests run one after the other, because each of them starts three members.
     suite.args(["--nocapture", "--test-threads=1"]).args(tests).env("ETCDD_IMAGE", tag()?);
     report(&mut suite, &engine, &folder.join("report.md"))
+}
+
+/// Runs the migrations from each version of etcd, and the generated scripts on mixed clusters. The
+/// programs are optimized, because one test moves gigabytes.
+fn migration(names: &[&str]) -> Result<(), String> {
+    finish(Command::new("integration/setup").arg("migration"))?;
+    finish(Parts::InRust.cargo("build").args(["--release", "--bins"]))?;
+    let run = |program: &str, names: &[&str]| {
+        let mut suite = Parts::InRust.cargo("test");
+        suite.args(["--release", "--test", program, "--", "--nocapture", "--test-threads=1"]);
+        finish(suite.args(names).env("ETCDD_MIXED", "all"))
+    };
+    run("migration", names)?;
+    if names.is_empty() { run("differential", &["mixed::"]) } else { Ok(()) }
 }
 
 /// Runs the tests. Prints their output, and writes it to the report with the versions of Docker,

@@ -69,7 +69,7 @@ impl Programs {
 
     fn of(release: &str) -> Self {
         let tools = Tools::installed();
-        let server = if release == "3.7" { tools.etcd_3_7() } else { tools.etcd(release) };
+        let server = tools.etcd(release);
         let etcdctl = tools.etcdctl(release);
         // In etcd 3.4, `etcdctl` has the commands for files.
         let name = if release == "3.4.23" { "etcdctl" } else { "etcdutl" };

@@ -27,6 +27,7 @@ mod lagging;
 mod limits;
 mod log_lines;
 mod membership;
+mod migration;
 mod paths;
 mod patroni;
 mod prometheus;

@@ -1,0 +1,301 @@
+//! Clients that use a cluster as the API servers of Kubernetes do, and that check its promises: no
+//! acknowledged write is lost, no watcher misses an event, and no lease ends early.
+//!
+//! All revisions that a cluster creates meanwhile must be those of the workload.
+
+mod history;
+mod requests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use harness::{PATIENCE, eventually, until};
+use parking_lot::Mutex;
+
+use self::history::{Change, History};
+use self::requests::{PREFIX, Writer};
+use crate::client::{Client, Consistency, Dialer, Failure, User};
+use crate::cluster::Cluster;
+
+/// One watcher for each member of a usual cluster.
+const WATCHERS: usize = 3;
+
+/// Each writer sends ten requests a second.
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A client switches to another member before the server would report a timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Limits the rate of attempts while no member answers.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The TTL of the lease that is renewed, in seconds. Only a stall that also ends every other wait
+/// of a test lets it expire.
+const RENEWED_TTL: i64 = 60;
+const RENEW_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The TTL of a lease that is left to expire, in seconds. It is the lowest one that etcd grants.
+const EXPIRING_TTL: u8 = 2;
+
+/// Writers, watchers and the holder of a lease. Each has a thread, and continues with the next
+/// member after a failure.
+#[derive(Debug)]
+pub struct Workload {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+    /// The lease that is renewed.
+    lease: i64,
+    started: Instant,
+}
+
+#[derive(Debug)]
+struct Shared {
+    dialer: Dialer,
+    user: Option<User>,
+    endpoints: Mutex<Vec<String>>,
+    /// Counts the changes of `endpoints`. After each, the clients spread over the members again.
+    generation: AtomicUsize,
+    stop: AtomicBool,
+    /// Whether writers send their requests without pauses.
+    hurry: AtomicBool,
+    /// The acknowledged writes with their revisions.
+    acknowledged: Mutex<Vec<(i64, Change)>>,
+    histories: [Mutex<History>; WATCHERS],
+    /// The first promise that the cluster has broken.
+    problem: Mutex<Option<String>>,
+}
+
+impl Workload {
+    /// The prefix of all keys. The user must be allowed to read and write it.
+    pub const PREFIX: &'static str = PREFIX;
+
+    /// Starts the clients. Each writer sends ten requests a second.
+    pub fn start(cluster: &mut Cluster, user: Option<User>, writers: usize) -> Self {
+        let mut client = cluster.client().with_user(user);
+        let read = || client.prefix(PREFIX, Consistency::Linearizable);
+        let (revision, records) = eventually(PATIENCE, "the first revision", read);
+        assert!(records.is_empty(), "the cluster has keys below {PREFIX}");
+        let grant = || requests::put_with_lease(&mut client, "masterleases/a", RENEWED_TTL);
+        let lease = eventually(PATIENCE, "a key with a lease", grant);
+        let shared = Arc::new(Shared {
+            dialer: cluster.members[0].dialer.clone(),
+            user,
+            endpoints: Mutex::new(cluster.running_endpoints()),
+            generation: AtomicUsize::new(0),
+            stop: AtomicBool::new(false),
+            hurry: AtomicBool::new(false),
+            acknowledged: Mutex::new(Vec::new()),
+            histories: [(); WATCHERS].map(|()| Mutex::new(History::after(revision))),
+            problem: Mutex::new(None),
+        });
+        let spawn = |number: usize, work: fn(&Shared, usize)| {
+            let shared = Arc::clone(&shared);
+            thread::spawn(move || work(&shared, number))
+        };
+        let mut threads: Vec<_> = (0..writers).map(|number| spawn(number, write)).collect();
+        threads.extend((0..WATCHERS).map(|number| spawn(number, watch)));
+        let holder = Arc::clone(&shared);
+        threads.push(thread::spawn(move || hold(&holder, lease)));
+        Self { shared, threads, lease, started: Instant::now() }
+    }
+
+    /// Lets the writers send this many writes as fast as they can.
+    pub fn hurry(&self, writes: usize) {
+        self.shared.hurry.store(true, Ordering::Relaxed);
+        self.wait_for_more(writes);
+        self.shared.hurry.store(false, Ordering::Relaxed);
+    }
+
+    /// Waits until this many further writes have been acknowledged. Only a cluster that stops
+    /// acknowledging causes a timeout, and a slow one does not.
+    pub fn wait_for_more(&self, writes: usize) {
+        let acknowledged = || self.shared.acknowledged.lock().len();
+        let before = acknowledged();
+        for count in before..before + writes {
+            until("an acknowledged write", || acknowledged() > count);
+        }
+    }
+
+    /// The average rate of acknowledged writes since the start.
+    pub fn writes_per_second(&self) -> f64 {
+        self.shared.acknowledged.lock().len() as f64 / self.started.elapsed().as_secs_f64()
+    }
+
+    /// Spreads the clients over the running members, which must all be voters. Checks that each of
+    /// them accepts a write and renews the lease, that each watcher has received all acknowledged
+    /// writes, and that the hashes are equal. Then compacts the history.
+    ///
+    /// # Panics
+    ///
+    /// If the cluster has broken a promise.
+    pub fn check(&self, cluster: &mut Cluster) {
+        *self.shared.endpoints.lock() = cluster.running_endpoints();
+        self.shared.generation.fetch_add(1, Ordering::Relaxed);
+        for position in cluster.running() {
+            let member = &cluster.members[position];
+            let mut client = member.client().with_user(self.shared.user);
+            let key = format!("{PREFIX}minions/{}", member.name);
+            let what = format!("a put and a keep-alive through {}", member.name);
+            let revision = eventually(PATIENCE, &what, || {
+                self.shared.renew(&mut client, self.lease)?;
+                client.put(&key, "ready")
+            });
+            let change = Change { key, value: Some("ready".to_owned()) };
+            self.shared.acknowledged.lock().push((revision, change));
+        }
+        let revision = self.check_histories();
+        cluster.wait_for_same_hashes();
+        // No watcher needs this revision any more.
+        let mut client = cluster.client().with_user(cluster.user);
+        eventually(PATIENCE, "a compaction", || requests::compact(&mut client, revision));
+    }
+
+    /// Grants a short lease, and waits until the leader has revoked it.
+    ///
+    /// # Panics
+    ///
+    /// If that happens before its TTL is over.
+    pub fn let_a_lease_expire(&self, cluster: &mut Cluster) {
+        const NAME: &str = "events/a";
+        let mut client = cluster.client().with_user(self.shared.user);
+        let asked = eventually(PATIENCE, "a key with a short lease", || {
+            let asked = Instant::now();
+            requests::put_with_lease(&mut client, NAME, EXPIRING_TTL.into()).map(|_| asked)
+        });
+        until("the expiry of a lease", || {
+            client.get(&format!("{PREFIX}{NAME}"), Consistency::Linearizable) == Ok(None)
+        });
+        let lived = asked.elapsed();
+        assert!(lived.as_secs() >= u64::from(EXPIRING_TTL), "a lease has ended after {lived:?}");
+    }
+
+    /// Checks the cluster a last time, and stops the clients. Checks that the keys of each running
+    /// member are those that follow from the events.
+    ///
+    /// # Panics
+    ///
+    /// If the cluster has broken a promise.
+    pub fn finish(mut self, cluster: &mut Cluster) {
+        self.check(cluster);
+        let revision = self.check_histories();
+        self.shared.stop.store(true, Ordering::Relaxed);
+        for thread in std::mem::take(&mut self.threads) {
+            thread.join().expect("a client does not panic");
+        }
+        self.shared.check_promises();
+        let expected = self.shared.histories[0].lock().keys_at(revision);
+        for position in cluster.running() {
+            let member = &cluster.members[position];
+            let mut client = member.client().with_user(self.shared.user);
+            let found = eventually(PATIENCE, "all keys", || requests::keys(&mut client, revision));
+            assert_eq!(found, expected, "the keys of {} at revision {revision}", member.name);
+        }
+    }
+
+    /// Waits until each watcher has passed the acknowledged writes, and checks its events. Returns
+    /// the revision of the newest write.
+    fn check_histories(&self) -> i64 {
+        let acknowledged = self.shared.acknowledged.lock().clone();
+        let newest = acknowledged.iter().map(|(revision, _)| *revision).max().unwrap_or(0);
+        for history in &self.shared.histories {
+            until("the events of all acknowledged writes", || {
+                self.shared.check_promises();
+                history.lock().last() >= newest
+            });
+        }
+        let [first, others @ ..] = &self.shared.histories;
+        let first = first.lock();
+        for (revision, change) in &acknowledged {
+            let events = first.at(*revision);
+            assert!(events.contains(change), "{change:?} at {revision} is lost: {events:?}");
+        }
+        for other in others {
+            let difference = first.first_difference(&other.lock());
+            assert_eq!(difference, None, "two watchers have other events at this revision");
+        }
+        newest
+    }
+}
+
+impl Drop for Workload {
+    /// Stops the clients of a test that has failed.
+    fn drop(&mut self) {
+        self.shared.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Shared {
+    /// Repeats a step until the workload stops. The client with this number begins at the member
+    /// with the same number. The step's second argument tells whether it must return.
+    fn repeat(
+        &self,
+        number: usize,
+        timeout: Duration,
+        mut step: impl FnMut(&mut Client, &dyn Fn() -> bool) -> Result<(), Failure>,
+    ) {
+        while !self.stop.load(Ordering::Relaxed) {
+            let generation = self.generation.load(Ordering::Relaxed);
+            let is_over = || {
+                self.stop.load(Ordering::Relaxed)
+                    || self.generation.load(Ordering::Relaxed) != generation
+            };
+            let client = Client::with_timeout(self.endpoints.lock().clone(), timeout);
+            let mut client = client.with_dialer(self.dialer.clone()).with_user(self.user);
+            (0..number).for_each(|_| client.turn());
+            while !is_over() {
+                if step(&mut client, &is_over).is_err() {
+                    thread::sleep(RETRY_PAUSE);
+                }
+            }
+        }
+    }
+
+    fn renew(&self, client: &mut Client, lease: i64) -> Result<(), Failure> {
+        if requests::renew(client, lease)? <= 0 {
+            self.report("the lease has ended although it was renewed".to_owned());
+        }
+        Ok(())
+    }
+
+    fn report(&self, problem: String) {
+        self.problem.lock().get_or_insert(problem);
+    }
+
+    fn check_promises(&self) {
+        let problem = self.problem.lock().clone();
+        assert_eq!(problem, None, "the cluster has broken a promise");
+    }
+}
+
+fn write(shared: &Shared, number: usize) {
+    let (mut writer, mut due) = (Writer::new(number), Instant::now());
+    shared.repeat(number, REQUEST_TIMEOUT, |client, _| {
+        let written = writer.write(client)?;
+        shared.acknowledged.lock().extend(written);
+        if !shared.hurry.load(Ordering::Relaxed) {
+            due = (due + WRITE_INTERVAL).max(Instant::now());
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+        }
+        Ok(())
+    });
+}
+
+fn watch(shared: &Shared, number: usize) {
+    shared.repeat(number, PATIENCE, |client, is_over| {
+        if let Err(problem) = requests::watch(client, &shared.histories[number], is_over)? {
+            shared.report(format!("watcher {number}: {problem}"));
+            return Err(Failure::Lost(problem));
+        }
+        Ok(())
+    });
+}
+
+fn hold(shared: &Shared, lease: i64) {
+    shared.repeat(1, REQUEST_TIMEOUT, |client, _| {
+        shared.renew(client, lease)?;
+        thread::sleep(RENEW_INTERVAL);
+        Ok(())
+    });
+}

@@ -1,0 +1,103 @@
+//! The events that a watcher has received.
+
+use std::collections::BTreeMap;
+
+use proto::mvccpb::Event;
+use proto::mvccpb::event::EventType;
+
+use crate::client::Record;
+
+/// A put, or a delete if there is no value.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Change {
+    pub(super) key: String,
+    pub(super) value: Option<String>,
+}
+
+/// The changes of consecutive revisions.
+#[derive(Debug)]
+pub(super) struct History {
+    /// The revision before the first one.
+    before: i64,
+    revisions: BTreeMap<i64, Vec<Change>>,
+}
+
+impl History {
+    /// An empty history that begins after this revision.
+    pub(super) fn after(before: i64) -> Self {
+        Self { before, revisions: BTreeMap::new() }
+    }
+
+    /// The newest revision.
+    pub(super) fn last(&self) -> i64 {
+        self.revisions.last_key_value().map_or(self.before, |(revision, _)| *revision)
+    }
+
+    /// The changes of a revision.
+    pub(super) fn at(&self, revision: i64) -> &[Change] {
+        self.revisions.get(&revision).map_or(&[], Vec::as_slice)
+    }
+
+    /// Adds the events of one response. They must begin a new revision, and leave no gap.
+    pub(super) fn extend(&mut self, events: Vec<Event>) -> Result<(), String> {
+        let known = self.last();
+        for event in events {
+            let record = Record::from(event.kv.unwrap_or_default());
+            let (revision, last) = (record.mod_revision, self.last());
+            if revision != last + 1 && (revision != last || revision == known) {
+                return Err(format!("an event of revision {revision} follows revision {last}"));
+            }
+            let value = (event.r#type == EventType::Put as i32).then_some(record.value);
+            self.revisions.entry(revision).or_default().push(Change { key: record.key, value });
+        }
+        Ok(())
+    }
+
+    /// The first revision that both histories have, and in which they differ.
+    pub(super) fn first_difference(&self, other: &Self) -> Option<i64> {
+        let mut pairs = self.revisions.iter().zip(&other.revisions);
+        pairs.find(|(ours, theirs)| ours != theirs).map(|((revision, _), _)| *revision)
+    }
+
+    /// The keys that exist at a revision, each with the revision of its last put and its value.
+    pub(super) fn keys_at(&self, last: i64) -> BTreeMap<String, (i64, String)> {
+        let mut keys = BTreeMap::new();
+        for (&revision, changes) in self.revisions.range(..=last) {
+            for Change { key, value } in changes {
+                match value {
+                    Some(value) => keys.insert(key.clone(), (revision, value.clone())),
+                    None => keys.remove(key),
+                };
+            }
+        }
+        keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    fn puts(revisions: &[i64]) -> Vec<Event> {
+        let put = |&mod_revision: &i64| Event {
+            kv: Some(KeyValue { mod_revision, ..KeyValue::default() }),
+            ..Event::default()
+        };
+        revisions.iter().map(put).collect()
+    }
+
+    #[test]
+    fn missing_and_repeated_revisions_are_noticed() {
+        let mut history = History::after(4);
+        assert_eq!(history.extend(puts(&[5, 6, 6])), Ok(()));
+        assert_eq!((history.last(), history.at(6).len()), (6, 2));
+        for revision in [5, 6, 8] {
+            assert!(history.extend(puts(&[revision])).is_err(), "{revision}");
+        }
+        let mut other = History::after(4);
+        assert_eq!(other.extend(puts(&[5, 6, 7])), Ok(()));
+        assert_eq!(history.first_difference(&other), Some(6));
+    }
+}

@@ -1,0 +1,194 @@
+//! The requests of an API server of Kubernetes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::lease_client::LeaseClient;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::watch_client::WatchClient;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{
+    CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
+    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, response_op,
+};
+use tokio::time::timeout;
+use tonic::{Response, Status};
+
+use super::history::{Change, History};
+use crate::client::{Client, Connection, Failure, Record};
+
+/// The prefix of all keys, and the first key after them.
+pub(super) const PREFIX: &str = "/registry/";
+const PREFIX_END: &str = "/registry0";
+
+/// The number of keys that each writer changes in turn.
+const OBJECTS: usize = 8;
+
+/// One in this many writes deletes its key. The number shares no factor with [`OBJECTS`].
+const DELETES_ONE_IN: usize = 9;
+
+/// How often an idle watcher checks whether it must end.
+const IDLE_CHECK: Duration = Duration::from_millis(100);
+
+/// Changes its own keys by transactions that compare the revision of the last change.
+pub(super) struct Writer {
+    number: usize,
+    sequence: usize,
+    /// The last known revision of each key; 0 if the key does not exist.
+    revisions: [i64; OBJECTS],
+}
+
+impl Writer {
+    pub(super) fn new(number: usize) -> Self {
+        Self { number, sequence: 0, revisions: [0; OBJECTS] }
+    }
+
+    /// Changes the next key. Returns the change with its revision, or `None` if an earlier request
+    /// has changed the key without an answer.
+    pub(super) fn write(&mut self, client: &mut Client) -> Result<Option<(i64, Change)>, Failure> {
+        self.sequence += 1;
+        let object = self.sequence % OBJECTS;
+        let known = &mut self.revisions[object];
+        let is_put = *known == 0 || !self.sequence.is_multiple_of(DELETES_ONE_IN);
+        let change = Change {
+            key: format!("{PREFIX}pods/{}/{object}", self.number),
+            value: is_put.then(|| format!("version {}", self.sequence)),
+        };
+        let request = conditional(&change, *known);
+        let answer = client.call(|channel| async { KvClient::new(channel).txn(request).await })?;
+        if answer.succeeded {
+            let revision = answer.header.map_or(0, |header| header.revision);
+            *known = if is_put { revision } else { 0 };
+            return Ok(Some((revision, change)));
+        }
+        *known = match answer.responses.first().and_then(|first| first.response.as_ref()) {
+            Some(response_op::Response::ResponseRange(range)) => {
+                range.kvs.first().map_or(0, |kv| kv.mod_revision)
+            }
+            other => panic!("the answer to a range is {other:?}"),
+        };
+        Ok(None)
+    }
+}
+
+/// Grants a lease, and attaches the key with this name to it. Returns the lease's id.
+pub(super) fn put_with_lease(client: &mut Client, name: &str, ttl: i64) -> Result<i64, Failure> {
+    let granted = client.call(|channel| async move {
+        LeaseClient::new(channel).lease_grant(LeaseGrantRequest { id: 0, ttl }).await
+    })?;
+    let key = format!("{PREFIX}{name}").into();
+    let request = PutRequest { key, lease: granted.id, ..PutRequest::default() };
+    client.call(|channel| async { KvClient::new(channel).put(request).await })?;
+    Ok(granted.id)
+}
+
+/// Renews a lease. Returns its TTL, which is 0 if the lease does not exist.
+pub(super) fn renew(client: &mut Client, id: i64) -> Result<i64, Failure> {
+    client.call(|channel| keep_alive(channel, id))
+}
+
+/// Compacts the history up to a revision, unless that has been done.
+pub(super) fn compact(client: &mut Client, revision: i64) -> Result<(), Failure> {
+    let request = CompactionRequest { revision, physical: false };
+    match client.call(|channel| async move { KvClient::new(channel).compact(request).await }) {
+        Err(failure) if !failure.says("has been compacted") => Err(failure),
+        _ => Ok(()),
+    }
+}
+
+/// All keys at a revision, each with the revision of its last put and its value.
+pub(super) fn keys(
+    client: &mut Client,
+    revision: i64,
+) -> Result<BTreeMap<String, (i64, String)>, Failure> {
+    let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
+    let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
+    let answer = client.call(|channel| async { KvClient::new(channel).range(request).await })?;
+    let records = answer.kvs.into_iter().map(Record::from);
+    Ok(records.map(|record| (record.key, (record.mod_revision, record.value))).collect())
+}
+
+/// Continues a history with the events of one member, until `is_over` returns true. The inner error
+/// describes events that are missing or repeated.
+pub(super) fn watch(
+    client: &mut Client,
+    history: &Mutex<History>,
+    is_over: &dyn Fn() -> bool,
+) -> Result<Result<(), String>, Failure> {
+    client.call(|channel| follow(channel, history, is_over))
+}
+
+/// The transaction that makes a change if its key has this revision, and reads the key otherwise.
+fn conditional(change: &Change, revision: i64) -> TxnRequest {
+    let key = || Bytes::from(change.key.clone());
+    let write = match change.value.clone() {
+        Some(value) => Request::RequestPut(PutRequest {
+            key: key(),
+            value: value.into(),
+            ..PutRequest::default()
+        }),
+        None => Request::RequestDeleteRange(DeleteRangeRequest {
+            key: key(),
+            ..DeleteRangeRequest::default()
+        }),
+    };
+    let read = Request::RequestRange(RangeRequest { key: key(), ..RangeRequest::default() });
+    let compare = Compare {
+        key: key(),
+        target: CompareTarget::Mod as i32,
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Compare::default()
+    };
+    TxnRequest {
+        compare: vec![compare],
+        success: vec![RequestOp { request: Some(write) }],
+        failure: vec![RequestOp { request: Some(read) }],
+    }
+}
+
+async fn keep_alive(channel: Connection, id: i64) -> Result<Response<i64>, Status> {
+    let requests = stream::iter([LeaseKeepAliveRequest { id }]).chain(stream::pending());
+    let mut responses = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
+    let response = responses.message().await?.ok_or_else(has_ended)?;
+    Ok(Response::new(response.ttl))
+}
+
+async fn follow(
+    channel: Connection,
+    history: &Mutex<History>,
+    is_over: &dyn Fn() -> bool,
+) -> Result<Response<Result<(), String>>, Status> {
+    // After this read, the member is not behind the history. Older releases of etcd lose the events
+    // of a watcher that waits for a future revision while they install a snapshot.
+    let read = RangeRequest { key: PREFIX.into(), ..RangeRequest::default() };
+    KvClient::new(channel.clone()).range(read).await?;
+    let start_revision = history.lock().last() + 1;
+    let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
+    let create =
+        WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let requests = stream::iter([request]).chain(stream::pending());
+    let mut responses = WatchClient::new(channel).watch(requests).await?.into_inner();
+    while !is_over() {
+        let Ok(response) = timeout(IDLE_CHECK, responses.message()).await else { continue };
+        let response = response?.ok_or_else(has_ended)?;
+        if response.canceled {
+            // The next watcher continues the history. If none can, the wait for its events fails.
+            return Err(Status::aborted(response.cancel_reason));
+        }
+        let extended = history.lock().extend(response.events);
+        if extended.is_err() {
+            return Ok(Response::new(extended));
+        }
+    }
+    Ok(Response::new(Ok(())))
+}
+
+fn has_ended() -> Status {
+    Status::unavailable("the member has ended the stream")
+}

@@ -1,0 +1,163 @@
+//! Clusters in which etcd and etcdd run together: one migration, and the steps that are refused.
+//! `tests/migration` has the other releases of etcd.
+
+#[path = "../migration/row.rs"]
+mod row;
+
+use std::process::Command;
+
+use integration::{
+    Cluster, Consistency, Etcdctl, Joining, Member, Missing, PATIENCE, Release, Server, Tools,
+    eventually, skip,
+};
+use ureq::Agent;
+
+/// The command that the refusals of an open cluster name.
+const FINISH: &str = "etcdctl migrate finish";
+
+#[test]
+fn members_of_etcd_3_6_move_to_etcdd_and_back() {
+    row::run("3.6");
+}
+
+#[test]
+fn an_outdated_etcd_with_authentication_needs_a_flag() {
+    const FLAG: &str = "--unsafe-allow-outdated-etcd";
+    let (mut cluster, etcd) = start_etcd("3.5.1", 2, &["--bcrypt-cost=4"]);
+    let mut etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
+    for command in [&["user", "add", "root:root"][..], &["auth", "enable"]] {
+        etcdctl.run(command);
+    }
+    etcdctl.flags.push("--user=root:root".to_owned());
+    etcdctl.run(&["put", "kept", "by etcd"]);
+    check_problem(&etcdctl, "3.5.30");
+    check_refused_move(&mut cluster.members[1], &etcd, FLAG);
+
+    cluster.members[1].add_flag(FLAG.to_owned());
+    cluster.members[1].restart_as(Server::under_test());
+    let read = eventually(PATIENCE, "a read", || etcdctl.attempt(&["get", "kept"]));
+    assert_eq!(read, "kept\nby etcd\n");
+}
+
+#[test]
+fn keys_of_the_v2_api_prevent_the_move() {
+    let (mut cluster, etcd) = start_etcd("3.5.1", 2, &["--enable-v2"]);
+    let member = &mut cluster.members[1];
+    eventually(PATIENCE, "a put of the v2 API", || match put_v2(member) {
+        (200 | 201, _) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    // The commit index becomes durable with the next entry.
+    put(member, "other");
+    check_problem(&cluster.own_etcdctl(), "has v2 keys");
+    check_refused_move(&mut cluster.members[1], &etcd, "of the v2 API");
+}
+
+#[test]
+fn an_open_cluster_refuses_what_etcd_cannot_apply() {
+    let (mut cluster, _) = start_etcd("3.5.1", 2, &[]);
+    cluster.members[1].add_flag("--enable-v2".to_owned());
+    cluster.members[1].restart_as(Server::under_test());
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
+    let (status, text) = put_v2(&cluster.members[1]);
+    assert!(status >= 400 && text.contains(FINISH), "{status}: {text}");
+    etcdctl.wait_for_refusal(&["downgrade", "enable", "3.4"], FINISH);
+    let error = etcdctl.attempt(&["migrate", "finish"]).expect_err("a member runs etcd");
+    assert!(error.contains("cannot finish: ") && error.contains("runs etcd"), "{error}");
+    // This write needs both members, so etcd has survived all entries.
+    put(&cluster.members[0], "after the refusals");
+    cluster.wait_for_same_hashes();
+}
+
+#[test]
+fn the_second_release_is_kept_out_of_an_open_cluster() {
+    let Some(former) = Server::of_release(Release::Second) else { return skip(Missing::Release) };
+    let (mut cluster, _) = start_etcd("3.6", 3, &[]);
+    cluster.members[1].restart_as(Server::under_test());
+    cluster.terminate(2);
+    cluster.members[2].replace_program(&former);
+    cluster.members[2].spawn();
+    cluster.members[1].wait_for_log(&[r#""level":"error""#, "peer runs another program"]);
+    put(&cluster.members[1], "without the second release");
+    let lines = cluster.members[2].process().lines();
+    assert!(!lines.iter().any(|line| line.contains(former.ready_line())), "it has joined");
+}
+
+#[test]
+fn etcd_joins_a_cluster_that_etcdd_has_founded_only_after_reopen() {
+    let etcd = Server::at(Tools::installed().etcd("3.7"));
+    let mut cluster = Cluster::start(1);
+    put(&cluster.members[0], "before etcd");
+    cluster.terminate(0);
+    let mut etcdutl = Command::new(Server::under_test().beside("etcdutl"));
+    etcdutl.args(["convert", "--to", "etcd", "--data-dir"]).arg(&cluster.members[0].data_dir);
+    let refusal = harness::output(&mut etcdutl, "", PATIENCE);
+    let error = String::from_utf8_lossy(&refusal.stderr);
+    assert!(!refusal.status.success() && error.contains("migrate reopen"), "{error}");
+    cluster.start_all();
+
+    let etcdctl = cluster.own_etcdctl();
+    let early = cluster.add(Joining::AsLearner);
+    let member = &mut cluster.members[early];
+    member.replace_program(&etcd);
+    member.spawn();
+    member.wait_for_log(&["failed to publish local member"]);
+    let error = etcdctl.attempt(&["migrate", "reopen"]).expect_err("the learner does not answer");
+    assert!(error.contains("cannot reopen: "), "{error}");
+    member.kill();
+    let listed = etcdctl.run(&["member", "list"]);
+    let row = listed.lines().find(|row| row.contains(&member.peer_url)).expect("it was added");
+    assert!(row.contains("unstarted"), "etcd has joined a closed cluster: {row}");
+    etcdctl.remove_member(row.split(',').next().expect("a row begins with the id"));
+
+    let answer = eventually(PATIENCE, "reopen", || etcdctl.attempt(&["migrate", "reopen"]));
+    assert!(answer.contains("the cluster is open for etcd 3.7"), "{answer}");
+    let late = cluster.add(Joining::AsLearner);
+    cluster.members[late].replace_program(&etcd);
+    cluster.members[late].start();
+    cluster.promote(late);
+    cluster.wait_for_same_hashes();
+    let read = cluster.members[late].client().get("before etcd", Consistency::Serializable);
+    assert!(matches!(read, Ok(Some(_))), "{read:?}");
+}
+
+fn start_etcd(release: &str, members: usize, flags: &[&str]) -> (Cluster, Server) {
+    let etcd = Server::at(Tools::installed().etcd(release));
+    let mut cluster = Cluster::prepare(&etcd, members, flags);
+    cluster.start_etcd();
+    (cluster, etcd)
+}
+
+/// Checks that `migrate check` fails, and reports a problem with this text.
+fn check_problem(etcdctl: &Etcdctl, text: &str) {
+    let output = etcdctl.output(&["migrate", "check"], "");
+    let report = String::from_utf8_lossy(&output.stdout);
+    let is_named = report.lines().any(|line| line.starts_with("problem: ") && line.contains(text));
+    let is_counted = report.lines().last().is_some_and(|last| last.starts_with("not ready: "));
+    assert!(is_named && is_counted && output.status.code() == Some(1), "{output:?}");
+}
+
+/// Checks that etcdd ends with this text on the directory of a member, and that etcd still serves
+/// on it.
+fn check_refused_move(member: &mut Member, etcd: &Server, text: &str) {
+    member.terminate();
+    member.replace_program(Server::under_test());
+    member.fail_to_start(&[r#""level":"fatal""#, text]);
+    member.replace_program(etcd);
+    member.start();
+}
+
+fn put(member: &Member, key: &str) {
+    let mut client = member.client();
+    eventually(PATIENCE, "a put", || client.put(key, ""));
+}
+
+/// Sets a key of the v2 API. Returns the status and the body of the answer.
+fn put_v2(member: &Member) -> (u16, String) {
+    let config = Agent::config_builder().http_status_as_error(false).proxy(None);
+    let agent = config.timeout_global(Some(PATIENCE)).build().new_agent();
+    let sent = agent.put(format!("{}/v2/keys/a", member.client_url)).send_form([("value", "1")]);
+    let mut response = sent.expect("the member answers");
+    let text = response.body_mut().read_to_string().expect("the answer is text");
+    (response.status().as_u16(), text)
+}

@@ -1,0 +1,73 @@
+//! A member joins a large and busy cluster of the other program with a single snapshot.
+
+use std::thread;
+use std::time::Duration;
+
+use integration::{Cluster, Joining, PATIENCE, Server, Tools, Workload, eventually};
+
+/// Together these are 2 GiB of values.
+const FILLERS: usize = 32;
+const KEYS_PER_FILLER: usize = 4_096;
+const VALUE_LEN: usize = 16 << 10;
+
+/// Together they send 1,000 writes a second.
+const WRITERS: usize = 100;
+
+/// A snapshot of this size takes minutes on a slow disk.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// More writes than a leader keeps in its log. A member that cannot follow needs another snapshot
+/// within them.
+const WRITES_AFTER_JOIN: usize = 20_000;
+
+#[test]
+fn members_with_2_gib_join_under_1000_writes_a_second_with_one_snapshot() {
+    let etcd = Server::at(Tools::installed().etcd("3.7"));
+    let mut cluster = Cluster::prepare(&etcd, 1, &["--quota-backend-bytes=8589934592"]);
+    cluster.start_etcd();
+    println!("step: etcd is filled");
+    fill(&cluster);
+    let workload = Workload::start(&mut cluster, None, WRITERS);
+
+    println!("step: etcdd joins while etcd leads");
+    let ours = join(&mut cluster, Server::under_test(), &workload);
+    println!("step: etcd joins while etcdd leads");
+    cluster.make_leader(ours);
+    join(&mut cluster, &etcd, &workload);
+    assert_eq!(cluster.leader(), ours, "etcdd must have sent the snapshot");
+    workload.finish(&mut cluster);
+}
+
+fn fill(cluster: &Cluster) {
+    thread::scope(|scope| {
+        for filler in 0..FILLERS {
+            let mut client = cluster.client();
+            scope.spawn(move || {
+                // Random values cannot be compressed. Each key has another part of this text.
+                let mut random = fastrand::Rng::with_seed(filler as u64);
+                let text: String = (0..256 * VALUE_LEN).map(|_| random.alphanumeric()).collect();
+                for number in 0..KEYS_PER_FILLER {
+                    let from = random.usize(..text.len() - VALUE_LEN);
+                    let (key, value) = (format!("large/{filler}/{number}"), &text[from..]);
+                    eventually(PATIENCE, "a put", || client.put(&key, &value[..VALUE_LEN]));
+                }
+            });
+        }
+    });
+}
+
+/// Adds a learner that runs this program, and promotes it. Returns its position.
+fn join(cluster: &mut Cluster, server: &Server, workload: &Workload) -> usize {
+    let position = cluster.add(Joining::AsLearner);
+    let member = &mut cluster.members[position];
+    member.replace_program(server);
+    member.spawn();
+    let ready = member.process().wait_for_line(server.ready_line(), JOIN_TIMEOUT);
+    ready.unwrap_or_else(|why| panic!("{}: {why}", member.name));
+    workload.wait_for_more(WRITES_AFTER_JOIN);
+    cluster.promote(position);
+    workload.check(cluster);
+    assert_eq!(cluster.members[position].snapshots_applied(), 1, "the snapshots of the new member");
+    println!("joined; {:.0} writes a second so far", workload.writes_per_second());
+    position
+}

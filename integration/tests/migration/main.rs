@@ -1,0 +1,27 @@
+//! Clusters move from each version of etcd to etcdd and back, member by member and under load.
+//!
+//! `cargo xtask integration migration` runs these tests with optimized programs. The black-box
+//! tests include the row for 3.6.
+
+mod large;
+mod row;
+
+#[test]
+fn members_of_etcd_3_7_move_to_etcdd_and_back() {
+    row::run("3.7");
+}
+
+#[test]
+fn members_of_etcd_3_6_move_to_etcdd_and_back() {
+    row::run("3.6");
+}
+
+#[test]
+fn members_of_etcd_3_5_move_to_etcdd_and_back() {
+    row::run("3.5");
+}
+
+#[test]
+fn members_of_etcd_3_4_move_to_etcdd_and_back_without_authentication() {
+    row::run("3.4.23");
+}

@@ -1,0 +1,287 @@
+//! Three members of one release of etcd move to etcdd one by one, and back. They use TLS and
+//! authentication, and serve a [`Workload`], whose promises are checked after each step.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command;
+use std::thread;
+
+use harness::{client_tls_flags, member_tls_flags, own_host};
+use integration::{
+    Cluster, Dialer, Etcdctl, Joining, PATIENCE, Server, Tools, User, Workload, eventually, succeed,
+};
+use tempfile::TempDir;
+use tls::authority::{Authority, Subject};
+use tls::{Connector, Settings};
+
+const WRITERS: usize = 3;
+
+/// The user of the workload. The operator is root, by the common name of its certificate.
+const USER: User = User("kube");
+
+/// The steps of the operator, and the cluster on which they are taken.
+struct Row {
+    workload: Workload,
+    cluster: Cluster,
+    etcd: Server,
+    /// A member that misses this many writes needs a snapshot.
+    far_behind: usize,
+    step: Step,
+    _certificates: TempDir,
+}
+
+/// The name of the current step. A failing test prints it after the logs of the members.
+struct Step(&'static str);
+
+/// Runs all steps with an installed release of etcd.
+pub(crate) fn run(release: &str) {
+    let mut row = Row::start(Server::at(Tools::installed().etcd(release)));
+    move_to_etcdd(&mut row);
+    close_and_reopen(&mut row);
+    move_to_etcd(&mut row);
+    row.step.begin("the keys of all members follow from the events");
+    row.workload.finish(&mut row.cluster);
+}
+
+/// Afterwards the members 0, 1 and 3 run etcdd.
+fn move_to_etcdd(row: &mut Row) {
+    row.step("the operator checks the cluster", |row| {
+        row.workload.hurry(row.far_behind);
+        let report = row.migrate(&["check"]);
+        assert_eq!(report.lines().last(), Some("ready to migrate"), "{report}");
+        row.check_status("cluster: only etcd");
+    });
+    row.step("etcdd starts on the directory of a follower", |row| {
+        row.cluster.make_leader(0);
+        row.cluster.members[1].restart_as(Server::under_test());
+        row.cluster.members[1].wait_for_log(&["the cluster is open for etcd"]);
+        row.check_open();
+    });
+    // etcd does not trim its log for 30 s after it has sent a snapshot, so each leader sends one.
+    row.step("etcd leads, and sends a snapshot to a killed etcdd", |row| row.catch_up(2, 1));
+    row.step("etcdd leads, and sends a snapshot to a killed etcd", |row| row.catch_up(1, 2));
+    row.step("etcdd is killed while it leads", |row| {
+        row.cluster.make_leader(1);
+        row.cluster.members[1].kill();
+        row.workload.wait_for_more(WRITERS);
+        row.cluster.members[1].start();
+    });
+    row.step("etcdd joins as a learner while etcd leads", |row| {
+        row.join(Server::under_test(), 0, 1);
+    });
+    row.step("etcd is removed", |row| {
+        row.cluster.remove(2);
+        row.check_open();
+    });
+    row.step("etcd is killed while it leads, and etcdd starts on its directory", |row| {
+        row.cluster.make_leader(0);
+        let member = &mut row.cluster.members[0];
+        member.kill();
+        member.replace_program(Server::under_test());
+        member.start();
+        row.check_open();
+    });
+}
+
+fn close_and_reopen(row: &mut Row) {
+    row.step("the operator closes the cluster", |row| {
+        assert!(row.migrate(&["finish"]).contains("the cluster is closed"));
+        row.check_status("cluster: closed");
+    });
+    row.step("the operator opens the cluster again", |row| {
+        let version = row.etcd.minor_version();
+        let answer = row.migrate(&["reopen", "--etcd-version", &version]);
+        assert!(answer.contains(&format!("the cluster is open for etcd {version}")), "{answer}");
+        row.check_open();
+    });
+}
+
+/// Afterwards the members 0, 1 and 4 run etcd.
+fn move_to_etcd(row: &mut Row) {
+    row.step("etcd starts on the converted directory of a follower", |row| {
+        row.cluster.make_leader(1);
+        row.cluster.terminate(0);
+        row.start_as_etcd(0);
+        row.check_open();
+    });
+    row.step("etcd joins as a learner while etcdd leads", |row| {
+        let etcd = row.etcd.clone();
+        row.join(&etcd, 1, 0);
+    });
+    row.step("etcdd is removed while etcd leads", |row| {
+        row.cluster.make_leader(4);
+        row.cluster.remove(3);
+        row.check_open();
+    });
+    row.step("etcdd is killed while it leads, and etcd starts on its directory", |row| {
+        row.cluster.make_leader(1);
+        row.cluster.members[1].kill();
+        row.start_as_etcd(1);
+        row.check_status("cluster: only etcd");
+    });
+}
+
+impl Row {
+    fn start(etcd: Server) -> Self {
+        let mut step = Step("");
+        step.begin("etcd founds the cluster");
+        let certificates = TempDir::with_prefix("etcdd-certificates-").expect("a temporary folder");
+        let dialer = certify(&certificates);
+        let mut flags = member_tls_flags(certificates.path(), "member");
+        flags.extend(["--bcrypt-cost=4", "--snapshot-count=100"].map(str::to_owned));
+        // Before 3.6, etcd keeps 5,000 entries, and has no stable flag for that number.
+        let has_flag = etcd.version >= (3, 6, 0);
+        flags.extend(has_flag.then(|| "--snapshot-catchup-entries=100".to_owned()));
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let mut cluster = Cluster::prepare_secured(&etcd, 3, &flags);
+        cluster.secure_clients(&dialer, client_tls_flags(certificates.path(), "root"));
+        cluster.start_etcd();
+        if has_users(&etcd) {
+            enable_users(&cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..1]));
+        }
+        let workload = Workload::start(&mut cluster, Some(USER), WRITERS);
+        let far_behind = if has_flag { 300 } else { 5_500 };
+        Self { workload, cluster, etcd, far_behind, step, _certificates: certificates }
+    }
+
+    /// Takes a step, and checks the promises.
+    fn step(&mut self, name: &'static str, take: impl FnOnce(&mut Self)) {
+        self.step.begin(name);
+        take(self);
+        self.workload.check(&mut self.cluster);
+    }
+
+    /// Lets a leader revoke an expired lease, and send a snapshot to a member that has data.
+    fn catch_up(&mut self, leader: usize, behind: usize) {
+        // An election, or a leader that trims its log late, spoils an attempt.
+        eventually(3 * PATIENCE, "a snapshot", || {
+            self.cluster.make_leader(leader);
+            self.workload.let_a_lease_expire(&mut self.cluster);
+            self.cluster.members[behind].kill();
+            self.workload.hurry(self.far_behind);
+            self.cluster.members[behind].start();
+            self.workload.check(&mut self.cluster);
+            let has_applied = self.cluster.members[behind].snapshots_applied() > 0;
+            let has_led = self.cluster.leader() == leader;
+            (has_applied && has_led).then_some(()).ok_or("the leader has not sent one")
+        });
+    }
+
+    /// Adds a learner with an empty directory, and promotes it through a follower.
+    fn join(&mut self, server: &Server, leader: usize, follower: usize) {
+        self.cluster.make_leader(leader);
+        let position = self.cluster.add(Joining::AsLearner);
+        let member = &mut self.cluster.members[position];
+        member.replace_program(server);
+        member.start();
+        let what = "a snapshot, because the leader has trimmed its log";
+        harness::until(what, || member.snapshots_applied() > 0);
+        let through = [self.cluster.members[follower].client_url.clone()];
+        let mut etcdctl = self.cluster.etcdctl("3.7").to(&through);
+        // A follower can pass a token to the leader, but not a certificate.
+        etcdctl.flags.extend(has_users(&self.etcd).then(|| "--user=root:root".to_owned()));
+        self.cluster.promote_by(&etcdctl, position);
+    }
+
+    /// Converts the directory of a stopped etcdd in place, and starts etcd on it.
+    fn start_as_etcd(&mut self, position: usize) {
+        let member = &mut self.cluster.members[position];
+        let mut etcdutl = Command::new(Server::under_test().beside("etcdutl"));
+        succeed(etcdutl.args(["convert", "--to", "etcd", "--data-dir"]).arg(&member.data_dir));
+        member.replace_program(&self.etcd);
+        member.start();
+    }
+
+    /// Repeats `etcdctl migrate` until it succeeds. It fails while a member connects to its peers.
+    fn migrate(&mut self, arguments: &[&str]) -> String {
+        let etcdctl = self.cluster.own_etcdctl().to(&self.cluster.running_endpoints());
+        let arguments = [&["migrate"], arguments].concat();
+        eventually(PATIENCE, &arguments.join(" "), || {
+            let output = etcdctl.output(&arguments, "");
+            let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+            assert!(!printed.contains("hashes: DIFFER"), "{printed}");
+            let error = String::from_utf8_lossy(&output.stderr);
+            if output.status.success() { Ok(printed) } else { Err(format!("{printed}{error}")) }
+        })
+    }
+
+    fn check_open(&mut self) {
+        self.check_status(&format!("cluster: open for etcd {}", self.etcd.minor_version()));
+    }
+
+    /// Waits until `migrate status` prints this line, equal hashes and the program of each member.
+    fn check_status(&mut self, line: &str) {
+        let mut programs = BTreeMap::new();
+        for position in self.cluster.running() {
+            let member = &self.cluster.members[position];
+            let (major, minor, patch) = member.server().version;
+            let etcd = format!("etcd {major}.{minor}.{patch}");
+            let program = if member.server().is_etcdd() { "etcdd".to_owned() } else { etcd };
+            programs.insert(member.name.clone(), program);
+        }
+        eventually(PATIENCE, line, || {
+            let status = self.migrate(&["status"]);
+            let has_row = |(name, program): (&String, &String)| {
+                status.lines().any(|row| row.contains(name) && row.contains(program))
+            };
+            let texts = [line, "hashes: equal at revision", "next: "];
+            let fits = programs.iter().all(has_row) && texts.iter().all(|it| status.contains(it));
+            if fits { Ok(()) } else { Err(status) }
+        });
+    }
+}
+
+impl Step {
+    fn begin(&mut self, name: &'static str) {
+        println!("step: {name}");
+        self.0 = name;
+    }
+}
+
+impl Drop for Step {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            eprintln!("the step that has failed: {}", self.0);
+        }
+    }
+}
+
+/// A cluster with etcd 3.4 cannot have authentication while it is open.
+fn has_users(etcd: &Server) -> bool {
+    etcd.version >= (3, 5, 0)
+}
+
+/// Writes an authority, and certificates for `member` and `root`. Returns a dialer for root.
+fn certify(folder: &TempDir) -> Dialer {
+    let (authority, trusted) = (Authority::new("an authority"), folder.path().join("ca.pem"));
+    fs::write(&trusted, authority.certificate()).expect("the file can be written");
+    let host = own_host();
+    let member = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("member") };
+    authority.certify(member).write(folder.path(), "member");
+    let own = Some(authority.certify(Subject::here("root")).write(folder.path(), "root"));
+    let settings = Settings { own, trusted: Some(trusted), ..Settings::default() };
+    let connector = Connector::new(&settings, &[b"h2"]);
+    Dialer::new(move |endpoint| {
+        let connector = connector.clone();
+        async move { endpoint.connect_with_connector(connector).await }
+    })
+}
+
+fn enable_users(etcdctl: &Etcdctl) {
+    let User(name) = USER;
+    for command in [
+        "user add root:root".to_owned(),
+        format!("user add {name}:{name}"),
+        format!("role add {name}"),
+        format!("role grant-permission {name} readwrite {} --prefix", Workload::PREFIX),
+        format!("user grant-role {name} {name}"),
+        "auth enable".to_owned(),
+    ] {
+        let words: Vec<&str> = command.split(' ').collect();
+        eventually(PATIENCE, &command, || match etcdctl.attempt(&words) {
+            // An attempt that has timed out may have been executed.
+            Err(error) if !error.contains("already exists") => Err(error),
+            _ => Ok(()),
+        });
+    }
+}
