@@ -97,8 +97,8 @@ impl Generator {
     }
 
     /// A generator for a script with users, whose permissions change all the time.
-    pub(crate) fn with_accounts(seed: u64, steps: usize) -> Self {
-        let mut generator = Self::new(seed, steps, Audience::Newest);
+    pub(crate) fn with_accounts(seed: u64, steps: usize, audience: Audience) -> Self {
+        let mut generator = Self::new(seed, steps, audience);
         generator.create_accounts();
         generator
     }

@@ -13,7 +13,7 @@
 //! differences with their reasons.
 //!
 //! `permissions.rs` has scripts that send every request as every kind of caller. `gateway.rs` sends
-//! requests to the JSON gateways.
+//! requests to the JSON gateways. `mixed.rs` runs generated scripts on clusters of both programs.
 //!
 //! `ETCDD_DIFFERENTIAL_SEEDS=<first>..<end>` selects other seeds, and `ETCDD_DIFFERENTIAL_STEPS`
 //! sets the length of the scripts. If there is a difference, the test shortens the script and
@@ -30,6 +30,7 @@ mod gateway;
 mod generator;
 mod known;
 mod large;
+mod mixed;
 mod permissions;
 mod route;
 mod script;
@@ -229,7 +230,8 @@ fn try_seed(seed: u64, steps: usize) -> Result<(), String> {
 
 fn try_accounts(seed: u64, steps: usize) -> Result<(), String> {
     let proof = if seed.is_multiple_of(2) { Proof::SimpleTokens } else { Proof::JsonWebTokens };
-    let (script, theirs) = invent(Generator::with_accounts(seed, steps), proof.flags());
+    let generator = Generator::with_accounts(seed, steps, Audience::Newest);
+    let (script, theirs) = invent(generator, proof.flags());
     let ours = Session::run(Server::under_test(), &script);
     let reference = Reference::Etcd37;
     let compared = reference.compare_answers(&script, &ours, &theirs);

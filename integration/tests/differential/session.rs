@@ -46,6 +46,8 @@ const FIRST_SAFE_TO_KILL: (u32, u32, u32) = (3, 5, 3);
 /// A running server, a connection to it, and the watch streams on it.
 pub(crate) struct Session {
     cluster: Cluster,
+    /// The member to which requests are sent.
+    position: usize,
     /// The proxy to which requests are sent, if they take that route.
     proxy: Option<Relay>,
     runtime: Runtime,
@@ -56,8 +58,6 @@ pub(crate) struct Session {
     streams: BTreeMap<u8, WatchStream>,
     calls: BTreeMap<u8, StartedCall>,
     addresses: Addresses,
-    /// Whether the server may be killed: see the table of known differences.
-    safe_to_kill: bool,
     /// The newest revision in any answer so far.
     revision: i64,
 }
@@ -74,6 +74,15 @@ impl Session {
         let certificates =
             flags.contains(&CLIENT_CERTIFICATES).then(|| Certificates::prepare(&mut cluster));
         cluster.start_all();
+        Self::connect_by(route, cluster, certificates)
+    }
+
+    /// Connects to the first member of a running cluster.
+    pub(crate) fn on(cluster: Cluster) -> Self {
+        Self::connect_by(Route::Direct, cluster, None)
+    }
+
+    fn connect_by(route: Route, cluster: Cluster, certificates: Option<Certificates>) -> Self {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a Tokio runtime can be created");
         let member = &cluster.members[0];
@@ -87,6 +96,7 @@ impl Session {
         let channel = connect(&runtime, url);
         Self {
             cluster,
+            position: 0,
             proxy,
             runtime,
             channel,
@@ -95,9 +105,22 @@ impl Session {
             streams: BTreeMap::new(),
             calls: BTreeMap::new(),
             addresses,
-            safe_to_kill: server.version >= FIRST_SAFE_TO_KILL,
             revision: 0,
         }
+    }
+
+    /// Sends further requests directly to another member. Callers keep their tokens.
+    pub(crate) fn turn_to(&mut self, position: usize) {
+        let member = &self.cluster.members[position];
+        self.addresses =
+            Addresses { client_url: member.client_url.clone(), peer_url: member.peer_url.clone() };
+        self.channel = connect(&self.runtime, &member.client_url);
+        self.position = position;
+    }
+
+    /// The program of the member to which requests are sent.
+    pub(crate) fn server(&self) -> &Server {
+        self.cluster.members[self.position].server()
     }
 
     /// Runs a whole script on a new server. Returns one answer per step. An additional answer at
@@ -229,8 +252,9 @@ impl Session {
     fn restart(&mut self) {
         self.streams.clear();
         self.calls.clear();
-        let member = &mut self.cluster.members[0];
-        if self.safe_to_kill {
+        let member = &mut self.cluster.members[self.position];
+        // See the table of known differences.
+        if member.server().version >= FIRST_SAFE_TO_KILL {
             member.kill();
         } else {
             member.terminate();

@@ -1,0 +1,194 @@
+//! Generated scripts run on a cluster of etcd and etcdd, through each member in turn. Afterwards
+//! all members must have the same revision, hash, leases and revision of users and roles.
+//!
+//! `ETCDD_MIXED=all` selects more seeds and every version of etcd. That needs `integration/setup
+//! migration`.
+
+use std::env;
+
+use integration::{Cluster, PATIENCE, Server, Tools, eventually};
+use prost::Message;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{
+    AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse,
+    AuthUserChangePasswordRequest, HashKvRequest, HashKvResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+};
+
+use crate::generator::{Audience, Generator};
+use crate::permissions::Proof;
+use crate::script::Step;
+use crate::session::Session;
+
+const MEMBERS: usize = 3;
+
+/// The number of steps that are sent through one member before the next one has its turn.
+const STEPS_PER_TURN: usize = 40;
+
+/// The releases, the end of the seeds and the number of steps: by default, and of a full run.
+const USUAL: (&[&str], u64, usize) = (&["3.6"], 1, 400);
+const ALL: (&[&str], u64, usize) = (&["3.7", "3.6", "3.5", "3.4.23"], 6, 1_000);
+
+/// Whether a script has users.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Kind {
+    Plain,
+    WithAccounts,
+}
+
+/// What all members must agree on.
+#[derive(Debug, Eq, PartialEq)]
+struct State {
+    revision: i64,
+    hash: u32,
+    compact_revision: i64,
+    leases: Vec<i64>,
+    /// `None` in a script without users.
+    auth_revision: Option<u64>,
+}
+
+#[test]
+fn generated_scripts_leave_equal_states() {
+    run_all(Kind::Plain);
+}
+
+#[test]
+fn generated_scripts_with_accounts_leave_equal_states() {
+    run_all(Kind::WithAccounts);
+}
+
+fn run_all(kind: Kind) {
+    let is_full = env::var_os("ETCDD_MIXED").is_some_and(|value| value == "all");
+    let (releases, seeds, steps) = if is_full { ALL } else { USUAL };
+    for release in releases {
+        let etcd = Server::at(Tools::installed().etcd(release));
+        // A cluster with etcd 3.4 cannot have authentication while it is open.
+        if kind == Kind::Plain || etcd.version >= (3, 5, 0) {
+            for seed in crate::seeds_or(0..seeds) {
+                run(&etcd, kind, seed, crate::steps_or(steps));
+            }
+        }
+    }
+}
+
+fn run(etcd: &Server, kind: Kind, seed: u64, steps: usize) {
+    let name = format!("etcd {}, {kind:?}, seed {seed}", etcd.minor_version());
+    println!("{name}");
+    let audience = if etcd.version >= (3, 7, 0) { Audience::Newest } else { Audience::All };
+    let mut generator = match kind {
+        Kind::Plain => Generator::new(seed, steps, audience),
+        Kind::WithAccounts => Generator::with_accounts(seed, steps, audience),
+    };
+    let mut session = Session::on(start(etcd, kind, seed));
+    let (mut count, mut revision) = (0_usize, 0_i64);
+    while let Some(step) = generator.next_step() {
+        let Some(step) = adapt(step, etcd, session.server(), kind) else { continue };
+        let answer = session.answer(&step, None);
+        generator.observe(&step, &answer);
+        if answer.revision() > revision {
+            revision = answer.revision();
+            println!("revision {revision} after step {count}: {:.150}", step.to_string());
+        }
+        count += 1;
+        if count.is_multiple_of(STEPS_PER_TURN) {
+            session.turn_to(count / STEPS_PER_TURN % MEMBERS);
+        }
+    }
+    assert!(revision > 1, "{name}: no write has succeeded");
+    // A compaction can be unfinished, and a short lease can expire between two reads.
+    eventually(PATIENCE, &format!("{name}: equal states"), || {
+        let states = (0..MEMBERS).map(|position| state(&mut session, position, kind));
+        let states = states.collect::<Result<Vec<State>, String>>()?;
+        let fits = |state: &State| *state == states[0] && state.revision >= revision;
+        if states.iter().all(fits) { Ok(()) } else { Err(format!("{states:#?}")) }
+    });
+}
+
+/// Starts a cluster whose first member runs etcd, and whose second one runs etcdd. The seed chooses
+/// the third member's program, the tokens, and the first leader.
+fn start(etcd: &Server, kind: Kind, seed: u64) -> Cluster {
+    let has_web_tokens = kind == Kind::WithAccounts && seed % 3 == 2;
+    let tokens = if has_web_tokens { Proof::JsonWebTokens } else { Proof::SimpleTokens }.flags();
+    let flags: Vec<&str> = tokens.iter().map(String::as_str).chain(["--bcrypt-cost=4"]).collect();
+    let mut cluster = Cluster::prepare(etcd, MEMBERS, &flags);
+    cluster.start_etcd();
+    let moved = if seed % 4 < 2 { 1..2 } else { 1..MEMBERS };
+    cluster.members[moved].iter_mut().for_each(|member| member.restart_as(Server::under_test()));
+    cluster.make_leader(usize::from(seed.is_multiple_of(2) == (kind == Kind::Plain)));
+    cluster
+}
+
+/// The step as it is sent through a member that runs `through`; `None` if it is left out. This
+/// removes the cases in which members of etcd differ from each other, or crash.
+fn adapt(step: Step, etcd: &Server, through: &Server, kind: Kind) -> Option<Step> {
+    let has_accounts = kind == Kind::WithAccounts;
+    // Watchers change no state.
+    let is_watch = matches!(step, Step::Watch { .. } | Step::Settle { .. });
+    // The comparison at the end needs root.
+    let locks_out = step.calls("Auth.UserChangePassword")
+        && step.request::<AuthUserChangePasswordRequest>().name == "root";
+    // During an alarm, 3.5 checks no permissions, and 3.4 applies nested puts.
+    let alarms_differ = etcd.version < (3, 5, 0) || etcd.version < (3, 6, 0) && has_accounts;
+    let crashes = through.version < (3, 5, 0) && has_invalid_sort(&step);
+    if is_watch || locks_out || crashes || alarms_differ && step.calls("Maintenance.Alarm") {
+        return None;
+    }
+    if through.version >= (3, 7, 0) || !step.calls("KV.Txn") {
+        return Some(step);
+    }
+    // Up to 3.6, only the member that answers a transaction checks its outermost ranges.
+    let cannot_fail = |operation: &RequestOp| match &operation.request {
+        Some(Request::RequestRange(range)) => range.revision <= 0 && !has_accounts,
+        _ => true,
+    };
+    let mut txn: TxnRequest = step.request();
+    txn.success.retain(cannot_fail);
+    txn.failure.retain(cannot_fail);
+    Some(Step::call("KV.Txn", &txn))
+}
+
+/// Whether a sort order or a sort target has no name, and is therefore printed as a number.
+fn has_invalid_sort(step: &Step) -> bool {
+    let text = step.to_string();
+    ["sort_order:", "sort_target:"].iter().any(|field| {
+        let mut values = text.split(field).skip(1);
+        values.any(|value| !value.starts_with(|first: char| first.is_ascii_uppercase()))
+    })
+}
+
+/// Reads the state of a member, after it has applied all committed entries.
+fn state(session: &mut Session, position: usize, kind: Kind) -> Result<State, String> {
+    session.turn_to(position);
+    let read = RangeRequest { key: "a".into(), ..RangeRequest::default() };
+    ask::<RangeResponse>(session, "KV.Range", &read)?;
+    let alarms: AlarmResponse = ask(session, "Maintenance.Alarm", &AlarmRequest::default())?;
+    if !alarms.alarms.is_empty() {
+        return Err(format!("member {position} reports {alarms:?}"));
+    }
+    let hash: HashKvResponse = ask(session, "Maintenance.HashKV", &HashKvRequest::default())?;
+    let listed: LeaseLeasesResponse =
+        ask(session, "Lease.LeaseLeases", &LeaseLeasesRequest::default())?;
+    let mut leases: Vec<i64> = listed.leases.iter().map(|lease| lease.id).collect();
+    leases.sort_unstable();
+    let status = (kind == Kind::WithAccounts).then(|| {
+        ask::<AuthStatusResponse>(session, "Auth.AuthStatus", &AuthStatusRequest::default())
+    });
+    Ok(State {
+        revision: hash.header.map_or(0, |header| header.revision),
+        hash: hash.hash,
+        compact_revision: hash.compact_revision,
+        leases,
+        auth_revision: status.transpose()?.map(|status| status.auth_revision),
+    })
+}
+
+fn ask<T: Message + Default>(
+    session: &mut Session,
+    method: &str,
+    request: &impl Message,
+) -> Result<T, String> {
+    let answer = session.answer(&Step::call(method, request), None);
+    let failure = || format!("{method} through {}: {answer}", session.server().path.display());
+    let message = answer.messages.first().ok_or_else(failure)?;
+    message.transcode_to().map_err(|error| error.to_string())
+}
