@@ -63,6 +63,13 @@ impl Kubelet {
         self.spawn(component, words.into_iter().chain(command));
     }
 
+    /// Replaces a text in a component's manifest.
+    pub(crate) fn edit_manifest(&self, component: &str, former: &str, new: &str) {
+        let text = self.node.read(&manifest(component));
+        assert!(text.contains(former), "{text}");
+        self.node.write(&manifest(component), text.replace(former, new));
+    }
+
     /// Starts a program as a pod, without a manifest.
     pub(crate) fn spawn<'a>(
         &mut self,

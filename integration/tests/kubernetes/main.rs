@@ -1,11 +1,12 @@
 //! The steps of `docs/kubernetes.md`, with the real `kubeadm` and `kube-apiserver` on three nodes,
-//! and an API server behind the gRPC proxy.
+//! a migration from etcd node by node, and an API server behind the gRPC proxy.
 //!
 //! Each node has its own network and mount namespaces, and reaches only the other nodes. The test
 //! takes the place of the kubelet: it runs the commands of kubeadm's manifests. It needs root, and
 //! the programs of `integration/setup kubernetes`.
 
 mod kubelet;
+mod migration;
 mod node;
 mod proxy;
 mod steps;
@@ -14,7 +15,7 @@ use steps::ControlPlane;
 
 #[test]
 fn a_stacked_control_plane_goes_through_its_whole_life() {
-    let mut plane = ControlPlane::init();
+    let mut plane = ControlPlane::init(None);
     plane.join(1);
     plane.join(2);
     plane.write_and_watch(1, 2);

@@ -13,12 +13,12 @@ use crate::node::{Network, Node, STEP_TIMEOUT, finish};
 /// The folder of kubeadm's certificates for etcd.
 pub(crate) const PKI: &str = "/etc/kubernetes/pki/etcd";
 
-const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
 
 /// The tags of two releases of the image, and an image of etcd itself.
-const TAG: &str = "3.7.1-1";
+pub(crate) const TAG: &str = "3.7.1-1";
 const NEXT_TAG: &str = "3.7.1-2";
-const ETCD_IMAGE: &str = "localhost/genuine/etcd:3.6.5-0";
+pub(crate) const ETCD_IMAGE: &str = "localhost/genuine/etcd:3.6.5-0";
 
 const CONFIG: &str = "/etc/kubeadm.yaml";
 const API_VERSION: &str = "kubeadm.k8s.io/v1beta4";
@@ -37,7 +37,9 @@ const SHARED_FILES: [&str; 9] = [
 ];
 
 pub(crate) struct ControlPlane {
-    kubelets: Vec<Kubelet>,
+    pub(crate) kubelets: Vec<Kubelet>,
+    /// The image with which new members start, if it is not the one that kubeadm has written.
+    first_image: Option<&'static str>,
     /// The names of the config maps that the cluster must have.
     written: Vec<&'static str>,
     _network: Network,
@@ -51,7 +53,13 @@ impl ControlPlane {
         let network = Network::new();
         let nodes = (1..=nodes).map(|number| network.node(number, folder.path()));
         let kubelets = nodes.map(Kubelet::new).collect();
-        let plane = Self { kubelets, written: Vec::new(), _network: network, _folder: folder };
+        let plane = Self {
+            kubelets,
+            first_image: None,
+            written: Vec::new(),
+            _network: network,
+            _folder: folder,
+        };
         plane.configure(TAG);
         let first = plane.node(0);
         let images = first.run(&format!("kubeadm config images list --config={CONFIG}"));
@@ -65,9 +73,12 @@ impl ControlPlane {
         plane
     }
 
-    /// Creates the nodes, and runs the phases of `kubeadm init` that need no kubelet.
-    pub(crate) fn init() -> Self {
+    /// Creates the nodes, and runs the phases of `kubeadm init` that need no kubelet. Members
+    /// start with this image, if one is given.
+    pub(crate) fn init(first_image: Option<&'static str>) -> Self {
         let mut plane = Self::prepare(NODES);
+        plane.first_image = first_image;
+        plane.set_first_image(0);
         let first = plane.first();
         for component in [ETCD, API_SERVER] {
             first.start(component);
@@ -100,6 +111,7 @@ impl ControlPlane {
         node.run(&format!("kubeadm join phase control-plane-prepare all --config={CONFIG}"));
         let joining = node.spawn(["kubeadm", "join", "phase", "etcd-join", "--config", CONFIG]);
         self.wait_for_image(position, TAG);
+        self.set_first_image(position);
         let kubelet = &mut self.kubelets[position];
         kubelet.start(ETCD);
         finish(joining).expect("kubeadm adds the member");
@@ -238,11 +250,7 @@ impl ControlPlane {
 
     /// Replaces a text in a component's manifest, on every node.
     pub(crate) fn edit_manifests(&self, component: &str, former: &str, new: &str) {
-        for node in self.nodes() {
-            let text = node.read(&manifest(component));
-            assert!(text.contains(former), "{text}");
-            node.write(&manifest(component), text.replace(former, new));
-        }
+        self.kubelets.iter().for_each(|kubelet| kubelet.edit_manifest(component, former, new));
     }
 
     /// The answer of the first node's member to a command of `etcdctl`.
@@ -284,6 +292,12 @@ impl ControlPlane {
         node.write(CONFIG, format!("---\n{init}\n---\n{cluster}\n"));
     }
 
+    fn set_first_image(&self, position: usize) {
+        if let Some(image) = self.first_image {
+            self.kubelets[position].edit_manifest(ETCD, &format!("{REPOSITORY}/etcd:{TAG}"), image);
+        }
+    }
+
     /// Stores another tag in the cluster's configuration.
     fn upload(&self, tag: &str) {
         self.configure(tag);
@@ -315,7 +329,7 @@ impl ControlPlane {
 
     /// Creates a config map through a node's API server. An attempt can time out during an
     /// election, and still take effect.
-    fn write(&mut self, position: usize, name: &'static str) {
+    pub(crate) fn write(&mut self, position: usize, name: &'static str) {
         let node = self.node(position);
         let create = node.kubectl(&format!("create configmap {name}"));
         eventually(STEP_TIMEOUT, &create, || match node.attempt(&create) {
@@ -327,7 +341,7 @@ impl ControlPlane {
     }
 
     /// Checks that each API server lists exactly the config maps that were written.
-    fn check(&self) {
+    pub(crate) fn check(&self) {
         let mut written = self.written.clone();
         written.sort_unstable();
         for node in self.nodes() {
@@ -356,7 +370,7 @@ fn registration(node: &Node) -> Value {
 }
 
 /// The command line of our `etcdctl` for a node's own member, with kubeadm's certificates.
-fn etcdctl(arguments: &str) -> String {
+pub(crate) fn etcdctl(arguments: &str) -> String {
     let program = Server::under_test().beside("etcdctl");
     format!(
         "{} --endpoints=https://127.0.0.1:2379 --cacert={PKI}/ca.crt \
@@ -365,6 +379,6 @@ fn etcdctl(arguments: &str) -> String {
     )
 }
 
-fn etcdutl(arguments: &str) -> String {
+pub(crate) fn etcdutl(arguments: &str) -> String {
     format!("{} {arguments}", Server::under_test().beside("etcdutl").display())
 }
