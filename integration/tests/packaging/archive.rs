@@ -43,6 +43,7 @@ const CONTENTS: [&str; 44] = [
     "docs/inspecting.md",
     "docs/install.md",
     "docs/kubernetes.md",
+    "docs/migration.md",
     "docs/operations.md",
     "docs/performance.md",
     "docs/proxy.md",

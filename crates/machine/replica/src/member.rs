@@ -69,7 +69,7 @@ impl<M: BasicMachine> Replica<M> {
             Box::new(consensus),
         );
         if let Some(position) = machine.floor() {
-            node.handle(clock.now(), node::Event::Floor { position });
+            node.handle(clock.now(), Event::Floor { position });
         }
         let shared = Arc::new(Shared {
             clock,

@@ -17,8 +17,7 @@ use tls::{Acceptor, Settings};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use transport::{
-    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Standing, Transport,
-    UnreadableSnapshot,
+    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Standing, UnreadableSnapshot,
 };
 use transport_etcd::Etcd;
 use units::{ClusterId, NodeId};
