@@ -51,7 +51,8 @@ impl Owner {
         }
         let has_our_data = PartNames::is_noted(&member) || member.join("lsm").exists();
         let is_etcds = || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
-        let is_leaving = || member.join(LEAVING).join(COMMITTED).exists();
+        // If root has begun the conversion, the member's user cannot look into that folder.
+        let is_leaving = || member.join(LEAVING).join(COMMITTED).try_exists().unwrap_or(true);
         Ok(match Db::of(&member)? {
             Db::Other if has_our_data => Self::Both,
             Db::Other => Self::Etcd,

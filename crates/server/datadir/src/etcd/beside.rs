@@ -39,6 +39,11 @@ pub(super) const KEPT_ENTRIES: u64 = 5000;
 const NOT_STORED: &str = "only etcd can apply it, and it is not in the database yet; start this \
     member with etcd, write any key with the v3 API, and stop it with SIGTERM";
 
+/// Why a directory is not converted if etcd has applied the entry of `etcdctl migrate finish`. etcd
+/// applies that entry without effect, and all later ones by the rules of an open cluster.
+const CLOSED: &str = "it has closed the cluster while this member ran etcd; remove this member, \
+    and add it again with etcdd and an empty directory";
+
 /// The conversion of one member of a running cluster.
 pub(super) struct OpenImport<'a> {
     /// The data directory, for errors.
@@ -150,10 +155,15 @@ impl OpenImport<'_> {
 
     fn apply_committed(&self, machine: &mut Machine) -> Result<(), Error> {
         let EtcdFiles { opened, stored, position, log, .. } = &self.files;
-        log::each_entry(opened, position.index, &mut |entry| {
+        log::each_entry(opened, opened.marker.position.index, &mut |entry| {
             if entry.index <= *stored {
-                let rest = entries::of_etcd(entry, *stored, &machine.published().auth, log)?;
-                machine.apply(Time::default(), &[rest])?;
+                if entries::closes_cluster(&entry, &machine.published().members) {
+                    return Err(entries::failed(&entry, log, CLOSED));
+                }
+                if entry.index > position.index {
+                    let rest = entries::of_etcd(entry, *stored, &machine.published().auth, log)?;
+                    machine.apply(Time::default(), &[rest])?;
+                }
             } else if entry.index <= opened.hard_state.commit {
                 let applied = machine.apply(Time::default(), std::slice::from_ref(&entry))?;
                 // Older patches of etcd apply such an entry, and newer ones refuse it.

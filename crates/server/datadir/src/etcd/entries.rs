@@ -10,7 +10,7 @@ use prost::Message;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 use state::auth::ROOT;
-use state::{Auth, Command, Level, Published, Version};
+use state::{Auth, Command, Level, Members, Published, Version};
 use units::{Entry, EntryKind, Index};
 
 use super::snap;
@@ -82,6 +82,20 @@ pub(super) fn stops_member(entry: &Entry, version: Version, log: &Path) -> Resul
     Ok(V2Request::of(entry).is_some_and(|request| request.may_create())
         || password(&command).is_some_and(|(plain, _)| !plain.is_empty())
         || (command.auth_enable.is_some() && version < FIRST_WITH_HASHES))
+}
+
+/// The command of an entry that closes or opens the cluster.
+pub(super) fn transition(entry: &Entry) -> Option<Command> {
+    let data = (entry.kind == EntryKind::Normal).then(|| entry.data.clone())?;
+    state::decode(data).ok().filter(|command| state::open::transition(command).is_some())
+}
+
+/// Whether the entry closes an open cluster that has these members.
+pub(super) fn closes_cluster(entry: &Entry, members: &Members) -> bool {
+    transition(entry).is_some_and(|command| {
+        let finish = state::open::finish(members);
+        command.id == finish.id && command.alarm == finish.alarm
+    })
 }
 
 /// Translates an entry of etcdd for every etcd from 3.4 on.

@@ -164,7 +164,7 @@ impl<'a> Departure<'a> {
             )));
         }
         log::each_entry(&self.opened, self.published.applied.index, &mut |entry| {
-            if !is_transition(&entry) {
+            if entries::transition(&entry).is_none() {
                 return Ok(());
             }
             let why = "it closes or opens the cluster, and is not applied yet; start this member \
@@ -219,7 +219,7 @@ fn apply_committed(opened: &Opened, backend: &Arc<dyn Backend>) -> Result<Arc<Pu
     check_fit(opened, machine.published())?;
     let (commit, mut last_transition) = (opened.hard_state.commit, Index(0));
     log::each_entry(opened, machine.published().applied.index, &mut |entry| {
-        if entry.index <= commit && is_transition(&entry) {
+        if entry.index <= commit && entries::transition(&entry).is_some() {
             last_transition = entry.index;
         }
         Ok(())
@@ -245,13 +245,6 @@ fn apply_up_to(opened: &Opened, machine: &mut Machine, last: Index) -> Result<()
         machine.apply(Time::default(), &chunk)?;
         Ok(())
     })
-}
-
-/// Whether the entry closes or opens the cluster.
-fn is_transition(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Normal
-        && state::decode(entry.data.clone())
-            .is_ok_and(|command| state::open::transition(&command).is_some())
 }
 
 /// Fails if the state has data of the v2 API, or if an entry after it may create some.

@@ -59,6 +59,12 @@ fn v2(method: &str, path: &'static str, value: &'static str) -> Bytes {
     request.encode_to_vec().into()
 }
 
+/// The entry that closes a cluster with these members.
+fn finish(ids: &[u64]) -> Bytes {
+    let current = ids.iter().map(|id| (NodeId(*id), member(*id))).collect();
+    state::encode(&state::open::finish(&Members { current, ..Members::default() }))
+}
+
 fn enable_auth() -> Vec<Bytes> {
     let root = || "root".to_owned();
     vec![
@@ -109,8 +115,10 @@ impl Fixture {
         let mut machine = machine::open(&backend, 1).unwrap();
         let mut applied = entries[..stored].to_vec();
         for entry in &mut applied {
-            // The database does not contain the keys of the v2 API.
-            if V2Request::of(entry).is_some_and(|request| request.may_create()) {
+            // The database does not contain the keys of the v2 API, and etcd closes no cluster.
+            if V2Request::of(entry).is_some_and(|request| request.may_create())
+                || super::entries::transition(entry).is_some()
+            {
                 entry.data = Bytes::new();
             }
         }
@@ -314,13 +322,8 @@ fn deleted_keys_of_the_v2_api_prevent_nothing() {
 
 #[test]
 fn a_closed_or_closing_cluster_is_not_converted_in_place() {
-    let members = Members {
-        current: [1, 2, 3].map(|id| (NodeId(id), member(id))).into(),
-        ..Members::default()
-    };
-    let finish = [state::encode(&state::open::finish(&members))];
     for (others, expected) in [(Others::Stopped, "migrate reopen"), (RUNNING, "not applied yet")] {
-        let fixture = Fixture::new([&[version(5)], &[], &finish]);
+        let fixture = Fixture::new([&[version(5)], &[], &[finish(&[1, 2, 3])]]);
         fixture.adopt(Ok(others)).unwrap();
         let converted = fixture.conversion().to_etcd_in_place(&Parts::compiled_in(), &mut |_| {});
         let error = converted.unwrap_err().to_string();
@@ -328,6 +331,33 @@ fn a_closed_or_closing_cluster_is_not_converted_in_place() {
         assert!(!fixture.root.join("member").join(LEAVING).exists());
         fixture.published().unwrap();
     }
+}
+
+#[test]
+fn a_member_does_not_stay_open_after_the_entry_that_has_closed_its_cluster() {
+    // The members come from the log before etcd 3.6, and from the database afterwards.
+    for minor in [5, 6] {
+        let fixture = Fixture::new([&[version(minor), finish(&[1, 2, 3]), put("a")], &[], &[]]);
+        let error = fixture.adopt(Ok(RUNNING)).unwrap_err().to_string();
+        assert!(error.contains("entry 5 ") && error.contains("has closed the cluster"), "{error}");
+        assert_eq!(Owner::of(&fixture.root), Ok(Owner::Etcd));
+
+        // All members have refused the first entry, and the database lacks the second one.
+        let fixture =
+            Fixture::new([&[version(minor), finish(&[1, 2])], &[finish(&[1, 2, 3])], &[]]);
+        fixture.adopt(Ok(RUNNING)).unwrap();
+        let published = fixture.published().unwrap();
+        assert_eq!((published.level, published.open_version()), (Level::MIGRATION, None));
+    }
+}
+
+#[test]
+fn a_conversion_for_etcd_that_cannot_be_examined_counts_as_committed() {
+    let fixture = Fixture::usual();
+    fixture.adopt(Ok(RUNNING)).unwrap();
+    // Permissions would not stop root. A file in the place of the folder causes an error, too.
+    fs::write(fixture.root.join("member").join(LEAVING), "").unwrap();
+    assert_eq!(Owner::of(&fixture.root), Ok(Owner::Leaving));
 }
 
 #[test]
