@@ -18,7 +18,11 @@ To save the data of a stopped member, or of a copy of its directory:
 To save the data of a running member:
     etcdctl snapshot save FILE
 
-To return to etcd, stop all members, and start etcd on the directories that this command writes:
+To return this member to etcd while the others serve, stop it and convert its directory in place.
+If `etcdctl migrate status` shows a closed cluster, run `etcdctl migrate reopen` before that.
+    etcdutl convert --to etcd --data-dir DIRECTORY
+
+Or stop all members, and start etcd on the directories that this command writes:
     etcdutl convert --to etcd --data-dir DIRECTORY --output-dir NEW
 
 Use the etcdutl that comes with etcdd.
