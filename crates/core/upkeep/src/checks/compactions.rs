@@ -2,21 +2,25 @@
 //!
 //! A round compares the compactions after the last verified one, the newest first, until one
 //! differs or is the same on all members.
+//!
+//! etcd gives no samples, so in an open cluster it is asked for `HashKV` at the compacted revision.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
-use state::Members;
+use state::{Members, Refusal};
 use tracing::{info, warn};
-use units::Revision;
+use units::{NodeId, Revision};
 
 use super::raising::Raising;
-use super::verdict::{Content, Contents, Moment, differing, hashes};
+use super::verdict::{Content, Contents, Moment, differing, hashes, take_etcd};
 use crate::effect::{Task, TaskId};
+use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
 use crate::io::Io;
-use crate::question::{Question, Sample};
-use crate::survey::Survey;
+use crate::question::{Answer, Hashed, Question, Sample};
+use crate::request_error::RequestError;
+use crate::survey::{Answers, Survey};
 
 /// How many hashes of compactions a member keeps. The oldest one is dropped first. etcd's number.
 pub const COMPACTION_HASHES_MAX: usize = 10;
@@ -39,6 +43,7 @@ enum Phase {
     /// The newest compaction below this revision is compared next.
     ReadingState(Revision, TaskId),
     Hashing(Revision, Moment, Arc<Members>, Survey),
+    AskingEtcd(Revision, Moment, Arc<Members>, Contents, Survey),
     Raising(Raising),
 }
 
@@ -75,18 +80,22 @@ impl CompactionChecks {
                 })
             }
             Phase::Hashing(at, before, members, survey) => {
-                let hashes = hashes(io.node, at.0, survey.wait(io)?).into_iter();
+                let mut answers = survey.wait(io)?;
+                let survey =
+                    Survey::begin(io, take_etcd(facts, &mut answers), Question::Hash(at.0));
+                let hashes = hashes(io.node, at.0, answers).into_iter();
                 let contents: Contents = hashes.map(|(id, one)| (id, Content::of(one))).collect();
+                Some(Phase::AskingEtcd(*at, *before, Arc::clone(members), contents, survey))
+            }
+            Phase::AskingEtcd(at, before, members, contents, survey) => {
+                let answers = survey.wait(io)?;
+                let (contents, lacking) = with_etcd(contents.clone(), io.node, *at, answers);
                 let (named, peers) = (differing(&contents, members), contents.len().max(1) - 1);
                 if !named.is_empty() {
                     let message = "Detected compaction hash mismatch";
                     Some(Phase::Raising(Raising::new(*before, (contents, named), message)))
-                } else if contents.len() == members.current.len() {
-                    info!(
-                        "number-of-peers-checked" = peers,
-                        "revision" = at.0,
-                        "successfully checked hash on whole cluster"
-                    );
+                } else if contents.len() + lacking == members.current.len() {
+                    log_equal(*at, peers, lacking);
                     self.unverified.retain(|revision| revision > at);
                     None
                 } else {
@@ -108,5 +117,54 @@ impl CompactionChecks {
         }
         self.phase = next.unwrap_or_default();
         Some(())
+    }
+}
+
+/// Adds the answers of etcd to the samples. Also returns how many of its members lack the hash of
+/// this compaction: etcd forgets it when it restarts, and older releases keep none.
+fn with_etcd(
+    mut contents: Contents,
+    node: NodeId,
+    at: Revision,
+    mut answers: Answers,
+) -> (Contents, usize) {
+    let (own, asked) = (contents.get(&node).map(|own| own.compacted), answers.len());
+    answers.retain(|_, answer| match answer {
+        Ok(Answer::Hashed(hashed)) => Some(hashed.compacted) == own,
+        Err(TaskError::Request(RequestError::Refused(Refusal::Compacted))) => false,
+        _ => true,
+    });
+    let lacking = asked - answers.len();
+    for (id, hashed) in hashes(node, at.0, answers) {
+        // Before 3.6, etcd does not name the revision.
+        contents.insert(id, Content::of(Hashed { revision: at.0, ..hashed }));
+    }
+    (contents, lacking)
+}
+
+fn log_equal(at: Revision, peers: usize, lacking: usize) {
+    let checked = if lacking == 0 { "whole cluster" } else { "all members that have it" };
+    info!(
+        "number-of-peers-checked" = peers,
+        "revision" = at.0,
+        "successfully checked hash on {checked}"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn etcd_counts_only_if_it_has_the_hash_of_the_compaction() {
+        let own = Hashed { hash: 1, revision: 10, compacted: 3, newest: 12 };
+        let answer = |compacted| Ok(Answer::Hashed(Hashed { revision: 0, compacted, ..own }));
+        let refused = |refusal| Err(TaskError::Request(RequestError::Refused(refusal)));
+        let answers =
+            [answer(3), answer(10), refused(Refusal::Compacted), refused(Refusal::Future)];
+        let answers: Answers = (2..).map(NodeId).zip(answers).collect();
+        let of = |id| (NodeId(id), Content::of(own));
+        let found = with_etcd(Contents::from([of(1)]), NodeId(1), Revision(10), answers);
+        assert_eq!(found, (Contents::from([of(1), of(2)]), 2));
     }
 }

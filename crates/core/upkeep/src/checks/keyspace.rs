@@ -10,11 +10,10 @@ use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use state::Members;
 use tracing::{info, warn};
-use transport::CallError;
 use units::{NodeId, planted};
 
 use super::raising::Raising;
-use super::verdict::{Moment, UNKNOWN, comparable, evaluate, hashes};
+use super::verdict::{Moment, UNKNOWN, comparable, evaluate, hashes, take_etcd};
 use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
@@ -195,13 +194,7 @@ impl Comparison {
                 }),
                 Self::Hashing(round, survey) => {
                     let (mut answers, revision) = (survey.wait(io)?, round.before.revision);
-                    let mut silent = Vec::new();
-                    answers.retain(|id, answer| {
-                        let is_etcd = facts.is_open()
-                            && matches!(answer, Err(TaskError::Call(CallError::NoAnswer)));
-                        silent.extend(is_etcd.then_some(*id));
-                        !is_etcd
-                    });
+                    let silent = take_etcd(facts, &mut answers);
                     round.hashes = hashes(io.node, revision, answers);
                     let survey = Survey::begin(io, silent, Question::Hash(revision));
                     Ok(Self::AskingEtcd(round.clone(), survey))

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use state::Members;
 use tracing::warn;
+use transport::CallError;
 use units::{NodeId, planted};
 
 use crate::error::TaskError;
@@ -79,6 +80,18 @@ pub(super) fn hashes(node: NodeId, revision: i64, answers: Answers) -> Vec<(Node
         None
     };
     answers.into_iter().filter_map(hash).collect()
+}
+
+/// Removes the members that give no samples because they run etcd, and returns them.
+pub(super) fn take_etcd(facts: &Facts, answers: &mut Answers) -> Vec<NodeId> {
+    let mut taken = Vec::new();
+    answers.retain(|id, answer| {
+        let is_etcd =
+            facts.is_open() && matches!(answer, Err(TaskError::Call(CallError::NoAnswer)));
+        taken.extend(is_etcd.then_some(*id));
+        !is_etcd
+    });
+    taken
 }
 
 /// The answers to `HashKV` that can be compared with the samples between these two moments.
