@@ -66,6 +66,8 @@ pub(crate) struct Work<'a> {
     pub(crate) floor: Option<Position>,
     /// See [`Applied`](crate::Applied::doubts).
     pub(crate) doubts: Vec<Doubt>,
+    /// An active alarm that etcd 3.4 and 3.5 ignore until they restart.
+    pub(crate) ignored_alarm: &'a mut Option<AlarmType>,
     /// The events for watchers.
     pub(crate) events: Vec<Arc<Changes>>,
     /// The revision of the last compaction in the group.
@@ -252,11 +254,15 @@ pub(crate) fn gate(alarms: &Alarms, command: &Command) -> Result<(), Refusal> {
     if touches_keys && alarms.any(AlarmType::Corrupt) {
         return Err(Refusal::Corrupt);
     }
-    let takes_space = command.put.is_some()
-        || command.txn.as_ref().is_some_and(|txn| txn_cost(txn) > 0)
-        || command.lease_grant.is_some();
-    if takes_space && alarms.any(AlarmType::Nospace) {
+    if takes_space(command) && alarms.any(AlarmType::Nospace) {
         return Err(Refusal::NoSpace);
     }
     Ok(())
+}
+
+/// Whether the alarm NOSPACE forbids the command.
+pub(crate) fn takes_space(command: &Command) -> bool {
+    command.put.is_some()
+        || command.txn.as_ref().is_some_and(|txn| txn_cost(txn) > 0)
+        || command.lease_grant.is_some()
 }

@@ -70,6 +70,8 @@ pub struct Machine {
     pub(crate) lessor: Lessor,
     published: Arc<Published>,
     writers: Writers,
+    /// An active alarm that etcd 3.4 and 3.5 ignore. It only decides about a [`Doubt`].
+    ignored_alarm: Option<AlarmType>,
     /// The cache of heads for the next group. A running group takes it, so it is lost if the group
     /// fails.
     heads: Heads,
@@ -200,6 +202,7 @@ impl Machine {
             lessor,
             published,
             writers,
+            ignored_alarm: None,
             heads,
             compaction,
             compactor,
@@ -388,7 +391,14 @@ impl<'a> Work<'a> {
     /// The state before the first entry of a group.
     fn new(machine: &'a mut Machine, group: Group, now: Time) -> Self {
         let Machine {
-            backend, config, batch_bytes_max, lessor, published: former, writers, ..
+            backend,
+            config,
+            batch_bytes_max,
+            lessor,
+            published: former,
+            writers,
+            ignored_alarm,
+            ..
         } = machine;
         Self {
             group,
@@ -415,6 +425,7 @@ impl<'a> Work<'a> {
             open_version: former.open_version,
             floor: former.floor,
             doubts: Vec::new(),
+            ignored_alarm,
             events: Vec::new(),
             compacted: None,
             compacted_before: None,

@@ -14,6 +14,9 @@ const NEVER: u16 = u16::MAX;
 pub enum ApplyRule {
     /// A permission with an invalid range cannot be granted.
     GrantedRanges,
+    /// Permissions are checked in nested transactions. A release without this rule also lacks
+    /// [`PermissionsInTransactions`](Self::PermissionsInTransactions).
+    NestedPermissions,
     /// A put in a nested transaction is refused during the alarm NOSPACE.
     NestedPutsNeedSpace,
     /// Permissions are checked while an alarm is active.
@@ -21,6 +24,8 @@ pub enum ApplyRule {
     /// Permissions are checked in nested transactions, and for `prev_kv` and the leases of puts in
     /// transactions.
     PermissionsInTransactions,
+    /// Each of the alarms NOSPACE and CORRUPT stays in force when the other one begins or ends.
+    SeparateAlarms,
 }
 
 impl ApplyRule {
@@ -36,8 +41,9 @@ impl ApplyRule {
         // The patch numbers for 3.4, 3.5, 3.6 and 3.7.
         let patches = match self {
             Self::GrantedRanges => [25, 8, 0, 0],
+            Self::NestedPermissions => [42, 28, 9, 0],
             Self::NestedPutsNeedSpace => [NEVER, 33, 14, 1],
-            Self::PermissionsDuringAlarms => [NEVER, NEVER, 0, 0],
+            Self::PermissionsDuringAlarms | Self::SeparateAlarms => [NEVER, NEVER, 0, 0],
             Self::PermissionsInTransactions => [44, 30, 11, 0],
         };
         let patch = match (major, minor) {
@@ -54,9 +60,11 @@ impl fmt::Display for ApplyRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::GrantedRanges => "grants permissions with invalid ranges",
+            Self::NestedPermissions => "checks no permissions in nested transactions",
             Self::NestedPutsNeedSpace => "applies nested puts during the alarm NOSPACE",
             Self::PermissionsDuringAlarms => "checks no permissions during an alarm",
             Self::PermissionsInTransactions => "does not check all permissions in transactions",
+            Self::SeparateAlarms => "ignores an alarm when another one begins or ends",
         })
     }
 }
@@ -74,6 +82,8 @@ mod tests {
         for release in [[2, 9, 0], [3, 3, 99], [3, 5, 29], [3, 6, 10]] {
             assert!(!rule.is_in(release), "{release:?}");
         }
+        let nested = ApplyRule::NestedPermissions;
+        assert!(nested.is_in([3, 5, 28]) && nested.is_in([3, 6, 9]) && !nested.is_in([3, 5, 27]));
         assert_eq!(rule.first_release([3, 5, 1]), Some([3, 5, 30]));
         assert_eq!(ApplyRule::PermissionsDuringAlarms.first_release([3, 5, 33]), None);
     }

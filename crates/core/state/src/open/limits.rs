@@ -4,7 +4,8 @@ use alloc::string::String;
 
 use bytes::Bytes;
 use prost::Message;
-use proto::etcdserverpb::RequestHeader;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmType, RequestHeader};
 
 use super::rules::incompatibility;
 use super::transitions::suits_etcd;
@@ -23,6 +24,9 @@ const REMEDY: &str = "the cluster is open for etcd: run `etcdctl migrate finish`
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Forbidden {
+    /// The request activates an alarm of an unknown type beside etcd 3.4 or 3.5.
+    #[error("this alarm cannot be activated, because etcd does not know its type; {}", REMEDY)]
+    AlarmType,
     /// The request enables authentication beside etcd 3.4.
     #[error("authentication cannot be enabled, because etcd 3.4 checks it differently; {}", REMEDY)]
     Authentication,
@@ -67,6 +71,8 @@ impl Published {
             Some(Forbidden::Authentication)
         } else if is_oldest && sets_password(command) {
             Some(Forbidden::Password)
+        } else if open_version < Version::etcd(6) && activates_unknown_alarm(command, is_oldest) {
+            Some(Forbidden::AlarmType)
         } else {
             None
         }
@@ -130,6 +136,14 @@ impl Published {
             (Err(_), Some(_)) => V2Request::read(data).is_some_and(|one| one.command().is_ok()),
         }
     }
+}
+
+/// Such an alarm stops etcd 3.5. etcd 3.4 also stores one without a type, which the others ignore.
+fn activates_unknown_alarm(command: &Command, is_oldest: bool) -> bool {
+    let Some(request) = &command.alarm else { return false };
+    request.action == i32::from(AlarmAction::Activate)
+        && AlarmType::try_from(request.alarm)
+            .map_or(true, |kind| is_oldest && kind == AlarmType::None)
 }
 
 fn sets_password(command: &Command) -> bool {

@@ -11,11 +11,11 @@ use backend::{Direction, Fault, Projection, View};
 use mvcc::{Interval, Reader, Walk};
 use proto::ApplyRule;
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{DeleteRangeRequest, RequestOp, TxnRequest};
+use proto::etcdserverpb::{AlarmType, DeleteRangeRequest, RequestOp, TxnRequest};
 use units::LeaseId;
 
 use crate::Command;
-use crate::command::{Work, gate};
+use crate::command::{Work, gate, takes_space};
 use crate::doubt::Doubt;
 use crate::keys::check_put_in_view;
 use crate::level::{Level, Version};
@@ -30,8 +30,8 @@ impl Published {
     /// Whether [`precheck`](Self::precheck) has anything to check. This does not read the engine.
     #[must_use]
     pub fn needs_precheck(&self, command: &Command) -> bool {
-        // During an alarm, etcd 3.4 and 3.5 check no permissions at all.
-        if self.auth.is_enabled() && self.alarms.restrict_commands() {
+        // During an alarm, etcd 3.4 and 3.5 check no permissions at all, and can ignore the alarm.
+        if self.alarms.restrict_commands() {
             return true;
         }
         let Some(txn) = &command.txn else { return command.auth_role_grant_permission.is_some() };
@@ -70,10 +70,28 @@ impl Published {
 }
 
 impl Work<'_> {
+    /// Whether the alarms NOSPACE and CORRUPT are active.
+    pub(super) fn active_alarms(&self) -> [bool; 2] {
+        [AlarmType::Nospace, AlarmType::Corrupt].map(|kind| self.alarms.any(kind))
+    }
+
+    /// Notes a change of the [active alarms](Self::active_alarms). When one of them begins or ends,
+    /// etcd 3.4 and 3.5 forget the other one.
+    pub(super) fn note_alarms(&mut self, [lacked_space, was_corrupt]: [bool; 2]) {
+        let [lacks_space, is_corrupt] = self.active_alarms();
+        if lacks_space != lacked_space {
+            *self.ignored_alarm = is_corrupt.then_some(AlarmType::Corrupt);
+        } else if is_corrupt != was_corrupt {
+            *self.ignored_alarm = lacks_space.then_some(AlarmType::Nospace);
+        }
+    }
+
     /// Notes each rule without which a refused command would have changed the state.
     pub(super) fn note_doubts(&mut self, command: &Command, refusal: Refusal) -> Result<(), Fault> {
         let rules = match refusal {
-            Refusal::Auth(_) | Refusal::NoSpace => self.refusing_rules(command, refusal)?,
+            Refusal::Auth(_) | Refusal::Corrupt | Refusal::NoSpace => {
+                self.refusing_rules(command, refusal)?
+            }
             _ => return Ok(()),
         };
         let index = self.position.index;
@@ -89,20 +107,38 @@ impl Work<'_> {
         if gate(&self.alarms, command).is_err() {
             let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
             let is_nested = command.txn.as_ref().is_some_and(|txn| !operations(txn).any(is_put));
-            // Older versions check no permissions during the alarm.
-            if is_nested
-                && (self.cluster_version < Some(Version::etcd(6)) || is_permitted(command)?)
-            {
+            // Older versions check no permissions during an alarm that they do not ignore.
+            let is_older = self.cluster_version < Some(Version::etcd(6));
+            let is_full = refusal == Refusal::NoSpace;
+            if is_full && is_nested && (is_older || is_permitted(command)?) {
                 rules.push(ApplyRule::NestedPutsNeedSpace);
+            }
+            let alarm = if is_full { AlarmType::Nospace } else { AlarmType::Corrupt };
+            if is_older && *self.ignored_alarm == Some(alarm) {
+                let has_both = self.active_alarms() == [true; 2];
+                let passes = if has_both { !takes_space(command) } else { is_permitted(command)? };
+                rules.extend(passes.then_some(ApplyRule::SeparateAlarms));
             }
         } else if !is_permitted(command)? {
             if self.alarms.restrict_commands() {
                 rules.push(ApplyRule::PermissionsDuringAlarms);
             }
             if let Some(txn) = &command.txn {
-                let (header, txn) = (command.header.clone(), Some(always_checked(txn)));
-                if is_permitted(&Command { header, txn, ..Command::default() })? {
+                let with = |txn: &TxnRequest| Command {
+                    header: command.header.clone(),
+                    txn: Some(txn.clone()),
+                    ..Command::default()
+                };
+                let mut txn = txn.clone();
+                clear_put_options(&mut txn);
+                if is_permitted(&with(&txn))? {
                     rules.push(ApplyRule::PermissionsInTransactions);
+                } else {
+                    txn.success.retain(|op| !is_txn(op));
+                    txn.failure.retain(|op| !is_txn(op));
+                    if is_permitted(&with(&txn))? {
+                        rules.push(ApplyRule::NestedPermissions);
+                    }
                 }
             }
         } else if let Some(grant) = &command.auth_role_grant_permission
@@ -129,6 +165,9 @@ impl Work<'_> {
         }
         if let Some(revoke) = &command.lease_revoke {
             return lease_exists(view, LeaseId(revoke.id));
+        }
+        if let Some(grant) = &command.lease_grant {
+            return Ok(!lease_exists(view, LeaseId(grant.id))?);
         }
         if is_for_root(command) {
             let changes = change(&mut Auth::clone(&self.auth), command);
@@ -162,17 +201,20 @@ fn check_permissions(
     permit::command(auth, Level::FIRST, command, view, &mut Writers::default())
 }
 
-/// The parts of a transaction whose permissions every release of etcd checks.
-fn always_checked(txn: &TxnRequest) -> TxnRequest {
-    let mut txn = txn.clone();
+fn is_txn(op: &RequestOp) -> bool {
+    matches!(op.request, Some(Request::RequestTxn(_)))
+}
+
+/// Clears the options of puts for which older releases of etcd check no permission. The decoder of
+/// commands limits the depth.
+fn clear_put_options(txn: &mut TxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
             Some(Request::RequestPut(put)) => (put.lease, put.prev_kv) = (0, false),
-            Some(Request::RequestTxn(nested)) => *nested = TxnRequest::default(),
+            Some(Request::RequestTxn(nested)) => clear_put_options(nested),
             _ => {}
         }
     }
-    txn
 }
 
 fn deletes_any(reader: &Reader<'_>, request: &DeleteRangeRequest) -> Result<bool, Fault> {

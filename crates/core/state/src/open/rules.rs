@@ -36,8 +36,14 @@ impl Work<'_> {
         if transition(command) == Some(ClusterTransition::Finish) {
             check(Level::MIGRATION, self.config.level)?;
         }
+        let former_alarms = command.alarm.as_ref().map(|_| self.active_alarms());
         match self.chain(command)? {
-            Ok(outcome) => Ok(Ok(outcome)),
+            Ok(outcome) => {
+                if let Some(former) = former_alarms {
+                    self.note_alarms(former);
+                }
+                Ok(Ok(outcome))
+            }
             Err(refusal) => Ok(self.reconsider(command, refusal)?),
         }
     }

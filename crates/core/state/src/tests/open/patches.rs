@@ -3,9 +3,11 @@
 use alloc::vec::Vec;
 
 use proto::ApplyRule;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmType, PutRequest, RangeRequest};
 
 use super::{beside, secured_beside, txn};
+use crate::tests::alarms::alarm_command;
 use crate::tests::users::{grant, written};
 use crate::tests::world::{World, all, delete, op, put, range};
 use crate::{Command, Refusal};
@@ -26,8 +28,12 @@ fn permissions_in_transactions_are_in_doubt_if_an_older_etcd_would_write() {
     let mut world = secured_beside(5);
     let rule = [ApplyRule::PermissionsInTransactions];
     let nested = |one| txn(all([op(all([one]))]));
-    assert_eq!(doubts(&mut world, "ann", nested(op(put("z", "1")))), rule);
+    assert_eq!(
+        doubts(&mut world, "ann", nested(op(put("z", "1")))),
+        [ApplyRule::NestedPermissions]
+    );
     let previous = PutRequest { prev_kv: true, ..put("a", "1") };
+    assert_eq!(doubts(&mut world, "ann", nested(op(previous.clone()))), rule);
     assert_eq!(doubts(&mut world, "ann", txn(all([op(previous)]))), rule);
     // Every release refuses the first, and the others change nothing.
     assert!(doubts(&mut world, "ann", txn(all([op(put("z", "1"))]))).is_empty());
@@ -52,6 +58,27 @@ fn nested_puts_and_permissions_are_in_doubt_during_an_alarm() {
     let deletion = |key| Command { delete_range: Some(delete(key, "")), ..Command::default() };
     assert_eq!(doubts(&mut world, "ann", deletion("z")), [ApplyRule::PermissionsDuringAlarms]);
     assert!(doubts(&mut world, "ann", deletion("y")).is_empty());
+}
+
+#[test]
+fn an_alarm_is_in_doubt_after_the_other_one_has_begun_or_ended() {
+    let rule = [ApplyRule::SeparateAlarms];
+    let write = || written(put("a", "1"));
+    let deletion = || Command { delete_range: Some(delete("a", "")), ..Command::default() };
+    for minor in [5, 6] {
+        let (mut world, expected) = (beside(minor), &rule[..usize::from(minor == 5)]);
+        world.run(write()).unwrap();
+        world.raise_alarm(AlarmType::Corrupt);
+        assert!(doubts(&mut world, "", deletion()).is_empty());
+        world.raise_alarm(AlarmType::Nospace);
+        assert_eq!(doubts(&mut world, "", deletion()), expected);
+        assert!(doubts(&mut world, "", write()).is_empty());
+        world.run(alarm_command(AlarmAction::Deactivate, 1, AlarmType::Corrupt)).unwrap();
+        assert_eq!(doubts(&mut world, "", write()), expected);
+        world.run(alarm_command(AlarmAction::Deactivate, 1, AlarmType::Nospace)).unwrap();
+        world.raise_alarm(AlarmType::Nospace);
+        assert!(doubts(&mut world, "", write()).is_empty());
+    }
 }
 
 #[test]

@@ -6,11 +6,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use fastrand::Rng;
 use prost::Message;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AuthStatusRequest, RangeRequest};
 use units::{Index, NodeId};
 
 use super::{beside, plain_version, secured_beside, seeded, txn, url, v2_request};
 use crate::open::{Forbidden, read_store};
+use crate::tests::alarms::alarm_command;
 use crate::tests::users::{of, user_add, written};
 use crate::tests::v2::set;
 use crate::tests::world::{CONFIG, World, all, member, op, put, range};
@@ -170,6 +172,8 @@ fn an_open_cluster_forbids_what_etcd_cannot_apply() {
         (downgrade_to(None), Forbidden::Downgrade, true),
         (plain_version(7), Forbidden::ClusterVersion, true),
         (auth_enable(), Forbidden::Authentication, false),
+        (alarm_command(AlarmAction::Activate, 1, 9), Forbidden::AlarmType, true),
+        (alarm_command(AlarmAction::Activate, 1, 0), Forbidden::AlarmType, false),
         (user_add("ann"), Forbidden::Password, false),
     ];
     for (command, why, is_always) in cases {
