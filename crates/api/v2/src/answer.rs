@@ -6,8 +6,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use jiff::Timestamp;
 use port::{JSON, failure};
+use proto::Reason;
 use serde::Serialize;
 use serde_json::json;
+use services::Code;
 use services::v2::Failure;
 
 /// An error that is sent as `{"message":…}`.
@@ -35,9 +37,23 @@ impl From<Failure> for Problem {
     fn from(failure: Failure) -> Self {
         let status = match failure {
             Failure::Denied => StatusCode::UNAUTHORIZED,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => status_of_member(&failure),
         };
         Self::new(status, failure.to_string())
+    }
+}
+
+/// The status for a failure of the member. Clients report status 500 as "no leader" and drop its
+/// body, so a refusal whose text names a remedy, like that of an open cluster, gets 403.
+pub(crate) fn status_of_member(failure: &Failure) -> StatusCode {
+    match failure {
+        Failure::Member(status)
+            if status.code() == Code::FailedPrecondition
+                && Reason::of(status.message()) == Reason::Other =>
+        {
+            StatusCode::FORBIDDEN
+        }
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 

@@ -15,7 +15,7 @@ use services::v2::{Action, Failure, Method, Path, Query, Request, Scope, Session
 use services::{PayloadKind, Unsent};
 use tracing::debug;
 
-use crate::answer::{line, with_json};
+use crate::answer::{line, status_of_member, with_json};
 use crate::call::Call;
 use crate::events::{action_line, event_line, listing_bytes, listing_line, now_ns};
 use crate::form::{Form, is_form};
@@ -41,6 +41,8 @@ const INTERNAL: i32 = 300;
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct KeyError {
+    #[serde(skip)]
+    status: StatusCode,
     error_code: i32,
     message: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -69,7 +71,7 @@ struct Counted {
 /// Answers a request for a key.
 pub(crate) async fn answer(call: &Call, key: &[u8]) -> Response {
     attempt(call, key).await.unwrap_or_else(|error| {
-        let mut response = with_json(described(error.error_code).0, line(&error));
+        let mut response = with_json(error.status, line(&error));
         response.headers_mut().insert(ETCD_INDEX, HeaderValue::from(error.index));
         response
     })
@@ -223,7 +225,8 @@ fn invalid(code: i32, name: &str) -> KeyError {
 
 impl KeyError {
     fn new(code: i32, cause: impl Into<String>) -> Self {
-        Self { error_code: code, message: described(code).1, cause: cause.into(), index: 0 }
+        let (status, message) = described(code);
+        Self { status, error_code: code, message, cause: cause.into(), index: 0 }
     }
 }
 
@@ -235,7 +238,7 @@ impl From<Failure> for KeyError {
             Failure::Rejected(rejection) => {
                 Self { index: rejection.index, ..Self::new(i32::from(rejection.code()), cause) }
             }
-            _ => Self::new(INTERNAL, cause),
+            _ => Self { status: status_of_member(&failure), ..Self::new(INTERNAL, cause) },
         }
     }
 }
@@ -267,5 +270,26 @@ fn described(code: i32) -> (StatusCode, &'static str) {
         REFRESH_WITHOUT_TTL => (invalid, "A TTL must be provided on refresh"),
         401 => (invalid, "The event in requested index is outdated and cleared"),
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "Raft Internal Error"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use services::Status;
+
+    use super::{Failure, KeyError, line};
+    use crate::answer::Problem;
+
+    #[test]
+    fn a_refusal_with_a_remedy_has_a_status_whose_body_clients_show() {
+        for (text, status) in
+            [("etcdd: run `etcdctl migrate finish`", 403), ("etcdserver: not capable", 500)]
+        {
+            let failure = || Failure::from(Status::failed_precondition(text));
+            let error = KeyError::from(failure());
+            assert_eq!(error.status.as_u16(), status);
+            assert!(line(&error).contains(text));
+            assert_eq!(Problem::from(failure()).into_answer().status().as_u16(), status);
+        }
     }
 }
