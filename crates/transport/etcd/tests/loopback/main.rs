@@ -2,6 +2,8 @@
 
 mod members;
 
+use std::net::TcpListener;
+use std::time::Duration;
 use std::{fs, vec};
 
 use axum::Router;
@@ -235,4 +237,15 @@ fn a_probe_tells_the_programs_apart() {
     let prober = Prober::new(&security, PATIENCE, None);
     let failed = runtime.block_on(prober.probe(&[wrong_scheme, absent].concat()));
     assert!(matches!(failed, Err(ProbeError::Failed(_))), "{failed:?}");
+}
+
+#[test]
+fn a_server_that_accepts_and_stays_silent_does_not_count_as_absent() {
+    let (runtime, silent) = (runtime(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let urls = [format!("http://{}", silent.local_addr().unwrap())];
+    let prober = Prober::new(&Settings::default(), Duration::from_millis(50), None);
+    // On a slow machine, the time can be over before the connection is made.
+    until("the probe fails", || {
+        matches!(runtime.block_on(prober.probe(&urls)), Err(ProbeError::Failed(_)))
+    });
 }
