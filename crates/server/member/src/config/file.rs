@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use super::flags::find;
+use super::former::FormerFlag;
 use super::table::Flag;
 use super::value::SettingType;
 use super::yaml::{Yaml, parse};
@@ -15,6 +16,8 @@ use super::yaml::{Yaml, parse};
 pub(super) struct ConfigFile {
     /// Flags and their values, as a user would write them on the command line.
     pub(super) values: Vec<(&'static str, String)>,
+    /// Flags of earlier versions of etcd, and their values.
+    pub(super) former: Vec<(FormerFlag, String)>,
     /// The common names that client certificates may have. No flag sets them.
     pub(super) client_common_names: Vec<String>,
     /// Keys that do not exist.
@@ -159,7 +162,10 @@ impl ConfigFile {
                 Some(section) => file.take_section("configYAML", section, value)?,
                 None => match top_level(&key) {
                     Some(flag) => file.take(flag, &place(flag), value)?,
-                    None => file.unknown.push(key),
+                    None => match former(&key, &value) {
+                        Some(setting) => file.former.push(setting),
+                        None => file.unknown.push(key),
+                    },
                 },
             }
         }
@@ -237,6 +243,21 @@ fn top_level(key: &str) -> Option<&'static str> {
     };
     let flag = find(key).or_else(|| find(&key.to_lowercase()));
     flag.map(|flag| flag.name).filter(has_key)
+}
+
+/// The flag of an earlier version whose key this is, and its value. etcd 3.7 ignores such keys, so
+/// a value that does not fit is no error: its key counts as unknown.
+fn former(key: &str, value: &Yaml) -> Option<(FormerFlag, String)> {
+    let former = FormerFlag::of_key(key)?;
+    let given = match (former.gate, value) {
+        (Some(_), Yaml::Bool(is_on)) => is_on.to_string(),
+        (Some(_), _) => return None,
+        (None, _) => {
+            let flag = find(former.flag)?;
+            text(flag, value).ok().flatten().filter(|given| flag.kind.parse(given).is_ok())?
+        }
+    };
+    Some((former, given))
 }
 
 fn same(a: &str, b: &str) -> bool {

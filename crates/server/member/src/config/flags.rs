@@ -45,14 +45,25 @@ enum Origin {
     Variable,
 }
 
+impl Origin {
+    /// The flag, variable or key for the setting with this name.
+    fn describe(self, name: &str) -> String {
+        match self {
+            Self::File => format!("{name} in --config-file"),
+            Self::Flag => format!("--{name}"),
+            Self::Variable => variable(name),
+        }
+    }
+}
+
 /// A message about a flag or variable, to be written once the log is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Remark {
     /// The configuration file that replaces all other flags and variables.
     File(String),
-    /// A flag or variable of an earlier version of etcd.
+    /// A setting of an earlier version of etcd.
     Former {
-        /// The flag or variable.
+        /// The flag, variable or key.
         setting: String,
         /// The flag and the value that replace it.
         replacement: String,
@@ -157,6 +168,10 @@ impl Settings {
         remarks.extend(file.unknown.into_iter().map(Remark::UnknownKey));
         let client_common_names = file.client_common_names;
         let mut settings = Self { client_common_names, remarks, ..Self::defaults() };
+        // These come first, so that the newer keys win.
+        for (former, text) in file.former {
+            settings.set_former(former, &text, Origin::File).map_err(Misuse::Refused)?;
+        }
         for (name, text) in file.values {
             let flag = find(name).expect("the file's keys are flags");
             settings.set(flag, &text, Origin::File).map_err(|error| {
@@ -296,7 +311,7 @@ impl Settings {
     fn set_former(&mut self, former: FormerFlag, text: &str, origin: Origin) -> Result<(), String> {
         let (name, value) = (former.name(), former.translate(text));
         self.set(find(former.flag).expect("the tables name flags that exist"), &value, origin)?;
-        let setting = if origin == Origin::Flag { format!("--{name}") } else { variable(&name) };
+        let setting = origin.describe(&name);
         let replacement = format!("--{}={value}", former.flag);
         self.remarks.push(Remark::Former { setting, replacement });
         Ok(())
@@ -316,11 +331,7 @@ impl Settings {
 
     /// The flag, variable or key that set this setting.
     fn as_given(&self, name: &str) -> String {
-        match self.given.get(name) {
-            Some(Origin::File) => format!("{name} in --config-file"),
-            Some(Origin::Variable) => variable(name),
-            _ => format!("--{name}"),
-        }
+        self.given.get(name).unwrap_or(&Origin::Flag).describe(name)
     }
 
     fn gate_as_given(&self, gate: &str) -> String {

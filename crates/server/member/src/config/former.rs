@@ -39,7 +39,7 @@ const SWITCHES: [(&str, &str); 7] = [
 ];
 
 /// A flag of an earlier version of etcd.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FormerFlag {
     /// Its name without the prefix.
     stem: &'static str,
@@ -60,6 +60,12 @@ impl FormerFlag {
     pub(super) fn find(name: &str) -> Option<Self> {
         let stem = name.strip_prefix(PREFIX)?;
         Self::all().find(|former| former.stem == stem)
+    }
+
+    /// The flag with this key in a configuration file. Case is ignored, as in all keys.
+    pub(super) fn of_key(key: &str) -> Option<Self> {
+        // etcd spells one key unlike its flag.
+        Self::find(&key.to_lowercase().replace("-catch-up-", "-catchup-"))
     }
 
     pub(super) fn name(self) -> String {

@@ -68,6 +68,31 @@ fn flags_of_earlier_versions_set_the_flags_that_replace_them() {
 }
 
 #[test]
+fn keys_of_earlier_versions_count_unless_newer_keys_replace_them() {
+    let folder = tempfile::tempdir().expect("a folder can be made");
+    let path = folder.path().join("etcd.yaml");
+    let text = "\
+experimental-initial-corrupt-check: true
+experimental-enable-lease-checkpoint: true
+feature-gates: LeaseCheckpoint=false
+experimental-watch-progress-notify-interval: 5000000000
+experimental-corrupt-check-time: 5000000000
+corrupt-check-time: 7000000000
+experimental-snapshot-catch-up-entries: 10
+experimental-compaction-batch-limit: many
+";
+    std::fs::write(&path, text).expect("the file is writable");
+    let read = settings(&[&format!("--config-file={}", path.display())]);
+    assert!(read.gates().is_on("InitialCorruptCheck") && !read.gates().is_on("LeaseCheckpoint"));
+    let seconds = |name: &str| read.value(name).positive_duration().map(|time| time.as_secs());
+    assert_eq!(seconds("watch-progress-notify-interval"), Some(5));
+    assert_eq!(seconds("corrupt-check-time"), Some(7));
+    assert!(read.is_given("snapshot-catchup-entries"));
+    let misfit = Remark::UnknownKey("experimental-compaction-batch-limit".to_owned());
+    assert!(read.remarks.contains(&misfit));
+}
+
+#[test]
 fn an_outdated_etcd_is_allowed_only_by_its_flag() {
     let is_allowed = |flags: &[&str]| {
         let config = crate::Config::from_flags(flags.iter().copied());
