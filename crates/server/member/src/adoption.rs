@@ -15,8 +15,7 @@ use crate::assemble::Plan;
 use crate::parts::ChosenParts;
 use crate::security::Security;
 use crate::start::blocking;
-use crate::survey::{self, OutdatedEtcd};
-use crate::{Config, Error};
+use crate::{Config, Error, survey};
 
 /// Converts the data directory in place, if it is etcd's.
 pub(crate) async fn convert(config: &Config, chosen: &ChosenParts) -> Result<(), Error> {
@@ -77,9 +76,7 @@ async fn others(
     for other in &others {
         info!("result" = %other, "probed a member before the conversion");
     }
-    let is_allowed = config.cluster.allow_outdated_etcd;
-    let outdated = if is_allowed { OutdatedEtcd::Allowed } else { OutdatedEtcd::Refused };
-    survey::converting(&others, outdated)
+    survey::converting(&others, &config.cluster)
 }
 
 /// Gives the data directory its placeholder. Earlier versions take the file for a database, so this

@@ -27,7 +27,7 @@ use crate::parts::ChosenParts;
 use crate::run::GO_VERSION;
 use crate::security::Security;
 use crate::start::{begin, blocking};
-use crate::{Assembly, Config, Error, adoption, corruption, repair, survey};
+use crate::{Assembly, Config, Error, adoption, ask, corruption, repair, survey};
 
 /// etcd warns of higher limits than these, and operators search their logs for its lines.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
@@ -123,7 +123,7 @@ impl Member {
 
         joined(&handle).await.inspect_err(note)?;
         if was_open || is_open(&handle) {
-            check_beside_etcd(config, &handle).await?;
+            check_beside_etcd(&plan, &handle).await?;
         }
         let _placeholder = adoption::keep_etcd_out(&plan, &handle).await;
         announce_membership(&plan, &handle);
@@ -439,16 +439,28 @@ fn is_open(handle: &Handle) -> bool {
 
 /// Checks that a member of an open cluster has the data of its peers, and that they check
 /// permissions as it does.
-async fn check_beside_etcd(config: &Config, handle: &Handle) -> Result<(), Error> {
+async fn check_beside_etcd(plan: &Plan, handle: &Handle) -> Result<(), Error> {
     if handle.peek(|state| state.auth.is_enabled())
-        && let Some((id, release)) = handle.etcd_without(ApplyRule::PermissionsInTransactions)
+        && let Some((id, release)) = outdated_peer(plan, handle).await
     {
-        if !config.cluster.allow_outdated_etcd {
+        if !plan.config.cluster.allow_outdated_etcd {
             return Err(Error::Bootstrap(survey::outdated_etcd(id, release)));
         }
         warn!("remote-peer-id" = %id, "serving beside an outdated etcd; the data can differ");
     }
     corruption::check(handle).await
+}
+
+/// A member that runs an etcd that does not check all permissions, and its release. All members are
+/// probed, because a member can join before its transport has heard from each of them.
+async fn outdated_peer(plan: &Plan, handle: &Handle) -> Option<(NodeId, [u16; 3])> {
+    let mut others: Vec<_> = handle.published().members.current.values().cloned().collect();
+    others.retain(|member| member.id != handle.identity().node.0);
+    let others = ask::programs(others, &plan.reach(), plan.config.connect_timeout()).await;
+    others
+        .iter()
+        .find_map(|other| Some((NodeId(other.member.id), other.outdated_release()?)))
+        .or_else(|| handle.etcd_without(ApplyRule::PermissionsInTransactions))
 }
 
 /// How users log in. Reads the files with the keys of tokens.

@@ -9,6 +9,8 @@ use tracing::warn;
 use transport::PeerProgram;
 use units::NodeId;
 
+use crate::config::ClusterConfig;
+
 /// The oldest and the newest minor version of etcd that etcdd can run beside.
 const OLDEST: [u16; 2] = [3, 4];
 const NEWEST: [u16; 2] = [3, 7];
@@ -30,21 +32,14 @@ pub(crate) struct Surveyed {
 pub(crate) enum Finding {
     /// It runs this program, and reports this version of its cluster.
     Runs(PeerProgram, Option<[u16; 3]>),
-    /// It accepts no connection, or does not answer in time.
+    /// It accepts no connection in time, or has not started yet.
     Absent(String),
-    /// It accepts connections, but TLS or HTTP fails.
+    /// It accepts connections, but TLS or HTTP fails, or no answer comes in time.
     Failed(String),
     /// It reports this version and serves etcd's protocol, which this member's transport lacks.
     OutOfReach(String),
     /// This member's transport lacks etcd's protocol, and nothing shows that it is needed.
     NotProbed,
-}
-
-/// Whether a member may run beside an etcd that does not check all permissions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OutdatedEtcd {
-    Allowed,
-    Refused,
 }
 
 impl Surveyed {
@@ -62,6 +57,12 @@ impl Surveyed {
             Finding::Runs(PeerProgram::Etcdd(standing), _) => standing.open_at.is_some(),
             _ => false,
         }
+    }
+
+    /// The member's release, if it runs an etcd that does not check all permissions.
+    pub(crate) fn outdated_release(&self) -> Option<[u16; 3]> {
+        let PeerProgram::Etcd(release) = self.program()? else { return None };
+        (!ApplyRule::PermissionsInTransactions.is_in(release)).then_some(release)
     }
 
     /// Whether the member runs an etcdd that applies the entries of etcd by other rules.
@@ -133,7 +134,11 @@ pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
 }
 
 /// Decides how the directory of etcd is converted while these are the other members.
-pub(crate) fn converting(others: &[Surveyed], outdated: OutdatedEtcd) -> Result<Others, String> {
+pub(crate) fn converting(others: &[Surveyed], config: &ClusterConfig) -> Result<Others, String> {
+    // The member leaves the others, so neither their programs nor their failures matter.
+    if config.force_new {
+        return Ok(Others::Stopped);
+    }
     let open = others.iter().find(|other| other.is_open());
     let is_out_of_reach = |other: &Surveyed| matches!(other.finding, Finding::OutOfReach(_));
     let obstacle = match others.iter().find(|other| other.is_unsuitable()) {
@@ -152,11 +157,8 @@ pub(crate) fn converting(others: &[Surveyed], outdated: OutdatedEtcd) -> Result<
     }
     if others.iter().any(|other| other.program().is_some()) {
         check_supported(others)?;
-        let is_outdated = |other: &&Surveyed| {
-            matches!(other.program(), Some(PeerProgram::Etcd(release))
-                if !ApplyRule::PermissionsInTransactions.is_in(release))
-        };
-        let found = others.iter().find(is_outdated).filter(|_| outdated == OutdatedEtcd::Refused);
+        let found = others.iter().find(|other| other.outdated_release().is_some());
+        let found = found.filter(|_| !config.allow_outdated_etcd);
         return Ok(Others::Running { outdated: found.map(ToString::to_string) });
     }
     if others.iter().any(|other| matches!(other.finding, Finding::Failed(_))) {

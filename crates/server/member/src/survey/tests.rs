@@ -3,7 +3,13 @@ use state::{Member, Version};
 use transport::{PeerProgram, Standing};
 use units::NodeId;
 
-use super::{Finding, OutdatedEtcd, Surveyed, check_founding, converting, joining, outdated_etcd};
+use super::{Finding, Surveyed, check_founding, converting, joining, outdated_etcd};
+use crate::Config;
+use crate::config::ClusterConfig;
+
+fn cluster(flags: &[&str]) -> ClusterConfig {
+    Config::from_flags(flags.iter().copied()).expect("the flags are valid").cluster
+}
 
 fn others(findings: impl IntoIterator<Item = Finding>) -> Vec<Surveyed> {
     let surveyed = |(finding, id): (Finding, u64)| {
@@ -85,7 +91,7 @@ fn no_cluster_is_founded_together_with_etcd() {
 
 #[test]
 fn the_conversion_is_open_only_beside_suitable_members() {
-    let decide = |findings: [Finding; 2]| converting(&others(findings), OutdatedEtcd::Refused);
+    let decide = |findings: [Finding; 2]| converting(&others(findings), &cluster(&[]));
     for running in [etcd(6, 14), etcdd(Some([3, 5, 0]), 0), etcdd(None, 7)] {
         assert!(matches!(decide([failed(), running]), Ok(Others::Running { outdated: None })));
     }
@@ -102,15 +108,25 @@ fn the_conversion_is_open_only_beside_suitable_members() {
 }
 
 #[test]
+fn a_member_that_forces_a_new_cluster_is_converted_whatever_the_others_do() {
+    let forced = cluster(&["--force-new-cluster"]);
+    for finding in [etcd(6, 14), etcd(3, 27), failed()] {
+        assert!(matches!(converting(&others([finding]), &forced), Ok(Others::Stopped)));
+    }
+}
+
+#[test]
 fn an_outdated_etcd_is_named_unless_it_is_allowed() {
     let others = others([etcd(5, 33), etcd(5, 1)]);
-    let outdated = |rule| match converting(&others, rule) {
+    let outdated = |flags: &[&str]| match converting(&others, &cluster(flags)) {
         Ok(Others::Running { outdated }) => outdated,
         _ => panic!("the other members run"),
     };
     let named = "member 2 at http://127.0.0.1:2 runs etcd 3.5.1";
-    assert_eq!(outdated(OutdatedEtcd::Refused).as_deref(), Some(named));
-    assert_eq!(outdated(OutdatedEtcd::Allowed), None);
+    assert_eq!(outdated(&[]).as_deref(), Some(named));
+    assert_eq!(outdated(&["--unsafe-allow-outdated-etcd"]), None);
+    let releases: Vec<_> = others.iter().map(Surveyed::outdated_release).collect();
+    assert_eq!(releases, [None, Some([3, 5, 1])]);
     let remedy = "upgrade it to etcd 3.5.30 or later, or set --unsafe-allow-outdated-etcd";
     assert!(outdated_etcd(NodeId(2), [3, 5, 1]).ends_with(remedy));
 }
