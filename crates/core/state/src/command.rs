@@ -28,7 +28,7 @@ use crate::members::{Members, apply_attributes};
 use crate::outcome::{Outcome, Refusal, header};
 use crate::permit::{self, Writers};
 use crate::quota::{self, Quota, cost, txn_cost};
-use crate::tables::{CLUSTER, CLUSTER_VERSION, OPEN};
+use crate::tables::{CLUSTER, CLUSTER_VERSION, OPEN, V2_INDEX};
 use crate::tally::{CommandKind, Tally};
 
 /// The state while a group of entries is applied.
@@ -234,7 +234,10 @@ impl Work<'_> {
         tables.put(CLUSTER, CLUSTER_VERSION, format!("{common}").into_bytes());
         match open_version {
             Some(version) => tables.put(CLUSTER, OPEN, format!("{version}").into_bytes()),
-            None if self.open_version.is_some() => tables.delete(CLUSTER, OPEN),
+            None if self.open_version.is_some() => {
+                tables.delete(CLUSTER, OPEN);
+                tables.delete(CLUSTER, V2_INDEX);
+            }
             None => {}
         }
         (self.cluster_version, self.level) = (Some(common.version), common.level);

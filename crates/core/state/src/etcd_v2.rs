@@ -2,8 +2,7 @@
 //! the cluster's version with them.
 //!
 //! Such an entry does not decode as a [`Command`]: its path begins with a slash, and that byte
-//! begins no field. An open cluster has no keys of the v2 API, so reads, deletions and expiries
-//! have no effect in it.
+//! begins no field. A request without a path has a field 5 of another type instead.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -14,6 +13,8 @@ use bytes::Bytes;
 use prost::Message;
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use serde::{Deserialize, Serialize};
+use units::{Entry, EntryKind};
+use v2store::{Action, Method, Path, Request};
 
 use crate::Command;
 
@@ -25,17 +26,59 @@ const ATTRIBUTES_PATH: [&str; 2] = ["/0/members/", "/attributes"];
 /// The longest part of a request that an error shows. It is enough to recognize a key.
 const SHOWN_BYTES_MAX: usize = 256;
 
-/// The fields of a request that decide its effect.
-#[derive(Message)]
-pub(crate) struct V2Request {
+/// etcd creates a node without a TTL if its time of expiry is before the year 2000. A very long TTL
+/// overflows to such a time.
+const EARLIEST_EXPIRY_NS: i64 = 946_684_800_000_000_000;
+
+/// The fields of etcd's request that decide its effect. Times are nanoseconds since 1970.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct V2Request {
+    /// The id of the request.
     #[prost(uint64, tag = "1")]
-    id: u64,
+    pub id: u64,
+    /// `PUT`, `POST`, `DELETE`, `QGET` or `SYNC`.
     #[prost(string, tag = "2")]
-    method: String,
+    pub method: String,
+    /// The path, with the name of its subtree.
     #[prost(bytes = "bytes", tag = "3")]
-    path: Bytes,
+    pub path: Bytes,
+    /// The value of a file.
     #[prost(bytes = "bytes", tag = "4")]
-    value: Bytes,
+    pub value: Bytes,
+    /// Whether a directory is created, or may be deleted.
+    #[prost(bool, tag = "5")]
+    pub is_directory: bool,
+    /// The value that the file must have, unless this is empty.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub prev_value: Bytes,
+    /// The index of the file's last change, unless this is 0.
+    #[prost(uint64, tag = "7")]
+    pub prev_index: u64,
+    /// Whether the node must exist, or must not exist.
+    #[prost(bool, optional, tag = "8")]
+    pub prev_exist: Option<bool>,
+    /// When the node expires; 0 for never.
+    #[prost(int64, tag = "9")]
+    pub expiry_ns: i64,
+    /// Whether a directory is deleted with its content.
+    #[prost(bool, tag = "12")]
+    pub is_recursive: bool,
+    /// For `SYNC`, the time up to which nodes expire.
+    #[prost(int64, tag = "15")]
+    pub time_ns: i64,
+    /// Whether only the expiry changes.
+    #[prost(bool, optional, tag = "17")]
+    pub refresh: Option<bool>,
+}
+
+/// What a [`V2Request`] does.
+pub(crate) enum V2Effect {
+    /// It has the effect of this command.
+    Command(Box<Command>),
+    /// It changes nothing.
+    Read,
+    /// It changes keys, users or roles of the v2 API. The number is its id.
+    Write(u64, Box<Request>),
 }
 
 /// The value at the path of a member's attributes.
@@ -48,7 +91,43 @@ struct AttributesJson {
 }
 
 impl V2Request {
-    /// The request in an entry, if it has one.
+    /// The request in an entry, if it has one. Commands have no field 2.
+    #[must_use]
+    pub fn of(entry: &Entry) -> Option<Self> {
+        (entry.kind == EntryKind::Normal).then(|| Self::read(&entry.data))?
+    }
+
+    /// Whether a member of an open cluster can apply the request as etcd does.
+    #[must_use]
+    pub fn is_applicable(&self) -> bool {
+        self.effect().is_ok()
+    }
+
+    /// The same request for the store; `None` for a read, and for a path of the cluster's own data.
+    #[must_use]
+    pub fn for_store(&self) -> Option<Request> {
+        let method = match self.method.as_str() {
+            "PUT" => Method::Put,
+            "POST" => Method::Post,
+            "DELETE" => Method::Delete,
+            "SYNC" => return Some(Request::sync(self.time_ns)),
+            _ => return None,
+        };
+        let mut request = Request::new(method, &Path::stored(&as_in_json(&self.path))?);
+        request.value = as_in_json(&self.value);
+        request.is_directory = self.is_directory;
+        request.prev_value = as_in_json(&self.prev_value);
+        request.prev_index = self.prev_index;
+        request.prev_exist = self.prev_exist;
+        let creates = matches!(request.action(), Action::Set | Action::Create);
+        let is_permanent = self.expiry_ns == 0 || (creates && self.expiry_ns < EARLIEST_EXPIRY_NS);
+        request.expiry_ns = if is_permanent { 0 } else { self.expiry_ns.max(1) };
+        request.is_recursive = self.is_recursive;
+        request.is_refresh = self.refresh == Some(true);
+        Some(request)
+    }
+
+    /// The request in the content of a normal entry, if it has one.
     pub(crate) fn read(data: &Bytes) -> Option<Self> {
         Self::decode(data.clone()).ok().filter(|request| !request.method.is_empty())
     }
@@ -63,22 +142,33 @@ impl V2Request {
             method: "PUT".into(),
             path: format!("{prefix}{:x}{suffix}", set.member_id).into(),
             value: serde_json::to_vec(&json).expect("attributes are plain data").into(),
+            ..Self::default()
         }
     }
 
-    /// The command with the same effect; `None` if the request has none. The error says what the
-    /// request does that no command can do.
-    pub(crate) fn command(&self) -> Result<Option<Box<Command>>, String> {
-        let command = match self.method.as_str() {
-            "DELETE" | "QGET" | "SYNC" => return Ok(None),
-            "PUT" => self.put(),
-            _ => None,
-        };
-        let Some(command) = command else {
+    /// The request with this id that removes the nodes that expire up to this time.
+    pub(crate) fn sync(id: u64, time_ns: i64) -> Self {
+        // etcd ignores the path. Without it, the entry would decode as a command.
+        Self { id, method: "SYNC".into(), path: "/".into(), time_ns, ..Self::default() }
+    }
+
+    /// The error says what the request does that this program cannot do.
+    pub(crate) fn effect(&self) -> Result<V2Effect, String> {
+        let refusal = |what: &str| {
             let (method, path) = (shown(self.method.as_bytes()), shown(&self.path));
-            return Err(format!("it is a write of the v2 API ({method} {path})"));
+            format!("it is a write of the v2 API {what} ({method} {path})")
         };
-        Ok(Some(Box::new(command)))
+        match self.for_store() {
+            Some(request) if request.creates_too_long_path() => {
+                Err(refusal("whose key is too long or too deep"))
+            }
+            Some(request) => Ok(V2Effect::Write(self.id, Box::new(request))),
+            None if self.method == "QGET" => Ok(V2Effect::Read),
+            None => match self.put().filter(|_| self.method == "PUT") {
+                Some(command) => Ok(V2Effect::Command(Box::new(command))),
+                None => Err(refusal("outside its keys, users and roles")),
+            },
+        }
     }
 
     /// Returns `None` unless the request sets the cluster's version or the attributes of a member.
@@ -101,6 +191,16 @@ impl V2Request {
         });
         Some(command)
     }
+}
+
+/// Replaces each byte that is not UTF-8, as etcd does in its answers and in `.snap` files.
+fn as_in_json(bytes: &[u8]) -> Bytes {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    text.into()
 }
 
 fn shown(bytes: &[u8]) -> impl core::fmt::Display {

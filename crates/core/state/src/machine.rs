@@ -1,6 +1,5 @@
 //! The state machine: applying entries, and compacting in steps.
 
-use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -24,7 +23,7 @@ use crate::attached::Attached;
 use crate::command::Work;
 use crate::doubt::Doubt;
 use crate::downgrade;
-use crate::etcd_v2::V2Request;
+use crate::etcd_v2::{V2Effect, V2Request};
 use crate::leases;
 use crate::level::{CommonVersion, Level, Version, decode, raised_by};
 use crate::management::{self, AuthCommandReport, TokenChange};
@@ -481,11 +480,19 @@ impl<'a> Work<'a> {
                 let translated;
                 let command = match command {
                     Ok(command) => command,
-                    Err(error) => {
-                        let Some(command) = translate(entry, error)? else { return Ok(None) };
-                        translated = command;
-                        &*translated
-                    }
+                    Err(error) => match translate(entry, error)? {
+                        V2Effect::Command(command) => {
+                            translated = command;
+                            &*translated
+                        }
+                        V2Effect::Read => return Ok(None),
+                        V2Effect::Write(id, request) => {
+                            self.write_v2_as_etcd(*request)?;
+                            return Ok(
+                                (id != 0 && is_awaited(id)).then_some((id, Ok(Outcome::Done)))
+                            );
+                        }
+                    },
                 };
                 // The member stops before the entry takes effect. A newer version can then apply
                 // it.
@@ -501,7 +508,7 @@ impl<'a> Work<'a> {
             EntryKind::ConfChange => {
                 let change = raftpb::ConfChange::decode(entry.data.clone())
                     .map_err(|error| unreadable(entry, &error))?;
-                Ok(Some((change.id(), self.change(&change))))
+                Ok(Some((change.id(), self.change(&change)?)))
             }
             // Members change one at a time, so no member proposes this kind of entry. If the log
             // has one, every member refuses it.
@@ -509,12 +516,18 @@ impl<'a> Work<'a> {
         }
     }
 
-    fn change(&mut self, change: &raftpb::ConfChange) -> Result<Outcome, Refusal> {
-        let change = MemberChange::read(change)?;
+    fn change(&mut self, change: &raftpb::ConfChange) -> Result<Result<Outcome, Refusal>, Fault> {
+        let change = match MemberChange::read(change) {
+            Ok(change) => change,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
         let limit = learner_limit(self.level, self.cluster_version, self.config.learners_max);
         let state = (&mut self.members, &mut self.conf_state);
-        apply_change(change, state, self.group.tables_mut(), limit)?;
-        Ok(Outcome::Members(self.members.clone()))
+        if let Err(refusal) = apply_change(change.clone(), state, self.group.tables_mut(), limit) {
+            return Ok(Err(refusal));
+        }
+        self.follow_v2_change(&change)?;
+        Ok(Ok(Outcome::Members(self.members.clone())))
     }
 
     fn proposals(&self) -> Vec<Command> {
@@ -539,15 +552,15 @@ fn main_key(command: &Command) -> Option<&[u8]> {
     }
 }
 
-/// The command for an entry that does not decode as one. As in etcd, such an entry is a request of
-/// the v2 API. Returns `None` if it has no effect.
+/// The effect of an entry that does not decode as a command. As in etcd, such an entry is a request
+/// of the v2 API.
 ///
 /// This holds at every level, because a member can propose such a request just before the cluster
 /// is closed.
 #[cold]
-fn translate(entry: &Entry, error: &prost::DecodeError) -> Result<Option<Box<Command>>, Halt> {
+fn translate(entry: &Entry, error: &prost::DecodeError) -> Result<V2Effect, Halt> {
     let request = V2Request::read(&entry.data).ok_or_else(|| unreadable(entry, error))?;
-    request.command().map_err(|why| Halt::Incompatible { index: entry.index, why })
+    request.effect().map_err(|why| Halt::Incompatible { index: entry.index, why })
 }
 
 /// The fault for a malformed committed entry. The member must stop, because it would otherwise

@@ -18,6 +18,9 @@
 //! record is written by [`seed`], by [`stream_open`](crate::database::stream_open) and by
 //! [`reopen`]. It is removed by [`finish`], and by every other entry that raises the level.
 //!
+//! Writes of the v2 API need that record, too, because only an open member follows the index of
+//! etcd's v2 store (`v2.rs`).
+//!
 //! Patch releases of etcd have added rules. This program follows the newest ones, and reports a
 //! [`Doubt`] for each entry that an older patch applies differently.
 
@@ -25,9 +28,13 @@ mod limits;
 mod patches;
 mod rules;
 mod store_json;
+mod times;
 mod transitions;
+mod v2;
 
 pub use self::limits::Forbidden;
-pub use self::store_json::{StoreJson, read_store, write_store};
+pub use self::store_json::{StoreJson, read_store, read_v2, write_store};
 pub use self::transitions::{ClusterTransition, finish, reopen, seed, transition};
+pub use self::v2::{V2Content, is_refused_by_version, v2_changes};
 pub use crate::doubt::Doubt;
+pub use crate::etcd_v2::V2Request;

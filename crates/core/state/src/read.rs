@@ -15,7 +15,9 @@ use units::{LeaseId, Revision};
 use crate::answer::ANSWER_BYTES_MAX;
 use crate::outcome::{Refusal, header};
 use crate::published::Published;
-use crate::tables::{self, APPLIED, CLUSTER, FLOOR, LATER_TABLES, META, OPEN, STATE_TABLES};
+use crate::tables::{
+    self, APPLIED, CLUSTER, FLOOR, LATER_TABLES, META, OPEN, STATE_TABLES, V2_INDEX,
+};
 
 /// Answers a range that has passed [`check::range`](crate::check::range).
 ///
@@ -111,8 +113,8 @@ fn hash(published: &Published, scope: HashScope) -> Result<Result<HashKvResponse
 /// Hashes everything that is stored: the keyspace and its compacted revision, leases, members,
 /// alarms, versions, users, roles and the v2 store. Members that have applied the same entries have
 /// the same hash. The applied position is left out, as in etcd, because an entry that changes
-/// nothing moves it. So are the floor and the open version, because a snapshot of etcd has
-/// neither. Reads everything.
+/// nothing moves it. So are the floor, the open version and etcd's index of the v2 store, because
+/// they depend on how a member has joined. Reads everything.
 ///
 /// # Errors
 ///
@@ -136,7 +138,8 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
             if mem::take(&mut is_named) {
                 crc.update(table.name.as_bytes());
             }
-            if ![(META, APPLIED), (CLUSTER, FLOOR), (CLUSTER, OPEN)].contains(&(table, key)) {
+            let local = [(META, APPLIED), (CLUSTER, FLOOR), (CLUSTER, OPEN), (CLUSTER, V2_INDEX)];
+            if !local.contains(&(table, key)) {
                 crc.update(key);
                 crc.update(value);
             }

@@ -11,6 +11,7 @@
 //!                    "downgrade"    → JSON, as in etcd's file
 //!                    "open"         → the version that is reported to etcd, as text
 //!                    "floor"        → term u64 BE · index u64 BE
+//!                    "v2Index"      → u64 BE, the index of etcd's v2 store, while open
 //!   members          id, 16 hexadecimal digits → JSON, as in etcd's file
 //!   members-removed  id, 16 hexadecimal digits → "removed", as in etcd's file
 //!   auth             "authEnabled" → one byte, "authRevision" → u64 BE, as in etcd's file
@@ -64,6 +65,7 @@ pub(crate) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub(crate) const DOWNGRADE: &[u8] = b"downgrade";
 pub(crate) const OPEN: &[u8] = b"open";
 pub(crate) const FLOOR: &[u8] = b"floor";
+pub(crate) const V2_INDEX: &[u8] = b"v2Index";
 
 /// The fault for a malformed record.
 pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {

@@ -116,10 +116,12 @@ impl Work<'_> {
         // The group does not count changes of other tables, but this number ends it, too.
         self.answered_bytes += first.memory_bytes;
         self.v2 = first.summary;
+        self.follow_v2_write(request, first.events);
         let mut rest = first.rest;
         while let Some(request) = rest {
             self.write_piece(&command(&request))?;
             let written = v2store::apply(self.group.tables_mut(), &request, bytes_max)?;
+            self.follow_v2_write(&request, written.events);
             (self.v2, rest) = (written.summary, written.rest);
         }
         Ok(first.answer)

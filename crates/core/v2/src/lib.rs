@@ -44,4 +44,4 @@ pub use path::{DEPTH_MAX, ENABLED, Path, ROLES, USERS};
 pub use read::{Listing, Scope, Store};
 pub use table::{EVENTS_MAX, NoRecords, Summary, TABLE};
 pub use watch::Watch;
-pub use write::{Written, apply, load};
+pub use write::{Written, apply, forget_history, load};

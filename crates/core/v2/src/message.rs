@@ -1,6 +1,7 @@
 //! Requests and their results. Their encodings are in log entries and in the table, so the numbers
 //! of fields and variants must not change.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -99,6 +100,22 @@ impl Request {
         }
     }
 
+    /// Whether the request would create a node whose path [is too long](Path::is_too_long).
+    #[must_use]
+    pub fn creates_too_long_path(&self) -> bool {
+        matches!(self.action(), Action::Set | Action::Create)
+            && self.target(0).is_some_and(|path| path.is_too_long())
+    }
+
+    /// The path of the node that the request changes, if the change gets this index.
+    pub(crate) fn target(&self, index: u64) -> Option<Path> {
+        let path = self.path()?;
+        if self.method() != Method::Post {
+            return Some(path);
+        }
+        Some(Path([&path.0[..], format!("/{index:020}").as_bytes()].concat().into()))
+    }
+
     /// The length of the path and the value if the request stores them, and `None` if it removes.
     #[must_use]
     pub fn stored_bytes(&self) -> Option<usize> {
@@ -142,6 +159,12 @@ impl Node {
     #[must_use]
     pub fn file(path: &Path, value: Bytes, index: u64) -> Self {
         Self { value: Some(value), is_directory: false, ..Self::directory(path, index) }
+    }
+
+    /// The path as etcd stores it, with the name of its subtree.
+    #[must_use]
+    pub fn stored_path(&self) -> &[u8] {
+        &self.path
     }
 
     /// The path within its subtree. It is empty for the root.

@@ -90,6 +90,20 @@ impl<'a> Store<'a> {
         table::node(self.view, path)
     }
 
+    /// Reads all nodes of both subtrees, also hidden ones. A directory precedes its content.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn nodes(&self) -> Result<Vec<Node>, Fault> {
+        let mut nodes = Vec::new();
+        table::scan(self.view, table::NODES, table::NODES, &mut |key, record| {
+            nodes.push(table::scanned_node(key, record)?);
+            Ok(Step::Next)
+        })?;
+        Ok(nodes)
+    }
+
     /// When the next node expires, in nanoseconds since 1970; `None` if no node has a TTL.
     ///
     /// # Errors

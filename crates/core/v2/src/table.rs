@@ -34,7 +34,7 @@ const FIRST_INDEX: u64 = 3;
 pub(crate) const EXPIRIES: &[u8] = b"e";
 pub(crate) const HISTORY: &[u8] = b"h";
 pub(crate) const HEADER: &[u8] = b"m";
-const NODES: &[u8] = b"n";
+pub(crate) const NODES: &[u8] = b"n";
 
 /// The index and the size of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -82,6 +82,26 @@ pub fn load(tables: &mut Overlay, nodes: &[Node], last_write: u64) {
     writer.finish(&Header::unused());
 }
 
+/// Leaves the table as if its nodes were [loaded](load) at the present index.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn forget_history(tables: &mut Overlay) -> Result<(), Fault> {
+    let Header { index, node_bytes, .. } = Header::read(&*tables)?;
+    let mut keys = alloc::vec![HEADER.to_vec()];
+    table::scan(&*tables, table::HISTORY, table::HISTORY, &mut |key, _| {
+        keys.push(key.to_vec());
+        Ok(Step::Next)
+    })?;
+    for key in keys {
+        tables.delete(TABLE, key);
+    }
+    let header = Header { index, node_bytes, ..Header::unused() };
+    Writer { tables, header, is_imported: true, memory_bytes: 0 }.finish(&Header::unused());
+    Ok(())
+}
+
 /// Why a request ends early.
 enum End {
     Fault(Fault),
@@ -132,12 +152,8 @@ impl Writer<'_> {
 
     /// All checks come before the first change.
     fn change(&mut self, request: &Request, action: Action) -> Result<Change, End> {
-        let path = request.path();
-        let mut path = path.ok_or_else(|| self.reject(Code::InvalidField, b"invalid path"))?;
-        if request.method() == Method::Post {
-            let name = format!("/{:020}", self.header.index + 1);
-            path = Path([&path.0[..], name.as_bytes()].concat().into());
-        }
+        let path = request.target(self.header.index + 1);
+        let path = path.ok_or_else(|| self.reject(Code::InvalidField, b"invalid path"))?;
         if path.0 == KEYS && action != Action::CompareAndDelete {
             return Err(self.reject(Code::RootReadOnly, b"/"));
         }

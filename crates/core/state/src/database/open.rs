@@ -1,7 +1,8 @@
 //! Database files for and from the members of an [open cluster](crate::open) that run etcd.
 //!
 //! Unlike a saved snapshot, such a file continues a running cluster. It has the cluster's version
-//! and its downgrade, and never the store of the v2 API.
+//! and its downgrade, and never the store of the v2 API, which etcd
+//! keeps [as JSON](crate::open::write_store).
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -17,6 +18,7 @@ use crate::alarm::Alarms;
 use crate::export::Export;
 use crate::level::Version;
 use crate::members::Members;
+use crate::open::V2Content;
 use crate::published::Published;
 use crate::tables::{self, DOWNGRADE};
 use crate::{downgrade, management};
@@ -32,6 +34,8 @@ pub struct OpenState {
     pub version: Option<Version>,
     /// The [open version](Published::open_version). It is raised to the cluster's version.
     pub open_version: Version,
+    /// The data of the v2 API.
+    pub v2: V2Content,
 }
 
 /// Like [`dump`], for a peer or a directory of etcd.
@@ -89,6 +93,7 @@ pub fn stream_open(
     take: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
     write_cluster(file, scratch, state)?;
+    state.v2.write(scratch, state.version)?;
     let meta = Some(Export::of_view(scratch.view()));
     let rest = Loading::begin(file, scratch, Purpose::OpenCluster)?;
     // A malformed record must fail here, because the machine could not open the installed state.

@@ -6,12 +6,14 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmType, RequestHeader};
+use v2store::Method;
 
 use super::rules::incompatibility;
 use super::transitions::suits_etcd;
+use super::v2::FIRST_WITHOUT_V2;
 use crate::Command;
-use crate::envelope::Envelope;
-use crate::etcd_v2::V2Request;
+use crate::envelope::{self, Envelope};
+use crate::etcd_v2::{V2Effect, V2Request};
 use crate::level::{Level, Version, decode, encode, is_marked, raised_by};
 use crate::members::MemberChange;
 use crate::published::Published;
@@ -62,7 +64,7 @@ impl Published {
         let oldest = Version::etcd(4);
         let is_oldest = open_version == oldest || self.cluster_version == Some(oldest);
         if Envelope::of(command).is_some() {
-            Some(Forbidden::V2Api)
+            expiry_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
         } else if command.downgrade_info_set.is_some() || command.downgrade_version_test.is_some() {
             Some(Forbidden::Downgrade)
         } else if command.cluster_version_set.is_some() {
@@ -100,12 +102,15 @@ impl Published {
     #[must_use]
     pub fn encode(&self, command: &Command) -> Bytes {
         let Some(version) = self.open_version else { return encode(command) };
+        let id = command.header.as_ref().map_or(command.id, |header| header.id);
+        if let Some(time_ns) = expiry_ns(command, version) {
+            return V2Request::sync(id, time_ns).encode_to_vec().into();
+        }
         // The cluster's version would not do: a new member replays old ones, and this request stops
         // etcd 3.7.
         if version == Version::etcd(4)
             && let Some(set) = &command.cluster_member_attr_set
         {
-            let id = command.header.as_ref().map_or(command.id, |header| header.id);
             return V2Request::of_attributes(id, set).encode_to_vec().into();
         }
         let header = match &command.header {
@@ -130,12 +135,24 @@ impl Published {
                 // The proposer of a marked command does not know yet that the cluster is open.
                 let is_outdated = is_marked(data) && self.forbids(&command).is_some();
                 !is_outdated
+                    && Envelope::of(&command).is_none()
                     && raised_by(&command) == Level::FIRST
                     && incompatibility(&command, self.cluster_version).is_none()
             }
-            (Err(_), Some(_)) => V2Request::read(data).is_some_and(|one| one.command().is_ok()),
+            (Err(_), Some(version)) => match V2Request::read(data).map(|one| one.effect()) {
+                Some(Ok(V2Effect::Write(..))) => version < FIRST_WITHOUT_V2,
+                Some(Ok(V2Effect::Command(_) | V2Effect::Read)) => true,
+                Some(Err(_)) | None => false,
+            },
         }
     }
+}
+
+/// The time of a command that removes expired nodes of the v2 API, if etcd of this version has such
+/// a request. Only the leader proposes it, so a leader that runs etcdd must do so.
+fn expiry_ns(command: &Command, version: Version) -> Option<i64> {
+    let request = envelope::request(command)?;
+    (request.method() == Method::Sync && version < FIRST_WITHOUT_V2).then_some(request.time_ns)
 }
 
 /// Such an alarm stops etcd 3.5. etcd 3.4 also stores one without a type, which the others ignore.

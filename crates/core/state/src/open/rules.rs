@@ -42,6 +42,7 @@ impl Work<'_> {
                 if let Some(former) = former_alarms {
                     self.note_alarms(former);
                 }
+                self.follow_v2_command(command)?;
                 Ok(Ok(outcome))
             }
             Err(refusal) => Ok(self.reconsider(command, refusal)?),

@@ -14,9 +14,13 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use units::NodeId;
+use v2store::{EVENTS_MAX, Node, Path};
 
+use super::times::{read_expiry, write_expiry};
+use super::v2::V2Content;
 use crate::level::Version;
 use crate::members::{Member, Members};
 
@@ -27,8 +31,8 @@ pub struct StoreJson {
     pub members: Members,
     /// The cluster's version.
     pub version: Option<Version>,
-    /// Whether there are keys, directories, users or roles of the v2 API.
-    pub has_v2_data: bool,
+    /// The data of the v2 API.
+    pub v2: V2Content,
 }
 
 /// Parses the JSON of a v2 store. Returns `None` if it is malformed.
@@ -49,16 +53,28 @@ pub fn read_store(json: &[u8]) -> Option<StoreJson> {
         Some(node) => Some(node["Value"].as_str()?.parse::<Version>().ok()?),
         None => None,
     };
-    // The directories of users and roles stay when their last entry is deleted.
-    let has_content = |node: &Value| children(node).next().is_some();
-    let has_v2_data =
-        has_content(&top["1"]) || children(&top["2"]).any(|(_, one)| has_content(one));
-    Some(StoreJson { members, version, has_v2_data })
+    Some(StoreJson { members, version, v2: read_v2(&store)? })
 }
 
-/// The JSON of a v2 store that has only these members and this version of the cluster.
+/// The part of a parsed store that belongs to clients. Returns `None` if it is malformed.
 #[must_use]
-pub fn write_store(members: &Members, version: Option<Version>) -> Vec<u8> {
+pub fn read_v2(store: &Value) -> Option<V2Content> {
+    let top = &store["Root"]["Children"];
+    let mut nodes = Vec::new();
+    for (_, node) in children(&top["1"]) {
+        collect_nodes(node, &mut nodes)?;
+    }
+    if !top["2"].is_null() {
+        collect_nodes(&top["2"], &mut nodes)?;
+    }
+    let index = store.get("CurrentIndex").map_or(Some(0), Value::as_u64)?;
+    // The store adds to the index, which must not overflow.
+    i64::try_from(index).is_ok().then_some(V2Content { nodes, index })
+}
+
+/// The JSON of a v2 store with these members, this version of the cluster, and this data.
+#[must_use]
+pub fn write_store(members: &Members, version: Option<Version>, v2: &V2Content) -> Vec<u8> {
     let mut tree = json!({"0": {"members": {}, "removed_members": {}}, "1": {}});
     for member in members.current.values() {
         let raft = json!({"peerURLs": member.peer_urls, "isLearner": member.is_learner});
@@ -72,8 +88,53 @@ pub fn write_store(members: &Members, version: Option<Version>) -> Vec<u8> {
     if let Some(version) = version {
         tree["0"]["version"] = version.to_string().into();
     }
-    let store = json!({"Root": node("/", &tree), "CurrentIndex": 0, "CurrentVersion": 2});
+    let mut store =
+        json!({"Root": node("/", &tree), "CurrentIndex": v2.index, "CurrentVersion": 2});
+    for node in &v2.nodes {
+        insert_node(&mut store["Root"], node);
+    }
+    // Without an empty history, a running etcd would keep its own. Its watchers would then miss the
+    // events up to this index, and get no error.
+    if v2.index > 0 {
+        let events: Vec<Value> = (0..EVENTS_MAX).map(|_| Value::Null).collect();
+        let queue =
+            json!({"Events": events, "Size": 0, "Front": 0, "Back": 0, "Capacity": EVENTS_MAX});
+        let history = json!({"Queue": queue, "StartIndex": v2.index + 1, "LastIndex": v2.index});
+        store["WatcherHub"] = json!({"EventHistory": history});
+    }
     store.to_string().into_bytes()
+}
+
+/// Adds a node and those below it. The JSON parser limits the depth.
+fn collect_nodes(json: &Value, nodes: &mut Vec<Node>) -> Option<()> {
+    let path = Path::stored(json["Path"].as_str()?.as_bytes())?;
+    let created = json["CreatedIndex"].as_u64()?;
+    let mut node = if json["Children"].is_null() {
+        Node::file(&path, Bytes::copy_from_slice(json["Value"].as_str()?.as_bytes()), created)
+    } else {
+        Node::directory(&path, created)
+    };
+    node.modified = json["ModifiedIndex"].as_u64()?;
+    node.expiry_ns = read_expiry(json["ExpireTime"].as_str()?)?;
+    nodes.push(node);
+    children(json).try_for_each(|(_, child)| collect_nodes(child, nodes))
+}
+
+/// Adds a node of a client to the tree. An open cluster has only UTF-8 in its nodes.
+fn insert_node(root: &mut Value, node: &Node) {
+    let path = String::from_utf8_lossy(node.stored_path());
+    let mut json = root;
+    for name in path.split('/').skip(1) {
+        json = &mut json["Children"][name];
+    }
+    json["Path"] = path.into_owned().into();
+    json["CreatedIndex"] = node.created.into();
+    json["ModifiedIndex"] = node.modified.into();
+    json["ExpireTime"] = write_expiry(node.expiry_ns).into();
+    json["Value"] = String::from_utf8_lossy(node.value()).into_owned().into();
+    if node.is_directory && json["Children"].is_null() {
+        json["Children"] = Value::Object(Map::new());
+    }
 }
 
 fn children(node: &Value) -> impl Iterator<Item = (&String, &Value)> {

@@ -21,6 +21,7 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use units::Position;
 
+use super::v2;
 use crate::Command;
 use crate::alarm::Alarms;
 use crate::command::Work;
@@ -29,7 +30,7 @@ use crate::members::{Members, learner_limit};
 use crate::outcome::{Outcome, Refusal};
 use crate::permit::Writers;
 use crate::published::Published;
-use crate::tables::{CLUSTER, FLOOR, OPEN, each, encode_position, read_position};
+use crate::tables::{CLUSTER, FLOOR, OPEN, encode_position, read_position};
 
 const FINISH_ID: u64 = b'F' as u64;
 const REOPEN_ID: u64 = b'O' as u64;
@@ -126,7 +127,7 @@ impl Work<'_> {
                 );
             }
             ClusterTransition::Reopen(version) => {
-                self.clear_v2()?;
+                self.open_v2()?;
                 self.store_versions(CommonVersion { version, level: Level::FIRST }, Some(version));
             }
         }
@@ -151,22 +152,6 @@ impl Work<'_> {
             open_version: self.open_version,
         };
         Ok(cluster.obstacles(version)?.is_empty())
-    }
-
-    /// Removes the index and the history of a v2 store without data. A member that loads a snapshot
-    /// of etcd has neither, and would differ from the others when the cluster is closed again. The
-    /// history has at most [`v2store::EVENTS_MAX`] records.
-    fn clear_v2(&mut self) -> Result<(), Fault> {
-        let mut keys = Vec::new();
-        each(self.group.tables(), v2store::TABLE, &mut |key, _| {
-            keys.push(key.to_vec());
-            Ok(())
-        })?;
-        for key in keys {
-            self.group.tables_mut().delete(v2store::TABLE, key);
-        }
-        self.v2 = v2store::Store::open(self.group.tables())?.summary();
-        Ok(())
     }
 }
 
@@ -213,9 +198,7 @@ impl Cluster<'_> {
                 Level::MIGRATION
             ));
         }
-        if v2store::Store::open(self.view)?.has_data()? {
-            obstacles.push("the v2 API has keys, users or roles: delete them".into());
-        }
+        obstacles.extend(v2::obstacle(self.view, version)?.map(String::from));
         for member in self.members.current.values() {
             for url in member.peer_urls.iter().filter(|url| !suits_etcd(url, version)) {
                 let id = member.id;

@@ -4,6 +4,7 @@ mod files;
 mod patches;
 mod rules;
 mod transitions;
+mod v2;
 
 use alloc::format;
 use alloc::string::{String, ToString};

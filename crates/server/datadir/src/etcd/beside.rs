@@ -15,6 +15,7 @@ use std::path::Path;
 
 use raftlog::Marker;
 use state::database::OpenState;
+use state::open::V2Content;
 use state::{Machine, Published, Version};
 use units::{EntryKind, Index, Time};
 
@@ -65,10 +66,14 @@ impl OpenImport<'_> {
         let kept_after = self.check_log(state.open_version)?;
         let empty = chosen.engine.open_for_tools(&target.scratch.join("empty"))?;
         let any = machine::published(&empty)?;
-        self.check_v2(&any, learners_max)?;
+        let v2 = self.stored_v2(&any, learners_max)?;
 
         let EtcdFiles { opened, database, .. } = &self.files;
         let backend = database.load_open(&state, chosen, target, tell)?;
+        let mut machine = machine::open(&backend, learners_max)?;
+        self.apply_stored(&mut machine)?;
+        drop(machine);
+        v2.write(&*backend, state.version)?;
         let mut machine = machine::open(&backend, learners_max)?;
         self.apply_committed(&mut machine)?;
         self.check_state(machine.published(), state.open_version)?;
@@ -84,7 +89,8 @@ impl OpenImport<'_> {
         log::copy(opened, new, &marker, &mut Ok)
     }
 
-    /// The state that the database is loaded with. It has the cluster's version at `stored`.
+    /// The state that the database is loaded with. It has the cluster's version at `stored`, and
+    /// gets the v2 store later.
     fn state(&self) -> Result<OpenState, Error> {
         let EtcdFiles { opened, database, stored, position, members, v2_store, .. } = &self.files;
         let mut version = v2_store.version.or(database.file().cluster_version()?);
@@ -101,7 +107,7 @@ impl OpenImport<'_> {
         match newest {
             Some(open_version) if (OLDEST..=NEWEST).contains(&open_version) => {
                 let (members, applied) = (members.clone(), *position);
-                Ok(OpenState { members, applied, version, open_version })
+                Ok(OpenState { members, applied, version, open_version, v2: V2Content::default() })
             }
             Some(version) if version > release(0) => Err(self.refusal(&format!(
                 "the cluster's version is {version}; it must be from {OLDEST} to {NEWEST}"
@@ -134,26 +140,21 @@ impl OpenImport<'_> {
         Ok(kept_after)
     }
 
-    /// Fails if the v2 store has data after the committed entries. `any` can be any state.
-    fn check_v2(&self, any: &Published, learners_max: usize) -> Result<(), Error> {
-        let EtcdFiles { opened, position, members, v2_store, log, .. } = &self.files;
+    /// The v2 store after the entries that the database has. `any` can be any state.
+    fn stored_v2(&self, any: &Published, learners_max: usize) -> Result<V2Content, Error> {
+        let EtcdFiles { opened, stored, position, members, v2_store, log, .. } = &self.files;
         let mut v2 = V2Log::new(v2_store, members.clone(), learners_max);
         log::each_entry(opened, position.index, &mut |entry| {
-            if entry.index <= opened.hard_state.commit {
+            if entry.index <= *stored {
                 v2.follow(&entry, any, log)?;
             }
             Ok(())
         })?;
-        if !v2.has_data()? {
-            return Ok(());
-        }
-        Err(self.refusal(
-            "it has keys, directories, users or roles of the v2 API; start this member with etcd \
-             and delete them, or stop all members and move them together",
-        ))
+        v2.content()
     }
 
-    fn apply_committed(&self, machine: &mut Machine) -> Result<(), Error> {
+    /// Applies the changes of members and of their names among the entries that the database has.
+    fn apply_stored(&self, machine: &mut Machine) -> Result<(), Error> {
         let EtcdFiles { opened, stored, position, log, .. } = &self.files;
         log::each_entry(opened, opened.marker.position.index, &mut |entry| {
             if entry.index <= *stored {
@@ -164,7 +165,16 @@ impl OpenImport<'_> {
                     let rest = entries::of_etcd(entry, *stored, &machine.published().auth, log)?;
                     machine.apply(Time::default(), &[rest])?;
                 }
-            } else if entry.index <= opened.hard_state.commit {
+            }
+            Ok(())
+        })
+    }
+
+    /// Applies the committed entries that the database lacks.
+    fn apply_committed(&self, machine: &mut Machine) -> Result<(), Error> {
+        let EtcdFiles { opened, stored, log, .. } = &self.files;
+        log::each_entry(opened, *stored, &mut |entry| {
+            if entry.index <= opened.hard_state.commit {
                 let applied = machine.apply(Time::default(), std::slice::from_ref(&entry))?;
                 // Older patches of etcd apply such an entry, and newer ones refuse it.
                 if !applied.doubts.is_empty() {

@@ -211,7 +211,7 @@ pub(super) fn dump(path: &Path, published: &Published, tell: Tell<'_>) -> Result
 /// Like [`dump`], for an etcd that takes this member's place in an open cluster.
 pub(super) fn dump_open(path: &Path, published: &Published, tell: Tell<'_>) -> Result<u64, Error> {
     let records = write_items(path, tell, |visit| database::dump_open(published, visit))?;
-    // A v2 store without nodes still has an index and a history, which etcd does not get.
+    // etcd gets the v2 store in the `.snap` file.
     let written = Database { v2: Some(v2_records(published)?), ..Database::open(path)? };
     written.compare(published, None, tell)?;
     Ok(records)

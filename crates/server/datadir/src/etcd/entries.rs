@@ -10,11 +10,12 @@ use prost::Message;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 use state::auth::ROOT;
+use state::open::V2Request;
 use state::{Auth, Command, Level, Members, Published, Version};
 use units::{Entry, EntryKind, Index};
 
 use super::snap;
-use super::v2::{V2Request, attributes_of};
+use super::v2::attributes_of;
 use crate::Error;
 
 /// From this version on, entries contain the hashes of passwords, and not the passwords.
@@ -79,7 +80,7 @@ pub(super) fn with_result_of_etcd(
 /// Whether a member of an open cluster would stop at this entry.
 pub(super) fn stops_member(entry: &Entry, version: Version, log: &Path) -> Result<bool, Error> {
     let command = command(entry, log)?;
-    Ok(V2Request::of(entry).is_some_and(|request| request.may_create())
+    Ok(V2Request::of(entry).is_some_and(|request| !request.is_applicable())
         || password(&command).is_some_and(|(plain, _)| !plain.is_empty())
         || (command.auth_enable.is_some() && version < FIRST_WITH_HASHES))
 }

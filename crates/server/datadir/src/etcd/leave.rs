@@ -145,7 +145,9 @@ impl<'a> Departure<'a> {
         if published.applied.index == Index(0) {
             return Err(no_data(&stopped.root));
         }
-        check_no_v2(&opened, &published, &stopped.root)?;
+        if published.open_version().is_none() {
+            check_no_v2(&opened, &published, &stopped.root)?;
+        }
         let departure = Self { stopped, source, opened, published, _backend: backend };
         if departure.published.open_version().is_some() {
             departure.check_open()?;

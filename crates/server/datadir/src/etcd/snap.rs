@@ -1,6 +1,5 @@
 //! The `.snap` files of etcd. Each contains the v2 store as JSON, in which etcd 3.4 and 3.5 keep
-//! the members of the cluster. [`state::open`] reads and writes that part, below `/0`. The keys of
-//! the v2 API are below `/1`, and its users and roles below `/2`.
+//! the members of the cluster. [`state::open`] reads and writes that JSON.
 
 use std::fs;
 use std::io::Write;
@@ -10,10 +9,9 @@ use bytes::Bytes;
 use prost::Message;
 use proto::{raftpb, snappb};
 use serde_json::{Map, Value};
-use state::open::{read_store, write_store};
+use state::open::{read_store, read_v2, write_store};
 use state::{Member, Members, Published};
 use units::{NodeId, Position};
-use v2store::Node;
 
 use super::v2::V2Store;
 use crate::Error;
@@ -35,10 +33,10 @@ pub(super) fn read(folder: &Path, position: Position) -> Result<(Members, V2Stor
     let damaged = || failed("it is damaged");
     let (json, learners) = decode(bytes.into()).ok_or_else(damaged)?;
     let store: Value = serde_json::from_slice(&json).map_err(|_| damaged())?;
+    let v2 = v2_store(&store).ok_or_else(|| failed("its keys of the v2 API are malformed"))?;
     let members = read_store(&json).map(|store| store.members);
     let members = members.filter(|members| !members.current.is_empty());
     let members = members.ok_or_else(|| failed("its members are malformed"))?;
-    let v2 = v2_store(&store).ok_or_else(|| failed("its keys of the v2 API are malformed"))?;
     Ok((members.with_learners(&learners), v2))
 }
 
@@ -50,20 +48,10 @@ fn decode(bytes: Bytes) -> Option<(Bytes, Vec<u64>)> {
     Some((data?, metadata?.conf_state?.learners))
 }
 
-fn children(node: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    node["Children"].as_object().into_iter().flatten()
-}
-
 /// The part of the store that belongs to clients.
 pub(super) fn v2_store(store: &Value) -> Option<V2Store> {
     let top = &store["Root"]["Children"];
-    let mut nodes = Vec::new();
-    for (_, node) in children(&top["1"]) {
-        collect_nodes(node, &mut nodes)?;
-    }
-    if !top["2"].is_null() {
-        collect_nodes(&top["2"], &mut nodes)?;
-    }
+    let nodes = read_v2(store)?.nodes;
     let events = store["WatcherHub"]["EventHistory"]["Queue"]["Events"].as_array();
     let writes = events.into_iter().flatten().filter_map(|event| {
         v2store::Path::stored(event["node"]["key"].as_str()?.as_bytes())?;
@@ -77,23 +65,6 @@ pub(super) fn v2_store(store: &Value) -> Option<V2Store> {
         last_write: writes.max().unwrap_or(index),
         version: top["0"]["Children"]["version"]["Value"].as_str().and_then(|v| v.parse().ok()),
     })
-}
-
-/// Adds a node and those below it. The JSON parser limits the depth.
-fn collect_nodes(json: &Value, nodes: &mut Vec<Node>) -> Option<()> {
-    let path = v2store::Path::stored(json["Path"].as_str()?.as_bytes())?;
-    let created = json["CreatedIndex"].as_u64()?;
-    let mut node = if json["Children"].is_null() {
-        Node::file(&path, Bytes::copy_from_slice(json["Value"].as_str()?.as_bytes()), created)
-    } else {
-        Node::directory(&path, created)
-    };
-    node.modified = json["ModifiedIndex"].as_u64()?;
-    // A node without a TTL expires in the year 1, which the number cannot hold.
-    let expiry = json["ExpireTime"].as_str()?.parse::<jiff::Timestamp>().ok()?;
-    node.expiry_ns = i64::try_from(expiry.as_nanosecond()).map_or(0, |time_ns| time_ns.max(1));
-    nodes.push(node);
-    children(json).try_for_each(|(_, child)| collect_nodes(child, nodes))
 }
 
 /// Builds a member from its hexadecimal id and from JSON objects with some of its fields.
@@ -119,7 +90,7 @@ pub(super) fn write(folder: &Path, published: &Published) -> Result<(), Error> {
     // Without a version, the file suits every etcd. A member of an open cluster needs the real one.
     let version = published.open_version().and(published.cluster_version);
     let snapshot = raftpb::Snapshot {
-        data: Some(write_store(&published.members, version).into()),
+        data: Some(write_store(&published.members, version, &published.v2_content()?).into()),
         metadata: Some(raftpb::SnapshotMetadata { conf_state, index, term }),
     };
     let data = snapshot.encode_to_vec();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use raftlog::{Identity, Opened};
+use state::open::V2Request;
 use state::{Command, CommonVersion, Level, Member, MemberChange, Members, Published};
 use tempfile::TempDir;
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Revision, Term, Time};
@@ -14,9 +15,8 @@ use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Revision, Ter
 use super::beside::KEPT_ENTRIES;
 use super::database::{self, Database, release};
 use super::handover::Handover;
-use super::v2::V2Request;
 use super::{
-    Adoption, DB, Others, WAL, adopt_beside, former_files, hash_kv, snap_folder, wal_folder,
+    Adoption, DB, Others, WAL, adopt_beside, former_files, hash_kv, snap, snap_folder, wal_folder,
 };
 use crate::convert::{Stopped, check_fit, site};
 use crate::directory::{CONVERTING, LEAVING, Owner};
@@ -54,9 +54,8 @@ fn version(minor: u16) -> Bytes {
 }
 
 fn v2(method: &str, path: &'static str, value: &'static str) -> Bytes {
-    let mut request = V2Request::default();
-    (request.method, request.path, request.value) = (method.to_owned(), path.into(), value.into());
-    request.encode_to_vec().into()
+    let (method, path, value) = (method.to_owned(), path.into(), value.into());
+    V2Request { method, path, value, ..V2Request::default() }.encode_to_vec().into()
 }
 
 /// The entry that closes a cluster with these members.
@@ -116,7 +115,7 @@ impl Fixture {
         let mut applied = entries[..stored].to_vec();
         for entry in &mut applied {
             // The database does not contain the keys of the v2 API, and etcd closes no cluster.
-            if V2Request::of(entry).is_some_and(|request| request.may_create())
+            if V2Request::of(entry).is_some_and(|request| request.for_store().is_some())
                 || super::entries::transition(entry).is_some()
             {
                 entry.data = Bytes::new();
@@ -281,12 +280,11 @@ fn what_prevents_running_beside_etcd_leaves_the_directory_to_etcd() {
     let password = plain(|command| {
         command.auth_user_change_password.get_or_insert_default().password = "secret".into();
     });
-    let key = v2("PUT", "/1/a", "1");
+    let key = v2("PUT", "/0/other", "1");
     for (stored, uncommitted, answer, expected) in [
         (vec![version(5)], vec![], Err("no answer".to_owned()), "no answer"),
         (vec![version(0)], vec![], Ok(RUNNING), "has no version yet"),
         (vec![version(3)], vec![], Ok(RUNNING), "version is 3.3.0"),
-        (vec![version(5), key.clone()], vec![], Ok(RUNNING), "or roles of the v2 API"),
         (vec![version(5)], vec![key], Ok(RUNNING), "only etcd can apply it"),
         (vec![version(4)], vec![password], Ok(RUNNING), "only etcd can apply it"),
         (with_auth(4), vec![], Ok(RUNNING), "authentication is enabled"),
@@ -304,20 +302,32 @@ fn what_prevents_running_beside_etcd_leaves_the_directory_to_etcd() {
 }
 
 #[test]
-fn deleted_keys_of_the_v2_api_prevent_nothing() {
-    let stored = [version(5), v2("PUT", "/1/a", "1"), v2("DELETE", "/1/a", ""), put("a")];
-    let fixture = Fixture::new([&stored, &[], &[]]);
+fn keys_of_the_v2_api_move_to_etcdd_and_back_with_the_index_of_etcd() {
+    let stored = [version(5), v2("PUT", "/1/a", "1"), v2("POST", "/1/q", "2"), put("a")];
+    let committed = [v2("DELETE", "/1/a", ""), v2("POST", "/1/q", "3")];
+    let fixture = Fixture::new([&stored, &committed, &[v2("PUT", "/1/b", "4")]]);
     fixture.adopt(Ok(RUNNING)).unwrap();
-    fixture.check_log(&fixture.open_log(), 5);
+    fixture.check_log(&fixture.open_log(), 3);
 
-    // This conversion keeps the index of the store, as a cluster does that is opened again.
-    let fixture = Fixture::new([&stored, &[], &[]]);
-    fixture.adopt(Ok(Others::Stopped)).unwrap();
-    let stopped = Stopped::find(&Parts::compiled_in(), &fixture.root, None).unwrap();
-    let backend = stopped.chosen.engine.open_for_tools(&stopped.engine).unwrap();
-    let published = machine::published(&backend).unwrap();
-    assert!(published.v2_summary().is_used);
-    database::dump_open(&fixture.folder.path().join(DB), &published, &mut |_| {}).unwrap();
+    fixture.conversion().to_etcd_in_place(&Parts::compiled_in(), &mut |_| {}).unwrap();
+    let position = fixture.open_log().marker.position;
+    let (_, store) = snap::read(&snap_folder(&fixture.root), position).unwrap();
+    let keys: Vec<&[u8]> = store.nodes.iter().map(v2store::Node::key).collect();
+    // Three members and the version come first.
+    let expected = ["/q", "/q/00000000000000000006", "/q/00000000000000000008"];
+    assert_eq!((keys, store.index), (expected.map(str::as_bytes).to_vec(), 8));
+}
+
+#[test]
+fn deleted_keys_of_the_v2_api_prevent_nothing() {
+    // A conversion stores nothing without nodes. The directories of a deleted user remain.
+    for (path, is_used) in [("/1/a", false), ("/2/users/a", true)] {
+        let stored = [version(5), v2("PUT", path, "1"), v2("DELETE", path, ""), put("a")];
+        let fixture = Fixture::new([&stored, &[], &[]]);
+        fixture.adopt(Ok(Others::Stopped)).unwrap();
+        assert_eq!(fixture.published().unwrap().v2_summary().is_used, is_used);
+        fixture.conversion().to_etcd(&Parts::compiled_in(), &mut |_| {}).unwrap();
+    }
 }
 
 #[test]

@@ -23,7 +23,7 @@ use node::{Intake, Marker, SpoolTicket};
 use prost::Message;
 use proto::raftpb;
 use state::database::{Bucket, CONSISTENT_INDEX, File, KEY, META, OpenState, stream_open};
-use state::open::{StoreJson, read_store};
+use state::open::{StoreJson, V2Content, read_store};
 use state::{Members, Version};
 use transport::{ETCD_SNAPSHOT, Source};
 use units::{ConfState, Index, NodeId};
@@ -68,8 +68,6 @@ pub(crate) enum EtcdSnapshotError {
     Store,
     #[error("its cluster version {0} needs a newer version of etcdd")]
     TooNew(Version),
-    #[error("it has keys of the v2 API; delete them in etcd before etcdd joins")]
-    V2Data,
 }
 
 /// Receives the snapshots of members that run etcd.
@@ -151,13 +149,10 @@ fn read_header(from: NodeId, to: NodeId, header: &[u8]) -> Result<Header, EtcdSn
     let wire = raftpb::Message::decode(whole.slice(1..)).map_err(|_| FrameError::Malformed)?;
     let json = wire.snapshot.and_then(|snapshot| snapshot.data).unwrap_or_default();
     let store = if json.is_empty() {
-        StoreJson { members: Members::default(), version: None, has_v2_data: false }
+        StoreJson { members: Members::default(), version: None, v2: V2Content::default() }
     } else {
         read_store(&json).ok_or(EtcdSnapshotError::Store)?
     };
-    if store.has_v2_data {
-        return Err(EtcdSnapshotError::V2Data);
-    }
     Ok(Header { frame: frame::encode(&message, Intake::Open), marker: marker.clone(), store })
 }
 
@@ -199,7 +194,7 @@ fn open_state(
         return Err(EtcdSnapshotError::Members { members, message });
     }
     let open_version = version.map_or(open_version, |version| version.max(open_version));
-    Ok(OpenState { members, applied: marker.position, version, open_version })
+    Ok(OpenState { members, applied: marker.position, version, open_version, v2: store.v2 })
 }
 
 /// The raft configuration of these members, sorted like that of a decoded frame.

@@ -43,7 +43,7 @@ const AUTH: &str = "auth";
 const AUTH_REVISION: &[u8] = b"authRevision";
 
 /// Converts the header that the node has made for a snapshot of this state, and returns it with the
-/// content. The state is not read before the content is.
+/// content. Only the v2 store is read before the content is.
 pub(crate) fn snapshot_for_etcd(
     (from, to): (NodeId, NodeId),
     header: &Bytes,
@@ -56,7 +56,8 @@ pub(crate) fn snapshot_for_etcd(
     }
     // A frame is one byte with its version, and etcd's message.
     let mut message = raftpb::Message::decode(header.slice(1..)).map_err(unreadable)?;
-    let store = write_store(&state.members, state.cluster_version);
+    let v2 = state.v2_content().map_err(unreadable)?;
+    let store = write_store(&state.members, state.cluster_version, &v2);
     message.snapshot.get_or_insert_default().data = Some(store.into());
     let header = [ETCD_SNAPSHOT, &message.encode_to_vec()].concat();
     let dump = Dump { state, stopped: shutdown.watch_reason(), is_abandoned: Arc::default() };

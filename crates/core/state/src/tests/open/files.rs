@@ -11,22 +11,24 @@ use units::{NodeId, Revision};
 
 use super::{beside, plain_version, secured_beside, url};
 use crate::database::{KEY, META, OpenState, STORAGE_VERSION, V2, dump_open, stream_open};
-use crate::open::{StoreJson, read_store, write_store};
+use crate::open::{StoreJson, V2Content, read_store, write_store};
 use crate::tests::database::{Buckets, assert_equal, dumped_by, file, random_world};
 use crate::tests::imported::with_a_missing_lease;
 use crate::tests::v2::set;
 use crate::tests::world::{CONFIG, World, member};
 use crate::{Level, Machine, Member, MemberChange, Members, Version, downgrade_to, read, v2};
 
-fn dumped(world: &World) -> Buckets {
+pub(super) fn dumped(world: &World) -> Buckets {
     dumped_by(|visit| dump_open(world.published(), visit))
 }
 
 /// Loads a file as the successor of a world, in a cluster with this minor version.
-fn streamed(buckets: &Buckets, of: &World, minor: u16) -> Result<World, Fault> {
+pub(super) fn streamed(buckets: &Buckets, of: &World, minor: u16) -> Result<World, Fault> {
     let engine = || MemBackend::open(&MemDisk::new()).unwrap();
+    let (members, v2) = (&of.published().members, of.published().v2_content()?);
     let state = OpenState {
-        members: Members::clone(&of.published().members),
+        v2: read_store(&write_store(members, None, &v2)).unwrap().v2,
+        members: Members::clone(members),
         applied: of.published().applied,
         version: Some(Version::etcd(minor)),
         open_version: Version::etcd(4),
@@ -112,15 +114,12 @@ fn the_v2_store_has_members_and_the_version() {
     members.current.extend([(NodeId(u64::MAX), learner), (NodeId(2), member(2, &url(2)))]);
     members.removed.insert(NodeId(0xab));
     for (members, version) in [(members, Some(Version::etcd(5))), (Members::default(), None)] {
-        let read = read_store(&write_store(&members, version));
-        assert_eq!(read, Some(StoreJson { members, version, has_v2_data: false }));
+        let read = read_store(&write_store(&members, version, &V2Content::default()));
+        assert_eq!(read, Some(StoreJson { members, version, v2: V2Content::default() }));
     }
     let with = |top: &str| read_store(["{\"Root\":{\"Children\":", top, "}}"].concat().as_bytes());
-    let has_data = |top: &str| with(top).unwrap().has_v2_data;
-    assert!(has_data(r#"{"1":{"Children":{"k":{"Value":"v"}}}}"#));
-    assert!(has_data(r#"{"2":{"Children":{"users":{"Children":{"ann":{"Value":"{}"}}}}}}"#));
-    assert!(!has_data(r#"{"2":{"Children":{"users":{"Children":{}}}}}"#));
     for malformed in [
+        r#"{"1":{"Children":{"k":{"Value":"v"}}}}"#,
         r#"{"0":{"Children":{"version":{"Value":"three"}}}}"#,
         r#"{"0":{"Children":{"members":{"Children":{"1":{"Children":{}}}}}}}"#,
         r#"{"0":{"Children":{"removed_members":{"Children":{"x":{}}}}}}"#,

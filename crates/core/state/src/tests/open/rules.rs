@@ -72,8 +72,8 @@ fn a_member_halts_before_an_entry_that_it_would_apply_differently() {
     let request = plain.auth_user_add.get_or_insert_default();
     (request.name, request.password) = ("ann".into(), "secret".into());
     let entries = [
-        v2_request("PUT", "/1/k", "secret"),
-        v2_request("POST", "/1/queue", "secret"),
+        v2_request("PUT", "/0/other", "secret"),
+        v2_request("POST", &["/1", &"/a".repeat(v2::DEPTH_MAX)].concat(), "secret"),
         v2_request("PUT", "/0/version", "3.7.0+7"),
         v2_request("PUT", "/0/members/1/attributes", "{"),
         plain.encode_to_vec(),
@@ -226,6 +226,7 @@ fn an_entry_that_is_admitted_does_not_halt_a_member() {
     let samples = [
         v2_request("PUT", "/0/members/ab/attributes", r#"{"name":"one"}"#),
         v2_request("PUT", "/0/version", "3.4.0"),
+        v2_request("POST", "/1/queue", "job"),
         user_add("ann").encode_to_vec(),
     ];
     for _ in 0..3000 {

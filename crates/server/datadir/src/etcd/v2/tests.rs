@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use prost::Message;
 use proto::raftpb;
 use raftlog::Identity;
 use serde_json::json;

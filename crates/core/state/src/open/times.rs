@@ -1,0 +1,93 @@
+//! Times in the JSON of etcd's v2 store, as in RFC 3339. Libraries for this can read the clock, so
+//! a deterministic crate cannot use them.
+
+use alloc::format;
+use alloc::string::String;
+
+const SECOND_NS: i64 = 1_000_000_000;
+const DAY_S: i64 = 86_400;
+
+/// The expiry of a node without a TTL.
+const NEVER: &str = "0001-01-01T00:00:00Z";
+
+/// The text for the expiry of a node, which is 0 for never.
+pub(super) fn write_expiry(expiry_ns: i64) -> String {
+    if expiry_ns <= 0 {
+        return NEVER.into();
+    }
+    let (seconds, fraction) = (expiry_ns / SECOND_NS, expiry_ns % SECOND_NS);
+    let (days, seconds) = (seconds / DAY_S, seconds % DAY_S);
+    // The estimate is at most one year too late, because the number ends in the year 2262.
+    let estimate = 1970 + days / 365;
+    let year = estimate - i64::from(first_day(estimate, 1) > days);
+    let month = (2..=12).rev().find(|month| first_day(year, *month) <= days).unwrap_or(1);
+    let day = days - first_day(year, month) + 1;
+    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{fraction:09}Z")
+}
+
+/// Parses the expiry of a node. etcd writes it in the time zone of its machine.
+pub(super) fn read_expiry(text: &str) -> Option<i64> {
+    let (date, time) = text.split_once('T')?;
+    let (time, zone) = time.split_at(time.find(['Z', '+', '-'])?);
+    let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
+    let ([year, month, day], [hour, minute, second]) = (numbers(date, '-')?, numbers(time, ':')?);
+    let offset_s = match zone.split_at(1) {
+        ("Z", rest) => rest.is_empty().then_some(0)?,
+        (sign, rest) => {
+            let [hours, minutes] = numbers(rest, ':')?;
+            (hours * 3600 + minutes * 60) * if sign == "-" { -1 } else { 1 }
+        }
+    };
+    if !(1..=12).contains(&month) {
+        return None;
+    }
+    let fraction_ns = format!("{fraction:0<9.9}").parse::<u32>().ok()?;
+    let days = first_day(year, month) + day - 1;
+    let seconds = days * DAY_S + hour * 3600 + minute * 60 + second - offset_s;
+    let time_ns = i128::from(seconds) * i128::from(SECOND_NS) + i128::from(fraction_ns);
+    // The number cannot hold the year of `NEVER`.
+    Some(i64::try_from(time_ns).map_or(0, |time_ns| time_ns.max(1)))
+}
+
+/// The days from the beginning of 1970 to the beginning of a month.
+fn first_day(year: i64, month: i64) -> i64 {
+    /// The days from March of the year 0 to January 1970.
+    const EPOCH: i64 = 719_468;
+    // If a year begins in March, its leap day comes last, and any five months have 153 days.
+    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
+    year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 - EPOCH
+}
+
+fn numbers<const COUNT: usize>(text: &str, separator: char) -> Option<[i64; COUNT]> {
+    let (mut parts, mut numbers) = (text.split(separator), [0; COUNT]);
+    for number in &mut numbers {
+        *number = parts.next()?.parse::<u16>().ok()?.into();
+    }
+    parts.next().is_none().then_some(numbers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_in_any_zone_and_written_without_loss() {
+        for (text, expected) in [
+            (NEVER, Some(0)),
+            ("1969-12-31T23:59:59Z", Some(1)),
+            ("2027-01-15T08:00:00.000000001Z", Some(1_800_000_000_000_000_001)),
+            ("2027-01-15T13:30:00.5+05:30", Some(1_800_000_000_500_000_000)),
+            ("2027-01-15T00:00:00-08:00", Some(1_800_000_000_000_000_000)),
+            ("2027-13-15T08:00:00Z", None),
+            ("2027-01-15T08:00:00", None),
+            ("soon", None),
+        ] {
+            assert_eq!(read_expiry(text), expected, "{text}");
+        }
+        assert_eq!(write_expiry(1_709_251_199 * SECOND_NS), "2024-02-29T23:59:59.000000000Z");
+        for time_ns in (0..5000).map(|step| step * (i64::MAX / 5000)).chain([1, i64::MAX]) {
+            assert_eq!(read_expiry(&write_expiry(time_ns)), Some(time_ns));
+        }
+    }
+}
