@@ -25,6 +25,7 @@
 //! [`Doubt`] for each entry that an older patch applies differently.
 
 mod limits;
+mod passwords;
 mod patches;
 mod rules;
 mod store_json;
@@ -33,6 +34,7 @@ mod transitions;
 mod v2;
 
 pub use self::limits::Forbidden;
+pub use self::rules::incompatibility;
 pub use self::store_json::{StoreJson, read_store, read_v2, write_store};
 pub use self::transitions::{ClusterTransition, finish, reopen, seed, transition};
 pub use self::v2::{V2Content, is_refused_by_version, v2_changes};

@@ -4,6 +4,7 @@ use backend::Fault;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 
+use super::passwords::{PASSWORD_BYTES_MAX, plain_password, with_hash};
 use super::transitions::{ClusterTransition, transition};
 use crate::Command;
 use crate::answer::Answering;
@@ -20,6 +21,7 @@ impl Work<'_> {
         command: &Command,
         data: &[u8],
     ) -> Result<Result<Outcome, Refusal>, Halt> {
+        let mut hashed = None;
         if known_from(command) > Level::FIRST {
             let why = incompatibility(command, self.cluster_version);
             // A marked command comes from this program. The first release skips it. In an open
@@ -32,7 +34,10 @@ impl Work<'_> {
             if let Some(why) = why {
                 return Err(Halt::Incompatible { index: self.position.index, why: why.into() });
             }
+            let password = plain_password(command, self.cluster_version);
+            hashed = password.map(|password| with_hash(command, password, self.position.index));
         }
+        let command = hashed.as_deref().unwrap_or(command);
         if transition(command) == Some(ClusterTransition::Finish) {
             check(Level::MIGRATION, self.config.level)?;
         }
@@ -80,15 +85,12 @@ impl Work<'_> {
 }
 
 /// What a command does that this program cannot do as etcd of this version does.
-pub(super) fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'static str> {
-    // etcd ignores the password of a user that is to have none.
-    let added = command.auth_user_add.as_ref();
-    let added = added.filter(|user| !user.options.unwrap_or_default().no_password);
-    let added = added.map(|user| (&user.password, &user.hashed_password));
-    let changed = command.auth_user_change_password.as_ref();
-    let password = added.or(changed.map(|user| (&user.password, &user.hashed_password)));
-    if password.is_some_and(|(plain, hashed)| !plain.is_empty() && hashed.is_empty()) {
-        Some("it has a password in plain text, as etcd 3.4 sends it")
+#[must_use]
+pub fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'static str> {
+    if plain_password(command, version).is_some_and(|plain| plain.len() > PASSWORD_BYTES_MAX) {
+        Some(
+            "it has a password that is too long for bcrypt, which builds of etcd treat differently",
+        )
     } else if command.auth_enable.is_some() && version == Some(Version::etcd(4)) {
         Some("it enables authentication in a cluster of etcd 3.4")
     } else {

@@ -81,8 +81,7 @@ pub(super) fn with_result_of_etcd(
 pub(super) fn stops_member(entry: &Entry, version: Version, log: &Path) -> Result<bool, Error> {
     let command = command(entry, log)?;
     Ok(V2Request::of(entry).is_some_and(|request| !request.is_applicable())
-        || password(&command).is_some_and(|(plain, _)| !plain.is_empty())
-        || (command.auth_enable.is_some() && version < FIRST_WITH_HASHES))
+        || state::open::incompatibility(&command, Some(version)).is_some())
 }
 
 /// The command of an entry that closes or opens the cluster.

@@ -278,7 +278,7 @@ fn what_prevents_running_beside_etcd_leaves_the_directory_to_etcd() {
     let with_auth = |minor| [enable_auth(), vec![version(minor)]].concat();
     let downgrade = plain(|command| *command = state::downgrade_to(Some(release(5))));
     let password = plain(|command| {
-        command.auth_user_change_password.get_or_insert_default().password = "secret".into();
+        command.auth_user_change_password.get_or_insert_default().password = "secret".repeat(13);
     });
     let key = v2("PUT", "/0/other", "1");
     for (stored, uncommitted, answer, expected) in [

@@ -12,6 +12,7 @@ use units::{Index, NodeId};
 
 use super::{beside, plain_version, secured_beside, seeded, txn, url, v2_request};
 use crate::open::{Forbidden, read_store};
+use crate::tables::AUTH_USERS;
 use crate::tests::alarms::alarm_command;
 use crate::tests::users::{of, user_add, written};
 use crate::tests::v2::set;
@@ -70,7 +71,7 @@ fn v2_requests_publish_names_and_versions() {
 fn a_member_halts_before_an_entry_that_it_would_apply_differently() {
     let mut plain = Command::default();
     let request = plain.auth_user_add.get_or_insert_default();
-    (request.name, request.password) = ("ann".into(), "secret".into());
+    (request.name, request.password) = ("ann".into(), "secret".repeat(13));
     let entries = [
         v2_request("PUT", "/0/other", "secret"),
         v2_request("POST", &["/1", &"/a".repeat(v2::DEPTH_MAX)].concat(), "secret"),
@@ -90,6 +91,26 @@ fn a_member_halts_before_an_entry_that_it_would_apply_differently() {
     let sync = Bytes::from(v2_request("SYNC", "", ""));
     assert!(beside(4).published().admits_proposal(&sync));
     assert!(!World::new().published().admits_proposal(&sync));
+}
+
+#[test]
+fn a_password_in_plain_text_gets_the_same_hash_on_each_member() {
+    let (mut add, mut change) = (Command::default(), Command::default());
+    let request = add.auth_user_add.get_or_insert_default();
+    (request.name, request.password) = ("ann".into(), "secret".into());
+    change.auth_user_change_password.get_or_insert_default().name = "ann".into();
+    let (mut one, mut other) = (beside(4), beside(4));
+    for (command, password, revision) in [(add, "secret", 2), (change, "", 3)] {
+        assert!(one.published().admits_proposal(&command.encode_to_vec().into()));
+        for world in [&mut one, &mut other] {
+            assert_eq!(world.run_unmarked(command.clone()), Ok(Outcome::Done));
+        }
+        assert_eq!(read::hash_all(one.published()), read::hash_all(other.published()));
+        assert_eq!(one.published().auth.revision(), revision);
+        let record = one.published().snapshot.view().get(AUTH_USERS, b"ann").unwrap().unwrap();
+        let hash = proto::authpb::User::decode(record).unwrap().password;
+        assert!(bcrypt::verify(password, str::from_utf8(&hash).unwrap()).unwrap());
+    }
 }
 
 #[test]
