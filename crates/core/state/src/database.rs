@@ -29,7 +29,7 @@ pub use self::load::{Bucket, Compactions, File, bump, load, set_members};
 pub use self::open::{OpenState, dump_open, stream_open};
 use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
-use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
+use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES, is_first_auth_revision};
 pub use mvcc::Stored;
 
 /// The bucket of the cluster's version.
@@ -41,6 +41,7 @@ pub const META: &str = "meta";
 /// The bucket of the v2 store. The keys of its table can be too long for a bucket, so the records
 /// are numbered: number u64 BE → length of the key u32 BE · key · value.
 pub const V2: &str = "etcdd_v2";
+const AUTH_BUCKET: &str = "auth";
 const MEMBERS: &str = "members";
 const MEMBERS_REMOVED: &str = "members_removed";
 
@@ -74,7 +75,7 @@ type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 /// All buckets, sorted by name.
 const BUCKETS: [(&str, Origin); 11] = [
     ("alarm", Origin::Table(ALARMS)),
-    ("auth", Origin::Table(AUTH)),
+    (AUTH_BUCKET, Origin::Table(AUTH)),
     ("authRoles", Origin::Table(AUTH_ROLES)),
     ("authUsers", Origin::Table(AUTH_USERS)),
     (CLUSTER, Origin::Computed(|_| Vec::new())),
@@ -132,11 +133,19 @@ pub fn compare(published: &Published, file: &File<'_>) -> Result<u64, Fault> {
             continue;
         }
         let differs = |key: &[u8]| file.damaged(name, key, "it differs from its copy");
-        // The keyspace does not store the empty record of `--bump-revision`.
+        let is_optional = |key: &[u8], value: &[u8]| match origin {
+            Origin::Table(table) => is_first_auth_revision(table, key, value),
+            // The keyspace does not store the empty record of `--bump-revision`.
+            Origin::Versions => value.is_empty(),
+            Origin::V2 | Origin::Computed(_) => false,
+        };
         let mut theirs = (file.bucket)(name)?
-            .filter(|record| !matches!(record, Ok((_, value)) if name == KEY && value.is_empty()));
+            .filter(|record| !matches!(record, Ok((key, value)) if is_optional(key, value)));
         origin.each(published, &mut |key, value| {
             count += 1;
+            if is_optional(key, value) {
+                return Ok(());
+            }
             match theirs.next().transpose()? {
                 Some(record) if record.0 == key && record.1 == value => Ok(()),
                 _ => Err(differs(key)),

@@ -20,10 +20,9 @@ use crate::Command;
 use crate::command::Work;
 use crate::level::Level;
 use crate::outcome::{Outcome, Refusal};
-use crate::tables::{AUTH, AUTH_ROLES, AUTH_USERS, damaged, each};
+use crate::tables::{AUTH, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, damaged, each};
 
 const ENABLED: &[u8] = b"authEnabled";
-const REVISION: &[u8] = b"authRevision";
 
 /// A change of the tokens with which users can prove who they are. Members keep these tokens in
 /// memory only.
@@ -98,7 +97,7 @@ pub(crate) fn reads_users(command: &Command) -> bool {
 /// Reads the users and roles.
 pub(crate) fn open(view: &dyn View) -> Result<Auth, Fault> {
     let enabled = view.get(AUTH, ENABLED)?.is_some_and(|value| value[..] == [1]);
-    let revision = match view.get(AUTH, REVISION)? {
+    let revision = match view.get(AUTH, AUTH_REVISION)? {
         Some(value) => {
             let bytes =
                 value[..].try_into().map_err(|_| damaged(AUTH, "the revision is malformed"));
@@ -128,7 +127,9 @@ fn store(tables: &mut Overlay, change: Change) {
     };
     match change {
         Change::Enabled(enabled) => tables.put(AUTH, ENABLED, alloc::vec![u8::from(enabled)]),
-        Change::Revision(revision) => tables.put(AUTH, REVISION, revision.to_be_bytes().to_vec()),
+        Change::Revision(revision) => {
+            tables.put(AUTH, AUTH_REVISION, revision.to_be_bytes().to_vec())
+        }
         Change::Role(name, role) => record(AUTH_ROLES, name, role.map(|role| role.encode_to_vec())),
         Change::User(name, user) => record(AUTH_USERS, name, user.map(|user| user.encode_to_vec())),
     }

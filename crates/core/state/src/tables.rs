@@ -60,12 +60,19 @@ pub(crate) const STATE_TABLES: [Table; 11] = [
 pub(crate) const LATER_TABLES: [Table; 4] = [AUTH, AUTH_ROLES, AUTH_USERS, v2store::TABLE];
 
 pub(crate) const APPLIED: &[u8] = b"applied";
+pub(crate) const AUTH_REVISION: &[u8] = b"authRevision";
 pub(crate) const CONF_STATE: &[u8] = b"conf-state";
 pub(crate) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub(crate) const DOWNGRADE: &[u8] = b"downgrade";
 pub(crate) const OPEN: &[u8] = b"open";
 pub(crate) const FLOOR: &[u8] = b"floor";
 pub(crate) const V2_INDEX: &[u8] = b"v2Index";
+
+/// Whether a record has the revision of users and roles before their first change. etcd stores it,
+/// and this program does not. An open state lacks it, so that it is equal after a snapshot of etcd.
+pub(crate) fn is_first_auth_revision(table: Table, key: &[u8], value: &[u8]) -> bool {
+    table == AUTH && key == AUTH_REVISION && value == 1_u64.to_be_bytes()
+}
 
 /// The fault for a malformed record.
 pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {

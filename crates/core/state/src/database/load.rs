@@ -268,6 +268,11 @@ impl<'a, 'f> Loading<'a, 'f> {
             let Origin::Table(table) = origin else { continue };
             for record in (file.bucket)(name)? {
                 let (key, value) = record?;
+                if purpose == Purpose::OpenCluster
+                    && tables::is_first_auth_revision(table, &key, &value)
+                {
+                    continue;
+                }
                 let bytes = key.len() + value.len();
                 loading.group.tables_mut().put(table, key.to_vec(), value.to_vec());
                 loading.count(bytes)?;

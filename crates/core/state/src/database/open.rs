@@ -13,14 +13,14 @@ use mvcc::Overlay;
 use units::Position;
 
 use super::load::{File, Loading, Purpose};
-use super::{CLUSTER, CLUSTER_VERSION, Item, META, STORAGE_VERSION, V2, dump};
+use super::{AUTH_BUCKET, CLUSTER, CLUSTER_VERSION, Item, META, STORAGE_VERSION, V2, dump};
 use crate::alarm::Alarms;
 use crate::export::Export;
 use crate::level::Version;
 use crate::members::Members;
 use crate::open::V2Content;
 use crate::published::Published;
-use crate::tables::{self, DOWNGRADE};
+use crate::tables::{self, AUTH_REVISION, DOWNGRADE};
 use crate::{downgrade, management};
 
 /// The parts of an open state that are not taken from a database file.
@@ -55,10 +55,17 @@ pub fn dump_open<E>(
     let mut bucket = "";
     dump(published, &mut |item| {
         if let Item::Bucket(name) = item {
+            // This is the last key of its bucket. A state lacks it until its users or roles change.
+            // etcd stores the first revision only when it starts, so after a snapshot without the
+            // key it would count from 0, and stay one behind the other members.
+            if bucket == AUTH_BUCKET {
+                visit(Item::Record(AUTH_REVISION, &published.auth.revision().to_be_bytes()))?;
+            }
             bucket = name;
         }
         match item {
             _ if bucket == V2 => Ok(()),
+            Item::Record(key, _) if bucket == AUTH_BUCKET && key == AUTH_REVISION => Ok(()),
             Item::Bucket(CLUSTER) => {
                 visit(item)?;
                 for (key, value) in &cluster {

@@ -30,7 +30,10 @@ use crate::members::{Members, learner_limit};
 use crate::outcome::{Outcome, Refusal};
 use crate::permit::Writers;
 use crate::published::Published;
-use crate::tables::{CLUSTER, FLOOR, OPEN, encode_position, read_position};
+use crate::tables::{
+    AUTH, AUTH_REVISION, CLUSTER, FLOOR, OPEN, encode_position, is_first_auth_revision,
+    read_position,
+};
 
 const FINISH_ID: u64 = b'F' as u64;
 const REOPEN_ID: u64 = b'O' as u64;
@@ -128,6 +131,10 @@ impl Work<'_> {
             }
             ClusterTransition::Reopen(version) => {
                 self.open_v2()?;
+                if is_first_auth_revision(AUTH, AUTH_REVISION, &self.auth.revision().to_be_bytes())
+                {
+                    self.group.tables_mut().delete(AUTH, AUTH_REVISION);
+                }
                 self.store_versions(CommonVersion { version, level: Level::FIRST }, Some(version));
             }
         }

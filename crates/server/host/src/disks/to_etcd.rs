@@ -4,7 +4,6 @@
 //! saves. The first chunk follows the first pass. Nothing is written to the disk.
 
 use std::io::{self, BufWriter, Write};
-use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -33,14 +32,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// Chunks that may wait for the transport. With two, the disk and the network work at once.
 const CHUNKS_MAX: usize = 2;
-
-/// The bucket with the revision of users and roles.
-const AUTH: &str = "auth";
-
-/// The last key in [`AUTH`]. A state lacks it until its users or roles change. etcd stores the
-/// first revision only when it starts, so after a snapshot without the key it would count from 0,
-/// and stay one behind the other members.
-const AUTH_REVISION: &[u8] = b"authRevision";
 
 /// Converts the header that the node has made for a snapshot of this state, and returns it with the
 /// content. Only the v2 store is read before the content is.
@@ -138,16 +129,9 @@ impl Dump {
         let mut writer = Writer::new(out);
         let has_ended =
             || self.is_abandoned.load(Ordering::Relaxed) || self.stopped.borrow().is_some();
-        let mut bucket = "";
         let dumped = dump_open(&self.state, &mut |item| match item {
             _ if has_ended() => Err(io::Error::other("the transfer has ended")),
-            Item::Bucket(name) => {
-                if mem::replace(&mut bucket, name) == AUTH {
-                    writer.put(AUTH_REVISION, &self.state.auth.revision().to_be_bytes())?;
-                }
-                writer.bucket(name.as_bytes())
-            }
-            Item::Record(key, _) if bucket == AUTH && key == AUTH_REVISION => Ok(()),
+            Item::Bucket(name) => writer.bucket(name.as_bytes()),
             Item::Record(key, value) => writer.put(key, value),
         });
         dumped.map_err(io::Error::other)??;

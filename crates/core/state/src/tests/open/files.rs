@@ -69,6 +69,8 @@ fn a_file_has_the_versions_of_its_cluster_and_no_v2_store() {
         let buckets = dumped(&beside(minor));
         let file = file(&buckets);
         assert_eq!(file.cluster_version(), Ok(Some(Version::etcd(minor))));
+        let revision = file.value("auth", b"authRevision", |bytes| Some(bytes.to_vec()));
+        assert_eq!(revision, Ok(Some(1_u64.to_be_bytes().to_vec())));
         let found = file.value(META, STORAGE_VERSION, |text| Some(text.to_vec())).unwrap();
         assert_eq!(found.as_deref(), storage.map(str::as_bytes));
     }
