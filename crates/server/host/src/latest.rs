@@ -6,7 +6,7 @@ use std::time::Instant;
 use node::{Leadership, Role};
 use raftlog::Identity;
 use state::Published;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tracing::info;
 use units::{NodeId, Term};
 
@@ -29,6 +29,8 @@ pub(crate) struct Latest {
     pub(crate) identity: Identity,
     leading: watch::Sender<LeaderStatus>,
     published: watch::Sender<Arc<Published>>,
+    /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
+    pub(crate) v2_changed: Notify,
 }
 
 impl Latest {
@@ -37,7 +39,7 @@ impl Latest {
         let leadership = Leadership { term, leader: None, role: Role::Follower };
         let leading = LeaderStatus { leadership, ready: false, elected: None, changes: 0 };
         let (leading, published) = (watch::Sender::new(leading), watch::Sender::new(published));
-        Self { identity, leading, published }
+        Self { identity, leading, published, v2_changed: Notify::new() }
     }
 
     /// The newest state that can be read.
@@ -55,7 +57,10 @@ impl Latest {
     }
 
     pub(crate) fn publish(&self, published: Arc<Published>) {
-        self.published.send_replace(published);
+        let v2 = published.v2_summary();
+        if self.published.send_replace(published).v2_summary() != v2 {
+            self.v2_changed.notify_one();
+        }
     }
 
     pub(crate) fn leading(&self) -> LeaderStatus {

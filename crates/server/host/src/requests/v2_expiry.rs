@@ -18,22 +18,28 @@ use crate::disks::Reads;
 /// The pause between two checks. etcd's value.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// Proposes the time whenever a key has expired. Returns when the member has stopped.
+/// Proposes the time whenever a key has expired. Sleeps while no key has a TTL. Must be ended when
+/// the member stops.
 pub(crate) async fn run(requests: Arc<Requests>, reads: Arc<Reads>) {
-    let (mut read_at, mut next_ns, mut failure) = (None, None, None);
+    let (latest, mut failure) = (&requests.latest, None);
     loop {
         sleep(CHECK_EVERY).await;
-        let store = requests.latest.peek(|state| state.v2_summary());
-        if store.bytes == 0 || !requests.latest.leads() {
-            continue;
-        }
-        if read_at != Some(store) {
+        let (has_nodes, is_open) =
+            latest.peek(|state| (state.v2_summary().bytes > 0, state.open_version().is_some()));
+        let mut next_ns = None;
+        if has_nodes {
             let read = reads.read(|state: &Published| state.v2()?.next_expiry_ns()).await;
             let Ok(read) = read else { return };
-            (read_at, next_ns) = (Some(store), read);
+            next_ns = read;
+        }
+        // In an open cluster, a key can get a TTL without a change of the summary.
+        let needs_checks = next_ns.is_some() || (has_nodes && is_open);
+        if !needs_checks {
+            latest.v2_changed.notified().await;
+            continue;
         }
         let now_ns = i64::try_from(unix_ms().saturating_mul(1_000_000)).unwrap_or(i64::MAX);
-        if next_ns.is_none_or(|next_ns: i64| next_ns > now_ns) {
+        if !latest.leads() || next_ns.is_none_or(|next_ns: i64| next_ns > now_ns) {
             continue;
         }
         let sync = command(&Request::sync(now_ns));
