@@ -88,9 +88,7 @@ impl Work<'_> {
 #[must_use]
 pub fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'static str> {
     if plain_password(command, version).is_some_and(|plain| plain.len() > PASSWORD_BYTES_MAX) {
-        Some(
-            "it has a password that is too long for bcrypt, which builds of etcd treat differently",
-        )
+        Some("it has a password that is too long for bcrypt")
     } else if command.auth_enable.is_some() && version == Some(Version::etcd(4)) {
         Some("it enables authentication in a cluster of etcd 3.4")
     } else {

@@ -31,11 +31,12 @@ pub(super) fn read_expiry(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T')?;
     let (time, zone) = time.split_at(time.find(['Z', '+', '-'])?);
     let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
-    let ([year, month, day], [hour, minute, second]) = (numbers(date, '-')?, numbers(time, ':')?);
+    let [year, month, day] = numbers::<3>(date, '-')?;
+    let [hour, minute, second] = numbers::<3>(time, ':')?;
     let offset_s = match zone.split_at(1) {
         ("Z", rest) => rest.is_empty().then_some(0)?,
         (sign, rest) => {
-            let [hours, minutes] = numbers(rest, ':')?;
+            let [hours, minutes] = numbers::<2>(rest, ':')?;
             (hours * 3600 + minutes * 60) * if sign == "-" { -1 } else { 1 }
         }
     };
@@ -54,13 +55,13 @@ pub(super) fn read_expiry(text: &str) -> Option<i64> {
 fn first_day(year: i64, month: i64) -> i64 {
     /// The days from March of the year 0 to January 1970.
     const EPOCH: i64 = 719_468;
-    // If a year begins in March, its leap day comes last, and any five months have 153 days.
+    // If a year begins in March, its leap day comes last, and the lengths repeat every 153 days.
     let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
     year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 - EPOCH
 }
 
 fn numbers<const COUNT: usize>(text: &str, separator: char) -> Option<[i64; COUNT]> {
-    let (mut parts, mut numbers) = (text.split(separator), [0; COUNT]);
+    let (mut parts, mut numbers) = (text.split(separator), [0_i64; COUNT]);
     for number in &mut numbers {
         *number = parts.next()?.parse::<u16>().ok()?.into();
     }

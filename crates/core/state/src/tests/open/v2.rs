@@ -95,6 +95,7 @@ fn an_expiry_is_proposed_as_a_request_of_etcd_and_counts_each_key_also_in_pieces
 #[test]
 fn a_member_that_has_loaded_a_snapshot_equals_the_others_also_when_the_cluster_is_closed() {
     let mut original = beside(5);
+    original.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
     let directory = V2Request { is_directory: true, ..request("PUT", "/1/d", "") };
     apply(&mut original, &V2Request { expiry_ns: EXPIRY_NS, ..directory });
     apply(&mut original, &request("PUT", "/1/_hidden/k", ""));
@@ -102,7 +103,7 @@ fn a_member_that_has_loaded_a_snapshot_equals_the_others_also_when_the_cluster_i
     let mut copy = streamed(&dumped(&original), &original, 5).unwrap();
     assert_eq!(copy.published().v2_content(), original.published().v2_content());
     for world in [&mut original, &mut copy] {
-        assert_eq!(apply(world, &request("POST", "/1/d", "job")), 5);
+        assert_eq!(apply(world, &request("POST", "/1/d", "job")), 6);
         assert_eq!(world.run(finish(&world.published().members)), Ok(Outcome::Done));
         assert_eq!(paths(world).len(), 7);
         let halt = world.apply_bytes(v2_request("PUT", "/1/k", "v")).unwrap_err();
@@ -122,6 +123,7 @@ fn version_3_6_drops_the_store() {
 #[test]
 fn a_cluster_is_opened_for_etcd_3_5_with_the_keys_that_fit_into_json() {
     let (mut world, version) = (World::new(), Version::etcd(5));
+    world.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
     world.raise(Level::MIGRATION);
     let mut binary = Request::new(v2::Method::Put, &Path::key(b"/k"));
     binary.value = alloc::vec![0xff_u8].into();
