@@ -7,11 +7,15 @@ use alloc::vec::Vec;
 use core::mem;
 
 use bytes::Bytes;
+use proto::authpb::permission::Type;
 use proto::authpb::{self, Permission, UserAddOptions};
 use units::planted;
 
 use crate::refusal::Refusal;
 use crate::store::{Auth, Change, Difference, ROOT, User};
+
+/// Up to this many permissions of a role, etcd's sort keeps the order of those with equal keys.
+const STABLY_SORTED_MAX: usize = 12;
 
 /// The records to store after a change. Empty if nothing has changed.
 type Changes = Result<Vec<Change>, Refusal>;
@@ -207,6 +211,24 @@ impl Auth {
             }
         };
         Ok(self.change_role(name, role, Difference { lost: lost.as_slice(), gained: &gained }))
+    }
+
+    /// Whether etcd may leave a role with other access after this grant than this program does.
+    ///
+    /// A grant replaces only the first permission with its key, and is added otherwise. In a large
+    /// role, etcd's order of equal keys depends on the release of Go that has built it. The choice
+    /// decides the access if the grant lacks an access that the role has for the same range.
+    #[must_use]
+    pub fn grant_depends_on_order(&self, name: &str, permission: &Permission) -> bool {
+        let held = self.roles.get(name).map_or(&[][..], |role| &role.key_permission[..]);
+        let with_key = || held.iter().filter(|one| one.key == permission.key);
+        let is_narrowed = |one: &Permission| {
+            one.range_end == permission.range_end && one.perm_type != permission.perm_type
+        };
+        held.len() > STABLY_SORTED_MAX
+            && permission.perm_type != i32::from(Type::Readwrite)
+            && with_key().count() > 1
+            && with_key().any(is_narrowed)
     }
 
     /// Takes the permission for exactly this range from a role.

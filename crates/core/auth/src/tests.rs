@@ -313,3 +313,24 @@ fn a_stored_permission_with_an_empty_key_permits_nothing() {
         assert_eq!(as_older_members(&auth), Err(Refusal::Denied));
     }
 }
+
+#[test]
+fn only_a_narrower_grant_for_a_repeated_key_of_a_large_role_depends_on_the_order() {
+    let depends = |auth: &Auth, kind, key: &[u8], range_end: &[u8]| {
+        auth.grant_depends_on_order("reader", &permission(kind, key, range_end).unwrap())
+    };
+    let mut auth = enabled();
+    auth.grant_permission("reader", permission(Type::Readwrite, b"g", b"")).unwrap();
+    auth.grant_permission("reader", permission(Type::Read, b"g", b"z")).unwrap();
+    for key in b"abcdefhijkl".chunks(1) {
+        assert!(!depends(&auth, Type::Read, b"g", b""), "the role is small");
+        auth.grant_permission("reader", permission(Type::Write, key, b"")).unwrap();
+    }
+    assert!(depends(&auth, Type::Read, b"g", b""));
+    assert!(depends(&auth, Type::Write, b"g", b"z"));
+    assert!(!depends(&auth, Type::Readwrite, b"g", b"z"), "it is wider");
+    assert!(!depends(&auth, Type::Read, b"g", b"z"), "it is the same");
+    assert!(!depends(&auth, Type::Read, b"g", b"y"), "the range is new");
+    assert!(!depends(&auth, Type::Read, b"a", b""), "the key is not repeated");
+    assert!(!depends(&Auth::default(), Type::Read, b"g", b""), "there is no such role");
+}
