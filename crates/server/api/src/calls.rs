@@ -93,7 +93,8 @@ macro_rules! calls {
     ($(
         $service:ident {
             $(
-                $method:ident $learner:ident $permission:ident $handler:ident:
+                $method:ident $learner:ident $permission:ident $handler:ident
+                    $(after $check:ident)?:
                     $function:ident($request:ty) -> $answer:ty;
             )*
         }
@@ -118,6 +119,7 @@ macro_rules! calls {
                     async fn $function(&self, caller: &Caller, request: $request)
                         -> Result<$answer, Status>
                     {
+                        $(self.service.$check(&request)?;)?
                         self.gate(Method::$method, caller)?;
                         self.service.admit(Method::$method, caller).await?;
                         self.service.$handler(caller, request).await
@@ -147,6 +149,7 @@ macro_rules! learner {
 
 calls! {
     // method, members that answer it, permission that it needs, handler: function of the contract
+    // The check that follows `after` sees the request before the gate and the permission do.
     // The functions after `plain` decode the answers of those with encoded records.
 
     Kv {
@@ -218,7 +221,7 @@ calls! {
             snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
         MaintenanceMoveLeader voter Root move_leader:
             move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
-        MaintenanceDowngrade any Root downgrade_or_migrate:
+        MaintenanceDowngrade any Root downgrade_or_migrate after refuse_change_on_learner:
             downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
     };
 

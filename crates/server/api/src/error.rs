@@ -136,6 +136,23 @@ pub(crate) fn outdated_etcd(member: NodeId, release: [u16; 3], rule: ApplyRule) 
     ))
 }
 
+/// The status for enabling authentication while a member of an open cluster does not answer.
+pub(crate) fn unknown_program(member: NodeId) -> Status {
+    Status::failed_precondition(format!(
+        "etcdd: cannot enable authentication, because member {member} does not answer and may run \
+         an outdated etcd: start or remove it, or replace it and run `etcdctl migrate finish`"
+    ))
+}
+
+/// The status for a grant whose effect in etcd depends on the order of a role's permissions.
+pub(crate) fn ambiguous_grant() -> Status {
+    Status::failed_precondition(
+        "etcdd: etcd may keep the role's former access to this range, because the role is large \
+         and has several permissions with this key: revoke the permission before you grant it, or \
+         run `etcdctl migrate finish` when all members run etcdd",
+    )
+}
+
 /// The status for a refusal by the state machine.
 pub(crate) fn of_refusal(refusal: Refusal) -> Status {
     match refusal {

@@ -14,8 +14,8 @@ use proto::etcdserverpb::{
 use proto::spliced::{DeleteRangeResponse, PutResponse, RangeStreamResponse, TxnResponse};
 use services::{Caller, Messages, PayloadKind, Unsent};
 use state::{
-    Command, Outcome, Published, RangePiece, RangeRest, RangeStream, Refusal, StreamRefusal, check,
-    permit, read,
+    Command, Level, Outcome, Published, RangePiece, RangeRest, RangeStream, Refusal, StreamRefusal,
+    Version, check, permit, read,
 };
 use tonic::Status;
 use units::Revision;
@@ -241,9 +241,8 @@ impl Service {
         self.read(read).await?.ok_or_else(error::answer_too_large)
     }
 
-    /// Whether a transaction writes although one of its ranges fails, as in etcd up to 3.6.
     fn ignores_failed_ranges(&self) -> bool {
-        self.open_version().is_some_and(|version| (version.major, version.minor) <= (3, 6))
+        self.handle.peek(|state| writes_despite_ranges(state.level, state.cluster_version))
     }
 
     fn may_answer_much(&self, request: &TxnRequest) -> bool {
@@ -323,4 +322,25 @@ fn permit_range(
     request: &RangeRequest,
 ) -> Result<(), Refusal> {
     permit::range(state, identity.caller(), request).and(identity.check_read(state))
+}
+
+/// Whether a transaction writes although one of its ranges fails, as in etcd 3.4 to 3.6. The open
+/// version does not decide that, because it can be above the cluster's version.
+fn writes_despite_ranges(level: Level, cluster_version: Option<Version>) -> bool {
+    level == Level::FIRST && matches!(cluster_version, Some(Version { major: 3, minor: 4..=6, .. }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Level, Version, writes_despite_ranges};
+
+    #[test]
+    fn the_version_of_the_cluster_decides_whether_failed_ranges_are_ignored() {
+        let version = |minor| Some(Version { major: 3, minor, patch: 0 });
+        for (minor, expected) in [(0, false), (4, true), (6, true), (7, false)] {
+            assert_eq!(writes_despite_ranges(Level::FIRST, version(minor)), expected, "{minor}");
+        }
+        assert!(!writes_despite_ranges(Level::FIRST, None));
+        assert!(!writes_despite_ranges(Level::NEWEST, version(6)));
+    }
 }

@@ -16,17 +16,23 @@ use crate::error;
 use crate::service::Service;
 
 impl Service {
+    /// Refuses the actions that a learner does not answer. The gate admits all of them, because it
+    /// has not read the request. As in etcd, this comes before the check of the caller.
+    pub(crate) fn refuse_change_on_learner(
+        &self,
+        request: &DowngradeRequest,
+    ) -> Result<(), Status> {
+        let only_reads =
+            MigrationAction::of(request.action).is_some_and(MigrationAction::only_reads);
+        if only_reads { Ok(()) } else { self.refuse_learner() }
+    }
+
     pub(crate) async fn downgrade_or_migrate(
         &self,
         caller: &Caller,
         request: DowngradeRequest,
     ) -> Result<DowngradeResponse, Status> {
-        let action = MigrationAction::of(request.action);
-        // The gate admits learners to every action, because it has not read the request.
-        if !action.is_some_and(MigrationAction::only_reads) {
-            self.refuse_learner()?;
-        }
-        let version = match action {
+        let version = match MigrationAction::of(request.action) {
             None => return self.downgrade(caller, request).await,
             Some(MigrationAction::Status) => self.migration_status().await.to_string(),
             Some(MigrationAction::Hash) => self.member_hash(&request.version).await?.to_string(),

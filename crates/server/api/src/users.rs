@@ -29,6 +29,9 @@ use tracing::{info, warn};
 use crate::service::{Service, expect_outcome};
 use crate::{error, identify};
 
+/// The program of a member that does not answer, in [`host::Handle::programs`].
+const UNREACHABLE: &str = "unreachable";
+
 /// Defines the handlers of calls that become a command as they are, and whose answer is a header.
 macro_rules! commands {
     ($($handler:ident($request:ident) -> $response:ident, $field:ident;)*) => {
@@ -54,24 +57,19 @@ commands! {
         auth_user_revoke_role;
     role_add(AuthRoleAddRequest) -> AuthRoleAddResponse, auth_role_add;
     role_delete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse, auth_role_delete;
-    role_grant_permission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse,
-        auth_role_grant_permission;
     role_revoke_permission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse,
         auth_role_revoke_permission;
 }
 
 impl Service {
-    /// Enables authentication, unless a member would apply transactions that this one refuses.
+    /// Enables authentication, unless a member may apply transactions that this one refuses.
     pub(crate) async fn auth_enable(
         &self,
         caller: &Caller,
         request: AuthEnableRequest,
     ) -> Result<AuthEnableResponse, Status> {
-        let rule = ApplyRule::PermissionsInTransactions;
-        if self.handle.peek(|state| state.open_version().is_some() && !state.auth.is_enabled())
-            && let Some((member, release)) = self.handle.etcd_without(rule)
-        {
-            return Err(error::outdated_etcd(member, release, rule));
+        if self.open_version().is_some() {
+            self.check_programs().await?;
         }
         self.manage(caller, Command { auth_enable: Some(request), ..Command::default() }).await?;
         Ok(AuthEnableResponse { header: Some(self.header()) })
@@ -172,6 +170,29 @@ impl Service {
         Ok(AuthUserListResponse { header: Some(self.header()), users })
     }
 
+    /// Grants a permission, unless etcd may give the role other access than this member does.
+    pub(crate) async fn role_grant_permission(
+        &self,
+        caller: &Caller,
+        request: AuthRoleGrantPermissionRequest,
+    ) -> Result<AuthRoleGrantPermissionResponse, Status> {
+        if self.open_version().is_some()
+            && let Some(permission) = &request.perm
+        {
+            // Other callers must not learn about the role. The state machine refuses them.
+            let ask = |auth: &Auth, user: &str| {
+                Ok(auth.check_root(user).is_ok()
+                    && auth.grant_depends_on_order(&request.name, permission))
+            };
+            if self.ask_users(caller, ask).await? {
+                return Err(error::ambiguous_grant());
+            }
+        }
+        let auth_role_grant_permission = Some(request);
+        self.manage(caller, Command { auth_role_grant_permission, ..Command::default() }).await?;
+        Ok(AuthRoleGrantPermissionResponse { header: Some(self.header()) })
+    }
+
     pub(crate) async fn role_get(
         &self,
         caller: &Caller,
@@ -197,6 +218,23 @@ impl Service {
 }
 
 impl Service {
+    /// Checks that each member runs a program beside which authentication can be enabled.
+    async fn check_programs(&self) -> Result<(), Status> {
+        // A member may have been added through another one just before.
+        self.linearize().await?;
+        if self.handle.peek(|state| state.auth.is_enabled()) {
+            return Ok(());
+        }
+        let (programs, rule) = (self.handle.programs().await, ApplyRule::PermissionsInTransactions);
+        if let Some((member, release)) = self.handle.etcd_without(rule) {
+            return Err(error::outdated_etcd(member, release, rule));
+        }
+        match programs.into_iter().find(|(_, program)| program == UNREACHABLE) {
+            Some((member, _)) => Err(error::unknown_program(member)),
+            None => Ok(()),
+        }
+    }
+
     /// Proposes a command about users or roles. The state machine checks the caller's permission.
     async fn manage(&self, caller: &Caller, command: Command) -> Result<(), Status> {
         let header = self.identify(caller).await?.header();

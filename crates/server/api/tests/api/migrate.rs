@@ -4,15 +4,20 @@ use axum::body::Body;
 use axum::http::{Method, Request};
 use http_body_util::BodyExt;
 use proto::MigrationAction::{self, Finish, Hash, Reopen};
+use proto::authpb::Permission;
+use proto::authpb::permission::Type;
 use proto::etcdserverpb::{
-    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
-    DowngradeRequest, HashKvRequest, MemberAddRequest, MemberRemoveRequest, MemberUpdateRequest,
+    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest,
+    AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
+    AuthenticateRequest, DowngradeRequest, HashKvRequest, MemberAddRequest, MemberRemoveRequest,
+    MemberUpdateRequest,
 };
 use serde_json::{Value, json};
 use services::{Caller, v2};
 use state::Level;
 use tonic::codegen::Service as _;
 use tonic::{Code, Status};
+use units::NodeId;
 
 use crate::world::{MEMBER, World, assert_refused, put, within};
 
@@ -30,7 +35,10 @@ async fn read(world: &World, action: MigrationAction, argument: &str) -> Value {
 
 /// A member whose cluster is open for etcd 3.5.
 async fn opened() -> World {
-    let world = World::new().await;
+    reopen(World::new().await).await
+}
+
+async fn reopen(world: World) -> World {
     world.until("the newest level", |state| state.level == Level::NEWEST).await;
     assert_eq!(migrate(&world, Reopen, "3.5.33").await.expect("nothing prevents it"), "3.5");
     world
@@ -40,6 +48,18 @@ async fn add_learner(world: &World) -> u64 {
     let peer_urls = vec!["http://127.0.0.1:2381".to_owned()];
     let added = world.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await;
     added.expect("it is the first learner").into_inner().member.expect("it is listed").id
+}
+
+/// Adds the user `root` with its role. Returns the request that logs it in.
+async fn add_root(world: &World) -> AuthenticateRequest {
+    let mut auth = world.auth();
+    let (name, password) = ("root".to_owned(), "secret".to_owned());
+    let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
+    let user = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
+    auth.user_add(user).await.expect("the name is free");
+    let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+    auth.user_grant_role(grant).await.expect("both exist");
+    login
 }
 
 async fn peer_page(world: &World, method: Method, path: &str, token: &str) -> (u16, String) {
@@ -122,13 +142,7 @@ async fn an_open_cluster_refuses_what_etcd_would_apply_differently() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_for_etcd_needs_the_token_of_root_and_fails_in_etcds_words() {
     let world = opened().await;
-    let mut auth = world.auth();
-    let (name, password) = ("root".to_owned(), "secret".to_owned());
-    let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
-    let user = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
-    auth.user_add(user).await.expect("the name is free");
-    let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-    auth.user_grant_role(grant).await.expect("both exist");
+    let (mut auth, login) = (world.auth(), add_root(&world).await);
     let learner = add_learner(&world).await;
     let promote = async |id: u64, token: &str| {
         peer_page(&world, Method::POST, &format!("/members/promote/{id}"), token).await
@@ -148,5 +162,60 @@ async fn a_promotion_for_etcd_needs_the_token_of_root_and_fails_in_etcds_words()
     assert_eq!(peer_page(&world, Method::GET, "/members/promote/5", &token).await.0, 405);
     assert_eq!(peer_page(&world, Method::POST, "/members/promote/x", &token).await.0, 404);
     let status = migrate(&world, Finish, "").await.expect_err("only root can do that");
+    assert_eq!(status.message(), "etcdserver: user name is empty");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn authentication_is_not_enabled_while_the_program_of_a_member_is_unknown() {
+    let world = reopen(World::beside(None).await).await;
+    add_root(&world).await;
+    let id = add_learner(&world).await;
+    let words = format!("member {} does not answer", NodeId(id));
+    assert_prevented(world.auth().auth_enable(AuthEnableRequest {}).await, &words);
+    assert!(!world.handle.published().auth.is_enabled());
+    world.cluster().member_remove(MemberRemoveRequest { id }).await.expect("it has no vote");
+    world.auth().auth_enable(AuthEnableRequest {}).await.expect("all members answer");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_cluster_refuses_a_grant_whose_effect_depends_on_the_order_in_etcd() {
+    let world = opened().await;
+    world.auth().role_add(AuthRoleAddRequest { name: "r".into() }).await.expect("it is new");
+    let grant = async |kind: Type, key: char, range_end: &'static str| {
+        let (key, range_end) = (key.to_string().into(), range_end.into());
+        let perm = Some(Permission { perm_type: kind.into(), key, range_end });
+        let request = AuthRoleGrantPermissionRequest { name: "r".into(), perm };
+        world.auth().role_grant_permission(request).await
+    };
+    for key in 'a'..='l' {
+        grant(Type::Readwrite, key, "").await.expect("the key is new");
+    }
+    grant(Type::Readwrite, 'g', "z").await.expect("the range is new");
+    assert_prevented(grant(Type::Read, 'g', "z").await, "revoke the permission");
+    let revoke = AuthRoleRevokePermissionRequest {
+        role: "r".into(),
+        key: "g".into(),
+        range_end: "z".into(),
+    };
+    world.auth().role_revoke_permission(revoke).await.expect("the role has it");
+    grant(Type::Read, 'g', "z").await.expect("the range is new again");
+    assert_prevented(grant(Type::Read, 'g', "").await, REMEDY);
+    migrate(&world, Finish, "").await.expect("no etcd is left");
+    grant(Type::Read, 'g', "").await.expect("the cluster is closed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_refuses_a_downgrade_before_it_checks_the_caller() {
+    let world = World::beside(None).await;
+    world.until("the newest level", |state| state.level == Level::NEWEST).await;
+    add_root(&world).await;
+    let learner = world.joined_by(NodeId(add_learner(&world).await)).await;
+    world.auth().auth_enable(AuthEnableRequest {}).await.expect("root exists");
+    learner.until("authentication", |state| state.auth.is_enabled()).await;
+    let words = "etcdserver: rpc not supported for learner";
+    let downgrade = DowngradeRequest { action: 0, version: "3.6".to_owned() };
+    assert_prevented(learner.maintenance().downgrade(downgrade).await, words);
+    assert_prevented(migrate(&learner, Finish, "").await, words);
+    let status = migrate(&learner, MigrationAction::Status, "").await.expect_err("it needs root");
     assert_eq!(status.message(), "etcdserver: user name is empty");
 }

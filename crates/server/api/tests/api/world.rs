@@ -64,43 +64,61 @@ const BCRYPT_COST: u64 = 4;
 /// The client port with its front ends.
 pub(crate) type Clients = Port<Grpc>;
 
-/// The only member of a cluster.
+/// The only voter of a cluster, or its learner.
 pub(crate) struct World {
     pub(crate) handle: Handle,
     pub(crate) api: Api,
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) clients: Clients,
     pub(crate) peers: Router,
+    network: Network,
     _folder: TempDir,
 }
 
 impl World {
     pub(crate) async fn new() -> Self {
+        Self::beside(Some(PeerProgram::Etcd([3, 5, 1]))).await
+    }
+
+    /// A member for which each peer has last run this program.
+    pub(crate) async fn beside(program: Option<PeerProgram>) -> Self {
+        Self::start(Network::default(), MEMBER, program).await
+    }
+
+    /// Starts a member that was added to this one's cluster.
+    pub(crate) async fn joined_by(&self, id: NodeId) -> Self {
+        Self::start(self.network.clone(), id, None).await
+    }
+
+    async fn start(network: Network, id: NodeId, program: Option<PeerProgram>) -> Self {
         let folder = TempDir::new().expect("there is room for a folder");
         let log = Disk::new();
-        let identity = Identity { node: MEMBER, cluster: CLUSTER };
-        let mut opened = log.create(identity).expect("it is new");
-        let member = Member {
-            id: MEMBER.0,
-            peer_urls: vec!["http://127.0.0.1:2380".to_owned()],
-            is_learner: false,
-            name: String::new(),
-            client_urls: Vec::new(),
-        };
-        found(&mut opened, &[member]).expect("the disk is sound");
-        let network = Network::default();
+        let mut opened = log.create(Identity { node: id, cluster: CLUSTER }).expect("it is new");
+        let (urls, mut peers) = (vec!["http://127.0.0.1:2380".to_owned()], Vec::new());
+        if id == MEMBER {
+            let member = Member {
+                id: id.0,
+                peer_urls: urls,
+                is_learner: false,
+                name: String::new(),
+                client_urls: Vec::new(),
+            };
+            found(&mut opened, &[member]).expect("the disk is sound");
+        } else {
+            peers.push(Peer { id: MEMBER, urls });
+        }
         let inbox = Arc::new(Inbox::default());
         let parts = Parts {
             log: opened,
             backend: Arc::new(MemBackend::open(&MemDisk::new()).expect("it is new")),
             consensus: Box::new(|now, config, start| Box::new(Raft::new(now, config, start))),
-            transport: Arc::new(BesideEtcd(network.join(CLUSTER, MEMBER, inbox.clone()))),
+            transport: Arc::new(BesideEtcd(network.join(CLUSTER, id, inbox.clone()), program)),
             inbox,
             space: Space::of_directories(&[]),
             runtime: Runtime::current(),
         };
-        let config = config(folder.path().join("snapshots"));
-        let handle = start(parts, config, Vec::new()).expect("it can start");
+        let config = config(id, folder.path().join("snapshots"));
+        let handle = start(parts, config, peers).expect("it can start");
         within("the member", handle.ready()).await.expect("it does not stop");
         let stopping = watch::Sender::new(false);
         let options = Options {
@@ -129,6 +147,7 @@ impl World {
             clients: port.with_router(api.pages()),
             peers: api.peers(),
             api,
+            network,
             _folder: folder,
         }
     }
@@ -193,8 +212,8 @@ impl World {
     }
 }
 
-/// Lets the cluster be opened. Each peer then counts as etcd 3.5.1.
-struct BesideEtcd(Memory);
+/// Lets the cluster be opened. Each peer then counts as this program.
+struct BesideEtcd(Memory, Option<PeerProgram>);
 
 impl Transport for BesideEtcd {
     fn send(&self, to: NodeId, lane: Lane, frame: Bytes) {
@@ -234,7 +253,7 @@ impl Transport for BesideEtcd {
     }
 
     fn program(&self, peer: NodeId) -> Option<PeerProgram> {
-        (peer != MEMBER).then_some(PeerProgram::Etcd([3, 5, 1]))
+        self.1.filter(|_| peer != MEMBER)
     }
 }
 
@@ -266,8 +285,8 @@ where
     }
 }
 
-fn config(spool: PathBuf) -> Config {
-    let mut config = host::testing::config(MEMBER, spool);
+fn config(id: NodeId, spool: PathBuf) -> Config {
+    let mut config = host::testing::config(id, spool);
     config.name = "one".to_owned();
     config.client_urls = vec!["http://127.0.0.1:2379".to_owned()];
     config.state.lease.ttl_min_s = 2;
