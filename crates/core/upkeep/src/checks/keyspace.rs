@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use units::{NodeId, planted};
 
 use super::raising::Raising;
-use super::verdict::{Moment, UNKNOWN, comparable, evaluate, hashes, take_etcd};
+use super::verdict::{Moment, UNKNOWN, comparable, evaluate, has_keys, hashes, settled, take_etcd};
 use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
@@ -206,12 +206,14 @@ impl Comparison {
                 Self::Linearizing(round, task) => io
                     .result(*task)?
                     .map(|_| Self::ReadingState(round.clone(), io.run(Task::ReportState))),
-                Self::ReadingState(round, task) => io.result(*task)?.map(|_| {
+                Self::ReadingState(round, task) => io.result(*task)?.and_then(|_| {
                     let Round { before, members, mut hashes, of_etcd } = round.clone();
                     let after = Moment::of(facts);
-                    hashes.extend(comparable(before, after, &of_etcd));
+                    let any_key = || has_keys(&facts.state.snapshot, before.revision);
+                    let of_etcd = settled(comparable(before, after, &of_etcd), &hashes, any_key)?;
+                    hashes.extend(of_etcd);
                     let verdict = evaluate(before, after, &hashes, &members);
-                    Self::Raising(members, Raising::new(before, verdict, "found hash mismatch"))
+                    Ok(Self::Raising(members, Raising::new(before, verdict, "found hash mismatch")))
                 }),
                 Self::Raising(members, raising) => {
                     raising.finish(io, facts)?;

@@ -3,11 +3,14 @@
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 
+use backend::{Direction, Fault, Projection};
+use mvcc::{Interval, Snapshot, Walk};
 use state::Members;
 use tracing::warn;
 use transport::CallError;
-use units::{NodeId, planted};
+use units::{NodeId, Revision, planted};
 
 use crate::error::TaskError;
 use crate::facts::Facts;
@@ -112,6 +115,35 @@ pub(super) fn comparable(
     comparable.map(|&(id, hashed)| (id, Hashed { revision: before.revision, ..hashed })).collect()
 }
 
+/// Removes the hashes of etcd that can differ from all samples only because it is compacting.
+///
+/// If no key exists at the revision, etcd also hashes the versions that its compaction has not
+/// removed yet. An equal hash still counts, so that a learner can be promoted.
+pub(super) fn settled(
+    mut of_etcd: Vec<(NodeId, Hashed)>,
+    samples: &[(NodeId, Hashed)],
+    has_keys: impl FnOnce() -> Result<bool, Fault>,
+) -> Result<Vec<(NodeId, Hashed)>, Fault> {
+    let is_settled = |(_, hashed): &(NodeId, Hashed)| {
+        hashed.compacted <= 0 || samples.iter().any(|(_, sample)| sample.hash == hashed.hash)
+    };
+    if !of_etcd.iter().all(is_settled) && !has_keys()? {
+        of_etcd.retain(is_settled);
+    }
+    Ok(of_etcd)
+}
+
+/// Whether a key exists at a revision that is not compacted.
+pub(super) fn has_keys(snapshot: &Snapshot, revision: i64) -> Result<bool, Fault> {
+    let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
+    let (at, mut any) = (Revision(revision).min(snapshot.revision()), false);
+    snapshot.reader().scan(&Interval::all(), at, walk, &mut |_| {
+        any = true;
+        ControlFlow::Break(())
+    })?;
+    Ok(any)
+}
+
 /// Returns the contents of members that have hashed between two moments of the leader, and the
 /// members that differ.
 ///
@@ -192,6 +224,19 @@ mod tests {
         assert_eq!(counted(3, Hashed { revision: 0, ..INTACT }), [(NodeId(1), INTACT)]);
         assert!(counted(3, Hashed { compacted: 2, ..INTACT }).is_empty());
         assert!(counted(10, INTACT).is_empty());
+    }
+
+    #[test]
+    fn another_hash_of_etcd_proves_nothing_after_a_compaction_without_keys() {
+        let counts = |hashed: Hashed, has_keys: bool| {
+            let kept = settled(vec![(NodeId(2), hashed)], &[(NodeId(1), INTACT)], || Ok(has_keys));
+            !kept.unwrap().is_empty()
+        };
+        let other = Hashed { hash: 2, ..INTACT };
+        assert!(!counts(other, false));
+        assert!(counts(other, true));
+        assert!(counts(INTACT, false));
+        assert!(counts(Hashed { compacted: -1, ..other }, false));
     }
 
     #[test]
