@@ -24,6 +24,10 @@ const VOTERS_MIN: usize = 3;
 /// and the engine. A conversion in place needs less.
 const COPIES: u64 = 3;
 
+/// What etcd does during an alarm depends on when it has restarted, and etcdd cannot know that.
+const ALARM_REMEDY: &str = "after an alarm, compare the hashes with `etcdctl migrate status`, \
+    because etcdd can miss a difference, or raise CORRUPT without one";
+
 /// One result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -184,6 +188,7 @@ fn rules(facts: &Facts) -> Vec<Finding> {
         (ApplyRule::PermissionsDuringAlarms, has_auth, Severity::Warning),
         (ApplyRule::GrantedRanges, true, Severity::Warning),
         (ApplyRule::NestedPutsNeedSpace, true, Severity::Warning),
+        (ApplyRule::SeparateAlarms, true, Severity::Warning),
     ];
     let mut found = Vec::new();
     for release in releases {
@@ -191,8 +196,11 @@ fn rules(facts: &Facts) -> Vec<Finding> {
             if !matters || rule.is_in(release) {
                 continue;
             }
+            let is_about_alarms =
+                matches!(rule, ApplyRule::PermissionsDuringAlarms | ApplyRule::SeparateAlarms);
             let remedy = match rule.first_release(release) {
                 Some(first) => format!("upgrade to {} or later", dotted(&first)),
+                None if is_about_alarms => ALARM_REMEDY.to_owned(),
                 None => "avoid such requests until the move is finished".to_owned(),
             };
             let release = dotted(&release);

@@ -2,6 +2,10 @@
 //!
 //! A member checks such a command before it proposes it, so that the log does not get one that this
 //! program refuses. If the log has one anyway, the machine reports a [`Doubt`].
+//!
+//! During an alarm, a doubt is only a guess. etcd 3.4 and 3.5 follow the newest rules again when
+//! they restart or install a snapshot, and the log does not show that. The doubt is reported
+//! anyway, because a false alarm does less harm than a silent difference.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -76,7 +80,7 @@ impl Work<'_> {
     }
 
     /// Notes a change of the [active alarms](Self::active_alarms). When one of them begins or ends,
-    /// etcd 3.4 and 3.5 forget the other one.
+    /// etcd 3.4 and 3.5 forget the other one. This member knows that only until it restarts.
     pub(super) fn note_alarms(&mut self, [lacked_space, was_corrupt]: [bool; 2]) {
         let [lacks_space, is_corrupt] = self.active_alarms();
         if lacks_space != lacked_space {

@@ -74,6 +74,9 @@ fn each_obstacle_is_a_problem() {
 fn risks_are_warnings() {
     let warning = Severity::Warning;
     assert_found(warning, "during an alarm", |facts| *facts = cluster("3.5.33"));
+    assert_found(warning, "begins or ends, so its data could differ: after an alarm", |facts| {
+        *facts = Facts { has_auth: Ok(false), ..cluster("3.5.33") };
+    });
     assert_found(warning, "upgrade to 3.4.25", |facts| {
         *facts = Facts { has_auth: Ok(false), ..cluster("3.4.23") };
     });
