@@ -80,6 +80,7 @@ pub(crate) fn convert(call: &Parsed) -> Result<(), Failure> {
         "etcd" => {
             let converted = when_unused(call, || conversion.to_etcd(&parts, tell))?;
             eprintln!("converted for etcd 3.4 to 3.7; both directories have the same records");
+            eprintln!("if the cluster is open, only etcd of its version can use the new directory");
             converted
         }
         other => return Err(Failure::arguments(format!("--to={other:?}: expected etcdd or etcd"))),
