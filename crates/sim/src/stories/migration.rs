@@ -21,6 +21,8 @@ const FINISH: ClusterTransition = ClusterTransition::Finish;
 
 const OUTCOMES: [&str; 3] = ["migration done", "migration prevented", "migration refused"];
 
+type Condition = fn(&World) -> bool;
+
 /// Whether all members run, and have this level and this open version.
 fn all_have(world: &World, level: Level, version: Option<Version>) -> bool {
     world.ids().iter().all(|id| {
@@ -145,7 +147,7 @@ fn a_joiner_gets_a_snapshot_instead_of_entries_below_the_floor() {
 #[test]
 fn a_transition_survives_a_power_failure_of_all_members() {
     let mut story = Story::closed(ConsensusPart::Raft);
-    let transitions: [(_, _, fn(&World) -> bool); 2] =
+    let transitions: [(_, _, Condition); 2] =
         [(REOPEN, "cluster reopened", is_open), (FINISH, "cluster closed", is_closed)];
     for (transition, applied, is_reached) in transitions {
         let leader = NodeId(story.leader());
