@@ -20,7 +20,7 @@ fn a_cluster_of_etcd_is_examined_and_cannot_be_closed() {
     let folder = tempfile::tempdir().expect("there is room for a folder");
     let checked = member.out(&["migrate", "check", "--data-dir", &folder.path().to_string_lossy()]);
     assert!(checked.contains("ok: each member needs "), "{checked}");
-    assert!(checked.contains("(the v2 API is off)"), "{checked}");
+    assert!(checked.contains("ok: no etcd serves the v2 API"), "{checked}");
     assert!(checked.ends_with("\nready to migrate\n"), "{checked}");
     // etcd 3.5.1 refuses to hash the compacted revision by its number.
     member.out(&["compaction", "--physical", "2"]);
@@ -38,7 +38,7 @@ fn a_cluster_of_etcd_is_examined_and_cannot_be_closed() {
 }
 
 #[test]
-fn v2_keys_and_authentication_with_an_outdated_release_are_problems() {
+fn an_outdated_release_with_authentication_is_a_problem_and_v2_keys_are_not() {
     let member = Member::start_with("http", &["--enable-v2".to_owned()]);
     let mut set = Command::new(installed("etcd-3.5.1/bin/etcdctl"));
     set.env_clear().env("ETCDCTL_API", "2").arg(format!("--endpoints=http://{}", member.endpoint));
@@ -47,7 +47,7 @@ fn v2_keys_and_authentication_with_an_outdated_release_are_problems() {
     member.out(&["user", "add", "root:secret"]);
     member.out(&["auth", "enable"]);
     let outcome = member.ours(&["migrate", "check", "--user=root:secret"]);
-    for words in ["has v2 keys", "upgrade to 3.5.30", "\nnot ready: 2 problems\n"] {
+    for words in ["has v2 keys", "upgrade to 3.5.30", "\nnot ready: 1 problem"] {
         assert_fails(&outcome, 1, words);
     }
 }

@@ -57,7 +57,7 @@ fn v2_keys(page: Result<(StatusCode, String), String>) -> V2Keys {
     let listing: Value = serde_json::from_str(&text).unwrap_or_default();
     match listing.get("node") {
         Some(root) => V2Keys::Listed(root["nodes"].as_array().map_or(0, Vec::len)),
-        None if code == StatusCode::NOT_FOUND => V2Keys::Unknown("the v2 API is off".to_owned()),
+        None if code == StatusCode::NOT_FOUND => V2Keys::Impossible,
         None => V2Keys::Unknown(format!("/v2/keys answers {code}")),
     }
 }

@@ -28,6 +28,10 @@ const COPIES: u64 = 3;
 const ALARM_REMEDY: &str = "after an alarm, compare the hashes with `etcdctl migrate status`, \
     because etcdd can miss a difference, or raise CORRUPT without one";
 
+/// etcdd applies the v2 writes of etcd, but has no v2 API in an open cluster.
+const V2_REMEDY: &str = "etcdd keeps v2 keys, but serves them only with --enable-v2 after \
+    `etcdctl migrate finish`; until then, clients of the v2 API need a member that runs etcd";
+
 /// One result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -78,7 +82,7 @@ pub(super) struct MemberFacts {
 
 /// What a member tells about keys of the v2 API.
 pub(super) enum V2Keys {
-    /// It does not answer, or its program cannot serve such keys beside etcdd.
+    /// It does not answer, or does not serve such keys beside etcdd.
     Impossible,
     /// It serves the v2 API, and lists so many nodes in the root.
     Listed(usize),
@@ -98,7 +102,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         (health(members), "all members answer, have a leader and report no alarm"),
         (versions(facts), "etcdd can run beside this version of etcd"),
         (rules(facts), "authentication and the patch releases of etcd need no change"),
-        (v2(members), "there are no keys of the v2 API"),
+        (v2(members), "no etcd serves the v2 API"),
         (membership(members), "the voters keep a quorum while one is replaced"),
         (peer_urls(members), "etcd and etcdd can use all peer URLs"),
     ];
@@ -217,16 +221,10 @@ fn v2(members: &[MemberFacts]) -> Vec<Finding> {
         match &member.v2 {
             V2Keys::Impossible => None,
             // The list leaves out keys that begin with an underscore.
-            V2Keys::Listed(0) => Some(warning(format!(
-                "{called} serves the v2 API, and a write through it would stop each etcdd: remove \
-                 --enable-v2. It lists no v2 keys; the conversion also checks for hidden ones"
-            ))),
-            V2Keys::Listed(_) => Some(problem(format!(
-                "{called} has v2 keys: delete them, or move while all members are stopped"
-            ))),
+            V2Keys::Listed(0) => Some(warning(format!("{called} serves the v2 API: {V2_REMEDY}"))),
+            V2Keys::Listed(_) => Some(warning(format!("{called} has v2 keys: {V2_REMEDY}"))),
             V2Keys::Unknown(why) => Some(warning(format!(
-                "cannot list the v2 keys of {called} ({why}): the conversion checks that there are \
-                 none"
+                "cannot find out whether {called} serves the v2 API ({why}): {V2_REMEDY}"
             ))),
         }
     };

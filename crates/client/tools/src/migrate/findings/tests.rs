@@ -63,7 +63,6 @@ fn each_obstacle_is_a_problem() {
     assert_found(problem, "no leader", |facts| facts.has_auth = Err("no leader".to_owned()));
     assert_found(problem, "auth disable", |facts| *facts = cluster("3.4.45"));
     assert_found(problem, "upgrade to 3.5.30", |facts| *facts = cluster("3.5.1"));
-    assert_found(problem, "has v2 keys", |facts| facts.members[2].v2 = V2Keys::Listed(1));
     assert_found(problem, "member update", |facts| {
         facts.members[0].listed.peer_urls = vec!["no URL".to_owned()];
     });
@@ -81,6 +80,7 @@ fn risks_are_warnings() {
         *facts = Facts { has_auth: Ok(false), ..cluster("3.4.23") };
     });
     assert_found(warning, "--enable-v2", |facts| facts.members[0].v2 = V2Keys::Listed(0));
+    assert_found(warning, "has v2 keys", |facts| facts.members[2].v2 = V2Keys::Listed(1));
     assert_found(warning, "is a learner", |facts| facts.members[0].listed.is_learner = true);
     assert_found(warning, "fewer than 3 voters", |facts| facts.members.truncate(2));
     assert_found(warning, "--data-dir", |facts| facts.free_bytes = None);
