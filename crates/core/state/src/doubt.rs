@@ -4,11 +4,12 @@ use proto::ApplyRule;
 use units::Index;
 
 /// An entry that this member has refused only because of a rule. A release of etcd without that
-/// rule has applied the entry, so its state differs from this member's.
+/// rule has applied the entry, so its state differs from this member's. For
+/// [`ApplyRule::PermissionOrder`], both have applied the entry, and the effects can differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Doubt {
     /// The index of the entry.
     pub index: Index,
-    /// The rule that has refused it.
+    /// The rule that has decided it.
     pub rule: ApplyRule,
 }

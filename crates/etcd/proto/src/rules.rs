@@ -19,6 +19,9 @@ pub enum ApplyRule {
     NestedPermissions,
     /// A put in a nested transaction is refused during the alarm NOSPACE.
     NestedPutsNeedSpace,
+    /// The permissions of a role that have the same key stay in the order of their grants. Unlike
+    /// the other rules, this one changes the effect of an entry, and no release has it.
+    PermissionOrder,
     /// Permissions are checked while an alarm is active.
     PermissionsDuringAlarms,
     /// Permissions are checked in nested transactions, and for `prev_kv` and the leases of puts in
@@ -43,6 +46,7 @@ impl ApplyRule {
             Self::GrantedRanges => [25, 8, 0, 0],
             Self::NestedPermissions => [42, 28, 9, 0],
             Self::NestedPutsNeedSpace => [NEVER, 33, 14, 1],
+            Self::PermissionOrder => [NEVER; 4],
             Self::PermissionsDuringAlarms | Self::SeparateAlarms => [NEVER, NEVER, 0, 0],
             Self::PermissionsInTransactions => [44, 30, 11, 0],
         };
@@ -62,6 +66,7 @@ impl fmt::Display for ApplyRule {
             Self::GrantedRanges => "grants permissions with invalid ranges",
             Self::NestedPermissions => "checks no permissions in nested transactions",
             Self::NestedPutsNeedSpace => "applies nested puts during the alarm NOSPACE",
+            Self::PermissionOrder => "may keep a role's former access after a narrower grant",
             Self::PermissionsDuringAlarms => "checks no permissions during an alarm",
             Self::PermissionsInTransactions => "does not check all permissions in transactions",
             Self::SeparateAlarms => "ignores an alarm when another one begins or ends",

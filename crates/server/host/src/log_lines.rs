@@ -85,15 +85,15 @@ fn opened(version: Version) {
     info!("etcd-version" = short_version(version), "the cluster is open for etcd");
 }
 
-/// Logs that this member has refused an entry that a peer with this release of etcd applies.
+/// Logs that this member has decided an entry by a rule that a peer's release of etcd lacks.
 pub(crate) fn doubt(doubt: &Doubt, peer: NodeId, release: [u16; 3]) {
     error!(
         "index" = doubt.index.0,
         "remote-peer-id" = %peer,
         "program" = %PeerProgram::Etcd(release),
         "difference" = %doubt.rule,
-        "refused an entry that an outdated etcd applies; raising the alarm CORRUPT; update etcd, \
-         and replace this member"
+        "etcd may have applied an entry differently; raising the alarm CORRUPT; update etcd if it \
+         is outdated, and replace this member"
     );
 }
 

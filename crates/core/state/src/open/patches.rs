@@ -90,6 +90,14 @@ impl Work<'_> {
         }
     }
 
+    /// The doubt that arises if this command is applied, and is a grant after which etcd may leave
+    /// the role with other access.
+    pub(super) fn doubt_about_grant(&self, command: &Command) -> Option<Doubt> {
+        let grant = command.auth_role_grant_permission.as_ref()?;
+        let doubt = Doubt { index: self.position.index, rule: ApplyRule::PermissionOrder };
+        self.auth.grant_depends_on_order(&grant.name, grant.perm.as_ref()?).then_some(doubt)
+    }
+
     /// Notes each rule without which a refused command would have changed the state.
     pub(super) fn note_doubts(&mut self, command: &Command, refusal: Refusal) -> Result<(), Fault> {
         let rules = match refusal {

@@ -42,8 +42,10 @@ impl Work<'_> {
             check(Level::MIGRATION, self.config.level)?;
         }
         let former_alarms = command.alarm.as_ref().map(|_| self.active_alarms());
+        let doubt = self.doubt_about_grant(command);
         match self.chain(command)? {
             Ok(outcome) => {
+                self.doubts.extend(doubt);
                 if let Some(former) = former_alarms {
                     self.note_alarms(former);
                 }

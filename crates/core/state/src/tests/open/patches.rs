@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use proto::ApplyRule;
+use proto::authpb::permission::Type;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmType, PutRequest, RangeRequest};
 
@@ -99,4 +100,22 @@ fn the_precheck_refuses_what_etcd_3_7_refuses() {
         assert!(published.needs_precheck(&command));
         assert_eq!(published.precheck(&command), Ok(expected));
     }
+}
+
+#[test]
+fn a_narrower_grant_for_a_repeated_key_of_a_large_role_is_in_doubt() {
+    let mut world = secured_beside(7);
+    let mut granted = |command: Command| -> Vec<ApplyRule> {
+        let command = world.by("root", command);
+        let applied = world.apply_unmarked(command).unwrap();
+        assert!(applied.completions[0].result.is_ok());
+        applied.doubts.iter().map(|doubt| doubt.rule).collect()
+    };
+    for end in ["d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o"] {
+        assert!(granted(grant("a", end)).is_empty());
+    }
+    let mut reading = grant("a", "c");
+    let request = reading.auth_role_grant_permission.as_mut().unwrap();
+    request.perm.as_mut().unwrap().perm_type = Type::Read.into();
+    assert_eq!(granted(reading), [ApplyRule::PermissionOrder]);
 }
