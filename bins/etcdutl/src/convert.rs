@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use cmdline::failure::{Failure, write_out};
 use cmdline::flags::{Flag, FlagType, Parsed};
-use datadir::{Conversion, Converted, Parts};
+use datadir::{Conversion, Converted, Parts, etcd};
 use serde_json::json;
 
 use crate::call::{Format, given, progress, require, when_unused};
@@ -79,8 +79,9 @@ pub(crate) fn convert(call: &Parsed) -> Result<(), Failure> {
         }
         "etcd" => {
             let converted = when_unused(call, || conversion.to_etcd(&parts, tell))?;
-            eprintln!("converted for etcd 3.4 to 3.7; both directories have the same records");
-            eprintln!("if the cluster is open, only etcd of its version can use the new directory");
+            let versions = etcd::cluster_version(&conversion.output_dir)?
+                .map_or("3.4 to 3.7".to_owned(), |one| format!("{}.{}", one.major, one.minor));
+            eprintln!("converted for etcd {versions}; both directories have the same records");
             converted
         }
         other => return Err(Failure::arguments(format!("--to={other:?}: expected etcdd or etcd"))),

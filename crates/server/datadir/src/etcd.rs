@@ -37,7 +37,7 @@ pub(crate) use self::database::Database;
 pub use self::exchange::{former_files, remove_former_files};
 pub(crate) use self::import::{Import, hold};
 pub(crate) use self::inspect::check_digest;
-pub use self::inspect::{HashKv, Status, hash_kv, status};
+pub use self::inspect::{HashKv, Status, cluster_version, hash_kv, status};
 pub use self::restore::{Restore, founders};
 pub use self::save::{Save, Saved};
 pub use self::upkeep::{Migrated, Migration, defragment};

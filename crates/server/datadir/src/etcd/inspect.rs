@@ -6,11 +6,14 @@ use std::path::Path;
 use bolt::digest::{self, DigestCheck};
 use crc32c::{crc32c, crc32c_append};
 use state::Version;
-use state::database::{Compactions, File, KEY, META, STORAGE_VERSION, Stored};
+use state::database::{
+    CLUSTER, CLUSTER_VERSION, Compactions, File, KEY, META, STORAGE_VERSION, Stored,
+};
 use units::Revision;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::database::Database;
+use super::{DB, snap_folder};
 use crate::Error;
 
 /// What `etcdutl snapshot status` shows.
@@ -65,6 +68,16 @@ pub fn status(path: &Path) -> Result<Status, Error> {
     check_digest(path)?;
     let version = database.version(META, STORAGE_VERSION)?;
     Ok(Status { hash, revision, keys: census.living(), bytes: reader.size(), version })
+}
+
+/// The cluster's version in a data directory of etcd. A directory that was converted from a closed
+/// cluster has none.
+///
+/// # Errors
+///
+/// The database cannot be read, or is damaged.
+pub fn cluster_version(root: &Path) -> Result<Option<Version>, Error> {
+    Database::of_any_version(&snap_folder(root).join(DB))?.version(CLUSTER, CLUSTER_VERSION)
 }
 
 /// Fails if the file ends with a wrong SHA-256. Returns whether it ends with one.
