@@ -40,8 +40,9 @@ const PURE: &[Pure] = &[
     pure("crates/consensus/raft", &["bytes"]),
     pure("crates/raftlog/contract", &["bytes", "parking_lot"]),
     // `serde_json`: etcd stores its members as JSON, in the log and in the engine. `base64`:
-    // commands contain the hashes of passwords in this form.
-    pure("crates/core/state", &["base64", "bytes", "prost", "serde", "serde_json"]),
+    // commands contain the hashes of passwords in this form. `bcrypt`: etcd 3.4 logs passwords
+    // as plain text; the salt of their hashes follows from the entry.
+    pure("crates/core/state", &["base64", "bcrypt", "bytes", "prost", "serde", "serde_json"]),
     pure("crates/transport/contract", &["bytes", "parking_lot"]),
     pure("crates/core/units", &["bytes"]),
     // `tracing`: log lines, on which nothing depends. `crc32c`: the digest of a repair.

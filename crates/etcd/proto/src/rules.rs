@@ -47,8 +47,10 @@ impl ApplyRule {
             Self::NestedPermissions => [42, 28, 9, 0],
             Self::NestedPutsNeedSpace => [NEVER, 33, 14, 1],
             Self::PermissionOrder => [NEVER; 4],
-            Self::PermissionsDuringAlarms | Self::SeparateAlarms => [NEVER, NEVER, 0, 0],
+            // 3.5.33 lacks it. The patches in between count as lacking it, which is the safe guess.
+            Self::PermissionsDuringAlarms => [NEVER, 37, 0, 0],
             Self::PermissionsInTransactions => [44, 30, 11, 0],
+            Self::SeparateAlarms => [NEVER, NEVER, 0, 0],
         };
         let patch = match (major, minor) {
             (..3, _) | (3, ..4) => NEVER,
@@ -90,6 +92,6 @@ mod tests {
         let nested = ApplyRule::NestedPermissions;
         assert!(nested.is_in([3, 5, 28]) && nested.is_in([3, 6, 9]) && !nested.is_in([3, 5, 27]));
         assert_eq!(rule.first_release([3, 5, 1]), Some([3, 5, 30]));
-        assert_eq!(ApplyRule::PermissionsDuringAlarms.first_release([3, 5, 33]), None);
+        assert_eq!(ApplyRule::SeparateAlarms.first_release([3, 5, 33]), None);
     }
 }

@@ -16,6 +16,7 @@ use services::v2::{
     Session, Statistics, Store, Suffix,
 };
 use services::{Caller, async_trait};
+use state::open::Forbidden;
 use state::{Command, Published};
 use tokio::time::timeout;
 use units::NodeId;
@@ -128,6 +129,10 @@ impl Session for MemberSession {
 
     async fn watch(&self, query: &Query, wait_index: u64) -> Result<(Events, u64), Failure> {
         self.rights.check(Access::Read, query)?;
+        // An open cluster keeps no history of the v2 store, so a watcher would miss events.
+        if self.shared.service.open_version().is_some() {
+            return Err(error::forbidden(Forbidden::V2Api).into());
+        }
         self.shared.watchers.begin(&self.caller, self.rights.v3_user(), query, wait_index).await
     }
 
