@@ -4,6 +4,7 @@ use std::env;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::thread;
+use std::time::Duration;
 
 use harness::{PATIENCE, eventually};
 use tempfile::TempDir;
@@ -17,6 +18,9 @@ use crate::tools::{Server, Tools};
 
 /// How many lines of each member's log a failing test prints.
 const TAIL_LINES: usize = 12;
+
+/// A hash of gigabytes takes longer than other requests, and a repeated one begins again.
+const HASH_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The members of one cluster, and the folder with their data.
 ///
@@ -379,7 +383,11 @@ impl Cluster {
         let statuses = eventually(PATIENCE, "the statuses of all members", || self.statuses());
         let revisions = statuses.iter().map(|(_, status)| status.revision);
         let revision = revisions.max().expect("a member is running");
-        let client = |position: usize| self.members[position].client().with_user(self.user);
+        let client = |position: usize| {
+            let member = &self.members[position];
+            let client = Client::with_timeout(vec![member.client_url.clone()], HASH_TIMEOUT);
+            client.with_dialer(member.dialer.clone()).with_user(self.user)
+        };
         let mut clients: Vec<Client> = statuses.iter().map(|(at, _)| client(*at)).collect();
         eventually(PATIENCE, &format!("equal hashes at revision {revision}"), || {
             let hashes: Vec<_> = clients.iter_mut().map(|client| client.hash(revision)).collect();

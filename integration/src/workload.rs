@@ -1,9 +1,15 @@
 //! Clients that use a cluster as the API servers of Kubernetes do, and that check its promises: no
 //! acknowledged write is lost, no watcher misses an event, and no lease ends early.
 //!
+//! They send the kinds of calls that `cargo xtask bench kubernetes` sends: conditional updates and
+//! deletes, paged lists, watches with progress requests, keys with leases, and compactions. That
+//! load runs for a fixed time on fixed members without TLS. This one follows the members of a
+//! changing cluster, has fewer and smaller objects below one watch, and compacts at each check.
+//!
 //! All revisions that a cluster creates meanwhile must be those of the workload.
 
 mod history;
+mod lists;
 mod requests;
 
 use std::sync::Arc;
@@ -15,15 +21,26 @@ use harness::{PATIENCE, eventually, until};
 use parking_lot::Mutex;
 
 use self::history::{Change, History};
+use self::lists::List;
 use self::requests::{PREFIX, Writer};
 use crate::client::{Client, Consistency, Dialer, Failure, User};
 use crate::cluster::Cluster;
+use crate::member::Member;
 
 /// One watcher for each member of a usual cluster.
 const WATCHERS: usize = 3;
 
 /// Each writer sends ten requests a second.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// After a stall, a writer makes up for the requests of at most this time.
+const BACKLOG_MAX: Duration = Duration::from_secs(10);
+
+/// The interval between two pages of a list, as in the benchmark.
+const PAGE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The first release of etcd 3.5 whose progress notifications never overtake events.
+const FIRST_WITH_ORDERED_PROGRESS: (u32, u32, u32) = (3, 5, 13);
 
 /// A client switches to another member before the server would report a timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,15 +56,18 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 /// The TTL of a lease that is left to expire, in seconds. It is the lowest one that etcd grants.
 const EXPIRING_TTL: u8 = 2;
 
-/// Writers, watchers and the holder of a lease. Each has a thread, and continues with the next
-/// member after a failure.
+/// The TTL of the leases of Kubernetes events, in seconds. They outlast the restart of a member.
+const EVENT_TTL: u8 = 10;
+const EVENT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Writers, watchers, a reader of lists, and clients with leases. Each has a thread, and continues
+/// with the next member after a failure.
 #[derive(Debug)]
 pub struct Workload {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     /// The lease that is renewed.
     lease: i64,
-    started: Instant,
 }
 
 #[derive(Debug)]
@@ -63,6 +83,8 @@ struct Shared {
     /// The acknowledged writes with their revisions.
     acknowledged: Mutex<Vec<(i64, Change)>>,
     histories: [Mutex<History>; WATCHERS],
+    /// How many lists have been read completely.
+    lists: AtomicUsize,
     /// The first promise that the cluster has broken.
     problem: Mutex<Option<String>>,
 }
@@ -79,6 +101,13 @@ impl Workload {
         assert!(records.is_empty(), "the cluster has keys below {PREFIX}");
         let grant = || requests::put_with_lease(&mut client, "masterleases/a", RENEWED_TTL);
         let lease = eventually(PATIENCE, "a key with a lease", grant);
+        let is_old = |member: &Member| member.server().version < FIRST_WITH_ORDERED_PROGRESS;
+        let history = |()| {
+            let mut history = History::after(revision);
+            history.allows_early_progress = cluster.members.iter().any(is_old);
+            Mutex::new(history)
+        };
+        let histories = [(); WATCHERS].map(history);
         let shared = Arc::new(Shared {
             dialer: cluster.members[0].dialer.clone(),
             user,
@@ -87,7 +116,8 @@ impl Workload {
             stop: AtomicBool::new(false),
             hurry: AtomicBool::new(false),
             acknowledged: Mutex::new(Vec::new()),
-            histories: [(); WATCHERS].map(|()| Mutex::new(History::after(revision))),
+            histories,
+            lists: AtomicUsize::new(0),
             problem: Mutex::new(None),
         });
         let spawn = |number: usize, work: fn(&Shared, usize)| {
@@ -96,9 +126,10 @@ impl Workload {
         };
         let mut threads: Vec<_> = (0..writers).map(|number| spawn(number, write)).collect();
         threads.extend((0..WATCHERS).map(|number| spawn(number, watch)));
+        threads.extend([spawn(0, list), spawn(2, record_events)]);
         let holder = Arc::clone(&shared);
         threads.push(thread::spawn(move || hold(&holder, lease)));
-        Self { shared, threads, lease, started: Instant::now() }
+        Self { shared, threads, lease }
     }
 
     /// Lets the writers send this many writes as fast as they can.
@@ -118,9 +149,11 @@ impl Workload {
         }
     }
 
-    /// The average rate of acknowledged writes since the start.
-    pub fn writes_per_second(&self) -> f64 {
-        self.shared.acknowledged.lock().len() as f64 / self.started.elapsed().as_secs_f64()
+    /// Runs a step. Returns how many writes were acknowledged meanwhile, and how long it took.
+    pub fn writes_during(&self, step: impl FnOnce()) -> (usize, Duration) {
+        let (before, started) = (self.shared.acknowledged.lock().len(), Instant::now());
+        step();
+        (self.shared.acknowledged.lock().len() - before, started.elapsed())
     }
 
     /// Spreads the clients over the running members, which must all be voters. Checks that each of
@@ -179,6 +212,11 @@ impl Workload {
     /// If the cluster has broken a promise.
     pub fn finish(mut self, cluster: &mut Cluster) {
         self.check(cluster);
+        until("a whole list, and a progress notification for each watcher", || {
+            self.shared.check_promises();
+            self.shared.lists.load(Ordering::Relaxed) > 0
+                && self.shared.histories.iter().all(|history| history.lock().notifications > 0)
+        });
         let revision = self.check_histories();
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in std::mem::take(&mut self.threads) {
@@ -274,9 +312,12 @@ fn write(shared: &Shared, number: usize) {
     shared.repeat(number, REQUEST_TIMEOUT, |client, _| {
         let written = writer.write(client)?;
         shared.acknowledged.lock().extend(written);
-        if !shared.hurry.load(Ordering::Relaxed) {
-            due = (due + WRITE_INTERVAL).max(Instant::now());
-            thread::sleep(due.saturating_duration_since(Instant::now()));
+        let now = Instant::now();
+        if shared.hurry.load(Ordering::Relaxed) {
+            due = now;
+        } else {
+            due = (due + WRITE_INTERVAL).max(now.checked_sub(BACKLOG_MAX).unwrap_or(due));
+            thread::sleep(due.saturating_duration_since(now));
         }
         Ok(())
     });
@@ -288,6 +329,47 @@ fn watch(shared: &Shared, number: usize) {
             shared.report(format!("watcher {number}: {problem}"));
             return Err(Failure::Lost(problem));
         }
+        Ok(())
+    });
+}
+
+fn list(shared: &Shared, number: usize) {
+    let mut unfinished: Option<List> = None;
+    shared.repeat(number, REQUEST_TIMEOUT, |client, _| {
+        // A failure abandons the list, because its revision may have been compacted.
+        let mut list = unfinished.take().unwrap_or_else(|| {
+            List::new(shared.acknowledged.lock().last().map_or(0, |(revision, _)| *revision))
+        });
+        let page = list.read(client)?;
+        match list.add(&page) {
+            Err(problem) => shared.report(problem),
+            Ok(()) if page.more => unfinished = Some(list),
+            Ok(()) => {
+                shared.lists.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        thread::sleep(PAGE_INTERVAL);
+        Ok(())
+    });
+}
+
+/// Writes keys whose leases are not renewed. Each key must exist until its TTL is over.
+fn record_events(shared: &Shared, number: usize) {
+    let ttl = Duration::from_secs(EVENT_TTL.into());
+    let (mut sequence, mut living) = (0_u64, Vec::<(String, Instant)>::new());
+    shared.repeat(number, REQUEST_TIMEOUT, |client, _| {
+        sequence += 1;
+        let (name, asked) = (format!("events/{sequence}"), Instant::now());
+        requests::put_with_lease(client, &name, EVENT_TTL.into())?;
+        living.push((format!("{PREFIX}{name}"), asked));
+        let (_, found) = client.prefix(&format!("{PREFIX}events/"), Consistency::Linearizable)?;
+        living.retain(|(_, asked)| asked.elapsed() < ttl);
+        for (key, _) in &living {
+            if found.iter().all(|record| record.key != *key) {
+                shared.report(format!("the lease of {key} has ended before its TTL"));
+            }
+        }
+        thread::sleep(EVENT_INTERVAL);
         Ok(())
     });
 }

@@ -20,12 +20,16 @@ pub(super) struct History {
     /// The revision before the first one.
     before: i64,
     revisions: BTreeMap<i64, Vec<Change>>,
+    /// How many progress notifications have arrived.
+    pub(super) notifications: usize,
+    /// Whether a progress notification can overtake events, as in old releases of etcd.
+    pub(super) allows_early_progress: bool,
 }
 
 impl History {
     /// An empty history that begins after this revision.
     pub(super) fn after(before: i64) -> Self {
-        Self { before, revisions: BTreeMap::new() }
+        Self { before, revisions: BTreeMap::new(), notifications: 0, allows_early_progress: false }
     }
 
     /// The newest revision.
@@ -49,6 +53,16 @@ impl History {
             }
             let value = (event.r#type == EventType::Put as i32).then_some(record.value);
             self.revisions.entry(revision).or_default().push(Change { key: record.key, value });
+        }
+        Ok(())
+    }
+
+    /// Counts a progress notification. All events up to its revision must have arrived.
+    pub(super) fn progress(&mut self, revision: i64) -> Result<(), String> {
+        self.notifications += 1;
+        let last = self.last();
+        if revision > last && !self.allows_early_progress {
+            return Err(format!("progress to revision {revision} follows revision {last}"));
         }
         Ok(())
     }
@@ -96,6 +110,7 @@ mod tests {
         for revision in [5, 6, 8] {
             assert!(history.extend(puts(&[revision])).is_err(), "{revision}");
         }
+        assert!(history.progress(6).is_ok() && history.progress(7).is_err());
         let mut other = History::after(4);
         assert_eq!(other.extend(puts(&[5, 6, 7])), Ok(()));
         assert_eq!(history.first_difference(&other), Some(6));

@@ -14,9 +14,10 @@ use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, response_op,
+    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchProgressRequest,
+    WatchRequest, response_op,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
 use super::history::{Change, History};
@@ -24,7 +25,7 @@ use crate::client::{Client, Connection, Failure, Record};
 
 /// The prefix of all keys, and the first key after them.
 pub(super) const PREFIX: &str = "/registry/";
-const PREFIX_END: &str = "/registry0";
+pub(super) const PREFIX_END: &str = "/registry0";
 
 /// The number of keys that each writer changes in turn.
 const OBJECTS: usize = 8;
@@ -34,6 +35,9 @@ const DELETES_ONE_IN: usize = 9;
 
 /// How often an idle watcher checks whether it must end.
 const IDLE_CHECK: Duration = Duration::from_millis(100);
+
+/// How often a watcher asks for its progress. Kubernetes does so while a consistent list waits.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Changes its own keys by transactions that compare the revision of the last change.
 pub(super) struct Writer {
@@ -169,11 +173,23 @@ async fn follow(
     KvClient::new(channel.clone()).range(read).await?;
     let start_revision = history.lock().last() + 1;
     let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
-    let create =
-        WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
+    let create = WatchCreateRequest {
+        key,
+        range_end,
+        start_revision,
+        prev_kv: true,
+        progress_notify: true,
+        ..WatchCreateRequest::default()
+    };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let requests = stream::iter([request]).chain(stream::pending());
+    let progress = stream::unfold((), |()| async {
+        sleep(PROGRESS_INTERVAL).await;
+        let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
+        Some((WatchRequest { request_union: Some(request) }, ()))
+    });
+    let requests = stream::iter([request]).chain(progress);
     let mut responses = WatchClient::new(channel).watch(requests).await?.into_inner();
+    let mut is_created = false;
     while !is_over() {
         let Ok(response) = timeout(IDLE_CHECK, responses.message()).await else { continue };
         let response = response?.ok_or_else(has_ended)?;
@@ -181,7 +197,12 @@ async fn follow(
             // The next watcher continues the history. If none can, the wait for its events fails.
             return Err(Status::aborted(response.cancel_reason));
         }
-        let extended = history.lock().extend(response.events);
+        let extended = if is_created && response.events.is_empty() {
+            history.lock().progress(response.header.map_or(0, |header| header.revision))
+        } else {
+            history.lock().extend(response.events)
+        };
+        is_created |= response.created;
         if extended.is_err() {
             return Ok(Response::new(extended));
         }

@@ -10,8 +10,17 @@ const FILLERS: usize = 32;
 const KEYS_PER_FILLER: usize = 4_096;
 const VALUE_LEN: usize = 16 << 10;
 
-/// Together they send 1,000 writes a second.
+/// Together they offer 1,000 writes a second. A slow machine acknowledges fewer, so the test prints
+/// the rate.
 const WRITERS: usize = 100;
+
+/// The writes of one second. No machine sends and stores 2 GiB within that time.
+const WRITES_DURING_JOIN_MIN: usize = 1_000;
+
+/// All members share one disk. A stall of that disk must not cause an election, because a new
+/// leader begins another snapshot.
+const FLAGS: [&str; 3] =
+    ["--quota-backend-bytes=8589934592", "--heartbeat-interval=250", "--election-timeout=5000"];
 
 /// A snapshot of this size takes minutes on a slow disk.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -23,7 +32,7 @@ const WRITES_AFTER_JOIN: usize = 20_000;
 #[test]
 fn members_with_2_gib_join_under_1000_writes_a_second_with_one_snapshot() {
     let etcd = Server::at(Tools::installed().etcd("3.7"));
-    let mut cluster = Cluster::prepare(&etcd, 1, &["--quota-backend-bytes=8589934592"]);
+    let mut cluster = Cluster::prepare(&etcd, 1, &FLAGS);
     cluster.start_etcd();
     println!("step: etcd is filled");
     fill(&cluster);
@@ -61,13 +70,21 @@ fn join(cluster: &mut Cluster, server: &Server, workload: &Workload) -> usize {
     let position = cluster.add(Joining::AsLearner);
     let member = &mut cluster.members[position];
     member.replace_program(server);
-    member.spawn();
-    let ready = member.process().wait_for_line(server.ready_line(), JOIN_TIMEOUT);
-    ready.unwrap_or_else(|why| panic!("{}: {why}", member.name));
-    workload.wait_for_more(WRITES_AFTER_JOIN);
+    let joining = workload.writes_during(|| {
+        member.spawn();
+        let ready = member.process().wait_for_line(server.ready_line(), JOIN_TIMEOUT);
+        ready.unwrap_or_else(|why| panic!("{}: {why}", member.name));
+    });
+    print_rate("until the member serves", joining);
+    assert!(joining.0 >= WRITES_DURING_JOIN_MIN, "the member has joined an idle cluster");
+    print_rate("afterwards", workload.writes_during(|| workload.wait_for_more(WRITES_AFTER_JOIN)));
     cluster.promote(position);
     workload.check(cluster);
     assert_eq!(cluster.members[position].snapshots_applied(), 1, "the snapshots of the new member");
-    println!("joined; {:.0} writes a second so far", workload.writes_per_second());
     position
+}
+
+fn print_rate(phase: &str, (writes, took): (usize, Duration)) {
+    let rate = writes as f64 / took.as_secs_f64();
+    println!("{phase}: {writes} writes in {took:.1?}, {rate:.0} a second");
 }

@@ -139,7 +139,7 @@ impl Row {
         if has_users(&etcd) {
             enable_users(&cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..1]));
         }
-        let workload = Workload::start(&mut cluster, Some(USER), WRITERS);
+        let workload = Workload::start(&mut cluster, has_users(&etcd).then_some(USER), WRITERS);
         let far_behind = if has_flag { 300 } else { 5_500 };
         Self { workload, cluster, etcd, far_behind, step, _certificates: certificates }
     }

@@ -1,0 +1,91 @@
+//! Paged lists, as an API server of Kubernetes reads them.
+
+use bytes::Bytes;
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::{RangeRequest, RangeResponse};
+
+use super::requests::{PREFIX, PREFIX_END};
+use crate::client::{Client, Failure};
+
+/// Few enough that the keys of three writers fill several pages.
+const PAGE_LEN: i64 = 10;
+
+/// A list of all keys. Its first page has the newest revision, and the others have the same one.
+#[derive(Debug)]
+pub(super) struct List {
+    /// The first key that the next page may contain.
+    from: Bytes,
+    /// The revision of the list; 0 before its first page.
+    revision: i64,
+    /// The revision of a write that was acknowledged before the list began.
+    revision_min: i64,
+    /// The number of keys according to the first page, minus those received.
+    left: i64,
+}
+
+impl List {
+    /// A list that must contain the write with this revision.
+    pub(super) fn new(revision_min: i64) -> Self {
+        Self { from: PREFIX.into(), revision: 0, revision_min, left: 0 }
+    }
+
+    /// Reads the next page.
+    pub(super) fn read(&self, client: &mut Client) -> Result<RangeResponse, Failure> {
+        let request = RangeRequest {
+            key: self.from.clone(),
+            range_end: PREFIX_END.into(),
+            limit: PAGE_LEN,
+            revision: self.revision,
+            ..RangeRequest::default()
+        };
+        client.call(|channel| async { KvClient::new(channel).range(request).await })
+    }
+
+    /// Checks the next page. The error describes a list that is outdated, unordered or incomplete.
+    pub(super) fn add(&mut self, page: &RangeResponse) -> Result<(), String> {
+        if self.revision == 0 {
+            self.revision = page.header.as_ref().map_or(0, |header| header.revision);
+            self.left = page.count;
+        }
+        let Self { revision, revision_min, .. } = *self;
+        if revision < revision_min {
+            return Err(format!("a list has revision {revision} after a write at {revision_min}"));
+        }
+        for kv in &page.kvs {
+            if kv.key < self.from || kv.mod_revision > revision {
+                return Err(format!("a list of revision {revision} has {kv:?} out of order"));
+            }
+            self.from = [&kv.key[..], &[0_u8][..]].concat().into();
+            self.left -= 1;
+        }
+        if !page.more && self.left != 0 {
+            return Err(format!("a list of revision {revision} lacks {} keys", self.left));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::etcdserverpb::ResponseHeader;
+    use proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    fn page(name: &str, count: i64, left: i64) -> RangeResponse {
+        let kv = KeyValue { key: format!("{PREFIX}{name}").into(), ..KeyValue::default() };
+        let header = Some(ResponseHeader { revision: 9, ..ResponseHeader::default() });
+        RangeResponse { header, kvs: vec![kv], more: left > 0, count }
+    }
+
+    #[test]
+    fn outdated_unordered_and_incomplete_lists_are_noticed() {
+        assert!(List::new(10).add(&page("a", 1, 0)).is_err());
+        assert!(List::new(9).add(&page("a", 2, 0)).is_err());
+        for (second, is_right) in [("a", false), ("b", true)] {
+            let mut list = List::new(9);
+            assert_eq!(list.add(&page("a", 2, 1)), Ok(()));
+            assert_eq!(list.add(&page(second, 1, 0)).is_ok(), is_right);
+        }
+    }
+}
