@@ -2,7 +2,7 @@
 //! all members must have the same revision, hash, leases and revision of users and roles.
 //!
 //! `ETCDD_MIXED=all` selects more seeds and every version of etcd. That needs `integration/setup
-//! migration`.
+//! migration`. A version in place of `all`, such as `3.4`, selects these seeds for it alone.
 
 use std::env;
 
@@ -58,8 +58,11 @@ fn generated_scripts_with_accounts_leave_equal_states() {
 }
 
 fn run_all(kind: Kind) {
-    let is_full = env::var_os("ETCDD_MIXED").is_some_and(|value| value == "all");
-    let (releases, seeds, steps) = if is_full { ALL } else { USUAL };
+    let chosen = env::var("ETCDD_MIXED").ok().filter(|value| !value.is_empty());
+    let (releases, seeds, steps) = if chosen.is_some() { ALL } else { USUAL };
+    let prefix = chosen.as_deref().filter(|value| *value != "all").unwrap_or_default();
+    let releases: Vec<_> = releases.iter().filter(|name| name.starts_with(prefix)).collect();
+    assert!(!releases.is_empty(), "ETCDD_MIXED must be \"all\" or one of {:?}", ALL.0);
     for release in releases {
         let etcd = Server::at(Tools::installed().etcd(release));
         // A cluster with etcd 3.4 cannot have authentication while it is open.
