@@ -1,4 +1,10 @@
 //! The image of a running control plane changes node by node, from etcd to etcdd and back.
+//!
+//! kubeadm connects each API server to the member of its node, and the controller manager to the
+//! API server of its node. The manager exits if it cannot renew its lease for 10 s. etcd alone
+//! takes 7 s to stop while watches are open, so its successor cannot promise the leadership of a
+//! manager on the same node. One test has kubeadm's manifests, and allows only that loss. The other
+//! lists all members for the manager's API server, as `docs/migration.md` advises, and allows none.
 
 use integration::{Process, eventually};
 use rustix::process::Signal;
@@ -13,45 +19,68 @@ const MANAGER: &str = "kube-controller-manager";
 /// The config map that the clients change.
 const PROBED: &str = "probed";
 
-/// A client that writes and reads through one API server. It ends at its first failure.
-struct Prober(Process);
+/// What a [`Prober`] prints after a request has failed.
+const FAILED: &str = "a request has failed";
+
+/// The members that the API server of the first node uses. The manager runs on that node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Backends {
+    OwnMember,
+    AllMembers,
+}
+
+/// A client that writes and reads through one API server, without a pause.
+struct Prober {
+    process: Process,
+    /// The number of printed lines in which a failure is allowed.
+    excused: usize,
+}
 
 #[test]
-fn the_image_changes_node_by_node_without_a_failed_request() {
+fn with_plain_manifests_only_the_node_that_changes_is_affected() {
+    migrate(Backends::OwnMember);
+}
+
+#[test]
+fn with_all_members_listed_the_manager_keeps_its_leadership() {
+    migrate(Backends::AllMembers);
+}
+
+fn migrate(backends: Backends) {
     let mut plane = ControlPlane::init(Some(ETCD_IMAGE));
     (1..NODES).for_each(|position| plane.join(position));
-    start_manager(&mut plane);
+    if backends == Backends::AllMembers {
+        list_all_members(&mut plane);
+    }
     plane.write(0, PROBED);
-    let elected = eventually(STEP_TIMEOUT, "the manager's election", || lease(plane.node(0)));
-    let report = plane.node(0).run(&etcdctl("migrate check"));
+    let mut elected = elect_manager(&mut plane, &Value::Null);
+    let check = || plane.node(0).attempt(&etcdctl("migrate check"));
+    let report = eventually(STEP_TIMEOUT, "the check", check);
     assert!(report.contains("ready to migrate"), "{report}");
 
+    let mut change = |plane: &mut ControlPlane, position: usize, former: &str, new: &str| {
+        change_image(plane, backends, position, former, new);
+        if !still_leads(plane, &elected) {
+            let is_allowed = backends == Backends::OwnMember && position == 0;
+            assert!(is_allowed, "the manager has lost its leadership");
+            println!("the manager has lost its leadership while its only member was stopped");
+            plane.first().stop(MANAGER, Signal::KILL);
+            elected = elect_manager(plane, &elected);
+        }
+    };
     let ours = format!("{REPOSITORY}/etcd:{TAG}");
     for position in (0..NODES).rev() {
-        change_image(&mut plane, position, ETCD_IMAGE, &ours);
-        check_leadership(&mut plane, &elected);
+        change(&mut plane, position, ETCD_IMAGE, &ours);
     }
-    for (command, expected) in [
-        ("migrate finish", "the cluster is closed"),
-        ("migrate reopen --etcd-version=3.6", "the cluster is open for etcd 3.6"),
-    ] {
-        let attempt = || plane.node(0).attempt(&etcdctl(command));
-        let answer = eventually(STEP_TIMEOUT, command, attempt);
-        assert!(answer.contains(expected), "{answer}");
-    }
-    for position in 0..NODES {
-        change_image(&mut plane, position, &ours, ETCD_IMAGE);
-        check_leadership(&mut plane, &elected);
+    close_and_reopen(&plane);
+    for position in (0..NODES).rev() {
+        change(&mut plane, position, &ours, ETCD_IMAGE);
     }
     plane.write(2, "in-etcd");
     plane.check();
 }
 
-/// Starts a controller manager on the first node, with the default periods of its election.
-///
-/// kubeadm connects each API server to the member of its node only. The first one gets all members
-/// here. Otherwise the manager's leadership would depend on how fast this machine restarts one.
-fn start_manager(plane: &mut ControlPlane) {
+fn list_all_members(plane: &mut ControlPlane) {
     let urls = (0..NODES).map(|position| format!("https://{}:2379", plane.node(position).address));
     let servers = format!("--etcd-servers={}", urls.collect::<Vec<_>>().join(","));
     let first = plane.first();
@@ -59,25 +88,48 @@ fn start_manager(plane: &mut ControlPlane) {
     first.edit_manifest(API_SERVER, "--etcd-servers=https://127.0.0.1:2379", &servers);
     first.start(API_SERVER);
     first.wait_until_ready(API_SERVER);
-    let kubeconfig = "--kubeconfig=/etc/kubernetes/super-admin.conf";
+}
+
+/// Starts a controller manager on the first node, with kubeadm's credentials and the default
+/// periods of its election. Returns its lease when it has replaced the former one.
+fn elect_manager(plane: &mut ControlPlane, former: &Value) -> Value {
+    let kubeconfig = "--kubeconfig=/etc/kubernetes/controller-manager.conf";
     // Other controllers would evict the pods of nodes without a kubelet, or create config maps.
-    first.spawn(MANAGER, [MANAGER, kubeconfig, "--secure-port=0", "--controllers=serviceaccount"]);
+    let command = [MANAGER, kubeconfig, "--secure-port=0", "--controllers=serviceaccount"];
+    plane.first().spawn(MANAGER, command);
+    eventually(STEP_TIMEOUT, "the manager's election", || {
+        assert!(!plane.first().pod(MANAGER).has_ended(), "the manager has ended");
+        let lease = lease(plane.node(0))?;
+        let is_new = lease["holderIdentity"] != former["holderIdentity"];
+        if is_new { Ok(lease) } else { Err(lease.to_string()) }
+    })
 }
 
 /// Replaces the image of one member, while clients use the API servers that do not depend on it.
-fn change_image(plane: &mut ControlPlane, position: usize, former: &str, new: &str) {
+fn change_image(
+    plane: &mut ControlPlane,
+    backends: Backends,
+    position: usize,
+    former: &str,
+    new: &str,
+) {
     println!("step: {} changes to {new}", plane.node(position).name);
-    hand_over(plane, position);
-    let others = (1..NODES).filter(|other| *other != position);
-    let probers: Vec<Prober> = others.map(|other| Prober::start(plane.node(other))).collect();
-    probers.iter().for_each(Prober::wait_for_round);
+    let first = usize::from(backends == Backends::AllMembers);
+    let others = (first..NODES).filter(|other| *other != position);
+    let mut probers: Vec<Prober> = others.map(|other| Prober::start(plane.node(other))).collect();
+    probers.iter().for_each(Prober::check);
     let kubelet = &mut plane.kubelets[position];
+    let has_led = leads(&kubelet.node);
+    kubelet.edit_manifest(ETCD, former, new);
     kubelet.stop(ETCD, Signal::TERM);
-    probers.iter().for_each(Prober::wait_for_round);
+    if has_led {
+        // All writes go through the leader. Raft drops them while it transfers its leadership,
+        // also in a cluster of etcd alone.
+        probers.iter_mut().for_each(Prober::excuse_failures);
+    }
     if new == ETCD_IMAGE {
         kubelet.node.run(&etcdutl("convert --to=etcd --data-dir=/var/lib/etcd"));
     }
-    kubelet.edit_manifest(ETCD, former, new);
     kubelet.start(ETCD);
     kubelet.wait_until_ready(ETCD);
     kubelet.wait_until_ready(API_SERVER);
@@ -85,26 +137,36 @@ fn change_image(plane: &mut ControlPlane, position: usize, former: &str, new: &s
     let status =
         eventually(STEP_TIMEOUT, "the status", || node.attempt(&etcdctl("migrate status")));
     assert!(status.contains("hashes: equal at revision"), "{status}");
-    probers.iter().for_each(Prober::wait_for_round);
+    probers.iter().for_each(Prober::check);
+    // Each connection of this node's API server returns after a delay of its own.
+    let read = node.kubectl(&format!("get configmap {PROBED}"));
+    eventually(STEP_TIMEOUT, "a read through the changed member", || node.attempt(&read));
 }
 
-/// Makes the next member the leader if this one leads. Raft can drop a write during a change of
-/// leaders, also in a cluster of etcd alone, so no client runs meanwhile.
-fn hand_over(plane: &ControlPlane, position: usize) {
-    let status = |position: usize| {
-        let text = plane.node(position).attempt(&etcdctl("--write-out=json endpoint status"))?;
+/// Closes the cluster and opens it again, while clients use all API servers.
+fn close_and_reopen(plane: &ControlPlane) {
+    let probers: Vec<Prober> = (0..NODES).map(|at| Prober::start(plane.node(at))).collect();
+    for (command, expected) in [
+        ("migrate finish", "the cluster is closed"),
+        ("migrate reopen --etcd-version=3.6", "the cluster is open for etcd 3.6"),
+    ] {
+        probers.iter().for_each(Prober::check);
+        let attempt = || plane.node(0).attempt(&etcdctl(command));
+        let answer = eventually(STEP_TIMEOUT, command, attempt);
+        assert!(answer.contains(expected), "{answer}");
+    }
+    probers.iter().for_each(Prober::check);
+}
+
+/// Whether the member of this node is the leader.
+fn leads(node: &Node) -> bool {
+    let (id, leader) = eventually(STEP_TIMEOUT, "the member's status", || {
+        let text = node.attempt(&etcdctl("--write-out=json endpoint status"))?;
         let list: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
         let status = &list[0]["Status"];
         status["header"]["member_id"].as_u64().zip(status["leader"].as_u64()).ok_or(text)
-    };
-    eventually(STEP_TIMEOUT, "another leader", || -> Result<(), String> {
-        let (id, leader) = status(position)?;
-        if leader != id {
-            return Ok(());
-        }
-        let (next, _) = status((position + 1) % NODES)?;
-        plane.node(position).attempt(&etcdctl(&format!("move-leader {next:x}"))).map(drop)
     });
+    id == leader
 }
 
 /// The lease by which the controller manager leads.
@@ -115,17 +177,20 @@ fn lease(node: &Node) -> Result<Value, String> {
     Ok(lease["spec"].take())
 }
 
-/// Waits until the manager has renewed the lease that it got at its election.
-fn check_leadership(plane: &mut ControlPlane, elected: &Value) {
+/// Waits until the manager has ended, or has renewed the lease that it got at its election.
+fn still_leads(plane: &mut ControlPlane, elected: &Value) -> bool {
     let before = eventually(STEP_TIMEOUT, "the manager's lease", || lease(plane.node(0)));
-    let renewed = eventually(STEP_TIMEOUT, "a renewal of the manager's lease", || {
-        assert!(!plane.first().pod(MANAGER).has_ended(), "the manager has lost its leadership");
+    eventually(STEP_TIMEOUT, "a renewal of the manager's lease", || -> Result<bool, String> {
         let lease = lease(plane.node(0))?;
-        if lease["renewTime"] == before["renewTime"] { Err(lease.to_string()) } else { Ok(lease) }
-    });
-    for field in ["holderIdentity", "acquireTime", "leaseTransitions"] {
-        assert_eq!(renewed[field], elected[field], "{field}");
-    }
+        let has_ended = plane.first().pod(MANAGER).has_ended();
+        if !has_ended && lease["renewTime"] == before["renewTime"] {
+            return Err(lease.to_string());
+        }
+        for field in ["holderIdentity", "acquireTime", "leaseTransitions"] {
+            assert_eq!(lease[field], elected[field], "{field}");
+        }
+        Ok(!has_ended)
+    })
 }
 
 impl Prober {
@@ -133,18 +198,36 @@ impl Prober {
         let annotation = format!("{}=$$-$round", node.name);
         let write = node.kubectl(&format!("annotate --overwrite configmap {PROBED} {annotation}"));
         let read = node.kubectl(&format!("get configmap {PROBED}"));
+        // With a single stream, the errors stay in order with the rounds.
         let script = format!(
-            "round=0; while true; do round=$((round + 1)); \
-             {write} > /dev/null; {read} > /dev/null; echo \"round $round.\"; done"
+            "exec 2>&1; round=0; while true; do round=$((round + 1)); \
+             {write} > /dev/null && {read} > /dev/null || echo {FAILED}; \
+             echo \"round $round.\"; done"
         );
-        Self(node.spawn(["sh", "-ec", &script]))
+        Self { process: node.spawn(["sh", "-ec", &script]), excused: 0 }
     }
 
-    /// Waits for a round of requests that begins after this call.
-    fn wait_for_round(&self) {
-        let done = self.0.lines().iter().filter(|line| line.starts_with("round ")).count();
-        if let Err(why) = self.0.wait_for_line(&format!("round {}.", done + 2), STEP_TIMEOUT) {
-            panic!("a request to Kubernetes has failed: {why}");
+    /// Waits for a round of requests that begins after this call. No request may have failed.
+    fn check(&self) {
+        self.wait_for_rounds(2);
+        let lines = self.process.lines().split_off(self.excused);
+        assert!(!lines.iter().any(|line| line == FAILED), "{}", lines.join("\n"));
+    }
+
+    /// Waits for the current round. Prints the failures up to its end, and allows them.
+    fn excuse_failures(&mut self) {
+        let last = self.wait_for_rounds(1);
+        let lines = self.process.lines();
+        self.excused = lines.iter().position(|line| *line == last).expect("it was printed");
+        for line in lines[..self.excused].iter().filter(|line| !line.starts_with("round ")) {
+            println!("while the leader stopped: {line}");
         }
+    }
+
+    /// Waits until this many further rounds have ended. Returns the line of the last one.
+    fn wait_for_rounds(&self, rounds: usize) -> String {
+        let done = self.process.lines().iter().filter(|line| line.starts_with("round ")).count();
+        let line = self.process.wait_for_line(&format!("round {}.", done + rounds), STEP_TIMEOUT);
+        line.unwrap_or_else(|why| panic!("a client of Kubernetes hangs: {why}"))
     }
 }
