@@ -40,8 +40,8 @@ fn an_outdated_etcd_with_authentication_needs_a_flag() {
 }
 
 #[test]
-fn keys_of_the_v2_api_prevent_the_move() {
-    let (mut cluster, etcd) = start_etcd("3.5.1", 2, &["--enable-v2"]);
+fn keys_of_the_v2_api_move_with_the_members() {
+    let (mut cluster, _) = start_etcd("3.5.1", 2, &["--enable-v2"]);
     let member = &mut cluster.members[1];
     eventually(PATIENCE, "a put of the v2 API", || match put_v2(member) {
         (200 | 201, _) => Ok(()),
@@ -49,8 +49,15 @@ fn keys_of_the_v2_api_prevent_the_move() {
     });
     // The commit index becomes durable with the next entry.
     put(member, "other");
-    check_problem(&cluster.own_etcdctl(), "has v2 keys");
-    check_refused_move(&mut cluster.members[1], &etcd, "of the v2 API");
+    let output = cluster.own_etcdctl().output(&["migrate", "check"], "");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("has v2 keys"), "{output:?}");
+    cluster.members.iter_mut().for_each(|member| member.restart_as(Server::under_test()));
+    let etcdctl = cluster.own_etcdctl();
+    eventually(PATIENCE, FINISH, || etcdctl.attempt(&["migrate", "finish"]));
+    // After this write, the member has applied the entry that closes the cluster.
+    put(&cluster.members[1], "closed");
+    let (status, text) = cluster.members[1].client().page("v2/keys/a").expect("etcdd answers");
+    assert!(status == 200 && text.contains(r#""value":"1""#), "{status}: {text}");
 }
 
 #[test]

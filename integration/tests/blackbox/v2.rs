@@ -1,6 +1,7 @@
 //! The v2 API: its flag, its watches, its replication, and its limits under the v3 API's users.
 
 mod compare;
+mod mixed;
 
 use std::collections::BTreeMap;
 use std::fs;
