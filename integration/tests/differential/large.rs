@@ -34,8 +34,10 @@ pub(crate) fn script() -> Script {
     for number in 0..5 {
         steps.push(put(&format!("large/{number}"), VALUE_LEN));
     }
-    for fragment in [true, false] {
-        steps.extend([watch(2, "large/", first, fragment), Step::Settle { stream: 2 }]);
+    // Each watcher has its own stream. Answers to progress requests pile up behind a large
+    // response, and etcd can send them after it has created the next watcher.
+    for (stream, fragment) in [(2, true), (9, false)] {
+        steps.extend([watch(stream, "large/", first, fragment), Step::Settle { stream }]);
     }
     // With the previous values, the events of one revision exceed the size of a fragment.
     steps.extend([pair(), watch(3, "pair/", 0, true), pair(), Step::Settle { stream: 3 }]);
