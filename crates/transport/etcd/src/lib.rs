@@ -45,4 +45,4 @@ mod wire;
 
 pub use self::etcd::Etcd;
 pub use self::mixed::Mixed;
-pub use self::probe::{ProbeError, Probed, Prober};
+pub use self::probe::{ExpectedCluster, ProbeError, Probed, Prober};

@@ -27,7 +27,7 @@ use units::NodeId;
 use self::filter::{Filter, Protocol};
 use self::probing::Transports;
 use self::routes::{PeerRoute, Route, Routes};
-use crate::{Etcd, Prober};
+use crate::{Etcd, ExpectedCluster, Prober};
 
 /// Uses etcd's protocol for peers that run etcd, and a native transport for all others. The cluster
 /// counts as closed until [`Transport::set_standing`] opens it. Its tasks end when it is dropped.
@@ -63,7 +63,8 @@ impl Mixed {
         let (native_filter, etcd_filter) = (filter(Protocol::Native), filter(Protocol::Etcd));
         let native = native(Arc::clone(&native_filter) as _);
         native_filter.follow_connections(&native);
-        let prober = Prober::new(security, options.connect_timeout, options.local_address);
+        let prober = Prober::new(security, options.connect_timeout, options.local_address)
+            .expecting(ExpectedCluster::Id(options.cluster));
         let etcd = Etcd::new(options, security, runtime.clone(), etcd_filter);
         let transports = Arc::new(Transports::new(native, etcd, routes, prober, sink));
         Self { id, runtime, transports, settings: Mutex::default() }

@@ -5,18 +5,33 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
+use state::Member;
 use tls::{Connector, Settings};
 use tokio::time;
 use transport::PeerProgram;
+use units::{ClusterId, NodeId};
 
 use crate::connection::{self, Connection, DialError, Reply};
-use crate::wire::{self, PROBING_PATH, STANDING_PATH, VERSION_PATH};
+use crate::wire::{self, MEMBERS_PATH, PROBING_PATH, STANDING_PATH, VERSION_PATH};
 
 /// Asks peers which program they run. Its requests change nothing in the peer.
 #[derive(Clone, Debug)]
 pub struct Prober {
     connector: Connector,
     timeout: Duration,
+    expected: ExpectedCluster,
+}
+
+/// The cluster to which a peer must belong. Another cluster may have taken over the peer's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExpectedCluster {
+    /// Any cluster.
+    Any,
+    /// The cluster with this id.
+    Id(ClusterId),
+    /// A cluster that has at least one of these members.
+    WithOneOf(Vec<NodeId>),
 }
 
 /// What a probe has found.
@@ -32,13 +47,16 @@ pub struct Probed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProbeError {
-    /// No member runs there: no server accepts the connection in time, or the member has not
-    /// started yet.
+    /// No member runs there: no server accepts the connection in time, the member has not
+    /// started yet, or the server belongs to another cluster.
     #[error("{0}")]
     Absent(String),
     /// A server accepts the connection, but TLS or HTTP fails, or no answer comes in time.
     #[error("{0}")]
     Failed(String),
+    /// The server answers `/version` with the status 503 and this text.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 impl Prober {
@@ -46,20 +64,27 @@ impl Prober {
     /// Connections to `https` URLs use the TLS settings in `security`.
     #[must_use]
     pub fn new(security: &Settings, timeout: Duration, local_address: Option<IpAddr>) -> Self {
-        Self { connector: connection::connector(security, timeout, local_address), timeout }
+        let connector = connection::connector(security, timeout, local_address);
+        Self { connector, timeout, expected: ExpectedCluster::Any }
+    }
+
+    /// Treats a peer as absent if it shows that it belongs to another cluster.
+    #[must_use]
+    pub fn expecting(self, expected: ExpectedCluster) -> Self {
+        Self { expected, ..self }
     }
 
     /// Tries a peer's URLs in turn, until a member answers at one of them.
     ///
     /// # Errors
     ///
-    /// When no member answers. The error is [`ProbeError::Failed`] if that is so for any URL.
+    /// When no member answers. The error is [`ProbeError::Absent`] only if that is so for all URLs.
     pub async fn probe(&self, urls: &[String]) -> Result<Probed, ProbeError> {
         let mut absent = "the peer has no URL".to_owned();
         let mut failed = None;
         for url in urls {
             match self.probe_at(url).await {
-                Ok(probed) => return Ok(probed),
+                answer @ (Ok(_) | Err(ProbeError::Unavailable(_))) => return answer,
                 Err(ProbeError::Failed(why)) => failed = Some(format!("{url}: {why}")),
                 Err(ProbeError::Absent(why)) => absent = format!("{url}: {why}"),
             }
@@ -75,13 +100,21 @@ impl Prober {
         };
         // A member that is busy or frozen must not pass for one that has stopped.
         let silent = || ProbeError::Failed(format!("no answer within {:?}", self.timeout));
-        time::timeout(self.timeout, identify(connection)).await.map_err(|_| silent())?
+        time::timeout(self.timeout, identify(connection, &self.expected))
+            .await
+            .map_err(|_| silent())?
     }
 }
 
 /// Uses one connection, so that all answers come from the same process.
-async fn identify(mut connection: Connection) -> Result<Probed, ProbeError> {
+async fn identify(
+    mut connection: Connection,
+    expected: &ExpectedCluster,
+) -> Result<Probed, ProbeError> {
     let reply = page(&mut connection, VERSION_PATH).await?;
+    if reply.status == StatusCode::SERVICE_UNAVAILABLE {
+        return Err(ProbeError::Unavailable(reply.text()));
+    }
     let versions = wire::read_versions(&reply.body).filter(|_| reply.status == StatusCode::OK);
     let versions = versions.ok_or_else(|| unexpected(VERSION_PATH, &reply))?;
     let reply = page(&mut connection, STANDING_PATH).await?;
@@ -103,7 +136,39 @@ async fn identify(mut connection: Connection) -> Result<Probed, ProbeError> {
         }
         _ => return Err(unexpected(STANDING_PATH, &reply)),
     };
+    check_cluster(&mut connection, expected).await?;
     Ok(Probed { program, cluster_version: versions.cluster })
+}
+
+/// Fails if the peer's list of members shows another cluster. A member that has not joined its
+/// cluster yet has an empty list.
+async fn check_cluster(
+    connection: &mut Connection,
+    expected: &ExpectedCluster,
+) -> Result<(), ProbeError> {
+    if *expected == ExpectedCluster::Any {
+        return Ok(());
+    }
+    let failed = |why: String| ProbeError::Failed(format!("{MEMBERS_PATH}: {why}"));
+    let response = connection.send(Request::get(MEMBERS_PATH), Body::empty()).await;
+    let response = response.map_err(failed)?;
+    let Some(cluster) = wire::cluster(response.headers()) else { return Ok(()) };
+    let reply = Reply::read(response).await.map_err(failed)?;
+    let is_foreign = match expected {
+        ExpectedCluster::Any => false,
+        ExpectedCluster::Id(id) => *id != cluster,
+        ExpectedCluster::WithOneOf(ids) => {
+            let listed: Vec<Member> = serde_json::from_slice(&reply.body)
+                .map_err(|_| unexpected(MEMBERS_PATH, &reply))?;
+            !listed.is_empty() && !listed.iter().any(|member| ids.contains(&NodeId(member.id)))
+        }
+    };
+    if is_foreign {
+        return Err(ProbeError::Absent(format!(
+            "the server belongs to another cluster, {cluster}"
+        )));
+    }
+    Ok(())
 }
 
 async fn page(connection: &mut Connection, path: &str) -> Result<Reply, ProbeError> {

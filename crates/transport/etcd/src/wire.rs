@@ -11,6 +11,7 @@ use urls::Url;
 
 pub(crate) const HASH_PATH: &str = "/members/hashkv";
 pub(crate) const KEEP_ALIVE_PATH: &str = "/leases";
+pub(crate) const MEMBERS_PATH: &str = "/members";
 pub(crate) const PIPELINE_PATH: &str = "/raft";
 pub(crate) const PROBING_PATH: &str = "/raft/probing";
 pub(crate) const SNAPSHOT_PATH: &str = "/raft/snapshot";
@@ -64,6 +65,11 @@ pub(crate) fn introduction(headers: &HeaderMap, local: NodeId) -> Option<Introdu
         to: if headers.contains_key(RAFT_TO) { NodeId(id(RAFT_TO)?) } else { local },
         urls: urls.take(URLS_MAX).map(str::to_owned).collect(),
     })
+}
+
+/// The cluster that a response names.
+pub(crate) fn cluster(headers: &HeaderMap) -> Option<ClusterId> {
+    u64::from_str_radix(header(headers, CLUSTER_ID)?, 16).ok().map(ClusterId)
 }
 
 /// Whether a caller and a member with this version accept each other. Patch numbers do not count.

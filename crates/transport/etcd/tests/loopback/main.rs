@@ -21,8 +21,8 @@ use transport::{
     CallError, CallTicket, ETCD_SNAPSHOT, Lane, Peer, PeerProgram, Source, Standing, Transport,
     UnreadableSnapshot,
 };
-use transport_etcd::{ProbeError, Prober};
-use units::NodeId;
+use transport_etcd::{ExpectedCluster, ProbeError, Prober};
+use units::{ClusterId, NodeId};
 use upkeep::question::{Answer, Question};
 
 use self::members::{Event, Member, open, serve_pages, version_page};
@@ -248,4 +248,23 @@ fn a_server_that_accepts_and_stays_silent_does_not_count_as_absent() {
     until("the probe fails", || {
         matches!(runtime.block_on(prober.probe(&urls)), Err(ProbeError::Failed(_)))
     });
+}
+
+#[test]
+fn a_server_of_another_cluster_counts_as_absent() {
+    let runtime = runtime();
+    let members = || async { ([("x-etcd-cluster-id", "c1")], r#"[{"id":2,"peerURLs":[]}]"#) };
+    let pages = version_page().route("/raft/probing", get(|| async { "" }));
+    let urls = serve_pages(&runtime, pages.route("/members", get(members)));
+    let probe = |expected: ExpectedCluster| {
+        let prober = Prober::new(&Settings::default(), PATIENCE, None).expecting(expected);
+        runtime.block_on(prober.probe(&urls)).map(|found| found.program)
+    };
+    let etcd = Ok(PeerProgram::Etcd([3, 5, 33]));
+    assert_eq!(probe(ExpectedCluster::Id(ClusterId(0xc1))), etcd);
+    assert_eq!(probe(ExpectedCluster::WithOneOf(vec![NodeId(2), NodeId(3)])), etcd);
+    let why = format!("{}: the server belongs to another cluster, c1", urls[0]);
+    let foreign = Err(ProbeError::Absent(why));
+    assert_eq!(probe(ExpectedCluster::Id(ClusterId(0xc2))), foreign);
+    assert_eq!(probe(ExpectedCluster::WithOneOf(vec![NodeId(3)])), foreign);
 }
