@@ -214,6 +214,9 @@ impl Settings {
                 self.remarks.push(Remark::IgnoredFlag(name.to_owned()));
                 continue;
             }
+            if self.take_former_log_flag(name, value.as_deref(), &mut arguments)? {
+                continue;
+            }
             let former = FormerFlag::find(name);
             let Some(flag) = find(former.map_or(name, |former| former.flag)) else {
                 if name == "help" || name == "h" {
@@ -226,9 +229,7 @@ impl Settings {
             let value = match value {
                 Some(value) => value,
                 None if is_switch => "true".to_owned(),
-                None => arguments
-                    .next()
-                    .ok_or_else(|| Misuse::Syntax(format!("flag needs an argument: -{name}")))?,
+                None => arguments.next().ok_or_else(|| without_argument(name))?,
             };
             let set = match former {
                 Some(former) => self.set_former(former, &value, Origin::Flag),
@@ -241,6 +242,40 @@ impl Settings {
             })?;
         }
         Ok(None)
+    }
+
+    /// Takes a flag for the log that only etcd 3.4 has. Returns whether it is one of them.
+    fn take_former_log_flag(
+        &mut self,
+        name: &str,
+        value: Option<&str>,
+        arguments: &mut impl Iterator<Item = String>,
+    ) -> Result<bool, Misuse> {
+        let remark = match name {
+            "debug" => {
+                let value = value.unwrap_or("true");
+                let parsed = SettingType::Bool.parse(value).map_err(|error| {
+                    Misuse::Syntax(format!("invalid boolean value {value:?} for -{name}: {error}"))
+                })?;
+                let level = if matches!(parsed, Value::Bool(true)) { "debug" } else { "info" };
+                // This changes only the default, so that `--log-level` and its variable win.
+                if !self.is_given("log-level") {
+                    self.values.insert("log-level", Value::Text(level.to_owned()));
+                }
+                let replacement = format!("--log-level={level}");
+                Remark::Former { setting: Origin::Flag.describe(name), replacement }
+            }
+            "log-package-levels" => {
+                if value.is_none() && arguments.next().is_none() {
+                    return Err(without_argument(name));
+                }
+                let why = "--log-level sets the level of all lines";
+                Remark::Idle { setting: Origin::Flag.describe(name), why }
+            }
+            _ => return Ok(false),
+        };
+        self.remarks.push(remark);
+        Ok(true)
     }
 
     /// Reads the variables of flags that are not given. If a flag and its variable are both set,
@@ -404,6 +439,10 @@ pub(super) fn find(name: &str) -> Option<&'static Flag> {
     // A test checks that the table is sorted.
     let at = FLAGS.binary_search_by_key(&name, |flag| flag.name).ok()?;
     Some(&FLAGS[at])
+}
+
+fn without_argument(name: &str) -> Misuse {
+    Misuse::Syntax(format!("flag needs an argument: -{name}"))
 }
 
 fn not_a_flag(argument: &str) -> Misuse {

@@ -68,6 +68,24 @@ fn flags_of_earlier_versions_set_the_flags_that_replace_them() {
 }
 
 #[test]
+fn the_log_flags_of_etcd_3_4_are_accepted() {
+    for (arguments, level) in [
+        (&["--debug"][..], "debug"),
+        (&["--debug=false"], "info"),
+        (&["--log-level=warn", "--debug"], "warn"),
+        (&["--log-package-levels", "etcdserver=DEBUG"], "info"),
+        (&["--log-package-levels=etcdserver=DEBUG", "--debug"], "debug"),
+    ] {
+        let read = settings(arguments);
+        assert_eq!(read.text("log-level"), level, "{arguments:?}");
+        assert!(!read.remarks.is_empty(), "{arguments:?}");
+    }
+    for wrong in ["--debug=maybe", "--log-package-levels"] {
+        assert!(matches!(refusal(&[wrong], &[]), Misuse::Syntax(_)), "{wrong}");
+    }
+}
+
+#[test]
 fn keys_of_earlier_versions_count_unless_newer_keys_replace_them() {
     let folder = tempfile::tempdir().expect("a folder can be made");
     let path = folder.path().join("etcd.yaml");
