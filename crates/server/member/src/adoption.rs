@@ -1,24 +1,37 @@
 //! Takes a data directory over from etcd: converts it, and keeps etcd from starting on it again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use datadir::etcd::{Adoption, Others, adopt_beside, former_files};
 use datadir::throttled;
 use host::Handle;
+use listen::{Bound, Ports};
 use state::{Level, Member};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 use tracing::{info, warn};
+use units::NodeId;
 
-use crate::ask::{self, Reach};
+use crate::ask::{self, Expected, Reach};
 use crate::assemble::Plan;
+use crate::notice::{CLOSING, NoticePort, WAITING};
 use crate::parts::ChosenParts;
 use crate::security::Security;
 use crate::start::blocking;
 use crate::{Config, Error, survey};
 
-/// Converts the data directory in place, if it is etcd's.
-pub(crate) async fn convert(config: &Config, chosen: &ChosenParts) -> Result<(), Error> {
+/// The pause between two rounds of probes. It adds less to a move than an election takes.
+const SURVEY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Converts the data directory in place, if it is etcd's. Returns the bound peer URLs again.
+pub(crate) async fn convert(
+    config: &Config,
+    chosen: &ChosenParts,
+    peers: Bound,
+    ports: Ports,
+) -> Result<Bound, Error> {
     let adoption = Adoption {
         data_dir: config.data_dir.clone(),
         wal_dir: config.wal_dir.clone(),
@@ -49,34 +62,65 @@ pub(crate) async fn convert(config: &Config, chosen: &ChosenParts) -> Result<(),
         Error::System(format!("the thread that inspects the data directory failed: {error}"))
     };
     spawned.map_err(|error| failed(&error))?;
+    let mut port = NoticePort::new(peers);
     // If the thread ends without a question, its result says why.
     if let Ok(members) = asked.await {
-        drop(answer.send(others(config, chosen, members).await));
+        drop(answer.send(others(config, chosen, &members, &mut port).await));
     }
-    for folder in result.await.map_err(|error| failed(&error))?? {
+    let converted = result.await;
+    let peers = port.release(config, ports).await;
+    for folder in converted.map_err(|error| failed(&error))?? {
         info!(
             "path" = %folder.display(),
             "remove-with" = format!("etcdutl cleanup --data-dir {}", config.data_dir.display()),
             "etcd's files from before the conversion are kept; they lack all later writes"
         );
     }
-    Ok(())
+    peers
 }
 
-/// Finds out whether the other members in etcd's directory run.
+/// Finds out whether the other members in etcd's directory run. Like a member that waits for a
+/// quorum, it waits without a limit: a wrong guess could not be undone.
 async fn others(
     config: &Config,
     chosen: &ChosenParts,
-    members: Vec<Member>,
+    members: &[Member],
+    port: &mut NoticePort,
 ) -> Result<Others, String> {
     let transport = &*chosen.transport;
     let tls = Security::peer_settings(config, transport).map_err(|error| error.to_string())?;
     let reach = Reach::new(config, transport, &tls);
-    let others = ask::programs(members, &reach, config.connect_timeout()).await;
-    for other in &others {
-        info!("result" = %other, "probed a member before the conversion");
+    let expected = Expected::WithOneOf(members.iter().map(|member| NodeId(member.id)).collect());
+    let mut logged = String::new();
+    loop {
+        let others =
+            ask::programs(members.to_vec(), &expected, &reach, config.connect_timeout()).await;
+        let found = survey::list(&others);
+        let Some(decided) = survey::converting(&others, &config.cluster)? else {
+            port.announce(WAITING, config, &tls).map_err(|error| error.to_string())?;
+            if found != logged {
+                warn!(
+                    "members" = found,
+                    "remedy" = "make another member reachable, or start etcdd on a majority of \
+                                the voters; etcd can still start on this directory",
+                    "waiting for the other members before the conversion"
+                );
+                logged = found;
+            }
+            sleep(SURVEY_PAUSE).await;
+            continue;
+        };
+        for other in &others {
+            info!("result" = %other, "probed a member before the conversion");
+        }
+        if decided == Others::Stopped && transport.speaks_etcd() && !config.cluster.force_new {
+            // Members that wait can then convert at the same time as this one.
+            port.announce(CLOSING, config, &tls).map_err(|error| error.to_string())?;
+        } else {
+            port.withdraw();
+        }
+        return Ok(decided);
     }
-    survey::converting(&others, &config.cluster)
 }
 
 /// Gives the data directory its placeholder. Earlier versions take the file for a database, so this
@@ -104,3 +148,6 @@ pub(crate) async fn keep_etcd_out(plan: &Arc<Plan>, handle: &Handle) -> JoinSet<
     }
     task
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time;
 use tower_service::Service;
-use units::ClusterId;
+use units::{ClusterId, NodeId};
 use urls::{Scheme, Target, Url};
 
 use crate::Config;
@@ -31,6 +31,16 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Membership {
     pub(crate) cluster: ClusterId,
     pub(crate) members: Vec<Member>,
+}
+
+/// The cluster whose members count in a survey.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "transport-etcd"), expect(dead_code, reason = "nothing probes"))]
+pub(crate) enum Expected {
+    Any,
+    Id(ClusterId),
+    /// A cluster that has at least one of these members.
+    WithOneOf(Vec<NodeId>),
 }
 
 /// How to connect to other members.
@@ -61,13 +71,14 @@ impl<'a> Reach<'a> {
 /// Asks all these members at the same time which programs they run.
 pub(crate) async fn programs(
     members: Vec<Member>,
+    expected: &Expected,
     reach: &Reach<'_>,
     timeout: Duration,
 ) -> Vec<Surveyed> {
     let mut probes = Vec::new();
     for member in members {
         probes.push(async move {
-            let finding = probe(&member.peer_urls, reach, timeout).await;
+            let finding = probe(&member.peer_urls, expected, reach, timeout).await;
             Surveyed { member, finding }
         });
     }
@@ -94,13 +105,30 @@ pub(crate) async fn membership(
     None
 }
 
-async fn probe(urls: &[String], reach: &Reach<'_>, timeout: Duration) -> Finding {
+#[cfg_attr(not(feature = "transport-etcd"), expect(unused_variables, reason = "nothing probes"))]
+async fn probe(
+    urls: &[String],
+    expected: &Expected,
+    reach: &Reach<'_>,
+    timeout: Duration,
+) -> Finding {
     #[cfg(feature = "transport-etcd")]
     if reach.transport.speaks_etcd() {
-        let prober = transport_etcd::Prober::new(reach.tls, timeout, reach.local_address);
+        use transport_etcd::{ExpectedCluster, ProbeError, Prober};
+
+        use crate::notice::{CLOSING, WAITING};
+
+        let expected = match expected {
+            Expected::Any => ExpectedCluster::Any,
+            Expected::Id(id) => ExpectedCluster::Id(*id),
+            Expected::WithOneOf(ids) => ExpectedCluster::WithOneOf(ids.clone()),
+        };
+        let prober = Prober::new(reach.tls, timeout, reach.local_address).expecting(expected);
         return match prober.probe(urls).await {
             Ok(probed) => Finding::Runs(probed.program, probed.cluster_version),
-            Err(transport_etcd::ProbeError::Absent(why)) => Finding::Absent(why),
+            Err(ProbeError::Unavailable(notice)) if notice == WAITING => Finding::Waiting,
+            Err(ProbeError::Unavailable(notice)) if notice == CLOSING => Finding::Closing,
+            Err(ProbeError::Absent(why) | ProbeError::Unavailable(why)) => Finding::Absent(why),
             Err(error) => Finding::Failed(error.to_string()),
         };
     }

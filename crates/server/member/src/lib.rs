@@ -40,6 +40,7 @@ mod error;
 mod front_ends;
 mod log;
 mod member;
+mod notice;
 mod notify;
 mod parts;
 mod repair;

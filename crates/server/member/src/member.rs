@@ -19,6 +19,7 @@ use tracing::{info, warn};
 use units::NodeId;
 use urls::Urls;
 
+use crate::ask::Expected;
 use crate::assemble::{AmongPeers, Carried, Plan};
 use crate::assembly::Settled;
 use crate::diagnostics::Diagnostics;
@@ -76,11 +77,11 @@ impl Member {
         let logins = logins(&config)?;
         let diagnostics = Diagnostics::start(&config.diagnostics)?;
         let ports = if config.socket_reuse_port { Ports::Shared } else { Ports::Exclusive };
-        let (mut peers, clients) = bind(&config, ports).await?;
+        let (peers, clients) = bind(&config, ports).await?;
         let pages = bind_if_any(config.http.listen_urls.as_ref(), ports).await?;
         let pages = pages.map(Bound::listen).transpose()?;
         let checks = bind_if_any(config.listen_metrics_urls.as_ref(), ports).await?;
-        adoption::convert(&config, &chosen).await?;
+        let mut peers = adoption::convert(&config, &chosen, peers, ports).await?;
         let data = repair::inspect(&config, &chosen)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;
@@ -456,7 +457,9 @@ async fn check_beside_etcd(plan: &Plan, handle: &Handle) -> Result<(), Error> {
 async fn outdated_peer(plan: &Plan, handle: &Handle) -> Option<(NodeId, [u16; 3])> {
     let mut others: Vec<_> = handle.published().members.current.values().cloned().collect();
     others.retain(|member| member.id != handle.identity().node.0);
-    let others = ask::programs(others, &plan.reach(), plan.config.connect_timeout()).await;
+    let expected = Expected::Id(handle.identity().cluster);
+    let others =
+        ask::programs(others, &expected, &plan.reach(), plan.config.connect_timeout()).await;
     others
         .iter()
         .find_map(|other| Some((NodeId(other.member.id), other.outdated_release()?)))

@@ -21,6 +21,7 @@ use raftlog::{Identity, Marker, Opened};
 use tracing::{error, info, warn};
 use units::Term;
 
+use crate::ask::Expected;
 use crate::assemble::Plan;
 use crate::bootstrap::Origin;
 use crate::member::{among_peers, serve_peers};
@@ -185,7 +186,7 @@ pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
 /// Fetches a verified copy, unless an earlier start has refused repairs.
 async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result<Marker, Error> {
     blocking(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
-    check_closed(plan).await?;
+    check_closed(plan, identity).await?;
     let (workers, among_peers) = among_peers(&mut peers)?;
     let rescue = Arc::new(Rescue::default());
     let (transport, carried) = plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
@@ -200,12 +201,18 @@ async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result
 
 /// Fails if a member in the flags belongs to an open cluster. This member cannot read that in its
 /// own engine. Members that the flags do not list refuse the repair themselves.
-async fn check_closed(plan: &Plan) -> Result<(), Error> {
+async fn check_closed(plan: &Plan, identity: Identity) -> Result<(), Error> {
     let config = &plan.config;
     let mut others =
         datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
     others.retain(|member| member.name != config.name);
-    let others = ask::programs(others, &plan.reach(), config.connect_timeout()).await;
+    let others = ask::programs(
+        others,
+        &Expected::Id(identity.cluster),
+        &plan.reach(),
+        config.connect_timeout(),
+    )
+    .await;
     let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(()) };
     let (engine, name) = (plan.data.engine.display(), &open.member.name);
     Err(Error::DataDir(format!(

@@ -90,6 +90,19 @@ impl Security {
     ) -> Result<tls::Settings, Error> {
         Side::of_peers(config, transport).effective(config)
     }
+
+    /// Only the acceptor for peers, with [these settings](Self::peer_settings).
+    pub(crate) fn peer_acceptor(
+        config: &Config,
+        settings: &tls::Settings,
+    ) -> Result<Option<Acceptor>, Error> {
+        if !config.listen_peer_urls.iter().any(Url::is_secure) {
+            return Ok(None);
+        }
+        let acceptor = Acceptor::new(settings, &PROTOCOLS);
+        acceptor.config().map_err(Error::Tls)?;
+        Ok(Some(acceptor))
+    }
 }
 
 impl<'a> Side<'a> {

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use transport::Peer;
 use units::NodeId;
 
+use crate::ask::Expected;
 use crate::assemble::{Engine, Plan};
 use crate::bootstrap::{Origin, origin};
 use crate::config::ClusterState;
@@ -137,7 +138,10 @@ impl Start {
 async fn open_version(plan: &Plan, origin: &Origin) -> Result<Option<Version>, Error> {
     let mut others = origin.members.clone();
     others.retain(|member| member.id != origin.id.0);
-    let others = ask::programs(others, &plan.reach(), plan.config.connect_timeout()).await;
+    // An etcd with another token or list has another id, and is a mistake in the flags, too.
+    let expected = if origin.founds { Expected::Any } else { Expected::Id(origin.cluster) };
+    let others =
+        ask::programs(others, &expected, &plan.reach(), plan.config.connect_timeout()).await;
     let version = if origin.founds {
         survey::check_founding(&others).map(|()| None)
     } else {

@@ -32,7 +32,11 @@ pub(crate) struct Surveyed {
 pub(crate) enum Finding {
     /// It runs this program, and reports this version of its cluster.
     Runs(PeerProgram, Option<[u16; 3]>),
-    /// It accepts no connection in time, or has not started yet.
+    /// It runs etcdd on etcd's directory, and waits for other members before the conversion.
+    Waiting,
+    /// It runs etcdd, and converts etcd's directory for a closed cluster.
+    Closing,
+    /// It accepts no connection in time, has not started yet, or another cluster has its address.
     Absent(String),
     /// It accepts connections, but TLS or HTTP fails, or no answer comes in time.
     Failed(String),
@@ -68,7 +72,8 @@ impl Surveyed {
     /// Whether the member runs an etcdd that applies the entries of etcd by other rules.
     fn is_unsuitable(&self) -> bool {
         match self.program() {
-            None | Some(PeerProgram::Etcd(_)) => false,
+            None => matches!(self.finding, Finding::Closing),
+            Some(PeerProgram::Etcd(_)) => false,
             Some(PeerProgram::Etcdd(standing)) => !standing.suits_open_cluster(),
             Some(_) => true,
         }
@@ -95,6 +100,8 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Runs(program, _) => write!(f, "runs {program}"),
+            Self::Waiting => f.write_str("runs etcdd, and waits before its conversion"),
+            Self::Closing => f.write_str("runs etcdd, and converts for a closed cluster"),
             Self::Absent(why) => write!(f, "does not answer ({why})"),
             Self::Failed(why) => write!(f, "cannot be probed ({why})"),
             Self::OutOfReach(version) => write!(f, "runs etcd {version}, or etcdd beside it"),
@@ -117,8 +124,12 @@ pub(crate) fn check_founding(others: &[Surveyed]) -> Result<(), String> {
 /// Decides how a member with an empty directory joins these members. Returns the version for which
 /// their cluster is open, or `None` if it is closed.
 pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
-    let is_silent =
-        |other: &Surveyed| matches!(other.finding, Finding::Absent(_) | Finding::Failed(_));
+    let is_silent = |other: &Surveyed| {
+        matches!(
+            other.finding,
+            Finding::Waiting | Finding::Closing | Finding::Absent(_) | Finding::Failed(_)
+        )
+    };
     if !others.is_empty() && others.iter().all(is_silent) {
         return Err(format!("cannot find out which program the cluster runs: {}", list(others)));
     }
@@ -133,11 +144,15 @@ pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
     }
 }
 
-/// Decides how the directory of etcd is converted while these are the other members.
-pub(crate) fn converting(others: &[Surveyed], config: &ClusterConfig) -> Result<Others, String> {
+/// Decides how the directory of etcd is converted while these are the other members. `None` means
+/// that the member must ask again: silence does not prove that etcd has stopped.
+pub(crate) fn converting(
+    others: &[Surveyed],
+    config: &ClusterConfig,
+) -> Result<Option<Others>, String> {
     // The member leaves the others, so neither their programs nor their failures matter.
     if config.force_new {
-        return Ok(Others::Stopped);
+        return Ok(Some(Others::Stopped));
     }
     let open = others.iter().find(|other| other.is_open());
     let is_out_of_reach = |other: &Surveyed| matches!(other.finding, Finding::OutOfReach(_));
@@ -153,22 +168,21 @@ pub(crate) fn converting(others: &[Surveyed], config: &ClusterConfig) -> Result<
                 "converting for a closed cluster; this member does not connect to etcd"
             );
         }
-        return Ok(Others::Stopped);
+        return Ok(Some(Others::Stopped));
     }
     if others.iter().any(|other| other.program().is_some()) {
         check_supported(others)?;
         let found = others.iter().find(|other| other.outdated_release().is_some());
         let found = found.filter(|_| !config.allow_outdated_etcd);
-        return Ok(Others::Running { outdated: found.map(ToString::to_string) });
+        return Ok(Some(Others::Running { outdated: found.map(ToString::to_string) }));
     }
-    if others.iter().any(|other| matches!(other.finding, Finding::Failed(_))) {
-        return Err(format!(
-            "cannot find out whether the other members run: {}; check the TLS settings for \
-             peers, or stop all members before the conversion",
-            list(others)
-        ));
-    }
-    Ok(Others::Stopped)
+    // Without etcd's protocol, only the closed conversion exists.
+    let cannot_ask = others.iter().any(|other| matches!(other.finding, Finding::NotProbed));
+    // Without a majority, etcd commits nothing, and the closed cluster could not serve either. This
+    // member counts as a voter.
+    let voters = || others.iter().filter(|other| !other.member.is_learner);
+    let waiting = 1 + voters().filter(|other| matches!(other.finding, Finding::Waiting)).count();
+    Ok((cannot_ask || 2 * waiting > 1 + voters().count()).then_some(Others::Stopped))
 }
 
 /// The error of a member that must not serve beside this release of etcd.
@@ -211,7 +225,8 @@ fn check_supported(others: &[Surveyed]) -> Result<(), String> {
     }
 }
 
-fn list(others: &[Surveyed]) -> String {
+/// The members and their findings, in one line.
+pub(crate) fn list(others: &[Surveyed]) -> String {
     others.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 

@@ -93,25 +93,46 @@ fn no_cluster_is_founded_together_with_etcd() {
 fn the_conversion_is_open_only_beside_suitable_members() {
     let decide = |findings: [Finding; 2]| converting(&others(findings), &cluster(&[]));
     for running in [etcd(6, 14), etcdd(Some([3, 5, 0]), 0), etcdd(None, 7)] {
-        assert!(matches!(decide([failed(), running]), Ok(Others::Running { outdated: None })));
+        assert!(matches!(
+            decide([failed(), running]),
+            Ok(Some(Others::Running { outdated: None }))
+        ));
     }
     for stopped in [
-        [absent(), absent()],
+        [absent(), Finding::Closing],
+        [Finding::NotProbed, Finding::NotProbed],
         [etcd(6, 14), released()],
         [etcd(6, 14), etcdd(None, 2)],
         [out_of_reach(), Finding::NotProbed],
     ] {
-        assert!(matches!(decide(stopped), Ok(Others::Stopped)));
+        assert!(matches!(decide(stopped), Ok(Some(Others::Stopped))));
     }
-    assert!(decide([absent(), failed()]).is_err_and(|why| why.contains("bad certificate")));
     assert!(decide([absent(), etcd(3, 27)]).is_err_and(|why| why.contains("etcd 3.3.27")));
+}
+
+#[test]
+fn the_conversion_waits_until_a_member_runs_or_a_majority_has_left_etcd() {
+    let decide = |others: &[Surveyed]| converting(others, &cluster(&[])).expect("none is refused");
+    assert_eq!(decide(&others([absent(), absent()])), None);
+    assert_eq!(decide(&others([absent(), failed()])), None);
+    assert_eq!(decide(&others([Finding::Waiting, absent(), absent()])), None);
+    assert_eq!(decide(&others([Finding::Waiting, failed()])), Some(Others::Stopped));
+    let running = Some(Others::Running { outdated: None });
+    assert_eq!(decide(&others([Finding::Waiting, etcd(6, 14)])), running);
+
+    let mut with_learner = others([Finding::Waiting, absent()]);
+    with_learner[0].member.is_learner = true;
+    assert_eq!(decide(&with_learner), None);
+    let mut only_voter = others([absent()]);
+    only_voter[0].member.is_learner = true;
+    assert_eq!(decide(&only_voter), Some(Others::Stopped));
 }
 
 #[test]
 fn a_member_that_forces_a_new_cluster_is_converted_whatever_the_others_do() {
     let forced = cluster(&["--force-new-cluster"]);
     for finding in [etcd(6, 14), etcd(3, 27), failed()] {
-        assert!(matches!(converting(&others([finding]), &forced), Ok(Others::Stopped)));
+        assert!(matches!(converting(&others([finding]), &forced), Ok(Some(Others::Stopped))));
     }
 }
 
@@ -119,7 +140,7 @@ fn a_member_that_forces_a_new_cluster_is_converted_whatever_the_others_do() {
 fn an_outdated_etcd_is_named_unless_it_is_allowed() {
     let others = others([etcd(5, 33), etcd(5, 1)]);
     let outdated = |flags: &[&str]| match converting(&others, &cluster(flags)) {
-        Ok(Others::Running { outdated }) => outdated,
+        Ok(Some(Others::Running { outdated })) => outdated,
         _ => panic!("the other members run"),
     };
     let named = "member 2 at http://127.0.0.1:2 runs etcd 3.5.1";

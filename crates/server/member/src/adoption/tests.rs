@@ -1,0 +1,71 @@
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+
+use datadir::Conversion;
+use datadir::etcd::former_files;
+use harness::{MemberSetup, until, within};
+use tokio::task::{JoinHandle, block_in_place};
+
+use crate::notice::WAITING;
+use crate::{Config, Error, Member, Parts};
+
+type Starting = JoinHandle<Result<Member, Error>>;
+
+fn start(setup: &MemberSetup, cluster: &str, data_dir: PathBuf) -> Starting {
+    let flags = setup.flags(cluster);
+    let config = Config::from_flags(flags.iter().map(String::as_str));
+    let mut config = config.expect("the flags are valid");
+    config.data_dir = data_dir;
+    tokio::spawn(Member::start(config))
+}
+
+/// Waits until all members serve, and then stops them.
+async fn serve_and_stop(starting: [Starting; 2]) {
+    let mut members = Vec::new();
+    for member in starting {
+        members.push(within("the start", member).await.expect("no panic").expect("it starts"));
+    }
+    for member in members {
+        within("the stop", member.stop()).await.expect("it stops well");
+    }
+}
+
+/// Converts the directory of a stopped member for etcd.
+fn directory_of_etcd(setup: &MemberSetup) -> PathBuf {
+    let output_dir = setup.folder.path().join("of-etcd");
+    let conversion = Conversion {
+        data_dir: setup.data_dir(),
+        wal_dir: None,
+        output_dir: output_dir.clone(),
+        backend: None,
+        raft_log: None,
+    };
+    // The member's threads can hold its locks for a moment after the stop.
+    until("it is converted", || conversion.to_etcd(&Parts::compiled_in(), &mut |_| {}).is_ok());
+    output_dir
+}
+
+fn version_page(url: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(url.trim_start_matches("http://"))?;
+    stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")?;
+    let mut page = String::new();
+    stream.read_to_string(&mut page)?;
+    Ok(page)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_stays_etcds_until_a_majority_has_started_etcdd() {
+    let setups = ["one", "two"].map(MemberSetup::new);
+    let cluster = format!("{},{}", setups[0].listing(), setups[1].listing());
+    serve_and_stop(setups.each_ref().map(|setup| start(setup, &cluster, setup.data_dir()))).await;
+    let [one, two] = block_in_place(|| setups.each_ref().map(directory_of_etcd));
+
+    let first = start(&setups[0], &cluster, one.clone());
+    let waits = || version_page(&setups[0].peer_url).is_ok_and(|page| page.contains(WAITING));
+    block_in_place(|| until("the first member waits", waits));
+    assert!(former_files(&one).expect("it is readable").is_empty());
+
+    serve_and_stop([first, start(&setups[1], &cluster, two)]).await;
+    assert_eq!(former_files(&one).expect("it is readable").len(), 1);
+}
