@@ -68,7 +68,7 @@ pub(crate) async fn convert(
         drop(answer.send(others(config, chosen, &members, &mut port).await));
     }
     let converted = result.await;
-    let peers = port.release(config, ports).await;
+    let peers = port.release(&config.listen_peer_urls, ports).await;
     for folder in converted.map_err(|error| failed(&error))?? {
         info!(
             "path" = %folder.display(),
@@ -76,7 +76,7 @@ pub(crate) async fn convert(
             "etcd's files from before the conversion are kept; they lack all later writes"
         );
     }
-    peers
+    Ok(peers?)
 }
 
 /// Finds out whether the other members in etcd's directory run. Like a member that waits for a
@@ -89,6 +89,7 @@ async fn others(
 ) -> Result<Others, String> {
     let transport = &*chosen.transport;
     let tls = Security::peer_settings(config, transport).map_err(|error| error.to_string())?;
+    let acceptor = Security::peer_acceptor(config, &tls).map_err(|error| error.to_string())?;
     let reach = Reach::new(config, transport, &tls);
     let expected = Expected::WithOneOf(members.iter().map(|member| NodeId(member.id)).collect());
     let mut logged = String::new();
@@ -97,7 +98,7 @@ async fn others(
             ask::programs(members.to_vec(), &expected, &reach, config.connect_timeout()).await;
         let found = survey::list(&others);
         let Some(decided) = survey::converting(&others, &config.cluster)? else {
-            port.announce(WAITING, config, &tls).map_err(|error| error.to_string())?;
+            port.announce(WAITING, acceptor.as_ref()).map_err(|error| error.to_string())?;
             if found != logged {
                 warn!(
                     "members" = found,
@@ -115,7 +116,7 @@ async fn others(
         }
         if decided == Others::Stopped && transport.speaks_etcd() && !config.cluster.force_new {
             // Members that wait can then convert at the same time as this one.
-            port.announce(CLOSING, config, &tls).map_err(|error| error.to_string())?;
+            port.announce(CLOSING, acceptor.as_ref()).map_err(|error| error.to_string())?;
         } else {
             port.withdraw();
         }

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
-use listen::{Bound, Options, Ports, Workers, for_all_clients};
+use listen::{BindError, Bound, Options, Ports, Workers, for_all_clients};
+use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-
-use crate::security::Security;
-use crate::{Config, Error};
+use urls::Urls;
 
 /// The notice of a member that has not decided. Other members compare this text.
 pub(crate) const WAITING: &str = "etcdd waits for the other members before its conversion";
@@ -40,13 +39,12 @@ impl NoticePort {
         Self { bound: Some(bound), notice, stop, serving: JoinSet::new() }
     }
 
-    /// Serves this notice. `tls` has the settings for connections between peers.
+    /// Serves this notice. Connections use TLS if there is an acceptor.
     pub(crate) fn announce(
         &mut self,
         notice: &'static str,
-        config: &Config,
-        tls: &tls::Settings,
-    ) -> Result<(), Error> {
+        acceptor: Option<&Acceptor>,
+    ) -> Result<(), BindError> {
         self.notice.send_replace(notice);
         let Some(mut bound) = self.bound.take() else { return Ok(()) };
         // Only a transport can serve these.
@@ -56,7 +54,7 @@ impl NoticePort {
             let notice: &'static str = *current.borrow();
             ready((StatusCode::SERVICE_UNAVAILABLE, notice))
         });
-        let options = Options::peers(Security::peer_acceptor(config, tls)?);
+        let options = Options::peers(acceptor.cloned());
         let (workers, stop) = (Workers::threads(), self.stop.subscribe());
         let serving =
             bound.listen()?.serve(for_all_clients(pages), workers, options, stop, Duration::ZERO);
@@ -70,13 +68,13 @@ impl NoticePort {
     }
 
     /// Ends the server, and returns the addresses.
-    pub(crate) async fn release(self, config: &Config, ports: Ports) -> Result<Bound, Error> {
+    pub(crate) async fn release(self, urls: &Urls, ports: Ports) -> Result<Bound, BindError> {
         let Self { bound, stop, serving, .. } = self;
         if let Some(bound) = bound {
             return Ok(bound);
         }
         stop.send_replace(true);
         serving.join_all().await;
-        Ok(Bound::bind(&config.listen_peer_urls, ports).await?)
+        Bound::bind(urls, ports).await
     }
 }

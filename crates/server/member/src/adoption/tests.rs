@@ -2,13 +2,13 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 
-use datadir::Conversion;
 use datadir::etcd::former_files;
+use datadir::{Conversion, Parts};
 use harness::{MemberSetup, until, within};
 use tokio::task::{JoinHandle, block_in_place};
 
 use crate::notice::WAITING;
-use crate::{Config, Error, Member, Parts};
+use crate::{Config, Error, Member};
 
 type Starting = JoinHandle<Result<Member, Error>>;
 
