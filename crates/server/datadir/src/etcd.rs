@@ -22,6 +22,7 @@ mod exchange;
 mod handover;
 mod import;
 mod inspect;
+mod layout;
 mod leave;
 mod restore;
 mod save;
@@ -30,7 +31,7 @@ mod snap;
 mod upkeep;
 mod v2;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 pub use self::adopt::{Adoption, Others, adopt, adopt_beside};
 pub(crate) use self::database::Database;
@@ -38,27 +39,13 @@ pub use self::exchange::{former_files, remove_former_files};
 pub(crate) use self::import::{Import, hold};
 pub(crate) use self::inspect::check_digest;
 pub use self::inspect::{HashKv, Status, cluster_version, hash_kv, status};
+pub(crate) use self::layout::wal_folder;
+use self::layout::{DB, WAL, snap_folder};
 pub use self::restore::{Restore, founders};
 pub use self::save::{Save, Saved};
 pub use self::upkeep::{Migrated, Migration, defragment};
 use crate::Error;
 use crate::directory::Owner;
-
-/// The name of the raft log part that has etcd's format.
-const WAL: &str = "wal";
-
-/// The name of the database in its folder.
-const DB: &str = "db";
-
-/// The folder of the database and the `.snap` files.
-fn snap_folder(root: &Path) -> PathBuf {
-    root.join("member/snap")
-}
-
-/// The folder of the raft log, without `--wal-dir`.
-pub(crate) fn wal_folder(root: &Path) -> PathBuf {
-    root.join("member/wal")
-}
 
 /// Whether the directory is etcd's, and was not converted for etcdd.
 pub(crate) fn is_used_by_etcd(root: &Path) -> Result<bool, Error> {

@@ -31,6 +31,7 @@ mod ask;
 mod assemble;
 mod assembly;
 mod bootstrap;
+mod build_info;
 mod config;
 mod conversion;
 mod corruption;

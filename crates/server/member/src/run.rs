@@ -13,6 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{Dispatch, Level, info, warn};
 
 use crate::assembly::Settled;
+use crate::build_info::{GIT_SHA, GO_VERSION, architecture};
 use crate::config::{
     Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, help, parse, usage,
 };
@@ -263,19 +264,4 @@ fn version() -> String {
         "etcd Version: {}\nGit SHA: {GIT_SHA}\nGo Version: {GO_VERSION}\nGo OS/Arch: {os}/{arch}\n",
         api::VERSION
     )
-}
-
-/// The value in the place of the commit that an etcd was built from.
-pub(crate) const GIT_SHA: &str = concat!("etcdd-", env!("CARGO_PKG_VERSION"));
-
-/// The value in the place of the Go compiler's version.
-pub(crate) const GO_VERSION: &str = "none";
-
-/// The processor's architecture, by its name in Go.
-pub(crate) fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }

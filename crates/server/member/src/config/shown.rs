@@ -11,7 +11,7 @@ use urls::Urls;
 
 use super::{ClusterState, Config, LeaseCheckpoints};
 use crate::bootstrap::listing;
-use crate::run::{GIT_SHA, GO_VERSION, architecture};
+use crate::build_info::{GIT_SHA, GO_VERSION, architecture};
 
 type Field = (&'static str, Json);
 
