@@ -30,7 +30,7 @@ const PURE: &[Pure] = &[
     pure("crates/core/auth", &["bytes", "once_cell"]),
     pure("crates/core/lease", &[]),
     pure("crates/machine/contract", &["bytes"]),
-    pure("crates/machine/etcd", &[]),
+    pure("crates/machine/etcd", &["bytes"]),
     // `sha2`: a hash stands for the end of a long key.
     pure("crates/core/mvcc", &["bytes", "prost", "sha2"]),
     pure("crates/core/node", &["bytes", "prost"]),
