@@ -133,6 +133,12 @@ pub trait Sink: Send + Sync {
     /// Reports that the peer has connected or disconnected. [`Transport::connected`] shows the
     /// change already.
     fn connection_changed(&self, _peer: NodeId) {}
+
+    /// Whether the transport should keep trying to connect to the peer. It need not, while another
+    /// transport reaches that peer.
+    fn wants_connection(&self, _peer: NodeId) -> bool {
+        true
+    }
 }
 
 /// Content that may not fit in memory and is read in chunks.

@@ -174,9 +174,12 @@ impl<D: Dialer> PeerLink<D> {
     }
 
     /// Waits before the next attempt to connect: at least 100 ms, and up to a second while attempts
-    /// keep failing.
+    /// keep failing. It also waits for as long as the sink wants no connection.
     pub async fn pause(&self) {
         self.attempts.pause().await;
+        while !self.local.sink.wants_connection(self.peer.id) {
+            self.attempts.pause().await;
+        }
     }
 
     /// The connection state that the transport stored with [`keep`](Self::keep).

@@ -114,6 +114,12 @@ impl Sink for Filter {
         }
     }
 
+    fn wants_connection(&self, peer: NodeId) -> bool {
+        // etcd rejects each attempt of the native transport, which would fill the log.
+        self.protocol == Protocol::Etcd
+            || self.routes.get(peer).is_none_or(|peer| peer.route() != Route::Etcd)
+    }
+
     fn connection_changed(&self, peer: NodeId) {
         let was_chosen = self.is_chosen(peer);
         if let Some(route) = self.routes.get(peer) {

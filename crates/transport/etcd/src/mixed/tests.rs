@@ -21,6 +21,7 @@ use transport::{
 use units::{ClusterId, NodeId};
 
 use super::Mixed;
+use super::filter::{Filter, Protocol};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 const OWN: NodeId = NodeId(1);
@@ -222,6 +223,19 @@ fn the_route_follows_the_program_of_the_peer() {
     assert!(scene.events.has(&Event::SnapshotSent(false)));
     scene.own.send_snapshot(PEER, "native".into(), Box::new(Empty));
     scene.events.wait_for(&Event::SnapshotSent(true));
+}
+
+#[test]
+fn the_native_transport_does_not_keep_dialing_etcd() {
+    let scene = Scene::new(open(), |_| etcd_pages());
+    let routes = Arc::clone(&scene.own.transports.routes);
+    let native = Filter::new(Protocol::Native, routes, Arc::clone(&scene.events) as _);
+    scene.wait_for_program(PeerProgram::Etcd([3, 5, 33]));
+    assert!(!native.wants_connection(PEER));
+    assert!(native.wants_connection(STRANGER));
+    *scene.pages.lock() = etcdd_pages(open(), &scene.runtime);
+    scene.wait_for_program(PeerProgram::Etcdd(open()));
+    assert!(native.wants_connection(PEER));
 }
 
 #[test]
