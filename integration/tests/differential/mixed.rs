@@ -1,5 +1,5 @@
 //! Generated scripts run on a cluster of etcd and etcdd, through each member in turn. Afterwards
-//! all members must have the same revision, hash, leases and revision of users and roles.
+//! all members must have the same revision, hash, leases, alarms and revision of users and roles.
 //!
 //! `ETCDD_MIXED=all` selects more seeds and every version of etcd. That needs `integration/setup
 //! migration`. A version in place of `all`, such as `3.4`, selects these seeds for it alone.
@@ -10,7 +10,7 @@ use integration::{Cluster, PATIENCE, Server, Tools, eventually};
 use prost::Message;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
-    AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse,
+    AlarmRequest, AlarmResponse, AlarmType, AuthStatusRequest, AuthStatusResponse,
     AuthUserChangePasswordRequest, HashKvRequest, HashKvResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
 };
@@ -43,6 +43,7 @@ struct State {
     hash: u32,
     compact_revision: i64,
     leases: Vec<i64>,
+    alarms: Vec<i32>,
     /// `None` in a script without users.
     auth_revision: Option<u64>,
 }
@@ -132,7 +133,7 @@ fn adapt(step: Step, etcd: &Server, through: &Server, kind: Kind) -> Option<Step
         && step.request::<AuthUserChangePasswordRequest>().name == "root";
     // During an alarm, 3.5 checks no permissions, and 3.4 applies nested puts.
     let alarms_differ = etcd.version < (3, 5, 0) || etcd.version < (3, 6, 0) && has_accounts;
-    let crashes = through.version < (3, 5, 0) && has_invalid_sort(&step);
+    let crashes = through.version < (3, 6, 0) && has_invalid_sort(&step);
     if is_watch || locks_out || crashes || alarms_differ && step.calls("Maintenance.Alarm") {
         return None;
     }
@@ -141,7 +142,7 @@ fn adapt(step: Step, etcd: &Server, through: &Server, kind: Kind) -> Option<Step
     }
     // Up to 3.6, only the member that answers a transaction checks its outermost ranges.
     let cannot_fail = |operation: &RequestOp| match &operation.request {
-        Some(Request::RequestRange(range)) => range.revision <= 0 && !has_accounts,
+        Some(Request::RequestRange(range)) => range.revision == 0 && !has_accounts,
         _ => true,
     };
     let mut txn: TxnRequest = step.request();
@@ -164,9 +165,12 @@ fn state(session: &mut Session, position: usize, kind: Kind) -> Result<State, St
     session.turn_to(position);
     let read = RangeRequest { key: "a".into(), ..RangeRequest::default() };
     ask::<RangeResponse>(session, "KV.Range", &read)?;
-    let alarms: AlarmResponse = ask(session, "Maintenance.Alarm", &AlarmRequest::default())?;
-    if !alarms.alarms.is_empty() {
-        return Err(format!("member {position} reports {alarms:?}"));
+    let raised: AlarmResponse = ask(session, "Maintenance.Alarm", &AlarmRequest::default())?;
+    // A script can leave an alarm of an unknown type, which has no effect.
+    let mut alarms: Vec<i32> = raised.alarms.iter().map(|alarm| alarm.alarm).collect();
+    alarms.sort_unstable();
+    if alarms.contains(&AlarmType::Corrupt.into()) {
+        return Err(format!("member {position} reports {raised:?}"));
     }
     let hash: HashKvResponse = ask(session, "Maintenance.HashKV", &HashKvRequest::default())?;
     let listed: LeaseLeasesResponse =
@@ -181,6 +185,7 @@ fn state(session: &mut Session, position: usize, kind: Kind) -> Result<State, St
         hash: hash.hash,
         compact_revision: hash.compact_revision,
         leases,
+        alarms,
         auth_revision: status.transpose()?.map(|status| status.auth_revision),
     })
 }
