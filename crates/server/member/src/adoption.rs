@@ -16,10 +16,11 @@ use units::NodeId;
 
 use crate::ask::{self, Expected, Reach};
 use crate::assemble::Plan;
-use crate::notice::{CLOSING, NoticePort, WAITING};
+use crate::notice::{CLOSING, NoticePort, OPENING, WAITING};
 use crate::parts::ChosenParts;
 use crate::security::Security;
 use crate::start::blocking;
+use crate::survey::Surveyed;
 use crate::{Config, Error, survey};
 
 /// The pause between two rounds of probes. It adds less to a move than an election takes.
@@ -92,29 +93,41 @@ async fn others(
     let acceptor = Security::peer_acceptor(config, &tls).map_err(|error| error.to_string())?;
     let reach = Reach::new(config, transport, &tls);
     let expected = Expected::WithOneOf(members.iter().map(|member| NodeId(member.id)).collect());
-    let mut logged = String::new();
+    let (mut logged, mut earlier) = (String::new(), Vec::<Surveyed>::new());
     loop {
-        let others =
+        let mut others =
             ask::programs(members.to_vec(), &expected, &reach, config.connect_timeout()).await;
+        survey::remember_opening(&mut others, &earlier);
         let found = survey::list(&others);
         let Some(decided) = survey::converting(&others, &config.cluster)? else {
-            port.announce(WAITING, acceptor.as_ref()).map_err(|error| error.to_string())?;
+            let remedy = if others.iter().any(Surveyed::is_opening) {
+                // A member that has missed that notice must not close the cluster with this one.
+                port.withdraw();
+                "wait until the member that converts runs, or restart this one if that member is \
+                 lost"
+            } else {
+                port.announce(WAITING, acceptor.as_ref()).map_err(|error| error.to_string())?;
+                "make another member reachable, or start etcdd on a majority of the voters"
+            };
             if found != logged {
                 warn!(
                     "members" = found,
-                    "remedy" = "make another member reachable, or start etcdd on a majority of \
-                                the voters; etcd can still start on this directory",
+                    "remedy" = format!("{remedy}; etcd can still start on this directory"),
                     "waiting for the other members before the conversion"
                 );
                 logged = found;
             }
+            earlier = others;
             sleep(SURVEY_PAUSE).await;
             continue;
         };
         for other in &others {
             info!("result" = %other, "probed a member before the conversion");
         }
-        if decided == Others::Stopped && transport.speaks_etcd() && !config.cluster.force_new {
+        if decided != Others::Stopped {
+            // Members that leave etcd meanwhile must not convert for a closed cluster.
+            port.announce(OPENING, acceptor.as_ref()).map_err(|error| error.to_string())?;
+        } else if transport.speaks_etcd() && !config.cluster.force_new {
             // Members that wait can then convert at the same time as this one.
             port.announce(CLOSING, acceptor.as_ref()).map_err(|error| error.to_string())?;
         } else {

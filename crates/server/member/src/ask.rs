@@ -116,7 +116,7 @@ async fn probe(
     if reach.transport.speaks_etcd() {
         use transport_etcd::{ExpectedCluster, ProbeError, Prober};
 
-        use crate::notice::{CLOSING, WAITING};
+        use crate::notice::{CLOSING, OPENING, WAITING};
 
         let expected = match expected {
             Expected::Any => ExpectedCluster::Any,
@@ -128,6 +128,7 @@ async fn probe(
             Ok(probed) => Finding::Runs(probed.program, probed.cluster_version),
             Err(ProbeError::Unavailable(notice)) if notice == WAITING => Finding::Waiting,
             Err(ProbeError::Unavailable(notice)) if notice == CLOSING => Finding::Closing,
+            Err(ProbeError::Unavailable(notice)) if notice == OPENING => Finding::Opening,
             Err(ProbeError::Absent(why) | ProbeError::Unavailable(why)) => Finding::Absent(why),
             Err(error) => Finding::Failed(error.to_string()),
         };

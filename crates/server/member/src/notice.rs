@@ -2,6 +2,7 @@
 //!
 //! If all members have stopped, none of them can tell this from a failure of the network. So each
 //! one announces that it has left etcd, and the conversion begins when a majority has done so.
+//! A member that converts announces for which kind of cluster, so that the others choose the same.
 
 use std::future::ready;
 use std::time::Duration;
@@ -20,7 +21,10 @@ pub(crate) const WAITING: &str = "etcdd waits for the other members before its c
 /// The notice of a member that converts for a closed cluster. Other members compare this text.
 pub(crate) const CLOSING: &str = "etcdd converts its directory for a closed cluster";
 
-/// The notice of a member that has decided otherwise.
+/// The notice of a member that converts for an open cluster. Other members compare this text.
+pub(crate) const OPENING: &str = "etcdd converts its directory for an open cluster";
+
+/// The notice of a member that the others must not count.
 const STARTING: &str = "etcdd has not started yet";
 
 /// Keeps the peer URLs. After the first announcement, it answers all requests with the status 503

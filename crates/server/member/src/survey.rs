@@ -36,6 +36,8 @@ pub(crate) enum Finding {
     Waiting,
     /// It runs etcdd, and converts etcd's directory for a closed cluster.
     Closing,
+    /// It runs etcdd, and has begun to convert etcd's directory for an open cluster.
+    Opening,
     /// It accepts no connection in time, has not started yet, or another cluster has its address.
     Absent(String),
     /// It accepts connections, but TLS or HTTP fails, or no answer comes in time.
@@ -61,6 +63,11 @@ impl Surveyed {
             Finding::Runs(PeerProgram::Etcdd(standing), _) => standing.open_at.is_some(),
             _ => false,
         }
+    }
+
+    /// Whether the member has begun to convert for an open cluster, and does not run yet.
+    pub(crate) fn is_opening(&self) -> bool {
+        matches!(self.finding, Finding::Opening)
     }
 
     /// The member's release, if it runs an etcd that does not check all permissions.
@@ -102,6 +109,7 @@ impl fmt::Display for Finding {
             Self::Runs(program, _) => write!(f, "runs {program}"),
             Self::Waiting => f.write_str("runs etcdd, and waits before its conversion"),
             Self::Closing => f.write_str("runs etcdd, and converts for a closed cluster"),
+            Self::Opening => f.write_str("has begun its conversion for an open cluster"),
             Self::Absent(why) => write!(f, "does not answer ({why})"),
             Self::Failed(why) => write!(f, "cannot be probed ({why})"),
             Self::OutOfReach(version) => write!(f, "runs etcd {version}, or etcdd beside it"),
@@ -127,7 +135,11 @@ pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
     let is_silent = |other: &Surveyed| {
         matches!(
             other.finding,
-            Finding::Waiting | Finding::Closing | Finding::Absent(_) | Finding::Failed(_)
+            Finding::Waiting
+                | Finding::Closing
+                | Finding::Opening
+                | Finding::Absent(_)
+                | Finding::Failed(_)
         )
     };
     if !others.is_empty() && others.iter().all(is_silent) {
@@ -176,6 +188,11 @@ pub(crate) fn converting(
         let found = found.filter(|_| !config.allow_outdated_etcd);
         return Ok(Some(Others::Running { outdated: found.map(ToString::to_string) }));
     }
+    // A closed cluster would leave that member out. It has decided, so it waits for no other one.
+    // Its notice does not suffice to follow it, because its conversion can still be refused.
+    if others.iter().any(Surveyed::is_opening) {
+        return Ok(None);
+    }
     // Without etcd's protocol, only the closed conversion exists.
     let cannot_ask = others.iter().any(|other| matches!(other.finding, Finding::NotProbed));
     // Without a majority, etcd commits nothing, and the closed cluster could not serve either. This
@@ -183,6 +200,18 @@ pub(crate) fn converting(
     let voters = || others.iter().filter(|other| !other.member.is_learner);
     let waiting = 1 + voters().filter(|other| matches!(other.finding, Finding::Waiting)).count();
     Ok((cannot_ask || 2 * waiting > 1 + voters().count()).then_some(Others::Stopped))
+}
+
+/// Keeps the finding of each member that was opening in the `earlier` survey, until it answers
+/// again. Such a member is silent between its conversion and its start.
+pub(crate) fn remember_opening(others: &mut [Surveyed], earlier: &[Surveyed]) {
+    for other in others {
+        let id = other.member.id;
+        let was_opening = earlier.iter().any(|one| one.member.id == id && one.is_opening());
+        if was_opening && matches!(other.finding, Finding::Absent(_) | Finding::Failed(_)) {
+            other.finding = Finding::Opening;
+        }
+    }
 }
 
 /// The error of a member that must not serve beside this release of etcd.

@@ -5,17 +5,21 @@ use std::path::PathBuf;
 use datadir::etcd::former_files;
 use datadir::{Conversion, Parts};
 use harness::{MemberSetup, until, within};
+use listen::{Bound, Ports};
 use tokio::task::{JoinHandle, block_in_place};
 
-use crate::notice::WAITING;
+use crate::notice::{NoticePort, OPENING, WAITING};
 use crate::{Config, Error, Member};
 
 type Starting = JoinHandle<Result<Member, Error>>;
 
-fn start(setup: &MemberSetup, cluster: &str, data_dir: PathBuf) -> Starting {
+fn config_of(setup: &MemberSetup, cluster: &str) -> Config {
     let flags = setup.flags(cluster);
-    let config = Config::from_flags(flags.iter().map(String::as_str));
-    let mut config = config.expect("the flags are valid");
+    Config::from_flags(flags.iter().map(String::as_str)).expect("the flags are valid")
+}
+
+fn start(setup: &MemberSetup, cluster: &str, data_dir: PathBuf) -> Starting {
+    let mut config = config_of(setup, cluster);
     config.data_dir = data_dir;
     tokio::spawn(Member::start(config))
 }
@@ -64,6 +68,16 @@ async fn a_directory_stays_etcds_until_a_majority_has_started_etcdd() {
     let first = start(&setups[0], &cluster, one.clone());
     let waits = || version_page(&setups[0].peer_url).is_ok_and(|page| page.contains(WAITING));
     block_in_place(|| until("the first member waits", waits));
+
+    // The second member begins a conversion for an open cluster, and ends before it is complete.
+    let Config { listen_peer_urls: urls, .. } = config_of(&setups[1], &cluster);
+    let bound = Bound::bind(&urls, Ports::Exclusive).await.expect("the address is free");
+    let mut port = NoticePort::new(bound);
+    port.announce(OPENING, None).expect("it listens");
+    let is_withdrawn = |page: String| page.contains(" 503 ") && !page.contains(WAITING);
+    let withdraws = || version_page(&setups[0].peer_url).is_ok_and(is_withdrawn);
+    block_in_place(|| until("the first member withdraws its notice", withdraws));
+    drop(port.release(&urls, Ports::Exclusive).await.expect("the address is free again"));
     assert!(former_files(&one).expect("it is readable").is_empty());
 
     serve_and_stop([first, start(&setups[1], &cluster, two)]).await;

@@ -3,7 +3,9 @@ use state::{Member, Version};
 use transport::{PeerProgram, Standing};
 use units::NodeId;
 
-use super::{Finding, Surveyed, check_founding, converting, joining, outdated_etcd};
+use super::{
+    Finding, Surveyed, check_founding, converting, joining, outdated_etcd, remember_opening,
+};
 use crate::Config;
 use crate::config::ClusterConfig;
 
@@ -126,6 +128,29 @@ fn the_conversion_waits_until_a_member_runs_or_a_majority_has_left_etcd() {
     let mut only_voter = others([absent()]);
     only_voter[0].member.is_learner = true;
     assert_eq!(decide(&only_voter), Some(Others::Stopped));
+}
+
+#[test]
+fn no_majority_closes_the_cluster_while_a_member_converts_for_an_open_one() {
+    let decide = |findings: [Finding; 2]| converting(&others(findings), &cluster(&[]));
+    assert_eq!(decide([Finding::Opening, Finding::Waiting]), Ok(None));
+    for running in [etcd(6, 14), etcdd(Some([3, 6, 0]), 0)] {
+        let open = Ok(Some(Others::Running { outdated: None }));
+        assert_eq!(decide([Finding::Opening, running]), open);
+    }
+    assert!(joining(&others([Finding::Opening, absent()])).is_err());
+}
+
+#[test]
+fn a_member_counts_as_opening_until_it_answers_again() {
+    let earlier = others([Finding::Opening, Finding::Waiting]);
+    for (finding, is_opening) in
+        [(absent(), true), (failed(), true), (Finding::Waiting, false), (etcd(6, 14), false)]
+    {
+        let mut later = others([finding, absent()]);
+        remember_opening(&mut later, &earlier);
+        assert_eq!((later[0].is_opening(), later[1].is_opening()), (is_opening, false));
+    }
 }
 
 #[test]
