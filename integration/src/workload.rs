@@ -132,6 +132,17 @@ impl Workload {
         Self { shared, threads, lease }
     }
 
+    /// Adds a client that sends this many puts a second. It does not wait for answers, so slow
+    /// ones do not lower its rate.
+    pub fn add_steady_puts(&mut self, per_second: u32) {
+        let (shared, period) = (Arc::clone(&self.shared), Duration::from_secs(1) / per_second);
+        self.threads.push(thread::spawn(move || {
+            shared.repeat(0, PATIENCE, |client, is_over| {
+                requests::put_steadily(client, period, &shared.acknowledged, is_over)
+            });
+        }));
+    }
+
     /// Lets the writers send this many writes as fast as they can.
     pub fn hurry(&self, writes: usize) {
         self.shared.hurry.store(true, Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! The requests of an API server of Kubernetes.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use proto::etcdserverpb::{
     PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchProgressRequest,
     WatchRequest, response_op,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{interval, sleep, timeout};
 use tonic::{Response, Status};
 
 use super::history::{Change, History};
@@ -32,6 +33,12 @@ const OBJECTS: usize = 8;
 
 /// One in this many writes deletes its key. The number shares no factor with [`OBJECTS`].
 const DELETES_ONE_IN: usize = 9;
+
+/// The number of keys that steady puts change in turn.
+const STEADY_KEYS: usize = 256;
+
+/// The most steady puts without an answer. etcd refuses writes when 5,000 wait to be applied.
+const UNANSWERED_MAX: usize = 4_000;
 
 /// How often an idle watcher checks whether it must end.
 const IDLE_CHECK: Duration = Duration::from_millis(100);
@@ -78,6 +85,32 @@ impl Writer {
         };
         Ok(None)
     }
+}
+
+/// Begins a put after each `period`, also if earlier ones have no answer, until `is_over` returns
+/// true. Adds the acknowledged ones to the list, with their revisions.
+pub(super) fn put_steadily(
+    client: &mut Client,
+    period: Duration,
+    acknowledged: &Mutex<Vec<(i64, Change)>>,
+    is_over: &dyn Fn() -> bool,
+) -> Result<(), Failure> {
+    client.call(|channel| async move {
+        let numbers =
+            stream::unfold((interval(period), 0_usize), |(mut ticks, number)| async move {
+                ticks.tick().await;
+                Some((number, (ticks, number + 1)))
+            });
+        let puts = numbers.map(|number| numbered_put(channel.clone(), number));
+        let mut answers = pin!(puts.buffer_unordered(UNANSWERED_MAX));
+        while !is_over()
+            && let Some(answer) = answers.next().await
+        {
+            let written = answer?;
+            acknowledged.lock().push(written);
+        }
+        Ok::<_, Status>(Response::new(()))
+    })
 }
 
 /// Grants a lease, and attaches the key with this name to it. Returns the lease's id.
@@ -153,6 +186,15 @@ fn conditional(change: &Change, revision: i64) -> TxnRequest {
         success: vec![RequestOp { request: Some(write) }],
         failure: vec![RequestOp { request: Some(read) }],
     }
+}
+
+async fn numbered_put(channel: Connection, number: usize) -> Result<(i64, Change), Status> {
+    let key = format!("{PREFIX}leases/{}", number % STEADY_KEYS);
+    let value = format!("version {number}");
+    let change = Change { key: key.clone(), value: Some(value.clone()) };
+    let request = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
+    let answer = KvClient::new(channel).put(request).await?.into_inner();
+    Ok((answer.header.map_or(0, |header| header.revision), change))
 }
 
 async fn keep_alive(channel: Connection, id: i64) -> Result<Response<i64>, Status> {

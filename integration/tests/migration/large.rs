@@ -10,9 +10,12 @@ const FILLERS: usize = 32;
 const KEYS_PER_FILLER: usize = 4_096;
 const VALUE_LEN: usize = 16 << 10;
 
-/// Together they offer 1,000 writes a second. A slow machine acknowledges fewer, so the test prints
-/// the rate.
-const WRITERS: usize = 100;
+/// These are sent without waiting for answers. A slow machine acknowledges fewer, so the test
+/// prints the rate.
+const PUTS_PER_SECOND: u32 = 1_000;
+
+/// Each adds up to ten transactions a second.
+const WRITERS: usize = 3;
 
 /// The writes of one second. No machine sends and stores 2 GiB within that time.
 const WRITES_DURING_JOIN_MIN: usize = 1_000;
@@ -36,7 +39,8 @@ fn members_with_2_gib_join_under_1000_writes_a_second_with_one_snapshot() {
     cluster.start_etcd();
     println!("step: etcd is filled");
     fill(&cluster);
-    let workload = Workload::start(&mut cluster, None, WRITERS);
+    let mut workload = Workload::start(&mut cluster, None, WRITERS);
+    workload.add_steady_puts(PUTS_PER_SECOND);
 
     println!("step: etcdd joins while etcd leads");
     let ours = join(&mut cluster, Server::under_test(), &workload);
@@ -86,5 +90,5 @@ fn join(cluster: &mut Cluster, server: &Server, workload: &Workload) -> usize {
 
 fn print_rate(phase: &str, (writes, took): (usize, Duration)) {
     let rate = writes as f64 / took.as_secs_f64();
-    println!("{phase}: {writes} writes in {took:.1?}, {rate:.0} a second");
+    println!("{phase}: {writes} acknowledged writes in {took:.1?}, {rate:.0} a second");
 }
