@@ -24,9 +24,14 @@ pub async fn check(
     survey.find_etcdd().await?;
     let members = join_all(survey.members.iter().map(|member| examine(member, options))).await;
     let in_words = |error: Error| error.to_string();
+    let has_auth = has_auth(client, &survey).await.map_err(in_words);
+    // With authentication, etcd 3.4 is a problem anyway.
+    let has_users_of_3_4 =
+        if has_auth == Ok(false) { has_users_of_3_4(client, &survey).await } else { Ok(false) };
     Ok(findings(&Facts {
         members,
-        has_auth: has_auth(client, &survey).await.map_err(in_words),
+        has_auth,
+        has_users_of_3_4: has_users_of_3_4.map_err(in_words),
         is_downgrading: is_downgrading(&survey).await.map_err(in_words),
         free_bytes: options.free_bytes,
     }))
@@ -78,6 +83,11 @@ async fn has_auth(client: &Client, survey: &Survey) -> Result<bool, Error> {
         Reason::AuthFailed | Reason::PermissionDenied | Reason::UserEmpty => Ok(true),
         _ => Err(error),
     })
+}
+
+async fn has_users_of_3_4(client: &Client, survey: &Survey) -> Result<bool, Error> {
+    let runs_3_4 = |member: &Surveyed| matches!(member.program.release(), Some([3, 4, _]));
+    Ok(survey.members.iter().any(runs_3_4) && !client.users().await?.users.is_empty())
 }
 
 async fn is_downgrading(survey: &Survey) -> Result<bool, Error> {

@@ -32,6 +32,11 @@ const ALARM_REMEDY: &str = "after an alarm, compare the hashes with `etcdctl mig
 const V2_REMEDY: &str = "etcdd keeps v2 keys, but serves them only with --enable-v2 after \
     `etcdctl migrate finish`; until then, clients of the v2 API need a member that runs etcd";
 
+/// A repair compares the stored users of the voters. The checks for corruption do not.
+const PASSWORD_REMEDY: &str = "each member hashes their passwords differently, so `etcdctl member \
+    repair` would find no majority: after `etcdctl migrate finish`, set each password again with \
+    `etcdctl user passwd`";
+
 /// One result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -68,6 +73,8 @@ impl fmt::Display for Severity {
 pub(super) struct Facts {
     pub(super) members: Vec<MemberFacts>,
     pub(super) has_auth: Result<bool, String>,
+    /// Whether users exist, authentication is disabled, and a member runs etcd 3.4.
+    pub(super) has_users_of_3_4: Result<bool, String>,
     pub(super) is_downgrading: Result<bool, String>,
     pub(super) free_bytes: Option<u64>,
 }
@@ -109,7 +116,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let or_ok = |(found, text): (Vec<Finding>, &str)| {
         if found.is_empty() { vec![ok(text.to_owned())] } else { found }
     };
-    topics.into_iter().flat_map(or_ok).chain([space(facts)]).collect()
+    topics.into_iter().flat_map(or_ok).chain(passwords(facts)).chain([space(facts)]).collect()
 }
 
 fn health(members: &[MemberFacts]) -> Vec<Finding> {
@@ -213,6 +220,15 @@ fn rules(facts: &Facts) -> Vec<Finding> {
         }
     }
     found
+}
+
+fn passwords(facts: &Facts) -> Option<Finding> {
+    let found = match &facts.has_users_of_3_4 {
+        Ok(false) => return None,
+        Ok(true) => "etcd 3.4 has users".to_owned(),
+        Err(why) => format!("cannot find out whether etcd 3.4 has users ({why})"),
+    };
+    Some(warning(format!("{found}: {PASSWORD_REMEDY}")))
 }
 
 fn v2(members: &[MemberFacts]) -> Vec<Finding> {

@@ -18,6 +18,7 @@ fn cluster(version: &str) -> Facts {
     Facts {
         members: (1..=3).map(member).collect(),
         has_auth: Ok(true),
+        has_users_of_3_4: Ok(false),
         is_downgrading: Ok(false),
         free_bytes: Some(3_000),
     }
@@ -78,6 +79,10 @@ fn risks_are_warnings() {
     });
     assert_found(warning, "upgrade to 3.4.25", |facts| {
         *facts = Facts { has_auth: Ok(false), ..cluster("3.4.23") };
+    });
+    assert_found(warning, "user passwd", |facts| facts.has_users_of_3_4 = Ok(true));
+    assert_found(warning, "has users (no leader)", |facts| {
+        facts.has_users_of_3_4 = Err("no leader".to_owned());
     });
     assert_found(warning, "--enable-v2", |facts| facts.members[0].v2 = V2Keys::Listed(0));
     assert_found(warning, "has v2 keys", |facts| facts.members[2].v2 = V2Keys::Listed(1));
