@@ -164,7 +164,7 @@ fn has_invalid_sort(step: &Step) -> bool {
 fn state(session: &mut Session, position: usize, kind: Kind) -> Result<State, String> {
     session.turn_to(position);
     let read = RangeRequest { key: "a".into(), ..RangeRequest::default() };
-    ask::<RangeResponse>(session, "KV.Range", &read)?;
+    let read: RangeResponse = ask(session, "KV.Range", &read)?;
     let raised: AlarmResponse = ask(session, "Maintenance.Alarm", &AlarmRequest::default())?;
     // A script can leave an alarm of an unknown type, which has no effect.
     let mut alarms: Vec<i32> = raised.alarms.iter().map(|alarm| alarm.alarm).collect();
@@ -172,7 +172,9 @@ fn state(session: &mut Session, position: usize, kind: Kind) -> Result<State, St
     if alarms.contains(&AlarmType::Corrupt.into()) {
         return Err(format!("member {position} reports {raised:?}"));
     }
-    let hash: HashKvResponse = ask(session, "Maintenance.HashKV", &HashKvRequest::default())?;
+    // After a compaction at revision 0, a request without a revision gets the hash of that time.
+    let newest = HashKvRequest { revision: read.header.map_or(0, |header| header.revision) };
+    let hash: HashKvResponse = ask(session, "Maintenance.HashKV", &newest)?;
     let listed: LeaseLeasesResponse =
         ask(session, "Lease.LeaseLeases", &LeaseLeasesRequest::default())?;
     let mut leases: Vec<i64> = listed.leases.iter().map(|lease| lease.id).collect();
