@@ -130,6 +130,10 @@ impl Cluster {
         let version = format!("\"{}\"", self.server.minor_version());
         for member in &mut self.members {
             member.wait_for_log(&["enabled capabilities for version", &version]);
+            // Before this line, SIGTERM kills etcd, and the version may not be on its disk.
+            if self.server.version >= (3, 5, 0) {
+                member.wait_for_log(&["successfully notified init daemon"]);
+            }
         }
     }
 
