@@ -1,10 +1,14 @@
 //! What a member knows about itself and its cluster. Only events change it.
 
 use alloc::collections::BTreeMap;
+use core::ops::ControlFlow;
 use core::time::Duration;
 
+use backend::{Direction, Projection};
+use mvcc::{Interval, Walk};
 use proto::etcdserverpb::AlarmType;
 use state::Published;
+use tracing::warn;
 use units::{NodeId, Term, Time};
 
 use crate::config::Config;
@@ -15,6 +19,8 @@ pub(crate) struct Facts {
     pub(crate) config: Config,
     /// The newest state that was reported. It has no view, which would keep old files open.
     pub(crate) state: Published,
+    /// False if that state is of an open cluster, and is known to have no key.
+    pub(crate) has_keys: bool,
     /// The term that this member leads, once it has applied all entries of earlier terms.
     pub(crate) leading: Option<Term>,
     /// Since when each peer is connected.
@@ -27,6 +33,12 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
+    /// Takes a reported state, and reads what needs its view.
+    pub(crate) fn learn(&mut self, state: &Published) {
+        self.state = state.closed();
+        self.has_keys = !self.is_open() || has_keys(state);
+    }
+
     /// Whether the alarm CORRUPT names this member.
     pub(crate) fn has_alarm(&self, id: NodeId) -> bool {
         self.state.alarms.of(AlarmType::Corrupt).iter().any(|alarm| alarm.member_id == id.0)
@@ -48,6 +60,17 @@ impl Facts {
         let connected = voters.filter_map(|id| Some((self.connected.get(id)?, *id)));
         self.leading.and(connected.min()).map(|(_, id)| id)
     }
+}
+
+/// Whether a key exists. The answer is true if the engine fails, so that no difference is excused.
+fn has_keys(state: &Published) -> bool {
+    let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
+    let (snapshot, mut any) = (&state.snapshot, false);
+    let scanned = snapshot.reader().scan(&Interval::all(), snapshot.revision(), walk, &mut |_| {
+        any = true;
+        ControlFlow::Break(())
+    });
+    scanned.inspect_err(|fault| warn!("error" = %fault, "failed to look for a key")).is_err() || any
 }
 
 /// The pause between two rounds of one of the leader's checks.

@@ -65,6 +65,7 @@ impl Upkeep {
         let mut upkeep = Self {
             io: Io::new(now, config.node, config.seed),
             facts: Facts {
+                has_keys: true,
                 config,
                 state: state.closed(),
                 leading: None,
@@ -96,7 +97,7 @@ impl Upkeep {
         self.io.now = now;
         match event {
             Event::Applied(state) => {
-                self.facts.state = state.closed();
+                self.facts.learn(&state);
                 self.migration.reported(state);
             }
             Event::Asked { id, question } => self.open(Asker::Peer(id), question),
@@ -108,7 +109,7 @@ impl Upkeep {
             Event::Finished { id, result } => self.io.finished = Some((id, result)),
             Event::Leading(term) => self.facts.leading = term,
             Event::Marked { mark, state } => {
-                self.facts.state = state.closed();
+                self.facts.learn(&state);
                 match mark {
                     Mark::Compare(repair) => self.kept_states.marked(&mut self.io, repair, &state),
                     Mark::Repaired(_) => self.facts.replacements += 1,
@@ -123,7 +124,7 @@ impl Upkeep {
             }
             Event::Repair(member) => self.repair_requests.request(&mut self.io, member),
             Event::Replaced(state) => {
-                self.facts.state = state.closed();
+                self.facts.learn(&state);
                 self.facts.replacements += 1;
                 self.compaction_checks.clear();
             }

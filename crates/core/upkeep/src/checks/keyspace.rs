@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use units::{NodeId, planted};
 
 use super::raising::Raising;
-use super::verdict::{Moment, UNKNOWN, comparable, evaluate, has_keys, hashes, settled, take_etcd};
+use super::verdict::{Moment, UNKNOWN, comparable, evaluate, hashes, settled, take_etcd};
 use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
@@ -167,6 +167,8 @@ enum Comparison {
 #[derive(Clone)]
 struct Round {
     before: Moment,
+    /// Whether a key existed at that moment.
+    has_keys: bool,
     members: Arc<Members>,
     hashes: Vec<(NodeId, Hashed)>,
     /// The hashes of members that give no samples.
@@ -189,8 +191,8 @@ impl Comparison {
                     let sample =
                         Sample { check: io.draw_id(), index, revision, of_compaction: false };
                     let survey = Survey::begin(io, facts.members(), Question::Sample(sample));
-                    let round = Round { before, members, hashes: Vec::new(), of_etcd: Vec::new() };
-                    Self::Hashing(round, survey)
+                    let (has_keys, hashes, of_etcd) = (facts.has_keys, Vec::new(), Vec::new());
+                    Self::Hashing(Round { before, has_keys, members, hashes, of_etcd }, survey)
                 }),
                 Self::Hashing(round, survey) => {
                     let (mut answers, revision) = (survey.wait(io)?, round.before.revision);
@@ -206,14 +208,13 @@ impl Comparison {
                 Self::Linearizing(round, task) => io
                     .result(*task)?
                     .map(|_| Self::ReadingState(round.clone(), io.run(Task::ReportState))),
-                Self::ReadingState(round, task) => io.result(*task)?.and_then(|_| {
-                    let Round { before, members, mut hashes, of_etcd } = round.clone();
+                Self::ReadingState(round, task) => io.result(*task)?.map(|_| {
+                    let Round { before, has_keys, members, mut hashes, of_etcd } = round.clone();
                     let after = Moment::of(facts);
-                    let any_key = || has_keys(&facts.state.snapshot, before.revision);
-                    let of_etcd = settled(comparable(before, after, &of_etcd), &hashes, any_key)?;
+                    let of_etcd = settled(comparable(before, after, &of_etcd), &hashes, has_keys);
                     hashes.extend(of_etcd);
                     let verdict = evaluate(before, after, &hashes, &members);
-                    Ok(Self::Raising(members, Raising::new(before, verdict, "found hash mismatch")))
+                    Self::Raising(members, Raising::new(before, verdict, "found hash mismatch"))
                 }),
                 Self::Raising(members, raising) => {
                     raising.finish(io, facts)?;

@@ -3,14 +3,11 @@
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
 
-use backend::{Direction, Fault, Projection};
-use mvcc::{Interval, Snapshot, Walk};
 use state::Members;
 use tracing::warn;
 use transport::CallError;
-use units::{NodeId, Revision, planted};
+use units::{NodeId, planted};
 
 use crate::error::TaskError;
 use crate::facts::Facts;
@@ -122,26 +119,13 @@ pub(super) fn comparable(
 pub(super) fn settled(
     mut of_etcd: Vec<(NodeId, Hashed)>,
     samples: &[(NodeId, Hashed)],
-    has_keys: impl FnOnce() -> Result<bool, Fault>,
-) -> Result<Vec<(NodeId, Hashed)>, Fault> {
-    let is_settled = |(_, hashed): &(NodeId, Hashed)| {
-        hashed.compacted <= 0 || samples.iter().any(|(_, sample)| sample.hash == hashed.hash)
-    };
-    if !of_etcd.iter().all(is_settled) && !has_keys()? {
-        of_etcd.retain(is_settled);
-    }
-    Ok(of_etcd)
-}
-
-/// Whether a key exists at a revision that is not compacted.
-pub(super) fn has_keys(snapshot: &Snapshot, revision: i64) -> Result<bool, Fault> {
-    let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
-    let (at, mut any) = (Revision(revision).min(snapshot.revision()), false);
-    snapshot.reader().scan(&Interval::all(), at, walk, &mut |_| {
-        any = true;
-        ControlFlow::Break(())
-    })?;
-    Ok(any)
+    has_keys: bool,
+) -> Vec<(NodeId, Hashed)> {
+    of_etcd.retain(|(_, hashed)| {
+        let is_equal = samples.iter().any(|(_, sample)| sample.hash == hashed.hash);
+        has_keys || hashed.compacted <= 0 || is_equal
+    });
+    of_etcd
 }
 
 /// Returns the contents of members that have hashed between two moments of the leader, and the
@@ -229,8 +213,7 @@ mod tests {
     #[test]
     fn another_hash_of_etcd_proves_nothing_after_a_compaction_without_keys() {
         let counts = |hashed: Hashed, has_keys: bool| {
-            let kept = settled(vec![(NodeId(2), hashed)], &[(NodeId(1), INTACT)], || Ok(has_keys));
-            !kept.unwrap().is_empty()
+            !settled(vec![(NodeId(2), hashed)], &[(NodeId(1), INTACT)], has_keys).is_empty()
         };
         let other = Hashed { hash: 2, ..INTACT };
         assert!(!counts(other, false));
