@@ -6,7 +6,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use units::{ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Time};
 
-use crate::{Effect, Marker, Message, ReadTicket, Status, WriteTicket};
+use crate::{Effect, Leadership, Marker, Message, ReadTicket, Status, WriteTicket};
 
 /// Orders entries among members.
 ///
@@ -113,6 +113,55 @@ pub trait Consensus: Send {
 
     /// The machine's current state, for reports and metrics.
     fn status(&self) -> Status;
+
+    /// The term, its leader and this member's role, including changes that
+    /// [`poll`](Self::poll) has not reported yet.
+    fn leadership(&self) -> Leadership {
+        let Status { term, leader, role, .. } = self.status();
+        Leadership { term, leader, role }
+    }
+
+    /// The machine's timers, if its node may apply the rules for a lost leader: repeat proposals,
+    /// elect early, and transfer leadership away from a stalled disk.
+    ///
+    /// A machine that returns them promises that the terms of committed entries never decrease,
+    /// and that a leader appends accepted proposals at once to the end of its log, in its current
+    /// term, unchanged, one entry each, and never again.
+    fn failover_timing(&self) -> Option<FailoverTiming> {
+        None
+    }
+
+    /// Reports that the leader's process has probably ended. A follower forgets its leader and
+    /// stops ignoring candidates, until the next message of a leader. Returns whether it did.
+    ///
+    /// The report may be wrong. So the call has no effect without pre-votes or without
+    /// `check_quorum`, which protect a live leader, or if leaders answer reads by their lease.
+    fn forget_leader(&mut self, _now: Time) -> bool {
+        false
+    }
+
+    /// Asks for pre-votes before the election timeout. The call has no effect on a leader, on a
+    /// member that ignores candidates or may not campaign, and without pre-votes or without
+    /// `check_quorum`.
+    fn campaign_early(&mut self, _now: Time) {}
+}
+
+/// The timers from which a node derives its delays when a leader is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FailoverTiming {
+    /// The interval between a leader's heartbeats.
+    pub heartbeat: Duration,
+    /// The shortest election timeout.
+    pub election_timeout: Duration,
+}
+
+impl FailoverTiming {
+    /// The timers of a machine with this heartbeat interval and election timeout.
+    #[must_use]
+    pub const fn new(heartbeat: Duration, election_timeout: Duration) -> Self {
+        Self { heartbeat, election_timeout }
+    }
 }
 
 /// A configuration change, decoded.

@@ -43,7 +43,7 @@ mod status;
 #[cfg(feature = "suite")]
 pub mod suite;
 
-pub use contract::{Change, ChangeStep, Consensus, Refused, Transition};
+pub use contract::{Change, ChangeStep, Consensus, FailoverTiming, Refused, Transition};
 pub use effect::{Effect, Leadership, ReadTicket, WriteTicket};
 pub use message::{Body, Message};
 pub use solo::Solo;

@@ -96,6 +96,13 @@ bugs! {
     LearnerUnchecked => "A learner is promoted although the check has not confirmed its data.",
     OwnDigestCounted => "The repaired member counts for the majority that confirms its copy.",
     RepairFromMinority => "A repair takes the copy of a minority of the voters.",
+
+    CheckpointAfterRenewal => "A lease is renewed while its checkpoint is on its way to the log.",
+    ForwardOutlivesTerm => "A leader accepts a proposal that is bound to an earlier term.",
+    ForwardTakenTwice => "A leader accepts both copies of a duplicated proposal.",
+    ReproposedAfterSnapshot => "A proposal is repeated although a snapshot may contain it.",
+    ReproposedEarly => "A proposal is repeated as soon as a new leader is known.",
+    UnboundReproposed => "A proposal is repeated although its leader does not bind it to a term.",
 }
 
 /// The number of the planted bug plus 1, or 0 if no bug is planted.

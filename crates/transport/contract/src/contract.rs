@@ -139,6 +139,11 @@ pub trait Sink: Send + Sync {
     fn wants_connection(&self, _peer: NodeId) -> bool {
         true
     }
+
+    /// Reports that the peer's process has probably ended: the connections in both directions have
+    /// closed, and its URLs refuse new ones. The call follows the peer's last frame, and is made
+    /// at most once for each loss. A transport that cannot find this out never calls it.
+    fn peer_down(&self, _peer: NodeId) {}
 }
 
 /// Content that may not fit in memory and is read in chunks.
