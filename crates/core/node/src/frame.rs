@@ -7,7 +7,12 @@
 //!
 //! A frame also tells whether a leader accepts commands, which consensus does not know. A leader
 //! that does not accept them sets `reject` in its messages to followers. etcd never sets and never
-//! reads that field in these messages.
+//! reads that field in these messages. Likewise, a leader that takes bound proposals sets
+//! `reject_hint` to 1.
+//!
+//! Version 2 exists only for forwarded proposals with a [`Binding`], and is sent only to a leader
+//! that takes them. A program that does not know bindings rejects this version. So a delayed frame
+//! is harmless even if another program has replaced its receiver.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -21,8 +26,14 @@ use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term};
 
 use crate::Intake;
 
-/// The version of encoded frames.
+/// The version of all frames without a binding.
 const VERSION: u8 = 1;
+
+/// The version of frames with bound proposals.
+const VERSION_BOUND: u8 = 2;
+
+/// The `reject_hint` by which a leader offers to take bound proposals.
+const OFFER: u64 = 1;
 
 /// The context by which etcd marks a campaign that the leader requested.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
@@ -43,6 +54,40 @@ const KIND_MAX: u8 = 0x7f;
 /// The fields of `raftpb.Message` that hold messages.
 const ENTRIES_FIELD: u32 = 7;
 const RESPONSES_FIELD: u32 = 14;
+
+/// Ties forwarded proposals to one term, and identifies their frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Binding {
+    /// The only term in which the proposals may be appended. It is sent as `log_term`.
+    pub term: Term,
+    /// Differs for each start of the sender. It is sent as `context`.
+    pub life: u64,
+    /// Ascends with each frame of this life. It is sent as `index`.
+    pub number: u64,
+}
+
+impl Binding {
+    /// The binding of the frame with this number.
+    #[must_use]
+    pub const fn new(term: Term, life: u64, number: u64) -> Self {
+        Self { term, life, number }
+    }
+}
+
+/// Everything that a frame contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Decoded {
+    /// The message for consensus.
+    pub message: Message,
+    /// Whether the sender accepts commands. It is given only for messages of a leader.
+    pub intake: Option<Intake>,
+    /// Whether the sender leads and takes bound proposals.
+    pub offers_binding: bool,
+    /// The binding, if the message contains bound proposals.
+    pub binding: Option<Binding>,
+}
 
 /// Why a frame was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,15 +125,31 @@ pub enum FrameError {
 /// stream. `intake` is that of the sender.
 #[must_use]
 pub fn encode(message: &Message, intake: Intake) -> Bytes {
-    let mut wire = to_wire(message);
-    // etcd does not read `reject` in these messages, so the field is free.
-    if is_a_leaders(&message.body) && intake == Intake::Closed {
-        wire.reject = Some(true);
+    to_frame(VERSION, &with_intake(message, intake))
+}
+
+/// Like [`encode`], but an append or a heartbeat also offers to take bound proposals.
+#[must_use]
+pub fn encode_with_offer(message: &Message, intake: Intake) -> Bytes {
+    let mut wire = with_intake(message, intake);
+    if is_a_leaders(&message.body) {
+        wire.reject_hint = Some(OFFER);
     }
-    let mut frame = BytesMut::with_capacity(1 + wire.encoded_len());
-    frame.extend_from_slice(&[VERSION]);
-    wire.encode(&mut frame).expect("a `BytesMut` grows as needed");
-    frame.freeze()
+    to_frame(VERSION, &wire)
+}
+
+/// Encodes proposals for a leader that has offered to take bound ones.
+#[must_use]
+pub fn encode_bound(
+    from: NodeId,
+    to: NodeId,
+    binding: Binding,
+    entries: Vec<(EntryKind, Bytes)>,
+) -> Bytes {
+    let mut wire = to_wire(&Message { from, to, term: None, body: Body::Propose { entries } });
+    set_position(&mut wire, Position { term: binding.term, index: Index(binding.number) });
+    wire.context = Some(Bytes::copy_from_slice(&binding.life.to_be_bytes()));
+    to_frame(VERSION_BOUND, &wire)
 }
 
 /// Decodes a frame that `from` has sent to `to`. The second value tells whether the sender accepts
@@ -102,18 +163,33 @@ pub fn decode(
     to: NodeId,
     frame: &Bytes,
 ) -> Result<(Message, Option<Intake>), FrameError> {
-    match frame.first() {
-        Some(&VERSION) => {}
-        version => return Err(FrameError::UnknownVersion { version: version.copied() }),
+    decode_all(from, to, frame).map(|decoded| (decoded.message, decoded.intake))
+}
+
+/// Like [`decode`], but also returns the offer and the binding.
+///
+/// # Errors
+///
+/// If the frame is invalid. Consensus must not receive its message.
+pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<Decoded, FrameError> {
+    let has_binding = is_bound(frame);
+    if !has_binding && frame.first() != Some(&VERSION) {
+        return Err(FrameError::UnknownVersion { version: frame.first().copied() });
     }
     let frame = frame.slice(1..);
     survey(&frame)?;
     let wire = raftpb::Message::decode(frame).map_err(|_| FrameError::Malformed)?;
-    let reject = wire.reject();
+    let binding = has_binding.then(|| binding_from_wire(&wire)).transpose()?;
+    let intake = if wire.reject() { Intake::Closed } else { Intake::Open };
+    let has_offer = wire.reject_hint() == OFFER;
     let message = from_wire(from, to, wire)?;
-    let intake = if reject { Intake::Closed } else { Intake::Open };
     let leads = is_a_leaders(&message.body);
-    Ok((message, leads.then_some(intake)))
+    Ok(Decoded {
+        message,
+        intake: leads.then_some(intake),
+        offers_binding: leads && has_offer,
+        binding,
+    })
 }
 
 /// Whether only a leader sends such a message, to a follower.
@@ -125,7 +201,40 @@ fn is_a_leaders(body: &Body) -> bool {
 /// because it is called for every frame of every peer.
 #[must_use]
 pub fn proposes(frame: &Bytes) -> bool {
-    frame.starts_with(&[VERSION, KIND_KEY, MessageType::MsgProp as u8])
+    frame.starts_with(&[VERSION, KIND_KEY, MessageType::MsgProp as u8]) || is_bound(frame)
+}
+
+/// Whether a valid frame contains proposals with a [`Binding`]. A leader appends them at most once,
+/// however often the frame arrives.
+#[must_use]
+pub fn is_bound(frame: &Bytes) -> bool {
+    frame.starts_with(&[VERSION_BOUND, KIND_KEY, MessageType::MsgProp as u8])
+}
+
+fn with_intake(message: &Message, intake: Intake) -> raftpb::Message {
+    let mut wire = to_wire(message);
+    // etcd does not read `reject` in these messages, so the field is free.
+    if is_a_leaders(&message.body) && intake == Intake::Closed {
+        wire.reject = Some(true);
+    }
+    wire
+}
+
+fn to_frame(version: u8, wire: &raftpb::Message) -> Bytes {
+    let mut frame = BytesMut::with_capacity(1 + wire.encoded_len());
+    frame.extend_from_slice(&[version]);
+    wire.encode(&mut frame).expect("a `BytesMut` grows as needed");
+    frame.freeze()
+}
+
+fn binding_from_wire(wire: &raftpb::Message) -> Result<Binding, FrameError> {
+    let Ok(life) = <[u8; 8]>::try_from(wire.context.as_deref().unwrap_or_default()) else {
+        return nonsense("a binding whose life does not have eight bytes");
+    };
+    if wire.log_term() == 0 || wire.term() != 0 {
+        return nonsense("a binding without a term, or in a message with its own term");
+    }
+    Ok(Binding::new(Term(wire.log_term()), u64::from_be_bytes(life), wire.index()))
 }
 
 /// Checks the fields before they are decoded, because nested messages can take far more memory than

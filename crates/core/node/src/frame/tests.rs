@@ -216,6 +216,57 @@ fn a_proposal_is_known_by_its_first_bytes() {
 }
 
 #[test]
+fn only_appends_and_heartbeats_contain_the_offer() {
+    for message in messages() {
+        let (plain, offering) =
+            (encode(&message, Intake::Closed), encode_with_offer(&message, Intake::Closed));
+        let offers = |frame: &Bytes| decode_all(FROM, TO, frame).map(|all| all.offers_binding);
+        assert_eq!(
+            (offers(&plain), offers(&offering)),
+            (Ok(false), Ok(is_a_leaders(&message.body)))
+        );
+        assert_eq!(decode(FROM, TO, &offering), decode(FROM, TO, &plain));
+        assert!(offering[0] == VERSION && !is_bound(&offering));
+    }
+}
+
+fn bound_frame(binding: Binding) -> Bytes {
+    encode_bound(FROM, TO, binding, vec![(EntryKind::Normal, Bytes::from_static(b"x"))])
+}
+
+#[test]
+fn a_bound_frame_has_version_2_and_keeps_its_binding() {
+    let binding = Binding::new(Term(5), u64::MAX - 1, 9);
+    let frame = bound_frame(binding);
+    assert!(frame[0] == 2 && is_bound(&frame) && proposes(&frame));
+    let body = Body::Propose { entries: vec![(EntryKind::Normal, Bytes::from_static(b"x"))] };
+    let message = Message { from: FROM, to: TO, term: None, body };
+    assert_eq!(decode(FROM, TO, &frame), Ok((message, None)));
+    assert_eq!(decode_all(FROM, TO, &frame).map(|all| all.binding), Ok(Some(binding)));
+}
+
+#[test]
+fn an_invalid_binding_is_refused() {
+    let frame = bound_frame(Binding::new(Term(5), 7, 9));
+    let valid = raftpb::Message::decode(frame.slice(1..)).expect("the frame was just encoded");
+    let refused = [
+        ("no life", raftpb::Message { context: None, ..valid.clone() }),
+        ("a short life", raftpb::Message { context: Some("short".into()), ..valid.clone() }),
+        ("no term", raftpb::Message { log_term: None, ..valid.clone() }),
+        ("a second term", raftpb::Message { term: Some(5), ..valid.clone() }),
+        ("a huge number", raftpb::Message { index: Some(u64::MAX), ..valid.clone() }),
+        ("no proposals", raftpb::Message { entries: vec![], ..valid }),
+    ];
+    for (name, wire) in refused {
+        let answer = decode(FROM, TO, &to_frame(VERSION_BOUND, &wire));
+        assert!(matches!(answer, Err(FrameError::Nonsense { .. })), "{name}: {answer:?}");
+    }
+    for end in 0..frame.len() {
+        assert!(decode(FROM, TO, &frame.slice(..end)).is_err(), "{end} bytes");
+    }
+}
+
+#[test]
 fn a_snapshot_names_members_once_and_in_order() {
     let metadata = raftpb::SnapshotMetadata {
         conf_state: Some(raftpb::ConfState {
