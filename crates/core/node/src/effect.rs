@@ -1,6 +1,7 @@
 //! The effects that a node asks its owner to carry out.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Body, Leadership, Marker, WriteTicket};
@@ -41,6 +42,14 @@ pub enum Effect {
     ForgoSnapshot {
         /// The peer.
         to: NodeId,
+    },
+    /// This leader has started to transfer its leadership, because its log's disk stalls. The owner
+    /// only reports this.
+    HandingOver {
+        /// The voter that should become leader.
+        to: NodeId,
+        /// How long an entry has waited for this member's disk.
+        lag: Duration,
     },
     /// Install the snapshot in the engine, and then let the log continue after it. Both must be
     /// durable; then report [`Event::SnapshotInstalled`](crate::Event::SnapshotInstalled). Until
@@ -122,7 +131,8 @@ pub enum Effect {
     },
 }
 
-/// Why a request was refused.
+/// Why a request was refused. A refused proposal is never applied, except after
+/// [`OutcomeUnknown`](Self::OutcomeUnknown).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The member that should become leader is not a voter.
@@ -131,7 +141,8 @@ pub enum Refusal {
     /// The read needs entries for which this member's disk has no room. Another member may answer.
     #[error("the disk has no room for the newest entries")]
     Behind,
-    /// Another leader was elected during the read. The client may retry it.
+    /// Another leader was elected during the request, and the client may retry it. The node itself
+    /// repeats reads instead of refusing them.
     #[error("another leader was elected")]
     LeaderChanged,
     /// Leadership cannot be transferred, because this member knows no leader.
@@ -143,6 +154,10 @@ pub enum Refusal {
     /// Only the leader can do this.
     #[error("this member does not lead")]
     NotLeader,
+    /// The proposal may have been applied, or may still be. A snapshot has replaced the entries
+    /// that would show it, or it was sent to a former leader that does not bind proposals to terms.
+    #[error("the outcome is unknown")]
+    OutcomeUnknown,
     /// This member is not part of the cluster.
     #[error("this member is not part of the cluster")]
     Removed,

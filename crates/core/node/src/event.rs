@@ -65,14 +65,21 @@ pub enum Event {
     },
     /// Sets whether commands may enter the log. At the start they may.
     Intake(Intake),
+    /// The peer's process has probably ended. This follows the peer's last frame. If the peer
+    /// leads, an election may start early. A wrong report does no harm.
+    PeerDown {
+        /// The peer.
+        peer: NodeId,
+    },
     /// All writes up to the ticket are durable.
     Persisted {
         /// The ticket of the newest durable [`Effect::Append`](crate::Effect::Append).
         ticket: WriteTicket,
     },
     /// Proposes a command. It waits while no leader is known. The answer is the committed entry or
-    /// [`Effect::Refused`](crate::Effect::Refused). There is no answer if the command was lost on
-    /// its way to the leader.
+    /// [`Effect::Refused`](crate::Effect::Refused). A command that is lost with its leader is
+    /// proposed again, or refused if its outcome is unknown. There is no answer if it was lost on
+    /// its way to a leader that stays.
     Propose {
         /// The ID in the command's header.
         ticket: Ticket,
@@ -158,7 +165,7 @@ pub enum Event {
         peer: NodeId,
     },
     /// The requester no longer waits for the answer. The node drops the request if it still waits
-    /// here. A request that was already proposed may still take effect.
+    /// here. A request that was already proposed may still take effect, but is not repeated.
     Withdraw {
         /// The ticket of a proposal or a read.
         ticket: Ticket,

@@ -19,7 +19,17 @@
 //! - The log is trimmed only up to the engine's durable index, and never beyond the position of a
 //!   snapshot that is being sent or that its receiver is still installing.
 //! - A configuration change takes effect when the state machine has applied and accepted it.
+//! - A proposal is committed at most once. It is repeated only if no earlier attempt can ever be
+//!   committed.
 //! - Every queue is limited. A request that does not fit is refused.
+//!
+//! # A lost leader
+//!
+//! Reads are requested again from each new leader. If consensus reports its
+//! [timers](consensus::Consensus::failover_timing), the node also binds each proposal to a term
+//! (`binding.rs`) and repeats the lost ones (`attempts.rs`), starts an election when the leader's
+//! process has ended (`succession.rs`), and transfers its leadership when its disk stalls
+//! (`stall.rs`).
 //!
 //! # What it does not know
 //!
@@ -36,8 +46,11 @@ extern crate alloc;
 
 mod acknowledged;
 mod allowance;
+mod attempts;
+mod binding;
 mod effect;
 mod event;
+mod failover;
 pub mod frame;
 mod intake;
 mod membership;
@@ -45,6 +58,8 @@ mod node;
 mod proposals;
 mod reads;
 mod snapshots;
+mod stall;
+mod succession;
 mod trim;
 
 pub use effect::{Effect, Lane, Refusal};

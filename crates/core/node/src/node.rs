@@ -11,6 +11,8 @@ use consensus::{Body, Consensus, Leadership, Marker, Message, ReadTicket, Role};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time, planted};
 
 use crate::acknowledged::Acknowledged;
+use crate::attempts::Route;
+use crate::failover::Failover;
 use crate::intake::{Admission, Intake};
 use crate::membership::{Membership, decode_change, encode_change};
 use crate::proposals::Forwarded;
@@ -64,6 +66,8 @@ pub struct Node {
     closed_term: Option<Term>,
     proposals: Proposals,
     forwarded: Forwarded,
+    /// `None` if the rules for a lost leader do not apply.
+    failover: Option<Failover>,
     reads: Reads,
     membership: Membership,
     snapshots: Snapshots,
@@ -111,16 +115,21 @@ impl Node {
             status.applied, start.applied.position.index,
             "the consensus machine starts at another index"
         );
+        let leadership = Leadership { term: status.term, leader: status.leader, role: status.role };
+        let failover = consensus
+            .failover_timing()
+            .map(|timing| Failover::new(config.id, config.first_read, timing, leadership));
         Self {
             id: config.id,
             now: Time::ZERO,
-            leadership: Leadership { term: status.term, leader: status.leader, role: status.role },
+            leadership,
             consensus,
             admission: Admission::open(),
             acknowledged: Some(Acknowledged::before(&status)),
             closed_term: None,
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
+            failover,
             reads: Reads::new(config.first_read),
             membership: Membership::new(config.id, start.applied.conf_state.clone()),
             snapshots: Snapshots::default(),
@@ -135,6 +144,14 @@ impl Node {
             held: VecDeque::new(),
             effects: VecDeque::new(),
         }
+    }
+
+    /// Lets a new node behave like a program that does not bind proposals to terms, to simulate
+    /// mixed clusters. It neither offers, sends nor accepts bound proposals, and repeats none. It
+    /// starts no early election, and keeps its leadership when its disk stalls.
+    #[must_use]
+    pub fn without_binding(self) -> Self {
+        Self { failover: None, ..self }
     }
 
     /// Handles an event.
@@ -158,6 +175,7 @@ impl Node {
             }
             Event::HastenElection { by } => self.consensus.hasten_election(self.now, by),
             Event::Intake(intake) => self.set_intake(intake),
+            Event::PeerDown { peer } => self.peer_down(peer),
             Event::Persisted { ticket } => self.consensus.persisted(self.now, ticket),
             Event::Propose { ticket, command, urgency, by_leader_of: term } => {
                 let payload = Payload::Command(command);
@@ -191,11 +209,7 @@ impl Node {
                 self.hide(&marker);
             }
             Event::Unreachable { peer } => self.consensus.unreachable(peer),
-            Event::Withdraw { ticket } => {
-                if !self.proposals.withdraw(ticket) {
-                    self.reads.withdraw(ticket);
-                }
-            }
+            Event::Withdraw { ticket } => self.withdraw(ticket),
         }
     }
 
@@ -207,13 +221,27 @@ impl Node {
             // Consensus may have given up a transfer of leadership, so proposals may be accepted
             // again.
             self.proposals.release();
+            if let Some(failover) = &mut self.failover {
+                let intake = self.admission.intake();
+                self.effects.extend(failover.after_timer(self.now, &mut *self.consensus, intake));
+            }
+        }
+        if self.failover.as_ref().is_some_and(|failover| failover.is_step_due(self.now)) {
+            // A leader that consensus has not reported yet ends an early election.
+            self.drain();
+        }
+        if let Some(failover) = &mut self.failover {
+            failover.elect(self.now, &mut *self.consensus, self.membership.conf_state());
+            let overdue = failover.attempts.overdue(self.now);
+            self.give_up(&overdue);
         }
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        let deadlines = [self.consensus.deadline(), self.reads.deadline()];
+        let failover = self.failover.as_ref().and_then(Failover::deadline);
+        let deadlines = [self.consensus.deadline(), self.reads.deadline(), failover];
         deadlines.into_iter().flatten().min()
     }
 
@@ -259,9 +287,47 @@ impl Node {
     fn set_intake(&mut self, intake: Intake) {
         self.admission.set(intake);
         if self.admission.is_closed() {
-            let turned_away = self.proposals.shed(|one| !one.payload.is_command());
-            self.refuse(turned_away, Refusal::NoSpace);
+            self.refuse_commands();
         }
+    }
+
+    /// Refuses the waiting commands, because a disk has no room for them.
+    fn refuse_commands(&mut self) {
+        let turned_away = self.proposals.shed(|one| !one.payload.is_command());
+        self.refuse(turned_away, Refusal::NoSpace);
+    }
+
+    fn peer_down(&mut self, peer: NodeId) {
+        // The report may be about a leader that consensus has not reported yet.
+        self.drain();
+        if let Some(failover) = &mut self.failover {
+            failover.succession.peer_down(self.now, peer);
+        }
+    }
+
+    fn withdraw(&mut self, ticket: Ticket) {
+        if !self.reads.withdraw(ticket)
+            && !self.proposals.withdraw(ticket)
+            && let Some(failover) = &mut self.failover
+        {
+            failover.attempts.withdraw(ticket);
+        }
+    }
+
+    /// Queues proposals again that can never be committed.
+    fn repeat(&mut self, lost: Vec<Proposal>) {
+        if lost.is_empty() {
+            return;
+        }
+        self.proposals.repeat(lost);
+        if self.admission.is_closed() {
+            self.refuse_commands();
+        }
+    }
+
+    /// Refuses proposals that may have been committed.
+    fn give_up(&mut self, unknown: &[Proposal]) {
+        self.refuse(unknown.iter().map(|proposal| proposal.ticket), Refusal::OutcomeUnknown);
     }
 
     fn enqueue(&mut self, proposal: Proposal) {
@@ -291,8 +357,7 @@ impl Node {
             return false;
         }
         if self.is_leader_closed() {
-            let turned_away = self.proposals.shed(|one| !one.payload.is_command());
-            self.refuse(turned_away, Refusal::NoSpace);
+            self.refuse_commands();
         }
         let status = self.consensus.status();
         // A proposal for the leader of one term is refused if this member does not lead that term,
@@ -306,20 +371,31 @@ impl Node {
             Urgency::Urgent => lag <= 2 * LAG_MAX,
         });
         self.refuse(too_many, Refusal::TooManyRequests);
+        let route = self.failover.as_ref().map_or(Route::Untracked, |one| one.route(&status));
         while let Some(group) = self.proposals.group() {
-            let count = group.count();
-            let result = match group {
-                Group::Commands(commands) => self.consensus.propose(self.now, commands),
-                Group::Change(change) => {
-                    self.consensus.propose_change(self.now, EntryKind::ConfChange, change)
-                }
-            };
-            let refused = self.proposals.settle(count, result);
-            if let Err(why) = result {
-                self.refuse(refused, why.into());
-            }
+            self.propose_group(route, group);
         }
         true
+    }
+
+    /// Appends or forwards the front of the queue, and keeps the proposals that were accepted.
+    fn propose_group(&mut self, route: Route, group: Group) {
+        let count = group.count();
+        let result = match (&mut self.failover, route) {
+            (Some(failover), Route::Bound { leader, term }) => {
+                self.effects.push_back(failover.forwarder.forward(leader, term, group));
+                Ok(())
+            }
+            _ => group.propose(self.now, &mut *self.consensus),
+        };
+        let refused = self.proposals.settle(count, result, |proposal| {
+            if let Some(failover) = &mut self.failover {
+                failover.attempts.keep(route, proposal);
+            }
+        });
+        if let Err(why) = result {
+            self.refuse(refused, why.into());
+        }
     }
 
     /// Offers the proposals that peers forwarded before a leader was known. Returns whether there
@@ -356,31 +432,53 @@ impl Node {
     }
 
     fn receive(&mut self, from: NodeId, data: &Bytes) {
-        match frame::decode(from, self.id, data) {
-            Ok((message, intake)) if is_sound(&message.body) => {
-                let Some(acknowledged) = &self.acknowledged else { return };
-                if let Some(index) = acknowledged.exceeded_by(&message) {
-                    self.acknowledged = None;
-                    return self.effects.push_back(Effect::Outdated { leader: from, index });
-                }
-                match intake {
-                    // A delayed message of an earlier leader must not change what is known of a
-                    // newer one.
-                    Some(Intake::Closed) => self.closed_term = self.closed_term.max(message.term),
-                    Some(Intake::Open) if self.closed_term == message.term => {
-                        self.closed_term = None
-                    }
-                    _ => {}
-                }
-                match self.admission.admit(message) {
-                    Some(Message { body: Body::Propose { entries }, .. })
-                        if self.leadership.leader.is_none() =>
-                    {
-                        self.forwarded.push(entries);
-                    }
-                    Some(message) => self.consensus.step(self.now, message),
-                    None => {}
-                }
+        let is_valid = |decoded: &frame::Decoded| {
+            is_sound(&decoded.message.body)
+                && (decoded.binding.is_none() || self.failover.is_some())
+        };
+        let Some(decoded) = frame::decode_all(from, self.id, data).ok().filter(is_valid) else {
+            self.frames_refused += 1;
+            return;
+        };
+        let Some(acknowledged) = &self.acknowledged else { return };
+        if let Some(index) = acknowledged.exceeded_by(&decoded.message) {
+            self.acknowledged = None;
+            return self.effects.push_back(Effect::Outdated { leader: from, index });
+        }
+        let term = decoded.message.term;
+        match decoded.intake {
+            // A delayed message of an earlier leader must not change what is known of a newer one.
+            Some(Intake::Closed) => self.closed_term = self.closed_term.max(term),
+            Some(Intake::Open) if self.closed_term == term => self.closed_term = None,
+            _ => {}
+        }
+        if let Some(failover) = &mut self.failover {
+            failover.forwarder.note_offer(&decoded);
+            failover.succession.received(self.now, &decoded.message);
+        }
+        let Some(message) = self.admission.admit(decoded.message) else { return };
+        match (message, decoded.binding) {
+            (Message { body: Body::Propose { entries }, .. }, Some(binding)) => {
+                self.receive_bound(from, binding, entries);
+            }
+            (Message { body: Body::Propose { entries }, .. }, None)
+                if self.leadership.leader.is_none() =>
+            {
+                self.forwarded.push(entries);
+            }
+            (message, _) => self.consensus.step(self.now, message),
+        }
+    }
+
+    fn receive_bound(
+        &mut self,
+        from: NodeId,
+        binding: frame::Binding,
+        entries: Vec<(EntryKind, Bytes)>,
+    ) {
+        match (&mut self.failover, Group::from_entries(entries)) {
+            (Some(failover), Some(group)) => {
+                failover.acceptor.receive(self.now, &mut *self.consensus, (from, binding), group);
             }
             _ => self.frames_refused += 1,
         }
@@ -485,6 +583,9 @@ impl Node {
             {
                 // If consensus needs the snapshot, `drain` takes it from `offered`.
                 self.offered = Some(spool);
+                if let Some(failover) = &mut self.failover {
+                    failover.succession.received(self.now, &message);
+                }
                 self.consensus.step(self.now, message);
                 self.drain();
                 if let Some(spool) = self.offered.take() {
@@ -562,14 +663,7 @@ impl Node {
                 }
                 consensus::Effect::Apply { entries } => self.hand_out(entries),
                 consensus::Effect::Changed(leadership) => self.lead(leadership),
-                consensus::Effect::InstallSnapshot { marker } => {
-                    let spool = self
-                        .offered
-                        .take()
-                        .expect("consensus installs only a snapshot that was offered");
-                    self.snapshots.install(spool);
-                    self.effects.push_back(Effect::InstallSnapshot { spool, marker });
-                }
+                consensus::Effect::InstallSnapshot { marker } => self.install(marker),
                 consensus::Effect::ReadLog { first, last, bytes_max } => {
                     self.effects.push_back(Effect::ReadLog { first, last, bytes_max });
                 }
@@ -585,11 +679,35 @@ impl Node {
         any
     }
 
+    fn install(&mut self, marker: Marker) {
+        let spool =
+            self.offered.take().expect("consensus installs only a snapshot that was offered");
+        let term = marker.position.term;
+        self.snapshots.install(spool);
+        self.effects.push_back(Effect::InstallSnapshot { spool, marker });
+        let Some(failover) = &mut self.failover else { return };
+        let hidden = failover.attempts.hidden_by_snapshot(term);
+        if planted!(ReproposedAfterSnapshot) {
+            self.repeat(hidden);
+        } else {
+            self.give_up(&hidden);
+        }
+    }
+
     fn send(&mut self, message: &Message) {
         if let Some(acknowledged) = &mut self.acknowledged {
             acknowledged.sent(message);
         }
-        let (to, frame) = (message.to, frame::encode(message, self.admission.intake()));
+        if let Some(failover) = &mut self.failover {
+            failover.succession.sent(self.now, message);
+        }
+        let (to, intake) = (message.to, self.admission.intake());
+        let frame = match &self.failover {
+            Some(failover) if failover.acceptor.offers(message.term) => {
+                frame::encode_with_offer(message, intake)
+            }
+            _ => frame::encode(message, intake),
+        };
         self.effects.push_back(if matches!(message.body, Body::Snapshot { .. }) {
             assert_eq!(
                 self.taken.take(),
@@ -618,7 +736,9 @@ impl Node {
             }
             self.membership.hand_out(entry);
         }
+        let lost = self.failover.as_mut().map(|one| one.attempts.handed_out(self.now, &entries));
         self.effects.push_back(Effect::Apply { entries });
+        self.repeat(lost.unwrap_or_default());
     }
 
     fn lead(&mut self, leadership: Leadership) {
@@ -634,10 +754,16 @@ impl Node {
         }
         self.effects.push_back(Effect::Leadership(leadership));
         if changed && leadership.leader.is_some() {
-            let refused = self.reads.leader_elected(self.now);
-            self.refuse(refused, Refusal::LeaderChanged);
+            self.reads.leader_elected(self.now);
         }
         self.proposals.release();
+        let Some(failover) = &mut self.failover else { return };
+        failover.succession.changed(self.now, leadership);
+        failover.acceptor.release(self.now, &mut *self.consensus, self.admission.intake());
+        if planted!(ReproposedEarly) && leadership.leader.is_some() {
+            let early = failover.attempts.bound_before(leadership.term);
+            self.repeat(early);
+        }
     }
 
     fn refuse(&mut self, tickets: impl IntoIterator<Item = Ticket>, why: Refusal) {

@@ -8,8 +8,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use consensus::Refused;
-use units::{EntryKind, Term};
+use consensus::{Consensus, Refused};
+use units::{EntryKind, Term, Time};
 
 use crate::{Ticket, Urgency};
 
@@ -45,7 +45,7 @@ pub(crate) struct Proposal {
 }
 
 /// The proposals for one call of consensus.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Group {
     Commands(Vec<Bytes>),
     Change(Bytes),
@@ -56,7 +56,7 @@ pub(crate) enum Group {
 ///
 /// Invariants:
 /// - Proposals leave the queue in their order of arrival.
-/// - The queue never exceeds its two limits.
+/// - The queue exceeds its two limits only by proposals that are repeated.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     queue: VecDeque<Proposal>,
@@ -80,11 +80,17 @@ impl Proposals {
         {
             return false;
         }
-        self.bytes += bytes;
-        let lowest = self.lowest.filter(|_| !self.queue.is_empty());
-        self.lowest = Some(lowest.map_or(proposal.ticket, |lowest| lowest.min(proposal.ticket)));
+        self.count_in(&proposal);
         self.queue.push_back(proposal);
         true
+    }
+
+    /// Puts lost proposals before all others, in the given order.
+    pub(crate) fn repeat(&mut self, lost: Vec<Proposal>) {
+        for proposal in lost.into_iter().rev() {
+            self.count_in(&proposal);
+            self.queue.push_front(proposal);
+        }
     }
 
     /// Allows new attempts, because the leader has changed or a timeout has expired.
@@ -122,14 +128,19 @@ impl Proposals {
         (!commands.is_empty()).then_some(Group::Commands(commands))
     }
 
-    /// Handles the result of proposing the first `count` proposals. Returns the tickets of those
-    /// that are refused.
-    pub(crate) fn settle(&mut self, count: usize, result: Result<(), Refused>) -> Vec<Ticket> {
+    /// Handles the result of proposing the first `count` proposals. Passes those that were
+    /// accepted to `accepted`, and returns the tickets of those that are refused.
+    pub(crate) fn settle(
+        &mut self,
+        count: usize,
+        result: Result<(), Refused>,
+        accepted: impl FnMut(Proposal),
+    ) -> Vec<Ticket> {
         assert!(count <= self.queue.len(), "{count} settled of {}", self.queue.len());
         match result {
             Ok(()) => {
                 // `take` is lazy: `bytes` shrinks only while the iterator is consumed.
-                self.take(count).for_each(drop);
+                self.take(count).for_each(accepted);
                 self.one_by_one &= !self.queue.is_empty();
                 Vec::new()
             }
@@ -184,6 +195,13 @@ impl Proposals {
         self.queue.len()
     }
 
+    /// Counts a proposal that is about to enter the queue.
+    fn count_in(&mut self, proposal: &Proposal) {
+        self.bytes += proposal.payload.len();
+        let lowest = self.lowest.filter(|_| !self.queue.is_empty());
+        self.lowest = Some(lowest.map_or(proposal.ticket, |lowest| lowest.min(proposal.ticket)));
+    }
+
     fn take(&mut self, count: usize) -> impl Iterator<Item = Proposal> + '_ {
         let bytes = &mut self.bytes;
         self.queue.drain(..count).inspect(move |proposal| *bytes -= proposal.payload.len())
@@ -195,13 +213,56 @@ impl Payload {
         matches!(self, Self::Command(_))
     }
 
-    fn len(&self) -> usize {
+    /// The data of the proposal's entry.
+    pub(crate) fn data(&self) -> &[u8] {
         let (Self::Command(data) | Self::Change(data)) = self;
-        data.len()
+        data
+    }
+
+    fn len(&self) -> usize {
+        self.data().len()
     }
 }
 
 impl Group {
+    /// The group with these entries. `None` unless they are all commands, or are one change.
+    pub(crate) fn from_entries(entries: Vec<(EntryKind, Bytes)>) -> Option<Self> {
+        if let [(EntryKind::ConfChange, change)] = &*entries {
+            return Some(Self::Change(change.clone()));
+        }
+        let commands =
+            entries.into_iter().map(|(kind, data)| (kind == EntryKind::Normal).then_some(data));
+        commands.collect::<Option<Vec<_>>>().map(Self::Commands)
+    }
+
+    /// The kind and the data of each proposal.
+    pub(crate) fn into_entries(self) -> Vec<(EntryKind, Bytes)> {
+        match self {
+            Self::Commands(commands) => {
+                commands.into_iter().map(|command| (EntryKind::Normal, command)).collect()
+            }
+            Self::Change(change) => Vec::from([(EntryKind::ConfChange, change)]),
+        }
+    }
+
+    /// Offers the group to consensus.
+    pub(crate) fn propose(self, now: Time, consensus: &mut dyn Consensus) -> Result<(), Refused> {
+        match self {
+            Self::Commands(commands) => consensus.propose(now, commands),
+            Self::Change(change) => consensus.propose_change(now, EntryKind::ConfChange, change),
+        }
+    }
+
+    /// The memory that the group needs, roughly.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Commands(commands) => {
+                commands.iter().map(|command| size_of::<Bytes>() + command.len()).sum()
+            }
+            Self::Change(change) => change.len(),
+        }
+    }
+
     /// The number of proposals in the group.
     pub(crate) fn count(&self) -> usize {
         match self {
@@ -212,10 +273,10 @@ impl Group {
 }
 
 /// The most forwarded proposals that may wait (etcd's number).
-const FORWARDED_MAX: usize = 4096;
+pub(crate) const FORWARDED_MAX: usize = 4096;
 
 /// The most bytes of forwarded proposals that may wait.
-const FORWARDED_BYTES_MAX: usize = 16 << 20;
+pub(crate) const FORWARDED_BYTES_MAX: usize = 16 << 20;
 
 /// Proposals that peers have forwarded while no leader is known, in order of arrival. Proposals
 /// that do not fit are lost, as if the network had lost them.

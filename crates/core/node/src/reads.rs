@@ -52,8 +52,6 @@ struct Round {
     tickets: Vec<Ticket>,
     /// The first request of this round. Later ones are repetitions.
     first: ReadTicket,
-    /// Whether consensus has accepted a request of this round.
-    asked: bool,
     ask_at: Time,
 }
 
@@ -93,7 +91,7 @@ impl Reads {
         if self.round.is_none() {
             let mut tickets = mem::take(&mut self.waiting);
             self.forget_withdrawn(&mut tickets);
-            let round = Round { tickets, first: self.next, asked: false, ask_at: now };
+            let round = Round { tickets, first: self.next, ask_at: now };
             self.round = (!round.tickets.is_empty()).then_some(round);
         }
         self.round.as_ref().filter(|round| round.ask_at <= now)?;
@@ -108,7 +106,7 @@ impl Reads {
         let Some(round) = &mut self.round else { return Vec::new() };
         round.ask_at = now + READ_RETRY;
         match result {
-            Ok(()) => round.asked = true,
+            Ok(()) => {}
             // These reasons are temporary, so the request is repeated.
             Err(Refused::NoLeader | Refused::Transferring | Refused::TooMuchUncommitted) => {}
             Err(Refused::BadTransferee | Refused::NotLeader | Refused::Removed) => {
@@ -140,16 +138,11 @@ impl Reads {
         }
     }
 
-    /// Handles a new leader. Reads whose request was sent to the previous leader are refused, as in
-    /// etcd. If no request was sent, one is sent now.
-    pub(crate) fn leader_elected(&mut self, now: Time) -> Vec<Ticket> {
-        match &mut self.round {
-            Some(round) if round.asked => self.abandon(),
-            Some(round) => {
-                round.ask_at = now;
-                Vec::new()
-            }
-            None => Vec::new(),
+    /// Handles a new leader. The round's request is repeated at once, because the index of any
+    /// leader is valid for reads that began before the request.
+    pub(crate) fn leader_elected(&mut self, now: Time) {
+        if let Some(round) = &mut self.round {
+            round.ask_at = now;
         }
     }
 
@@ -164,9 +157,9 @@ impl Reads {
         done
     }
 
-    /// Removes a read.
-    pub(crate) fn withdraw(&mut self, ticket: Ticket) {
-        self.wanted.remove(&ticket);
+    /// Removes a read. Returns whether the ticket belongs to an unfinished read.
+    pub(crate) fn withdraw(&mut self, ticket: Ticket) -> bool {
+        self.wanted.remove(&ticket)
     }
 
     /// When [`question`](Self::question) must be called without another event.

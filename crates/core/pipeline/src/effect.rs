@@ -1,6 +1,7 @@
 //! The effects that the pipeline requests from its environment.
 
 use alloc::boxed::Box;
+use core::time::Duration;
 
 use bytes::Bytes;
 use machine::Snapshot;
@@ -21,6 +22,13 @@ pub enum Effect<'a> {
     DiscardSnapshot {
         /// The snapshot.
         spool: SpoolTicket,
+    },
+    /// As [`node::Effect::HandingOver`]: report that the log's disk stalls.
+    HandingOver {
+        /// The voter that should become leader.
+        to: NodeId,
+        /// How long an entry has waited for this member's disk.
+        lag: Duration,
     },
     /// The leader has changed, or this member's role in the election.
     Leadership(Leadership),

@@ -205,6 +205,7 @@ impl<M: StateMachine> Orderer<M> {
                 Effect::Leadership(leadership)
             }
             NodeEffect::DiscardSnapshot { spool } => Effect::DiscardSnapshot { spool },
+            NodeEffect::HandingOver { to, lag } => Effect::HandingOver { to, lag },
             NodeEffect::Outdated { leader, index } => Effect::Outdated { leader, index },
             NodeEffect::ReadDone { ticket } => Effect::Answer { ticket, answer: Answer::Readable },
             NodeEffect::ReadLog { first, last, bytes_max } => {

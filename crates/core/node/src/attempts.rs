@@ -1,0 +1,335 @@
+//! Follows this member's proposals until their entries are handed out, and finds the lost ones.
+//!
+//! An attempt that is bound to a term yields at most one entry, and that entry has this term. The
+//! terms of committed entries never decrease, and entries are handed out without gaps. So a member
+//! that hands out an entry of a later term has seen all entries of this term that will ever be
+//! committed. An attempt that was not among them is lost, and its proposal can be repeated. A
+//! snapshot hides entries, so it leaves the outcome unknown.
+//!
+//! It is always safe to forget a proposal, because it is then not repeated.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::ptr;
+use core::time::Duration;
+
+use consensus::FailoverTiming;
+use units::{Entry, NodeId, Term, Time, planted};
+
+use crate::Ticket;
+use crate::proposals::Proposal;
+
+/// The most proposals that are kept; further ones are sent but never repeated. A busy member
+/// receives fewer until a frozen leader is replaced.
+const KEPT_MAX: usize = 65_536;
+
+/// The most bytes of proposals that are kept: as many as may wait for a leader.
+const KEPT_BYTES_MAX: usize = 64 << 20;
+
+/// Heartbeat intervals for which an unbound proposal may follow the first entry of a later term.
+/// A former leader passes proposals on when it learns of the new one, which takes one interval.
+const UNBOUND_HEARTBEATS: u32 = 3;
+
+/// The bytes at each end of a command that its fingerprint covers. The ID of a command is near one
+/// of its ends.
+const EDGE_BYTES: usize = 64;
+
+/// The way by which proposals reach the leader's log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Route {
+    /// This member leads the term and appends them.
+    Own { term: Term },
+    /// The node forwards them, and the leader appends them only in this term.
+    Bound { leader: NodeId, term: Term },
+    /// Consensus forwards them in this term. They may be appended in any later term too.
+    Unbound { term: Term },
+    /// They are not kept, because no other member exists or the rules for a lost leader are off.
+    Untracked,
+}
+
+/// The proposals that were appended or forwarded, and whose entries were not handed out yet.
+///
+/// Invariants:
+/// - `own` has the order in which its entries were appended, so only its front can be the next one.
+/// - `fingerprints` has one element for each of `forwarded`.
+/// - `bytes` counts the data of `own` and `forwarded`.
+#[derive(Debug)]
+pub(crate) struct Attempts {
+    own: VecDeque<Attempt>,
+    forwarded: BTreeMap<Ticket, (Fate, Attempt)>,
+    fingerprints: BTreeSet<(u64, Ticket)>,
+    bytes: usize,
+    /// The number of attempts so far.
+    count: u64,
+    /// The newest term of an entry that was handed out while proposals were kept.
+    term: Term,
+    /// How long an unbound proposal is awaited after its term has ended.
+    patience: Duration,
+    /// No unbound proposal is given up before this time.
+    deadline: Option<Time>,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    proposal: Proposal,
+    term: Term,
+    /// Its place among all attempts.
+    order: u64,
+}
+
+/// What happens to a forwarded proposal if its term ends without its entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Repeated,
+    /// It is given up, at a time that is set when its term ends.
+    GivenUp(Option<Time>),
+}
+
+impl Attempts {
+    pub(crate) fn new(timing: FailoverTiming) -> Self {
+        Self {
+            own: VecDeque::new(),
+            forwarded: BTreeMap::new(),
+            fingerprints: BTreeSet::new(),
+            bytes: 0,
+            count: 0,
+            term: Term(0),
+            patience: timing.heartbeat.saturating_mul(UNBOUND_HEARTBEATS),
+            deadline: None,
+        }
+    }
+
+    /// Records the next proposal that took the route.
+    pub(crate) fn keep(&mut self, route: Route, proposal: Proposal) {
+        let bytes = self.bytes + proposal.payload.data().len();
+        if self.own.len() + self.forwarded.len() >= KEPT_MAX || bytes > KEPT_BYTES_MAX {
+            return;
+        }
+        self.count += 1;
+        let order = self.count;
+        let (fate, term) = match route {
+            Route::Own { term } => {
+                self.bytes = bytes;
+                return self.own.push_back(Attempt { proposal, term, order });
+            }
+            Route::Bound { term, .. } => (Fate::Repeated, term),
+            Route::Unbound { term } if planted!(UnboundReproposed) => (Fate::Repeated, term),
+            Route::Unbound { term } => (Fate::GivenUp(None), term),
+            Route::Untracked => return,
+        };
+        let ticket = proposal.ticket;
+        self.bytes = bytes;
+        // The counts stay correct even if the node's owner uses a ticket twice.
+        self.remove_forwarded(ticket);
+        self.fingerprints.insert((fingerprint(proposal.payload.data()), ticket));
+        self.forwarded.insert(ticket, (fate, Attempt { proposal, term, order }));
+    }
+
+    /// Handles entries that are handed out. Returns the proposals that can never be committed, in
+    /// the order of their attempts.
+    pub(crate) fn handed_out(&mut self, now: Time, entries: &[Entry]) -> Vec<Proposal> {
+        let mut lost = Vec::new();
+        for entry in entries {
+            if self.own.is_empty() && self.forwarded.is_empty() {
+                break;
+            }
+            self.forget_forwarded(&entry.data);
+            if entry.term > self.term {
+                self.term = entry.term;
+                lost.append(&mut self.remove_bound(|term| term < entry.term));
+                self.doubt_unbound(now);
+            }
+            if let Some(attempt) = self.own.pop_front_if(|own| own.may_be(entry)) {
+                self.bytes -= attempt.proposal.payload.data().len();
+            }
+        }
+        in_order(lost)
+    }
+
+    /// Handles a snapshot that ends in this term. Returns the proposals that it may contain.
+    pub(crate) fn hidden_by_snapshot(&mut self, last: Term) -> Vec<Proposal> {
+        let mut hidden = self.remove_bound(|term| term <= last);
+        hidden.append(&mut self.remove_forwarded_if(|fate, _| fate != Fate::Repeated));
+        in_order(hidden)
+    }
+
+    /// Removes the proposals that are bound to earlier terms, although they may be committed. Only
+    /// a planted bug does this.
+    pub(crate) fn bound_before(&mut self, current: Term) -> Vec<Proposal> {
+        in_order(self.remove_bound(|term| term < current))
+    }
+
+    /// Returns the unbound proposals that have been awaited for long enough.
+    pub(crate) fn overdue(&mut self, now: Time) -> Vec<Proposal> {
+        if self.deadline.is_none_or(|deadline| deadline > now) {
+            return Vec::new();
+        }
+        let overdue =
+            self.remove_forwarded_if(|fate, _| fate.deadline().is_some_and(|at| at <= now));
+        self.deadline = self.forwarded.values().filter_map(|(fate, _)| fate.deadline()).min();
+        in_order(overdue)
+    }
+
+    /// When [`overdue`](Self::overdue) must be called.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.deadline
+    }
+
+    /// Forgets a proposal. Old proposals are withdrawn first, so a leader's is near the front.
+    pub(crate) fn withdraw(&mut self, ticket: Ticket) {
+        if self.remove_forwarded(ticket).is_none()
+            && let Some(place) = self.own.iter().position(|own| own.proposal.ticket == ticket)
+            && let Some(attempt) = self.own.remove(place)
+        {
+            self.bytes -= attempt.proposal.payload.data().len();
+        }
+    }
+
+    /// Forgets every forwarded proposal with this data, because any of them may be the entry.
+    fn forget_forwarded(&mut self, data: &[u8]) {
+        if self.forwarded.is_empty() {
+            return;
+        }
+        let key = fingerprint(data);
+        let mut from = Ticket(0);
+        while let Some(ticket) = self
+            .fingerprints
+            .range((key, from)..=(key, Ticket(u64::MAX)))
+            .map(|(_, ticket)| *ticket)
+            .find(|ticket| self.forwarded[ticket].1.proposal.payload.data() == data)
+        {
+            self.remove_forwarded(ticket);
+            from = ticket;
+        }
+    }
+
+    /// Starts the wait for the unbound proposals of terms that have ended.
+    fn doubt_unbound(&mut self, now: Time) {
+        let at = now + self.patience;
+        for (fate, attempt) in self.forwarded.values_mut() {
+            if *fate == Fate::GivenUp(None) && attempt.term < self.term {
+                *fate = Fate::GivenUp(Some(at));
+                self.deadline = self.deadline.or(Some(at));
+            }
+        }
+    }
+
+    /// Removes the attempts that are bound to old terms. `is_old` holds up to some term.
+    fn remove_bound(&mut self, is_old: impl Fn(Term) -> bool) -> Vec<Attempt> {
+        let mut removed =
+            self.remove_forwarded_if(|fate, term| fate == Fate::Repeated && is_old(term));
+        while let Some(attempt) = self.own.pop_front_if(|own| is_old(own.term)) {
+            self.bytes -= attempt.proposal.payload.data().len();
+            removed.push(attempt);
+        }
+        removed
+    }
+
+    fn remove_forwarded_if(&mut self, leaves: impl Fn(Fate, Term) -> bool) -> Vec<Attempt> {
+        let leaving = self.forwarded.values().filter(|(fate, attempt)| leaves(*fate, attempt.term));
+        let tickets: Vec<_> = leaving.map(|(_, attempt)| attempt.proposal.ticket).collect();
+        tickets.into_iter().filter_map(|ticket| self.remove_forwarded(ticket)).collect()
+    }
+
+    fn remove_forwarded(&mut self, ticket: Ticket) -> Option<Attempt> {
+        let (_, attempt) = self.forwarded.remove(&ticket)?;
+        let data = attempt.proposal.payload.data();
+        self.fingerprints.remove(&(fingerprint(data), ticket));
+        self.bytes -= data.len();
+        Some(attempt)
+    }
+}
+
+impl Attempt {
+    /// Whether the entry may stem from this attempt of a leader. A configuration change may have
+    /// become an empty entry.
+    fn may_be(&self, entry: &Entry) -> bool {
+        let payload = &self.proposal.payload;
+        let (proposed, committed) = (payload.data(), &*entry.data);
+        // An entry usually shares the memory of its proposal, so its bytes need not be read.
+        self.term == entry.term
+            && (ptr::eq(proposed, committed)
+                || proposed == committed
+                || committed.is_empty() && !payload.is_command())
+    }
+}
+
+impl Fate {
+    fn deadline(self) -> Option<Time> {
+        match self {
+            Self::Repeated => None,
+            Self::GivenUp(at) => at,
+        }
+    }
+}
+
+fn in_order(mut attempts: Vec<Attempt>) -> Vec<Proposal> {
+    attempts.sort_unstable_by_key(|attempt| attempt.order);
+    attempts.into_iter().map(|attempt| attempt.proposal).collect()
+}
+
+/// A hash of the length and both ends of the data. It takes as long for a large command as for a
+/// small one.
+fn fingerprint(data: &[u8]) -> u64 {
+    /// An odd number with well mixed bits: 2⁶⁴ divided by the golden ratio.
+    const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+    let edge = data.len().min(EDGE_BYTES);
+    let chunks = data[..edge].chunks(8).chain(data[data.len() - edge..].chunks(8));
+    chunks.fold(data.len() as u64, |hash, chunk| {
+        let mut word = [0; 8];
+        word[..chunk.len()].copy_from_slice(chunk);
+        (hash ^ u64::from_le_bytes(word)).wrapping_mul(FACTOR).rotate_left(29)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use bytes::Bytes;
+    use units::{EntryKind, Index};
+
+    use super::*;
+    use crate::Urgency;
+    use crate::proposals::Payload;
+
+    const BOUND: Route = Route::Bound { leader: NodeId(2), term: Term(2) };
+    const OWN: Route = Route::Own { term: Term(2) };
+
+    fn keeping(route: Route, commands: impl IntoIterator<Item = Bytes>) -> Attempts {
+        let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
+        let mut attempts = Attempts::new(timing);
+        for (ticket, command) in (0..).map(Ticket).zip(commands) {
+            let (payload, urgency) = (Payload::Command(command), Urgency::Ordinary);
+            attempts.keep(route, Proposal { ticket, payload, urgency, term: None });
+        }
+        attempts
+    }
+
+    fn lost_after(attempts: &mut Attempts, term: u64, data: Bytes) -> Vec<u64> {
+        let entry = Entry { kind: EntryKind::Normal, term: Term(term), index: Index(1), data };
+        let lost = attempts.handed_out(Time::ZERO, &[entry]);
+        lost.iter().map(|proposal| proposal.ticket.0).collect()
+    }
+
+    #[test]
+    fn commands_with_equal_ends_are_compared_completely() {
+        let command = |middle: u8| Bytes::from([&[0; 100][..], &[middle], &[0; 100]].concat());
+        assert_eq!(fingerprint(&command(1)), fingerprint(&command(2)));
+        let mut attempts = keeping(BOUND, [1_u8, 2, 3, 2].map(command));
+        assert!(lost_after(&mut attempts, 2, command(2)).is_empty());
+        assert_eq!(lost_after(&mut attempts, 3, Bytes::new()), [0, 2]);
+    }
+
+    #[test]
+    fn proposals_beyond_the_limits_are_not_kept() {
+        for route in [BOUND, OWN] {
+            for (bytes, kept) in [(1, KEPT_MAX), (1 << 20, KEPT_BYTES_MAX >> 20)] {
+                let command = Bytes::from(vec![0; bytes]);
+                let mut attempts = keeping(route, vec![command; kept + 1]);
+                assert_eq!(lost_after(&mut attempts, 3, Bytes::new()).len(), kept);
+                assert_eq!((attempts.bytes, attempts.fingerprints.len()), (0, 0));
+            }
+        }
+    }
+}
