@@ -1,6 +1,8 @@
 //! Tests of nodes with real consensus machines. The simulated disk, state machine and network
 //! finish every task at once. Frames to or from a stopped member are lost.
 
+mod failover;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -34,6 +36,10 @@ struct Member {
     refused: BTreeSet<Ticket>,
     removed: bool,
     up: bool,
+    /// Whether the log's writes never become durable.
+    stalls: bool,
+    /// The member to which it has handed over because of that.
+    successor: Option<NodeId>,
 }
 
 struct World {
@@ -115,6 +121,8 @@ impl Member {
             refused: BTreeSet::new(),
             removed: false,
             up: true,
+            stalls: false,
+            successor: None,
         }
     }
 
@@ -209,7 +217,9 @@ impl World {
         match effect {
             Effect::Append { ticket, entries, .. } => {
                 self.member(id).write(entries);
-                self.handle(id, Event::Persisted { ticket });
+                if !self.member(id).stalls {
+                    self.handle(id, Event::Persisted { ticket });
+                }
             }
             Effect::Apply { entries } => {
                 let event = self.member(id).apply(entries);
@@ -221,6 +231,7 @@ impl World {
             }
             Effect::DiscardSnapshot { .. } => self.member(id).spooled = None,
             Effect::ForgoSnapshot { to } => drop(self.member(id).taken.remove(&to)),
+            Effect::HandingOver { to, .. } => self.member(id).successor = Some(to),
             Effect::InstallSnapshot { marker, .. } => {
                 let member = self.member(id);
                 let spooled = member.spooled.take();

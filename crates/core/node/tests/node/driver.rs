@@ -4,16 +4,20 @@
 //!
 //! ```text
 //! start applied=10 log=0 step=4 kept=8     starts a new node with these values
+//! start applied=0 timed [without-binding]  consensus reports its timers
 //! propose 1 2 [urgent] [bytes=n]           proposals with tickets 1 and 2, between two polls
 //! propose 1..9000                          a range of tickets
 //! propose 1 by-leader-of=2                 valid only while this member leads in term 2
 //! change 7 add=2                           add, learner, update, remove
 //! read 1 2 | withdraw 1 | transfer 9 to=2
 //! receive from=2 [term=9] body [closed]    closed: a leader that accepts no commands
+//! offers from=2 term=2 [nothing]           a heartbeat with or without the offer to bind
+//! bound from=2 term=2 number=1 [life=7] propose   a message with a binding
 //! persisted 3 | unreachable 2 | entries 5 | hasten 800
 //! applied 5 4=accepted | durable 5 | trimmed | floor 5
 //! intake closed | intake open
-//! snapshot from=2 at=9 spool=1 [wanted] | taken to=2 at=9 | sent to=2 arrived | installed
+//! snapshot from=2 at=9 spool=1 [term=1] [wanted] | installed
+//! taken to=2 at=9 | sent to=2 arrived
 //! time 500                                 advances the clock by so many milliseconds
 //! status                                   prints the node's status
 //! ```
@@ -23,6 +27,8 @@
 //! ```text
 //! leader 2 term=3                          a leader is elected or lost
 //! hands-out 7 term=3 [bytes=n] [7=add-4]   entries up to 7 are committed
+//! hands-out 7 term=3 7=c1                  entry 7 contains the command with ticket 1
+//! unreported-term 3                        a follower's term that no effect has reported yet
 //! answers NoLeader | answers Ok            the answer to every later request
 //! takes 3                                  the most commands in one call
 //! lags 6000                                so many committed entries are not applied
@@ -37,7 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Body, Message, PeerState, PeerStatus, Refused};
+use consensus::{Body, FailoverTiming, Message, PeerState, PeerStatus, Refused};
 use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 use node::{
     Config, Effect, Event, Intake, Leadership, Marker, Node, ReadTicket, Role, SpoolTicket, Start,
@@ -71,14 +77,17 @@ impl Driver {
             step_entries: 4,
             step_bytes: 500,
         };
-        Self::start(marker(0), Position::default(), policy)
+        Self::start(marker(0), Position::default(), policy, &[])
     }
 
-    fn start(applied: Marker, log: Position, trim: TrimPolicy) -> Self {
+    fn start(applied: Marker, log: Position, trim: TrimPolicy, words: &[&str]) -> Self {
         let scripted = Scripted::new(SELF, &applied);
         let script = Arc::clone(&scripted.0);
+        let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
+        script.lock().timing = words.contains(&"timed").then_some(timing);
         let config = Config { id: SELF, first_read: ReadTicket(1), trim };
         let node = Node::new(config, Start { applied, log }, Box::new(scripted));
+        let node = if words.contains(&"without-binding") { node.without_binding() } else { node };
         Self { now: Time::ZERO, node, script, trims: Vec::new(), installs: Vec::new() }
     }
 
@@ -126,6 +135,7 @@ impl Driver {
                     self.handle(Event::Withdraw { ticket });
                 }
             }
+            "offers" => self.offers(args)?,
             "time" => {
                 self.now = self.now + Duration::from_millis(position(args)?);
                 self.node.handle_timeout(self.now);
@@ -156,6 +166,7 @@ impl Driver {
                 let intake = intake(args.next_pos().unwrap_or("open"))?;
                 Event::Receive { from, frame: frame::encode(&message, intake) }
             }
+            "bound" => bound(args)?,
             "receive-raw" => {
                 let from = NodeId(key(args, "from")?);
                 let text = args.next_pos().ok_or("the frame is missing")?;
@@ -193,9 +204,26 @@ impl Driver {
         }))
     }
 
+    /// Delivers a leader's heartbeat, without showing that consensus receives it.
+    fn offers(&mut self, args: &mut ArgumentConsumer<'_>) -> Answer<()> {
+        let (from, term) = (NodeId(key(args, "from")?), Some(Term(key(args, "term")?)));
+        let body = Body::Heartbeat { commit: Index(0), context: Bytes::new() };
+        let message = Message { from, to: SELF, term, body };
+        let frame = match args.next_pos() {
+            Some("nothing") => frame::encode(&message, Intake::Open),
+            _ => frame::encode_with_offer(&message, Intake::Open),
+        };
+        self.handle(Event::Receive { from, frame });
+        self.script.lock().calls.clear();
+        Ok(())
+    }
+
     fn snapshot(&self, args: &mut ArgumentConsumer<'_>) -> Answer<Event> {
         let from = NodeId(key(args, "from")?);
-        let marker = marker(key(args, "at")?);
+        let mut marker = marker(key(args, "at")?);
+        if let Some(term) = optional_key(args, "term")? {
+            marker.position.term = Term(term);
+        }
         let body = Body::Snapshot { marker: marker.clone() };
         let message = Message { from, to: SELF, term: Some(Term(9)), body };
         let spool = SpoolTicket(key(args, "spool")?);
@@ -237,6 +265,10 @@ impl Driver {
             "answers" => {
                 self.script.lock().answer =
                     answer(args.next_pos().ok_or("the answer is missing")?)?;
+            }
+            "unreported-term" => {
+                let status = &mut self.script.lock().status;
+                (status.term, status.role) = (Term(position(args)?), Role::Follower);
             }
             "takes" => self.script.lock().commands_max = position(args)?,
             "lags" => {
@@ -327,6 +359,8 @@ impl Driver {
             if what == "garbage" {
                 entry.kind = EntryKind::ConfChange;
                 entry.data = Bytes::from_static(b"\xff");
+            } else if what.starts_with('c') {
+                entry.data = Bytes::copy_from_slice(what.as_bytes());
             } else if what == "leave" {
                 entry.kind = EntryKind::ConfChangeV2;
                 entry.data = Bytes::new();
@@ -364,7 +398,8 @@ impl Runner for Driver {
                 step_entries: step,
                 step_bytes: step * 100,
             };
-            *self = Self::start(applied, log, policy);
+            let words: Vec<_> = std::iter::from_fn(|| args.next_pos()).collect();
+            *self = Self::start(applied, log, policy, &words);
         } else if name == "status" {
             let status = self.node.status();
             return Ok(format!(
@@ -420,10 +455,8 @@ fn show(effect: &Effect) -> String {
         Effect::ReadDone { ticket } => format!("ReadDone {}", ticket.0),
         Effect::Refused { ticket, why } => format!("Refused {}: {why}", ticket.0),
         Effect::Send { to, lane, frame } => {
-            let (message, intake) =
-                frame::decode(SELF, *to, frame).expect("the node encodes valid frames");
-            let closed = if intake == Some(Intake::Closed) { ", takes no commands" } else { "" };
-            format!("Send to {to} on {lane:?}: {:?}{closed}", message.body)
+            let all = frame::decode_all(SELF, *to, frame).expect("the node encodes valid frames");
+            format!("Send to {to} on {lane:?}: {}", show_frame(&all))
         }
         Effect::SendSnapshot { to, header } => {
             let (message, _) =
@@ -442,6 +475,30 @@ fn show(effect: &Effect) -> String {
         }
         effect => format!("{effect:?}"),
     }
+}
+
+fn show_frame(all: &frame::Decoded) -> String {
+    if let (Some(binding), Body::Propose { entries }) = (all.binding, &all.message.body) {
+        let name = |(kind, data): &(EntryKind, Bytes)| match kind {
+            EntryKind::Normal => data.escape_ascii().to_string(),
+            _ => "a change".to_owned(),
+        };
+        let names: Vec<_> = entries.iter().map(name).collect();
+        return format!("{} for term {}, frame {}", names.join(" "), binding.term, binding.number);
+    }
+    let closed = if all.intake == Some(Intake::Closed) { ", takes no commands" } else { "" };
+    let offer = if all.offers_binding { ", offers to bind" } else { "" };
+    format!("{:?}{closed}{offer}", all.message.body)
+}
+
+fn bound(args: &mut ArgumentConsumer<'_>) -> Answer<Event> {
+    let (from, term) = (NodeId(key(args, "from")?), Term(key(args, "term")?));
+    let life = optional_key(args, "life")?.unwrap_or(7);
+    let binding = frame::Binding::new(term, life, key(args, "number")?);
+    let Body::Propose { entries } = body(args)? else {
+        return Err("only proposals can be bound".into());
+    };
+    Ok(Event::Receive { from, frame: frame::encode_bound(from, SELF, binding, entries) })
 }
 
 fn applied(args: &mut ArgumentConsumer<'_>) -> Answer<Event> {

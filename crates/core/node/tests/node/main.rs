@@ -35,4 +35,4 @@ macro_rules! topics {
     };
 }
 
-topics!(intake, lanes, membership, proposals, reads, snapshots, trim);
+topics!(binding, intake, lanes, membership, proposals, reads, snapshots, trim);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Body, Change, Consensus, Effect, Marker, Message, ReadTicket, Refused, Role, Status,
-    WriteTicket,
+    Body, Change, Consensus, Effect, FailoverTiming, Marker, Message, ReadTicket, Refused, Role,
+    Status, WriteTicket,
 };
 use parking_lot::Mutex;
 use units::{ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time};
@@ -26,6 +26,8 @@ pub(crate) struct Script {
     pub(crate) status: Status,
     /// The last index handed out.
     pub(crate) handed_out: Index,
+    /// The timers that the machine reports.
+    pub(crate) timing: Option<FailoverTiming>,
 }
 
 /// The machine with the state that a script controls.
@@ -54,6 +56,7 @@ impl Scripted {
             answer: Ok(()),
             commands_max: usize::MAX,
             handed_out: status.applied,
+            timing: None,
             status,
         })))
     }
@@ -191,6 +194,10 @@ impl Consensus for Scripted {
 
     fn status(&self) -> Status {
         self.0.lock().status.clone()
+    }
+
+    fn failover_timing(&self) -> Option<FailoverTiming> {
+        self.0.lock().timing
     }
 }
 

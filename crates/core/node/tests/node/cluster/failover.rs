@@ -1,0 +1,64 @@
+//! Clusters that lose their leader.
+
+use super::*;
+
+/// Three members that have applied one command, their leader, and a follower.
+fn running() -> (World, NodeId, NodeId) {
+    let mut world = World::new(raft, 3);
+    let leader = world.elect();
+    world.propose(leader, "first");
+    world.run_until("a write", |world| world.all_have("first"));
+    let follower = world.other_than(leader);
+    (world, leader, follower)
+}
+
+#[test]
+fn requests_survive_a_killed_leader_before_the_election_timeout() {
+    let (mut world, leader, follower) = running();
+    world.member(leader).up = false;
+    world.propose(follower, "lost");
+    let read = world.read(follower);
+    world.settle();
+    for id in [follower, world.third(leader)] {
+        world.handle(id, Event::PeerDown { peer: leader });
+    }
+    world.run_for(Duration::from_millis(350));
+    let member = world.member(follower);
+    assert_eq!(member.applied, ["first", "lost"]);
+    assert!(member.done.contains(&read) && member.refused.is_empty());
+}
+
+#[test]
+fn one_wrong_report_deposes_no_leader() {
+    let (mut world, leader, follower) = running();
+    let before = world.member(leader).node.leadership();
+    world.handle(follower, Event::PeerDown { peer: leader });
+    world.run_for(Duration::from_secs(3));
+    assert_eq!((world.leader(), world.member(leader).node.leadership()), (Some(leader), before));
+}
+
+#[test]
+fn a_leader_that_returns_repeats_its_lost_proposal_once() {
+    let (mut world, leader, _) = running();
+    world.member(leader).up = false;
+    world.propose(leader, "lost");
+    world.run_until("another leader", |world| world.leader().is_some_and(|id| id != leader));
+    world.member(leader).up = true;
+    world.run_until("the write", |world| world.all_have("lost"));
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.member(leader).applied, ["first", "lost"]);
+}
+
+#[test]
+fn a_leader_whose_disk_stalls_hands_over() {
+    let (mut world, leader, follower) = running();
+    world.run_for(Duration::from_secs(6));
+    world.member(leader).stalls = true;
+    world.propose(follower, "before");
+    world.run_until("a hand-over", |world| world.members[&leader].successor.is_some());
+    world.propose(follower, "after");
+    world.run_until("the write", |world| world.has_applied(follower, "after"));
+    let successor = world.member(leader).successor;
+    assert_eq!(world.member(follower).node.leadership().leader, successor);
+    assert_eq!(world.member(follower).applied, ["first", "before", "after"]);
+}
