@@ -17,7 +17,7 @@ pub use applying::ApplyProgress;
 pub use log::{Log, fitting, weight};
 pub use plausible::{is_plausible, is_sound};
 pub use random::Random;
-pub use start::first_state;
+pub use start::{first_state, may_campaign_early, may_forget_leader};
 pub use unapplied::Unapplied;
 pub use writes::Writes;
 

@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
+use consensus::kit::{may_campaign_early, may_forget_leader};
 use consensus::{Body, WriteTicket};
 use units::{HardState, NodeId, Position, Term, planted};
 
@@ -32,6 +33,27 @@ impl Raft {
             self.request_pre_votes();
         } else {
             self.campaign(false);
+        }
+    }
+
+    /// Forgets the leader and stops ignoring candidates, if the configuration allows that. Returns
+    /// whether it did. The term, the vote and the election timer stay as they are.
+    pub(crate) fn stop_following(&mut self) -> bool {
+        let follows = matches!(self.role, RoleState::Follower) && self.leader.is_some();
+        if !follows || !may_forget_leader(&self.config) {
+            return false;
+        }
+        self.leader = None;
+        self.timer.ignore_candidates_until = self.now;
+        true
+    }
+
+    /// Asks for pre-votes without restarting the election timer, so that an attempt without answers
+    /// does not delay the ordinary election. A candidate gives up its current campaign.
+    pub(crate) fn campaign_before_timeout(&mut self) {
+        // This excludes a leader, because it ignores candidates if `check_quorum` is set.
+        if may_campaign_early(&self.config) && !self.ignores_candidates() && self.may_campaign() {
+            self.request_pre_votes();
         }
     }
 

@@ -38,8 +38,9 @@
 //!
 //! # Known limits
 //!
-//! - Members detect the failure of a peer only by its silence, so the election timeout must be
-//!   longer than the longest pause of a member.
+//! - The machine detects the failure of a peer only by its silence, so the election timeout must be
+//!   longer than the longest pause of a member. An owner that knows more can call
+//!   [`forget_leader`](consensus::Consensus::forget_leader).
 //! - Reads by lease avoid the round of heartbeats, but they are correct only if all members' clocks
 //!   run at about the same speed. They are off by default.
 //!

@@ -6,8 +6,8 @@ use core::time::Duration;
 use bytes::Bytes;
 use consensus::kit::{ApplyProgress, Log, Random, Unapplied, Writes, first_state, is_plausible};
 use consensus::{
-    Body, Change, Config, Consensus, Effect, Leadership, Marker, Message, PeerStatus, ReadPolicy,
-    ReadTicket, Refused, Role, Start, Status, WriteTicket,
+    Body, Change, Config, Consensus, Effect, FailoverTiming, Leadership, Marker, Message,
+    PeerStatus, ReadPolicy, ReadTicket, Refused, Role, Start, Status, WriteTicket,
 };
 use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 
@@ -166,8 +166,7 @@ impl Raft {
     /// Creates the effects of all changes since the last call. It runs when the previous effects
     /// were taken, so all calls since then share one write and one message for each peer.
     fn gather(&mut self) {
-        let leadership =
-            Leadership { term: self.state.term, leader: self.leader, role: self.role.kind() };
+        let leadership = self.leadership();
         if leadership != self.told {
             self.told = leadership;
             self.outbox.push(Effect::Changed(leadership));
@@ -469,6 +468,24 @@ impl Consensus for Raft {
             transferee,
             peers,
         }
+    }
+
+    fn leadership(&self) -> Leadership {
+        Leadership { term: self.state.term, leader: self.leader, role: self.role.kind() }
+    }
+
+    fn failover_timing(&self) -> Option<FailoverTiming> {
+        Some(FailoverTiming::new(self.config.heartbeat, self.config.election_timeout))
+    }
+
+    fn forget_leader(&mut self, now: Time) -> bool {
+        self.advance(now);
+        self.stop_following()
+    }
+
+    fn campaign_early(&mut self, now: Time) {
+        self.advance(now);
+        self.campaign_before_timeout();
     }
 }
 

@@ -146,7 +146,7 @@ impl Raftrs {
 
     /// Whether this member ignores candidates (§4.2.3), because it leads or because its leader is
     /// alive.
-    fn ignores_candidates(&self) -> bool {
+    pub(crate) fn ignores_candidates(&self) -> bool {
         self.config.check_quorum && (self.leads() || self.now < self.timer.ignore_candidates_until)
     }
 

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::kit::{ApplyProgress, Log, Writes, first_state};
+use consensus::kit::{
+    ApplyProgress, Log, Writes, first_state, may_campaign_early, may_forget_leader,
+};
 use consensus::{
-    Body, Change, Config, Consensus, Effect, Leadership, Marker, Message, PeerState, PeerStatus,
-    ReadPolicy, ReadTicket, Refused, Role, Start, Status, WriteTicket,
+    Body, Change, Config, Consensus, Effect, FailoverTiming, Leadership, Marker, Message,
+    PeerState, PeerStatus, ReadPolicy, ReadTicket, Refused, Role, Start, Status, WriteTicket,
 };
 use raftrs::eraftpb;
 use raftrs::{
@@ -219,10 +221,9 @@ impl Raftrs {
     }
 
     fn report_leadership(&mut self) {
-        let role = role(self.raw.raft.state);
-        let leadership = Leadership { term: self.term(), leader: self.leader(), role };
+        let leadership = self.leadership();
         if leadership != self.told {
-            if role == Role::Leader {
+            if leadership.role == Role::Leader {
                 self.timer.heartbeat_at = self.now + self.config.heartbeat;
             } else {
                 // The other snapshots stay, because the contract promises a report of their end.
@@ -598,6 +599,34 @@ impl Consensus for Raftrs {
             conf_state,
             transferee: raft.lead_transferee.and_then(node),
             peers,
+        }
+    }
+
+    fn leadership(&self) -> Leadership {
+        Leadership { term: self.term(), leader: self.leader(), role: role(self.raw.raft.state) }
+    }
+
+    fn failover_timing(&self) -> Option<FailoverTiming> {
+        Some(FailoverTiming::new(self.config.heartbeat, self.config.election_timeout))
+    }
+
+    fn forget_leader(&mut self, now: Time) -> bool {
+        self.advance(now);
+        let follows = self.raw.raft.state == StateRole::Follower && self.leader().is_some();
+        if !follows || !may_forget_leader(&self.config) {
+            return false;
+        }
+        // The library's `become_follower` would also restart the election timer.
+        self.raw.raft.leader_id = INVALID_ID;
+        self.timer.ignore_candidates_until = self.now;
+        true
+    }
+
+    fn campaign_early(&mut self, now: Time) {
+        self.advance(now);
+        // This excludes a leader, because it ignores candidates if `check_quorum` is set.
+        if may_campaign_early(&self.config) && !self.ignores_candidates() {
+            self.campaign();
         }
     }
 }

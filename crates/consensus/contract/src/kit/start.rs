@@ -1,4 +1,4 @@
-//! Checks what a member starts with, and computes its first hard state.
+//! Checks what a member starts with: its first hard state, and what its configuration allows.
 
 use core::time::Duration;
 
@@ -35,4 +35,19 @@ pub fn first_state(config: &Config, start: &Start) -> HardState {
         old if old.term < last.term => HardState { term: last.term, vote: None, commit },
         state => HardState { commit, ..state },
     }
+}
+
+/// Whether a member with this configuration may ask for pre-votes before its election timeout.
+/// Pre-votes change no term, and with `check_quorum` the members that have a live leader ignore
+/// them. So an early campaign cannot depose that leader.
+#[must_use]
+pub fn may_campaign_early(config: &Config) -> bool {
+    config.pre_vote && config.check_quorum
+}
+
+/// Whether a follower with this configuration may stop ignoring candidates before the election
+/// timeout. A leader that answers reads by its lease relies on that whole timeout (§6.4.1).
+#[must_use]
+pub fn may_forget_leader(config: &Config) -> bool {
+    may_campaign_early(config) && config.reads == ReadPolicy::Quorum
 }
