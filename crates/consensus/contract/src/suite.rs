@@ -12,6 +12,7 @@
 
 mod alone;
 mod cluster;
+mod failover;
 mod member;
 mod peers;
 
@@ -33,6 +34,12 @@ pub use alone::{
     reads_cover_what_is_applied, too_much_uncommitted_is_refused,
 };
 pub use cluster::{Cluster, Seen};
+pub use failover::{
+    a_leader_is_not_forgotten_if_that_is_unsafe, a_quorum_that_forgets_elects_at_once,
+    a_silent_follower_delays_nothing, a_transfer_needs_no_write_of_the_leader,
+    an_early_campaign_can_be_repeated, an_early_campaign_leaves_the_timer_running,
+    an_early_campaign_needs_pre_votes_and_check_quorum, one_follower_that_forgets_deposes_nobody,
+};
 pub use member::{Image, Member, encode};
 pub use peers::{
     a_follower_promises_only_what_is_durable, a_joint_change_is_left_by_itself,
@@ -88,22 +95,30 @@ macro_rules! suite_of_peers {
             a_joint_change_is_left_by_itself
             a_laggard_is_brought_back_by_a_snapshot
             a_leader_is_calm_if_a_peer_loses_entries
+            a_leader_is_not_forgotten_if_that_is_unsafe
             a_leader_without_quorum_commits_nothing
             a_learner_becomes_a_voter
             a_log_may_be_trimmed_while_it_is_read
             a_lost_snapshot_is_wanted_again
             a_new_voter_learns_that_it_is_one
+            a_quorum_that_forgets_elects_at_once
             a_removed_voter_is_not_needed
             a_returning_member_raises_no_term
+            a_silent_follower_delays_nothing
             a_snapshot_is_not_mixed_with_what_came_before
             a_stale_leader_answers_no_read
             a_stale_leader_steps_down
             a_successor_is_chosen
             a_term_is_durable_before_it_has_entries
+            a_transfer_needs_no_write_of_the_leader
             all_may_restart_at_once
+            an_early_campaign_can_be_repeated
+            an_early_campaign_leaves_the_timer_running
+            an_early_campaign_needs_pre_votes_and_check_quorum
             an_election_and_a_timeout_may_come_together
             entries_reach_everybody
             followers_pass_on_what_they_are_asked
+            one_follower_that_forgets_deposes_nobody
             what_is_committed_outlives_its_leader
         );
     };

@@ -10,15 +10,15 @@ use super::{
 };
 use crate::{Body, Effect, PeerState, ReadTicket, Role, Status};
 
-fn status(cluster: &mut Cluster, id: NodeId) -> Status {
+pub(super) fn status(cluster: &mut Cluster, id: NodeId) -> Status {
     cluster.member(id).status().expect("the member runs")
 }
 
-fn others(cluster: &Cluster, but: NodeId) -> Vec<NodeId> {
+pub(super) fn others(cluster: &Cluster, but: NodeId) -> Vec<NodeId> {
     cluster.ids().into_iter().filter(|id| *id != but).collect()
 }
 
-fn isolate(cluster: &mut Cluster, id: NodeId) {
+pub(super) fn isolate(cluster: &mut Cluster, id: NodeId) {
     for other in others(cluster, id) {
         cluster.cut.extend([(id, other), (other, id)]);
     }
@@ -47,7 +47,7 @@ fn succeed(cluster: &mut Cluster, old: NodeId) -> NodeId {
     panic!("no member has succeeded {old} as leader");
 }
 
-fn ask(cluster: &mut Cluster, id: NodeId, ticket: u64) {
+pub(super) fn ask(cluster: &mut Cluster, id: NodeId, ticket: u64) {
     let ticket = ReadTicket(ticket);
     let asked = cluster.call(id, |machine, now| machine.read_index(now, ticket));
     assert_eq!(asked, Some(Ok(())));

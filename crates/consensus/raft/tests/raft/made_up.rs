@@ -79,6 +79,12 @@ impl Talk {
                     let ticket = ReadTicket(self.dice.roll(1 << 30) as u64);
                     self.cluster.call(id, |machine, now| machine.read_index(now, ticket).ok());
                 }
+                92 => {
+                    self.cluster.call(id, |machine, now| machine.forget_leader(now));
+                }
+                93 => {
+                    self.cluster.call(id, |machine, now| machine.campaign_early(now));
+                }
                 _ => {
                     let message = self.message(id);
                     self.cluster.call(id, |machine, now| machine.step(now, message));

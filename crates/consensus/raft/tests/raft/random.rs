@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::suite::{Cluster, Make, Member, encode};
-use consensus::{Config, Limits, ReadPolicy, ReadTicket, Role};
+use consensus::{Config, FailoverTiming, Leadership, Limits, ReadPolicy, ReadTicket, Role, Status};
 use units::{ConfState, EntryKind, Index, NodeId};
 
 use crate::oracle::{Oracle, Tally};
@@ -56,6 +56,7 @@ struct Trouble {
     pause: usize,
     change: usize,
     transfer: usize,
+    suspect: usize,
     trim: usize,
     slow_disk: usize,
     /// The most milliseconds that may pass at once.
@@ -89,6 +90,7 @@ impl World {
             pause: some(300, 100),
             change: some(500, 150),
             transfer: some(300, 100),
+            suspect: some(400, 200),
             trim: some(500, 150),
             slow_disk: some(500, 900),
             step_ms_max: 20 + dice.roll(600),
@@ -286,7 +288,31 @@ impl World {
             self.cluster.call(id, |machine, _| machine.unreachable(to));
         }
         self.look(id);
+        if self.dice.chance(self.trouble.suspect) {
+            self.suspect();
+        }
         self.retire(id, id);
+    }
+
+    /// Makes most members forget their leader, whether it runs or not, and some campaign early.
+    fn suspect(&mut self) {
+        let timing = FailoverTiming::new(self.template.heartbeat, self.template.election_timeout);
+        for id in self.up() {
+            let (forgets, campaigns) = (self.dice.chance(700), self.dice.chance(400));
+            self.cluster.call(id, |machine, now| {
+                // The suite's tests of these calls check nothing on a part without timing.
+                assert_eq!(machine.failover_timing(), Some(timing));
+                if forgets && machine.forget_leader(now) {
+                    assert_eq!(machine.leadership().leader, None);
+                }
+                if campaigns {
+                    machine.campaign_early(now);
+                }
+                let Status { term, leader, role, .. } = machine.status();
+                assert_eq!(machine.leadership(), Leadership { term, leader, role });
+            });
+            self.look(id);
+        }
     }
 
     /// Cuts the member off from one other member or from all, in one direction or in both.
