@@ -1,0 +1,263 @@
+//! When a member campaigns before its election timeout.
+//!
+//! A transport can report that a peer's process has ended. If that peer leads, a follower waits a
+//! moment, forgets the leader, and then takes turns with the other voters in asking for pre-votes.
+//! The turns are in the order of the voters' IDs, so that votes are rarely split.
+//!
+//! ```text
+//!         report about the leader           the leader stays silent
+//!   Idle ─────────────────────────► Suspecting ───► Forgetting ───► Turns
+//!     │                                                               │ the term rises
+//!     └── a pre-vote was rejected ──► Rejected ───► OneTurn ◄─────────┘
+//! ```
+//!
+//! A report may be wrong. That deposes no healthy leader, because pre-votes change no term, and
+//! members that have not forgotten the leader ignore them. The election timer of consensus runs
+//! beside the turns, so an election happens even if all turns fail.
+
+use alloc::collections::VecDeque;
+use core::time::Duration;
+
+use consensus::{Body, FailoverTiming, Leadership, Message};
+use units::{ConfState, NodeId, Term, Time};
+
+/// The number of peers whose latest report is kept. It is far above the size of a cluster.
+const REPORTS_MAX: usize = 64;
+
+/// Decides when the node makes consensus forget its leader and campaign early.
+#[derive(Clone, Debug)]
+pub(crate) struct Succession {
+    id: NodeId,
+    timing: FailoverTiming,
+    term: Term,
+    /// The latest known leader. It stays when consensus forgets it, because ranks depend on it.
+    leader: Option<NodeId>,
+    /// The latest report about each peer, oldest first.
+    reports: VecDeque<(NodeId, Time)>,
+    /// The sender of the latest request for a pre-vote, if that request is for the next term.
+    candidate: Option<NodeId>,
+    phase: Phase,
+}
+
+/// A call that the node must make to consensus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Call `forget_leader`, and pass the result to [`Succession::forgot`].
+    ForgetLeader,
+    /// Call `campaign_early`.
+    Campaign,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Idle,
+    /// The leader was reported. A message from it before `until` refutes the report.
+    Suspecting {
+        until: Time,
+    },
+    /// The node asks consensus to forget the leader. A learner has no rank.
+    Forgetting {
+        rank: Option<Rank>,
+    },
+    /// This member campaigns at `at`, and then once in each round until `end`.
+    Turns {
+        rank: Rank,
+        at: Time,
+        end: Time,
+    },
+    /// This member has rejected a pre-vote. Its turn counts from `at`, once its rank is known.
+    Rejected {
+        at: Time,
+    },
+    /// This member campaigns once more.
+    OneTurn {
+        at: Time,
+    },
+}
+
+/// A voter's position in the order of turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Rank {
+    /// The number of voters whose turn comes earlier.
+    position: u32,
+    /// The number of turns in a round. It is above `position`.
+    turns: u32,
+}
+
+impl Succession {
+    /// A member that knows no leader and has received no report.
+    pub(crate) fn new(id: NodeId, timing: FailoverTiming) -> Self {
+        Self {
+            id,
+            timing,
+            term: Term(0),
+            leader: None,
+            reports: VecDeque::new(),
+            candidate: None,
+            phase: Phase::Idle,
+        }
+    }
+
+    /// Handles the transport's report that the peer's process has probably ended.
+    pub(crate) fn peer_down(&mut self, now: Time, peer: NodeId) {
+        if peer == self.id {
+            return;
+        }
+        self.reports.retain(|(reported, _)| *reported != peer);
+        if self.reports.len() == REPORTS_MAX {
+            self.reports.pop_front();
+        }
+        self.reports.push_back((peer, now));
+        if self.leader == Some(peer) && self.phase == Phase::Idle {
+            // If a proxy has broken all links, the reports about the other peers arrive meanwhile.
+            self.phase = Phase::Suspecting { until: now + self.timing.heartbeat / 5 };
+        }
+    }
+
+    /// Observes a received message, before consensus gets it.
+    pub(crate) fn received(&mut self, _now: Time, message: &Message) {
+        match message.body {
+            // `changed` is not enough. It follows only at the next poll, and not at all if the
+            // leader was forgotten and has returned since the last one.
+            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
+                if message.term >= Some(self.term) =>
+            {
+                self.leader = Some(message.from);
+                self.phase = Phase::Idle;
+            }
+            Body::PreVote { .. } => {
+                self.candidate = (message.term == Some(self.term.next())).then_some(message.from);
+            }
+            _ => {}
+        }
+        if matches!(self.phase, Phase::Suspecting { .. }) && self.leader == Some(message.from) {
+            self.phase = Phase::Idle;
+        }
+    }
+
+    /// Observes a message that consensus sends.
+    pub(crate) fn sent(&mut self, now: Time, message: &Message) {
+        let Body::PreVoteAnswer { granted, .. } = message.body else { return };
+        let is_for_next_term = self.candidate.take_if(|id| *id == message.to).is_some();
+        if granted {
+            // The candidate gets time to win. Adding to the turn keeps the order among the voters.
+            if let Phase::Turns { at, .. } | Phase::Rejected { at } | Phase::OneTurn { at } =
+                &mut self.phase
+            {
+                *at = *at + self.timing.heartbeat;
+            }
+        } else if is_for_next_term && self.phase == Phase::Idle {
+            // The candidate has lost the leader, and its log is shorter than this member's.
+            self.phase = Phase::Rejected { at: now };
+        }
+    }
+
+    /// Observes the leadership, at the start and after each change.
+    pub(crate) fn changed(&mut self, now: Time, leadership: Leadership) {
+        let term_has_risen = leadership.term > self.term;
+        self.phase = match self.phase {
+            // The report may have arrived before the change that announces this leader.
+            Phase::Suspecting { .. } if leadership.leader == self.leader => self.phase,
+            Phase::Suspecting { .. } => Phase::Idle,
+            _ if leadership.leader.is_some() => Phase::Idle,
+            // A campaign has begun, and further turns would disturb it. Its votes need writes, so
+            // the turn that resolves a split vote comes later, and at a greater distance.
+            Phase::Turns { rank, .. } if term_has_risen => {
+                let wait = self.timing.heartbeat.saturating_mul(2);
+                Phase::OneTurn { at: now + wait + self.turns(rank.position).saturating_mul(2) }
+            }
+            _ if term_has_risen => Phase::Idle,
+            phase => phase,
+        };
+        self.term = leadership.term;
+        self.leader = leadership.leader.or(self.leader);
+    }
+
+    /// The next step that is due. The node calls this until it returns `None`, and carries out each
+    /// step at once.
+    pub(crate) fn next(&mut self, now: Time, conf: &ConfState) -> Option<Step> {
+        if let Phase::Rejected { at } = self.phase {
+            self.phase = match self.rank(conf) {
+                Some(rank) => Phase::OneTurn { at: at + self.turns(rank.position) },
+                None => Phase::Idle,
+            };
+        }
+        if self.deadline()? > now {
+            return None;
+        }
+        let (phase, step) = match self.phase {
+            Phase::Suspecting { .. } if self.quorum_remains(now, conf) => {
+                (Phase::Forgetting { rank: self.rank(conf) }, Some(Step::ForgetLeader))
+            }
+            Phase::Turns { rank, end, .. } if now < end && self.quorum_remains(now, conf) => {
+                let at = now + self.turns(rank.turns);
+                (Phase::Turns { rank, at, end }, Some(Step::Campaign))
+            }
+            Phase::OneTurn { .. } => (Phase::Idle, Some(Step::Campaign)),
+            _ => (Phase::Idle, None),
+        };
+        self.phase = phase;
+        step
+    }
+
+    /// Handles the result of `forget_leader`, directly after [`Step::ForgetLeader`].
+    pub(crate) fn forgot(&mut self, now: Time, has_forgotten: bool) {
+        self.phase = match self.phase {
+            Phase::Forgetting { rank: Some(rank) } if has_forgotten => {
+                let at = now + self.turns(rank.position);
+                Phase::Turns { rank, at, end: now + self.timing.election_timeout }
+            }
+            _ => Phase::Idle,
+        };
+    }
+
+    /// When to call [`next`](Self::next). After that has returned `None`, the deadline is in the
+    /// future.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        match self.phase {
+            Phase::Idle | Phase::Forgetting { .. } => None,
+            Phase::Suspecting { until } => Some(until),
+            Phase::Turns { at, end, .. } => Some(at.min(end)),
+            Phase::Rejected { at } | Phase::OneTurn { at } => Some(at),
+        }
+    }
+
+    /// The duration of `count` turns. One turn is 0.3 heartbeats, which is enough for a round trip.
+    /// It is never zero, so that time passes between two rounds.
+    fn turns(&self, count: u32) -> Duration {
+        (self.timing.heartbeat / 10 * 3).max(Duration::from_nanos(1)).saturating_mul(count)
+    }
+
+    /// This member's rank among the voters without the leader; `None` if it is no voter. A former
+    /// leader comes last.
+    fn rank(&self, conf: &ConfState) -> Option<Rank> {
+        let only_outgoing = conf.voters_outgoing.iter().filter(|id| !conf.voters.contains(id));
+        let mut rank = Rank { position: 0, turns: 1 };
+        let mut is_voter = false;
+        for voter in conf.voters.iter().chain(only_outgoing).copied() {
+            if voter == self.id {
+                is_voter = true;
+            } else if Some(voter) != self.leader {
+                rank.position += u32::from(voter < self.id || self.leader == Some(self.id));
+                rank.turns += 1;
+            }
+        }
+        is_voter.then_some(rank)
+    }
+
+    /// Whether the voters that were not reported within the last election timeout are a quorum. If
+    /// they are not, this member's own links have probably failed, and not the leader.
+    fn quorum_remains(&self, now: Time, conf: &ConfState) -> bool {
+        let is_reported = |voter: NodeId| {
+            let is_recent = |at: Time| now.since(at) < self.timing.election_timeout;
+            self.reports.iter().any(|(peer, at)| *peer == voter && is_recent(*at))
+        };
+        [&conf.voters, &conf.voters_outgoing].into_iter().all(|half| {
+            let remaining = half.iter().filter(|voter| !is_reported(**voter)).count();
+            half.is_empty() || remaining * 2 > half.len()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

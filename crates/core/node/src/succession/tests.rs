@@ -1,0 +1,302 @@
+//! Times are in milliseconds. The heartbeat is 100, and the election timeout is 1,000.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+use consensus::{Body, FailoverTiming, Leadership, Message, Role};
+use units::{ConfState, Index, NodeId, Position, Term, Time};
+
+use super::Step::{Campaign, ForgetLeader};
+use super::{REPORTS_MAX, Step, Succession};
+
+/// The term in which member 1 leads.
+const TERM: u64 = 5;
+
+struct Follower {
+    succession: Succession,
+    conf: ConfState,
+    /// What consensus answers to `forget_leader`.
+    forgets: bool,
+    now: Time,
+}
+
+impl Follower {
+    /// A follower of member 1 in a cluster with the voters from 1 to `voters`.
+    fn new(id: u64, voters: u64) -> Self {
+        let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
+        let mut follower = Self {
+            succession: Succession::new(NodeId(id), timing),
+            conf: ConfState { voters: (1..=voters).map(NodeId).collect(), ..ConfState::default() },
+            forgets: true,
+            now: Time::ZERO,
+        };
+        follower.change(TERM, Some(1));
+        follower
+    }
+
+    /// The same after a report about the leader at time 0.
+    fn after_report(id: u64, voters: u64) -> Self {
+        let mut follower = Self::new(id, voters);
+        follower.report(1);
+        follower
+    }
+
+    fn report(&mut self, peer: u64) {
+        self.succession.peer_down(self.now, NodeId(peer));
+    }
+
+    fn change(&mut self, term: u64, leader: Option<u64>) {
+        let leadership =
+            Leadership { term: Term(term), leader: leader.map(NodeId), role: Role::Follower };
+        self.succession.changed(self.now, leadership);
+    }
+
+    fn receive(&mut self, from: u64, term: u64, body: Body) {
+        let (from, to) = (NodeId(from), self.succession.id);
+        self.succession.received(self.now, &Message { from, to, term: Some(Term(term)), body });
+    }
+
+    fn receive_heartbeat(&mut self, from: u64, term: u64) {
+        self.receive(from, term, Body::Heartbeat { commit: Index(0), context: Bytes::new() });
+    }
+
+    fn grant(&mut self, candidate: u64, term: u64) {
+        let answer = Body::PreVoteAnswer { granted: true, committed: Position::default() };
+        self.answer(candidate, term, answer);
+    }
+
+    fn reject(&mut self, candidate: u64, term: u64) {
+        let answer = Body::PreVoteAnswer { granted: false, committed: Position::default() };
+        self.answer(candidate, term, answer);
+    }
+
+    fn answer(&mut self, candidate: u64, term: u64, body: Body) {
+        let last = Position::default();
+        self.receive(candidate, term, Body::PreVote { last, transfer: false, committed: last });
+        let (from, to) = (self.succession.id, NodeId(candidate));
+        self.succession.sent(self.now, &Message { from, to, term: Some(Term(term)), body });
+    }
+
+    /// Lets time pass up to `end`, as the node does. Returns each step with its time.
+    fn run(&mut self, end: u64) -> Vec<(u128, Step)> {
+        let end = Time(Duration::from_millis(end));
+        let mut steps = Vec::new();
+        while let Some(at) = self.succession.deadline().filter(|at| *at <= end) {
+            self.now = self.now.max(at);
+            while let Some(step) = self.succession.next(self.now, &self.conf) {
+                steps.push((self.now.0.as_millis(), step));
+                if step == ForgetLeader {
+                    self.succession.forgot(self.now, self.forgets);
+                    self.change(self.succession.term.0, (!self.forgets).then_some(1));
+                }
+            }
+            assert!(self.succession.deadline().is_none_or(|at| at > self.now));
+        }
+        self.now = end;
+        steps
+    }
+}
+
+#[test]
+fn voters_take_turns_in_the_order_of_their_ids() {
+    for (id, first) in [(2, 20), (3, 50), (4, 80), (5, 110)] {
+        let steps = Follower::after_report(id, 5).run(239);
+        assert_eq!(steps, [(20, ForgetLeader), (first, Campaign), (first + 120, Campaign)]);
+    }
+}
+
+#[test]
+fn turns_end_after_an_election_timeout() {
+    let mut follower = Follower::after_report(2, 3);
+    assert_eq!(follower.run(10_000).last(), Some(&(980, Campaign)));
+    assert_eq!(follower.succession.deadline(), None);
+}
+
+#[test]
+fn a_late_timer_does_not_make_up_for_missed_turns() {
+    let mut follower = Follower::after_report(2, 3);
+    follower.run(20);
+    follower.now = Time(Duration::from_millis(500));
+    assert_eq!(follower.run(560), [(500, Campaign), (560, Campaign)]);
+}
+
+#[test]
+fn a_report_about_another_member_starts_nothing() {
+    let mut follower = Follower::new(2, 3);
+    follower.report(3);
+    assert_eq!(follower.run(10_000), []);
+    let mut leader = Follower::new(1, 3);
+    leader.report(1);
+    assert_eq!(leader.run(10_000), []);
+}
+
+#[test]
+fn a_second_report_does_not_extend_the_wait() {
+    let mut follower = Follower::after_report(3, 3);
+    follower.run(10);
+    follower.report(1);
+    assert_eq!(follower.run(20), [(20, ForgetLeader)]);
+}
+
+#[test]
+fn any_message_of_the_leader_refutes_a_report() {
+    let mut follower = Follower::after_report(2, 3);
+    follower.run(19);
+    follower.receive(1, TERM, Body::TimeoutNow);
+    assert_eq!(follower.run(10_000), []);
+}
+
+#[test]
+fn messages_of_other_members_and_of_former_leaders_refute_nothing() {
+    let mut follower = Follower::after_report(3, 3);
+    follower.receive(2, TERM, Body::AppendAccepted { matched: Index(0) });
+    follower.receive_heartbeat(2, TERM - 1);
+    assert_eq!(follower.run(20), [(20, ForgetLeader)]);
+}
+
+#[test]
+fn a_new_leader_is_not_forgotten_in_place_of_the_reported_one() {
+    let mut follower = Follower::after_report(2, 3);
+    follower.receive_heartbeat(3, TERM + 1);
+    assert_eq!(follower.run(10_000), []);
+}
+
+#[test]
+fn a_report_counts_before_its_leader_is_announced() {
+    let mut follower = Follower::new(2, 3);
+    follower.receive_heartbeat(3, TERM + 1);
+    follower.report(3);
+    follower.change(TERM + 1, Some(3));
+    assert_eq!(follower.run(50), [(20, ForgetLeader), (50, Campaign)]);
+}
+
+#[test]
+fn the_leader_is_kept_if_the_unreported_voters_are_no_quorum() {
+    let mut follower = Follower::after_report(2, 3);
+    follower.run(19);
+    follower.report(3);
+    assert_eq!(follower.run(10_000), []);
+    assert_eq!(Follower::after_report(2, 2).run(10_000), []);
+
+    let mut follower = Follower::after_report(3, 5);
+    follower.report(5);
+    assert_eq!(follower.run(20), [(20, ForgetLeader)]);
+    follower.report(4);
+    assert_eq!(follower.run(10_000), []);
+}
+
+#[test]
+fn a_report_counts_for_an_election_timeout() {
+    for (at, count) in [(979, 0), (980, 1)] {
+        let mut follower = Follower::new(3, 3);
+        follower.report(2);
+        follower.run(at);
+        follower.report(1);
+        assert_eq!(follower.run(at + 20).len(), count, "at {at}");
+    }
+}
+
+#[test]
+fn both_halves_of_a_joint_configuration_need_a_quorum_and_take_turns() {
+    let joint = || {
+        let mut follower = Follower::after_report(4, 3);
+        follower.conf.voters_outgoing = [1, 3, 4].map(NodeId).into();
+        follower
+    };
+    assert_eq!(joint().run(170), [(20, ForgetLeader), (80, Campaign), (170, Campaign)]);
+    for peer in [2, 3] {
+        let mut follower = joint();
+        follower.report(peer);
+        assert_eq!(follower.run(10_000), []);
+    }
+    let mut follower = joint();
+    follower.conf.voters_outgoing = [1, 4].map(NodeId).into();
+    assert_eq!(follower.run(10_000), []);
+}
+
+#[test]
+fn a_learner_forgets_the_leader_but_takes_no_turn() {
+    let mut learner = Follower::after_report(4, 3);
+    learner.conf.learners.push(NodeId(4));
+    assert_eq!(learner.run(100), [(20, ForgetLeader)]);
+    learner.reject(2, TERM + 1);
+    assert_eq!(learner.run(10_000), []);
+}
+
+#[test]
+fn there_are_no_turns_if_consensus_keeps_its_leader() {
+    let mut follower = Follower::after_report(2, 3);
+    follower.forgets = false;
+    assert_eq!(follower.run(10_000), [(20, ForgetLeader)]);
+}
+
+#[test]
+fn a_granted_pre_vote_postpones_the_next_turn_and_a_rejected_one_does_not() {
+    let mut follower = Follower::after_report(3, 3);
+    follower.run(21);
+    follower.grant(2, TERM + 1);
+    assert_eq!(follower.run(150), [(150, Campaign)]);
+    follower.reject(2, TERM + 1);
+    assert_eq!(follower.run(270), [(210, Campaign), (270, Campaign)]);
+}
+
+#[test]
+fn a_known_leader_ends_the_turns() {
+    let mut follower = Follower::after_report(2, 3);
+    follower.run(30);
+    follower.change(TERM + 1, Some(2));
+    assert_eq!(follower.run(10_000), []);
+
+    let mut follower = Follower::after_report(2, 3);
+    follower.run(30);
+    follower.receive_heartbeat(1, TERM);
+    assert_eq!(follower.run(10_000), []);
+}
+
+#[test]
+fn a_term_without_a_leader_leaves_one_last_turn() {
+    for (id, at) in [(2, 230), (3, 290)] {
+        let mut follower = Follower::after_report(id, 3);
+        follower.run(30);
+        follower.change(TERM + 1, None);
+        assert_eq!(follower.run(300), [(at, Campaign)]);
+        follower.change(TERM + 2, None);
+        assert_eq!(follower.run(10_000), []);
+    }
+}
+
+#[test]
+fn a_further_term_cancels_the_last_turn() {
+    let mut follower = Follower::after_report(3, 3);
+    follower.run(30);
+    follower.change(TERM + 1, None);
+    follower.change(TERM + 2, None);
+    assert_eq!(follower.run(10_000), []);
+}
+
+#[test]
+fn a_member_that_rejects_a_pre_vote_for_the_next_term_takes_one_turn() {
+    // Member 1 is the former leader, so it comes last.
+    for (id, at) in [(2, 0), (3, 30), (4, 60), (1, 120)] {
+        let mut follower = Follower::new(id, 5);
+        follower.reject(5, TERM + 1);
+        assert_eq!(follower.run(10_000), [(at, Campaign)]);
+    }
+}
+
+#[test]
+fn other_answers_to_pre_votes_start_no_turn() {
+    let mut follower = Follower::new(2, 3);
+    follower.grant(3, TERM + 1);
+    follower.reject(3, TERM);
+    follower.reject(3, TERM - 1);
+    assert_eq!(follower.run(10_000), []);
+}
+
+#[test]
+fn the_number_of_reports_is_limited() {
+    let mut follower = Follower::new(2, 3);
+    (10..1_000).for_each(|peer| follower.report(peer));
+    assert_eq!(follower.succession.reports.len(), REPORTS_MAX);
+}
