@@ -1,0 +1,227 @@
+//! Times are in milliseconds. The election timeout is 1,000.
+
+use core::time::Duration;
+
+use consensus::{FailoverTiming, PeerState, PeerStatus, Role, Status};
+use units::{ConfState, Index, NodeId, Position, Term, Time};
+
+use super::{SAMPLES_MAX, StallWatch};
+
+/// The delay of a disk that finishes no write.
+const STALLED: u64 = u64::MAX;
+
+/// Member 1, which leads members 2 and 3. It appends one entry in each millisecond, so the end of
+/// its log is the time.
+struct Leader {
+    watch: StallWatch,
+    status: Status,
+    heartbeat: u64,
+    now: u64,
+}
+
+impl Leader {
+    fn new() -> Self {
+        Self::with_heartbeat(100)
+    }
+
+    fn with_heartbeat(heartbeat: u64) -> Self {
+        let peer = |id| PeerStatus {
+            id: NodeId(id),
+            matched: Index(0),
+            next: Index(1),
+            state: PeerState::Replicate,
+            active: true,
+            learner: false,
+        };
+        let status = Status {
+            id: NodeId(1),
+            term: Term(1),
+            vote: Some(NodeId(1)),
+            leader: Some(NodeId(1)),
+            role: Role::Leader,
+            commit: Index(0),
+            applied: Index(0),
+            last: Position::default(),
+            persisted: Index(0),
+            conf_state: ConfState { voters: [1, 2, 3].map(NodeId).into(), ..ConfState::default() },
+            transferee: None,
+            peers: [2, 3].map(peer).into(),
+        };
+        let timing = FailoverTiming::new(Duration::from_millis(heartbeat), Duration::from_secs(1));
+        Self { watch: StallWatch::new(timing), status, heartbeat, now: 0 }
+    }
+
+    /// Takes a sample at each heartbeat for `span`, while each member's writes take its delay.
+    /// Stops at a transfer, and returns its target and the leader's lag.
+    fn run(&mut self, span: u64, delays: [u64; 3]) -> Option<(u64, u128)> {
+        (0..span / self.heartbeat).find_map(|_| {
+            self.now += self.heartbeat;
+            let durable = delays.map(|delay| Index(self.now.saturating_sub(delay)));
+            self.status.last.index = Index(self.now);
+            self.status.persisted = self.status.persisted.max(durable[0]);
+            for (peer, durable) in self.status.peers.iter_mut().zip(&durable[1..]) {
+                peer.matched = peer.matched.max(*durable);
+            }
+            self.sample()
+        })
+    }
+
+    fn sample(&mut self) -> Option<(u64, u128)> {
+        let (to, lag) = self.watch.sample(Time(Duration::from_millis(self.now)), &self.status)?;
+        Some((to.0, lag.as_millis()))
+    }
+}
+
+#[test]
+fn a_leader_hands_over_at_a_lag_of_half_an_election_timeout() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.run(20_000, [0, 0, 0]), None);
+    assert_eq!(leader.run(10_000, [STALLED, 0, 0]), Some((2, 500)));
+    assert_eq!(leader.now, 20_600);
+    assert_eq!(leader.watch.samples.len(), SAMPLES_MAX);
+}
+
+#[test]
+fn a_smaller_lag_is_tolerated() {
+    assert_eq!(Leader::new().run(20_000, [450, 0, 0]), None);
+}
+
+#[test]
+fn the_samples_cover_a_stall_also_with_a_short_heartbeat() {
+    assert_eq!(Leader::with_heartbeat(1).run(10_000, [STALLED, 0, 0]), Some((2, 500)));
+}
+
+#[test]
+fn an_idle_cluster_has_no_lag() {
+    let mut leader = Leader::new();
+    leader.run(1_000, [0, 0, 0]);
+    for _ in 0..200 {
+        leader.now += 100;
+        assert_eq!(leader.sample(), None);
+    }
+    assert_eq!(leader.run(100, [50, 0, 0]), None);
+}
+
+#[test]
+fn the_voter_with_the_smallest_worst_lag_succeeds() {
+    let mut leader = Leader::new();
+    leader.run(1_000, [0, 150, 0]);
+    assert_eq!(leader.run(10_000, [STALLED, 0, 50]), Some((3, 500)));
+}
+
+#[test]
+fn a_tie_goes_to_the_longest_log() {
+    assert_eq!(Leader::new().run(10_000, [STALLED, 20, 10]), Some((3, 500)));
+}
+
+#[test]
+fn the_leaders_lag_must_be_four_times_the_successors() {
+    assert_eq!(Leader::new().run(10_000, [STALLED, 350, 450]), Some((2, 1_200)));
+}
+
+#[test]
+fn a_voters_lag_counts_for_five_election_timeouts() {
+    let mut leader = Leader::new();
+    leader.run(3_000, [0, STALLED, STALLED]);
+    assert!(leader.run(10_000, [STALLED, 0, 0]).is_some());
+    assert_eq!(leader.now, 8_100);
+}
+
+#[test]
+fn disks_that_are_all_slow_cause_no_transfer() {
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut leader = Leader::new();
+    for _ in 0..3_000 {
+        let delays = [(); 3].map(|()| random.u64(500..1_500));
+        assert_eq!(leader.run(100, delays), None);
+    }
+}
+
+#[test]
+fn disks_that_stall_together_cause_no_transfer() {
+    for span in [600, 2_000, 20_000] {
+        let mut leader = Leader::new();
+        assert_eq!(leader.run(span, [STALLED; 3]), None);
+        // The leader's disk is the last one to recover.
+        assert_eq!(leader.run(300, [STALLED, 0, 0]), None);
+        assert_eq!(leader.run(10_000, [0, 0, 0]), None);
+    }
+}
+
+#[test]
+fn only_an_incoming_voter_that_replicates_succeeds() {
+    let changes: [fn(&mut Status); 4] = [
+        |status| status.peers[0].state = PeerState::Probe,
+        |status| status.peers[0].state = PeerState::Snapshot,
+        |status| {
+            status.peers[0].learner = true;
+            status.conf_state.learners.push(status.conf_state.voters.remove(1));
+        },
+        |status| {
+            status.conf_state.voters_outgoing = status.conf_state.voters.clone();
+            status.conf_state.voters.remove(1);
+        },
+    ];
+    for change in changes {
+        let mut leader = Leader::new();
+        change(&mut leader.status);
+        assert_eq!(leader.run(10_000, [STALLED, 0, 150]), Some((3, 500)));
+    }
+}
+
+#[test]
+fn a_leader_without_other_voters_keeps_its_leadership() {
+    let mut leader = Leader::new();
+    leader.status.conf_state.learners = leader.status.conf_state.voters.split_off(1);
+    assert_eq!(leader.run(10_000, [STALLED, 0, 0]), None);
+}
+
+#[test]
+fn a_transfer_in_progress_is_not_disturbed() {
+    let mut leader = Leader::new();
+    leader.status.transferee = Some(NodeId(3));
+    assert_eq!(leader.run(1_000, [STALLED, 0, 0]), None);
+    leader.status.transferee = None;
+    assert_eq!(leader.run(100, [STALLED, 0, 0]), Some((2, 1_000)));
+}
+
+#[test]
+fn after_a_failed_transfer_the_leader_waits_and_prefers_another_voter() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.run(10_000, [STALLED, 0, 150]), Some((2, 500)));
+    leader.status.transferee = Some(NodeId(2));
+    assert_eq!(leader.run(900, [STALLED, 0, 150]), None);
+    leader.status.transferee = None;
+    assert_eq!(leader.run(10_000, [STALLED, 0, 150]), Some((3, 4_500)));
+}
+
+#[test]
+fn a_failed_voter_is_tried_again_if_no_other_one_is_healthy() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.run(10_000, [STALLED, 0, STALLED]), Some((2, 500)));
+    assert_eq!(leader.run(10_000, [STALLED, 0, STALLED]), Some((2, 3_600)));
+}
+
+#[test]
+fn a_member_that_has_handed_over_needs_a_longer_stall_for_a_while() {
+    for (healthy, lag) in [(0, 3_000), (26_000, 3_000), (30_000, 500)] {
+        let mut leader = Leader::new();
+        assert_eq!(leader.run(10_000, [STALLED, 0, 0]), Some((2, 500)));
+        leader.status.term = Term(3);
+        assert_eq!(leader.run(healthy, [0, 0, 0]), None);
+        assert_eq!(leader.run(10_000, [STALLED, 0, 0]), Some((2, lag)), "after {healthy}");
+    }
+}
+
+#[test]
+fn samples_before_a_gap_or_of_an_earlier_term_do_not_count() {
+    let changes: [fn(&mut Leader); 2] =
+        [|leader| leader.now += 400, |leader| leader.status.term = Term(3)];
+    for change in changes {
+        let mut leader = Leader::new();
+        assert_eq!(leader.run(500, [STALLED, 0, 0]), None);
+        change(&mut leader);
+        assert_eq!(leader.run(500, [STALLED, 0, 0]), None);
+        assert_eq!(leader.run(100, [STALLED, 0, 0]), Some((2, 500)));
+    }
+}
