@@ -1,17 +1,20 @@
 //! Proposals that no client has requested: revocations of expired leases, checkpoints, alarms and
 //! automatic compactions.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use node::Urgency;
+use state::Level;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{Proposer, Requests};
 use crate::log_lines::compactions::AutoCompaction;
 use crate::threads::OwnProposal;
 
-/// How many may be in progress at once. They must not crowd out clients, for example when many
-/// leases expire. etcd's value.
+/// How many of one queue may be in progress at once. They must not crowd out clients, for example
+/// when many leases expire. etcd's value.
 const IN_PROGRESS_MAX: usize = 16;
 
 /// Proposes the commands of the state machine. Outcomes are only logged: the state machine notices
@@ -20,20 +23,58 @@ pub(crate) async fn run(
     requests: Arc<Requests>,
     mut commands: mpsc::UnboundedReceiver<OwnProposal>,
 ) {
+    // Checkpoints have their own queue. Keep-alives wait for their removals, so these must not wait
+    // for revocations. The state machine limits the rate of both.
+    let (checkpoints, queued_checkpoints) = mpsc::unbounded_channel();
+    let (others, queued_others) = mpsc::unbounded_channel();
+    let sort = async move {
+        while let Some(proposal) = commands.recv().await {
+            let queue = if proposal.0.lease_checkpoint.is_some() { &checkpoints } else { &others };
+            queue.send(proposal).expect("a queue is read until its sender is dropped");
+        }
+    };
+    tokio::join!(
+        sort,
+        propose_all(&requests, queued_checkpoints),
+        propose_all(&requests, queued_others)
+    );
+}
+
+/// Proposes the commands of one queue. Checkpoints reach the node in their order, because the
+/// removal of a checkpoint must follow it in the log.
+async fn propose_all(requests: &Arc<Requests>, mut queue: mpsc::UnboundedReceiver<OwnProposal>) {
     let permits = Arc::new(Semaphore::new(IN_PROGRESS_MAX));
-    while let Some((command, by_leader_of)) = commands.recv().await {
-        // The state machine revokes only expired leases.
-        requests.metrics.leases.expired.add(u64::from(command.lease_revoke.is_some()));
-        let (requests, permit) =
-            (Arc::clone(&requests), Arc::clone(&permits).acquire_owned().await);
-        tokio::spawn(async move {
-            let compaction = AutoCompaction::begin(&command, &requests.config.state);
-            let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
-            let outcome = requests.propose(*command, Urgency::Urgent, proposer).await;
-            if let Some(compaction) = compaction {
-                compaction.end(&outcome);
-            }
+    // The first poll of a proposal gives it to the node, except below this level.
+    let may_wait = || requests.latest.peek(|state| state.level) < Level::IMPORTED;
+    while let Some(proposal) = queue.recv().await {
+        let is_ordered = proposal.0.lease_checkpoint.is_some();
+        let permit = Arc::clone(&permits).acquire_owned().await;
+        let proposer = Arc::clone(requests);
+        let mut proposing = Box::pin(async move {
+            propose(&proposer, proposal).await;
             drop(permit);
         });
+        if is_ordered {
+            let could_wait = may_wait();
+            if poll_fn(|context| Poll::Ready(proposing.as_mut().poll(context))).await.is_ready() {
+                continue;
+            }
+            if could_wait || may_wait() {
+                proposing.await;
+                continue;
+            }
+        }
+        tokio::spawn(proposing);
+    }
+}
+
+async fn propose(requests: &Requests, (command, by_leader_of): OwnProposal) {
+    // The state machine revokes only expired leases.
+    requests.metrics.leases.expired.add(u64::from(command.lease_revoke.is_some()));
+    let compaction = AutoCompaction::begin(&command, &requests.config.state);
+    let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
+    let outcome = requests.propose(*command, Urgency::Urgent, proposer).await;
+    if let Some(compaction) = compaction {
+        compaction.end(&outcome);
     }
 }
