@@ -1,11 +1,14 @@
 //! All leases, and their deadlines on the leader.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use units::{LeaseId, Time, planted};
 
+use crate::inherited::{Inherited, TermLengths};
+use crate::schedule::Schedule;
+use crate::under_way::{CHECKPOINTS_MAX, UnderWay};
 use crate::{Record, Refusal, TTL_MAX_S};
 
 /// The number of leases that may expire in one round, as in etcd.
@@ -14,9 +17,6 @@ const EXPIRED_MAX: usize = 500;
 /// The time between two rounds of expiry. At most 1,000 leases expire per second, as in etcd, so
 /// that the revokes leave room for other commands when many leases expire together.
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
-
-/// The number of leases in one checkpoint command, as in etcd. It limits the size of the log entry.
-const CHECKPOINTS_MAX: usize = 1_000;
 
 /// How many deadlines a promotion may set within one second: three quarters of the leases that can
 /// expire in a second. The rest is left to leases that expire at their regular time, as in etcd.
@@ -31,13 +31,14 @@ pub struct Config {
     /// The minimum TTL in seconds; smaller TTLs are raised to it. It is longer than an election, so
     /// that a lease does not expire only because the leader was lost.
     pub ttl_min_s: i64,
-    /// A promotion adds this to every deadline, because clients could not renew leases during the
-    /// election.
+    /// A promotion adds twice this to the TTL of a lease without a checkpoint, because a former
+    /// leader that is cut off can renew the lease for that long.
     pub election_timeout: Duration,
     /// How long to wait before proposing a revoke again if the lease still exists.
     pub retry: Duration,
     /// The interval at which the remaining time of a lease is checkpointed. Leases with less time
-    /// left than this are not checkpointed. `None` disables checkpoints, which is etcd's default.
+    /// left than this are not checkpointed. `None` disables these periodic checkpoints, which is
+    /// etcd's default.
     pub checkpoint_every: Option<Duration>,
 }
 
@@ -46,8 +47,15 @@ pub struct Config {
 pub struct Lessor {
     config: Config,
     leases: BTreeMap<LeaseId, Lease>,
-    /// On the leader, when each lease must be checked next; empty on other members.
+    /// On the leader, when each lease must be checked next; empty on other members. Most leases are
+    /// renewed many times before they expire, so a renewal does not move the entry. Each lease has
+    /// one entry, at or before the time when it must be checked.
     schedule: Schedule,
+    inherited: Inherited,
+    under_way: UnderWay,
+    terms: TermLengths,
+    /// Until this time, a former leader may renew leases.
+    grace_until: Time,
     /// Whether this member is the leader, so that its deadlines count.
     primary: bool,
     /// The earliest time of the next round of expiry.
@@ -61,7 +69,8 @@ pub struct Lessor {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Store the remaining times of these leases, so that the next leader does not start them again
-    /// with the whole TTL.
+    /// with the whole TTL. A time of 0 removes the checkpoint. These commands must enter the log in
+    /// their order, at most once, and only in this term. Any of them may be lost.
     Checkpoint(Vec<(LeaseId, i64)>),
     /// Revoke these leases.
     Expire(Vec<LeaseId>),
@@ -75,8 +84,9 @@ pub enum Renewal {
     Expired,
     /// This member is not the leader. Send the request to the leader.
     NotPrimary,
-    /// The lease has a checkpoint. First propose a checkpoint of 0 for it, then try again.
-    /// Otherwise the next leader would use the old remaining time although the lease was renewed.
+    /// The lease has a checkpoint, or one is on its way to the log. The next leader would use it
+    /// although the lease was renewed. The lessor emits its removal. Try again when that is
+    /// applied.
     NeedsCheckpoint,
     /// The lease was renewed for its whole TTL.
     Renewed {
@@ -102,11 +112,24 @@ struct Lease {
     remaining_s: i64,
     /// Valid only on the leader.
     deadline: Time,
+    /// Valid only on the leader.
+    origin: Origin,
     /// On a leader that checkpoints leases, when to checkpoint this one next. `None` if too little
     /// time is left.
     checkpoint: Option<Time>,
     /// The time of this lease's entry in the schedule, if it has one.
     wake: Option<Time>,
+}
+
+/// How the leader got a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    /// It was granted in this term.
+    Granted,
+    /// It existed at the promotion, and no keep-alive has arrived since.
+    Inherited,
+    /// It existed at the promotion, and a keep-alive has arrived since.
+    Claimed,
 }
 
 /// A lease whose deadline is later than `from` can be renewed until `until`.
@@ -124,6 +147,10 @@ impl Lessor {
             config,
             leases: BTreeMap::new(),
             schedule: Schedule::default(),
+            inherited: Inherited::default(),
+            under_way: UnderWay::default(),
+            terms: TermLengths::default(),
+            grace_until: Time::ZERO,
             primary: false,
             expire_from: Time::ZERO,
             pause: None,
@@ -139,6 +166,7 @@ impl Lessor {
             ttl_s: record.ttl_s.max(self.config.ttl_min_s),
             remaining_s: record.remaining_s,
             deadline: Time::ZERO,
+            origin: Origin::Inherited,
             checkpoint: None,
             wake: None,
         };
@@ -171,6 +199,8 @@ impl Lessor {
         if let Some(wake) = lease.wake {
             self.schedule.remove(wake, id);
         }
+        self.inherited.remove(id);
+        self.under_way.revoked(id, self.leases.len());
         Ok(())
     }
 
@@ -178,27 +208,35 @@ impl Lessor {
     /// persist, or `None` if the lease does not exist, because it may have been revoked in the
     /// meantime.
     pub fn checkpoint(&mut self, now: Time, id: LeaseId, remaining_s: i64) -> Option<Record> {
+        self.under_way.applied(id, remaining_s);
         let lease = self.leases.get_mut(&id)?;
         lease.remaining_s = remaining_s;
         lease.checkpoint = self.config.next_checkpoint(now, lease.left_s());
-        if self.primary {
+        if self.primary && self.config.checkpoint_every.is_some() {
             self.wake(id);
         }
         self.record(id)
     }
 
+    /// This member applies the first entry of a term.
+    pub fn begin_term(&mut self, now: Time) {
+        self.terms.begin(now);
+    }
+
     /// This member has become the leader. The new deadline of each lease is its checkpointed
-    /// remaining time, or its whole TTL without a checkpoint, plus the election timeout.
+    /// remaining time, or its whole TTL plus two election timeouts without a checkpoint.
     pub fn promote(&mut self, now: Time) {
         self.demote();
         self.primary = true;
-        let grace = self.config.election_timeout;
+        self.grace_until = now + self.config.grace();
         let mut deadlines: Vec<(Time, LeaseId)> = self
             .leases
             .iter()
             .map(|(id, lease)| {
                 let left = lease.left_s() / if planted!(LeaseShortened) { 2 } else { 1 };
-                (now + seconds(left) + grace, *id)
+                // No leader can renew a lease while its checkpoint exists.
+                let from = if lease.remaining_s > 0 { now } else { self.grace_until };
+                (from + seconds(left), *id)
             })
             .collect();
         deadlines.sort_unstable();
@@ -208,9 +246,38 @@ impl Lessor {
         for (deadline, id) in deadlines {
             let lease = self.leases.get_mut(&id).expect("the ids were taken from the leases");
             lease.deadline = deadline;
+            lease.origin = Origin::Inherited;
             lease.checkpoint = self.config.next_checkpoint(now, lease.left_s());
             self.wake(id);
         }
+    }
+
+    /// Call this directly after a promotion, if every member removes a checkpoint before it renews
+    /// the lease. Leases that the previous leader may have had no time to expire are then
+    /// checkpointed after 1, 2, 4, 8 … seconds, until a keep-alive arrives for them.
+    pub fn checkpoint_inherited(&mut self, now: Time) {
+        assert!(self.primary, "only the leader checkpoints leases");
+        // The previous leader did not lead during the election, which can take two timeouts.
+        let election = self.config.election_timeout.saturating_mul(2);
+        let led = self.terms.previous().saturating_sub(election);
+        let spare = led.saturating_sub(self.config.grace());
+        let ids = self
+            .leases
+            .iter()
+            .filter(|(_, lease)| lease.remaining_s > 0 || spare < seconds(lease.ttl_s))
+            .map(|(id, _)| *id);
+        self.inherited = Inherited::new(now, ids.collect());
+    }
+
+    /// Ends the checkpoints that [`checkpoint_inherited`](Self::checkpoint_inherited) has started.
+    pub fn forget_inherited(&mut self) {
+        self.inherited = Inherited::default();
+    }
+
+    /// Call this after a promotion if this lessor replaces another one within a term. The commands
+    /// that the other one has emitted can still be applied.
+    pub fn continue_term_of(&mut self, former: &Self) {
+        self.under_way.clone_from(&former.under_way);
     }
 
     /// This member is not the leader any more, so its deadlines do not count.
@@ -218,6 +285,8 @@ impl Lessor {
         self.primary = false;
         self.schedule.clear();
         self.effects.clear();
+        self.forget_inherited();
+        self.under_way = UnderWay::default();
         for lease in self.leases.values_mut() {
             lease.wake = None;
         }
@@ -256,13 +325,25 @@ impl Lessor {
         if lease.deadline <= now && pause.is_none_or(|pause| lease.deadline <= pause.from) {
             return Renewal::Expired;
         }
-        if lease.remaining_s > 0 {
+        if lease.origin == Origin::Inherited {
+            lease.origin = Origin::Claimed;
+            self.inherited.remove(id);
+        }
+        // A former leader may answer a later keep-alive for a lease that it knows.
+        let from = if lease.origin == Origin::Granted { now } else { now.max(self.grace_until) };
+        // The deadline also moves if the answer has to wait, because the keep-alive came in time.
+        lease.deadline = from + seconds(lease.ttl_s);
+        let Lease { ttl_s, remaining_s, deadline, wake, .. } = *lease;
+        // An earlier entry in the schedule stays. `handle_timeout` finds the new deadline there.
+        if wake.is_some_and(|wake| wake > deadline) {
+            self.wake(id);
+        }
+        let is_emitted = self.under_way.has_checkpoint(id) && !planted!(CheckpointAfterRenewal);
+        if remaining_s > 0 || is_emitted {
+            self.under_way.request_removal(now, id);
             return Renewal::NeedsCheckpoint;
         }
-        // The entry in the schedule stays at the earlier time. `handle_timeout` finds the new
-        // deadline when it reaches the entry.
-        lease.deadline = now + seconds(lease.ttl_s);
-        Renewal::Renewed { ttl_s: lease.ttl_s }
+        Renewal::Renewed { ttl_s }
     }
 
     /// The remaining time of a lease, or `None` if it does not exist.
@@ -271,8 +352,12 @@ impl Lessor {
     #[must_use]
     pub fn remaining(&self, now: Time, id: LeaseId) -> Option<Remaining> {
         let lease = self.leases.get(&id)?;
-        let remaining_s =
-            if self.primary { whole_seconds(lease.deadline, now) } else { lease.ttl_s };
+        let remaining_s = match lease.origin {
+            _ if !self.primary => lease.ttl_s,
+            Origin::Granted | Origin::Inherited => whole_seconds(lease.deadline, now),
+            // As in etcd, a renewed lease shows no more than its TTL.
+            Origin::Claimed => whole_seconds(lease.deadline, now).min(lease.ttl_s),
+        };
         Some(Remaining { remaining_s, ttl_s: lease.ttl_s })
     }
 
@@ -302,14 +387,43 @@ impl Lessor {
     /// When [`handle_timeout`](Self::handle_timeout) must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        self.schedule.first().map(|first| first.max(self.expire_from))
+        let scheduled = self.schedule.first().map(|first| first.max(self.expire_from));
+        [scheduled, self.under_way.deadline(), self.inherited.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
-    /// Finds the leases that expire or need a checkpoint by this time.
+    /// Finds the leases that expire by this time, or need a checkpoint or its removal.
     pub fn handle_timeout(&mut self, now: Time) {
-        if !self.primary || now < self.expire_from {
+        if !self.primary {
             return;
         }
+        // Keep-alives wait for a removal, so it is repeated sooner than a revocation.
+        let again = now + self.config.retry.min(self.config.election_timeout);
+        let stored_s = |id: LeaseId| self.leases.get(&id).map(|lease| lease.remaining_s);
+        let removals = self.under_way.due_removals(now, again, stored_s);
+        self.emit_checkpoints(removals);
+        if now >= self.expire_from {
+            self.check_scheduled(now);
+        }
+        let mut checkpoints = Vec::new();
+        for id in self.inherited.due(now) {
+            let remaining_s = self.leases[&id].rounded_up_s(now);
+            if remaining_s > 0 && self.under_way.admit_checkpoint(id) {
+                checkpoints.push((id, remaining_s));
+            }
+        }
+        self.emit_checkpoints(checkpoints);
+    }
+
+    /// The next command to propose.
+    pub fn poll(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    /// Does one round of expiry and of periodic checkpoints.
+    fn check_scheduled(&mut self, now: Time) {
         let mut expired = Vec::new();
         let mut checkpoints = Vec::new();
         while expired.len() < EXPIRED_MAX && checkpoints.len() < CHECKPOINTS_MAX {
@@ -333,23 +447,27 @@ impl Lessor {
             self.expire_from = now + EXPIRE_EVERY;
             self.effects.push_back(Effect::Expire(expired));
         }
+        self.emit_checkpoints(checkpoints);
+    }
+
+    fn emit_checkpoints(&mut self, checkpoints: Vec<(LeaseId, i64)>) {
         if !checkpoints.is_empty() {
             self.effects.push_back(Effect::Checkpoint(checkpoints));
         }
     }
 
-    /// The next command to propose.
-    pub fn poll(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
-    }
-
     fn insert(&mut self, now: Time, id: LeaseId, ttl_s: i64) {
         let deadline = now + seconds(ttl_s);
         let checkpoint = self.config.next_checkpoint(now, ttl_s);
-        let lease = Lease { ttl_s, remaining_s: 0, deadline, checkpoint, wake: None };
+        let origin = Origin::Granted;
+        let lease = Lease { ttl_s, remaining_s: 0, deadline, origin, checkpoint, wake: None };
         self.leases.insert(id, lease);
         if self.primary {
             self.wake(id);
+        }
+        // The checkpoint of a revoked lease with this id would shorten the new one.
+        if self.under_way.has_checkpoint(id) {
+            self.under_way.request_removal(now, id);
         }
     }
 
@@ -362,10 +480,8 @@ impl Lessor {
             return None;
         }
         lease.checkpoint = Some(now + every);
-        let left = lease.deadline.since(now);
-        // The time is rounded up, because the next leader must not let the lease expire early.
-        let remaining_s = whole(left) + i64::from(left.subsec_nanos() > 0);
-        (remaining_s < lease.ttl_s).then_some(remaining_s)
+        let remaining_s = lease.rounded_up_s(now);
+        (remaining_s < lease.ttl_s && self.under_way.admit_checkpoint(id)).then_some(remaining_s)
     }
 
     /// Schedules the next check of the lease, for its checkpoint or its deadline.
@@ -385,6 +501,12 @@ impl Lessor {
 }
 
 impl Config {
+    /// For how long a leader that is cut off can renew leases. It checks its quorum once in each
+    /// election timeout, and the first check can still succeed.
+    fn grace(&self) -> Duration {
+        self.election_timeout.saturating_mul(2)
+    }
+
     /// When to checkpoint a lease with this much time left. A lease with no more than one interval
     /// left is not checkpointed, even if it is renewed for a long time. A new leader prolongs it
     /// only a little, and each renewal after a checkpoint costs a log entry.
@@ -395,7 +517,14 @@ impl Config {
 }
 
 impl Lease {
-    /// The time that the next leader gives the lease, without the election timeout.
+    /// The time to the deadline, for a checkpoint. It is rounded up, because the next leader must
+    /// not let the lease expire early.
+    fn rounded_up_s(&self, now: Time) -> i64 {
+        let left = self.deadline.since(now);
+        whole(left).saturating_add(i64::from(left.subsec_nanos() > 0))
+    }
+
+    /// The time that the next leader gives the lease, without election timeouts.
     fn left_s(&self) -> i64 {
         if self.remaining_s > 0 { self.remaining_s } else { self.ttl_s }
     }
@@ -427,40 +556,4 @@ fn whole_seconds(deadline: Time, now: Time) -> i64 {
     }
     let late = now.since(deadline);
     -whole(late) - i64::from(late.subsec_nanos() > 0)
-}
-
-/// Leases ordered by the time of their next check. Most leases are renewed many times before they
-/// expire, so a renewal does not move the entry. If the lease is not due when its entry is reached,
-/// `handle_timeout` schedules it again. Each lease has at most one entry, at or before the time
-/// when it must be checked.
-#[derive(Debug, Default)]
-pub(crate) struct Schedule {
-    wakes: BTreeSet<(Time, LeaseId)>,
-}
-
-impl Schedule {
-    pub(crate) fn insert(&mut self, at: Time, lease: LeaseId) {
-        self.wakes.insert((at, lease));
-    }
-
-    pub(crate) fn remove(&mut self, at: Time, lease: LeaseId) {
-        self.wakes.remove(&(at, lease));
-    }
-
-    pub(crate) fn clear(&mut self) {
-        self.wakes.clear();
-    }
-
-    pub(crate) fn first(&self) -> Option<Time> {
-        self.wakes.first().map(|(at, _)| *at)
-    }
-
-    /// Removes and returns the next lease whose check is due.
-    pub(crate) fn pop(&mut self, now: Time) -> Option<LeaseId> {
-        let (at, _) = self.wakes.first()?;
-        if *at > now {
-            return None;
-        }
-        self.wakes.pop_first().map(|(_, lease)| lease)
-    }
 }

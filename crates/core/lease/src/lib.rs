@@ -15,10 +15,14 @@
 //!
 //! - A lease does not expire early. It expires only after its time has passed on the leader's own
 //!   clock. That time is the whole TTL after a grant or a renewal. After a promotion it is the
-//!   checkpointed remaining time, or the whole TTL without a checkpoint.
+//!   checkpointed remaining time, or the whole TTL and two election timeouts without a checkpoint.
 //! - The same leader does not renew a lease after its deadline. The only exception is a deadline
 //!   that passed while this member could not renew leases ([`Lessor::paused`]).
 //! - A change of leader never shortens a lease below its last checkpoint.
+//! - A renewal is not answered while the lease has a checkpoint, or can still get one that was
+//!   emitted before (`under_way.rs`).
+//! - A lease without keep-alives ends even if leaders change again and again, as long as they last
+//!   for more than a second (`inherited.rs`).
 //!
 //! # What it does not know
 //!
@@ -33,8 +37,11 @@
 
 extern crate alloc;
 
+mod inherited;
 mod lessor;
 mod record;
+mod schedule;
+mod under_way;
 
 #[cfg(test)]
 mod tests;

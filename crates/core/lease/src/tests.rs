@@ -1,5 +1,7 @@
 //! Each test is named after the rule of etcd's lease behaviour that it checks.
 
+mod failover;
+
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -113,7 +115,7 @@ fn only_the_leader_renews_and_expires() {
     assert_eq!(lessor.renew(at(1), LeaseId(1)), Renewal::NotPrimary);
     assert_eq!(lessor.deadline(), None);
     lessor.promote(at(100_000));
-    assert_eq!(lessor.deadline(), Some(at(106_000)), "whole TTL and an election timeout");
+    assert_eq!(lessor.deadline(), Some(at(107_000)), "whole TTL and two election timeouts");
     lessor.demote();
     assert_eq!(lessor.deadline(), None);
 }
@@ -125,7 +127,7 @@ fn a_new_leader_goes_on_from_the_checkpoint() {
     lessor.promote(at(0));
     assert_eq!(
         lessor.remaining(at(0), LeaseId(1)),
-        Some(Remaining { remaining_s: 41, ttl_s: 100 })
+        Some(Remaining { remaining_s: 40, ttl_s: 100 })
     );
     assert_eq!(lessor.renew(at(1), LeaseId(1)), Renewal::NeedsCheckpoint);
     lessor.checkpoint(at(1), LeaseId(1), 0).unwrap();
@@ -140,13 +142,13 @@ fn a_promotion_lets_no_second_hold_more_than_can_expire_in_it() {
     }
     lessor.promote(at(0));
     let mut expired: Vec<u128> = Vec::new();
-    for (time, effect) in run(&mut lessor, at(17_000)) {
+    for (time, effect) in run(&mut lessor, at(18_000)) {
         let Effect::Expire(ids) = effect else { panic!("nothing is checkpointed here") };
         expired.extend(ids.iter().map(|_| time.0.as_millis()));
     }
     assert_eq!(expired.len(), 3_000);
-    assert!(expired.iter().all(|time| *time >= 11_000));
-    assert!(*expired.last().unwrap() <= 15_000);
+    assert!(expired.iter().all(|time| *time >= 12_000));
+    assert!(*expired.last().unwrap() <= 16_000);
 }
 
 #[test]
@@ -241,10 +243,9 @@ fn a_new_leader_continues_the_checkpoints_of_the_last_one() {
     assert_eq!(checkpoints(&mut lessor, at(300_000)), []);
     lessor.checkpoint(at(300_000), LeaseId(1), 700).unwrap();
     lessor.promote(at(400_000));
-    // The remaining time at the checkpoint, plus the election timeout.
     assert_eq!(
         checkpoints(&mut lessor, at(1_000_000)),
-        [(at(700_000), 1, 401), (at(1_000_000), 1, 101),]
+        [(at(700_000), 1, 400), (at(1_000_000), 1, 100)]
     );
 }
 

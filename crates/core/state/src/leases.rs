@@ -17,7 +17,7 @@ use units::{LeaseId, Time};
 use crate::Command;
 use crate::command::Work;
 use crate::keys::revision;
-use crate::level::Version;
+use crate::level::{Level, Version};
 use crate::machine::Machine;
 use crate::outcome::{Refusal, header};
 use crate::tables::{LEASES, damaged, each, each_lease_key, lease_key};
@@ -127,6 +127,18 @@ impl Machine {
     /// term.
     pub fn promote(&mut self, now: Time) {
         self.lessor.promote(now);
+        if self.all_remove_checkpoints() {
+            self.lessor.checkpoint_inherited(now);
+        }
+    }
+
+    /// Call this instead of [`promote`](Self::promote) if this machine replaces another one of the
+    /// same member. It becomes the leader if the other one is.
+    pub fn continue_term_of(&mut self, now: Time, former: &Self) {
+        if former.is_primary() {
+            self.promote(now);
+            self.lessor.continue_term_of(&former.lessor);
+        }
     }
 
     /// Call this when this member stops being the leader.
@@ -145,8 +157,9 @@ impl Machine {
         self.lessor.paused(from, to);
     }
 
-    /// Renews a lease. If the result is [`NeedsCheckpoint`](Renewal::NeedsCheckpoint), propose
-    /// [`clear_checkpoint`](Self::clear_checkpoint), and renew again once that command is applied.
+    /// Renews a lease. If the result is [`NeedsCheckpoint`](Renewal::NeedsCheckpoint),
+    /// [`handle_timeout`](Self::handle_timeout) returns the removal of the checkpoint. Renew again
+    /// once that command is applied.
     pub fn keep_alive(&mut self, now: Time, id: LeaseId) -> Renewal {
         self.lessor.renew(now, id)
     }
@@ -171,8 +184,11 @@ impl Machine {
     }
 
     /// The commands that this member must propose now for leases: revocations of those that have
-    /// expired, and checkpoints.
+    /// expired, checkpoints, and their removals.
     pub(crate) fn due_for_leases(&mut self, now: Time) -> Vec<Command> {
+        if !self.all_remove_checkpoints() {
+            self.lessor.forget_inherited();
+        }
         self.lessor.handle_timeout(now);
         let mut commands = Vec::new();
         while let Some(effect) = self.lessor.poll() {
@@ -182,6 +198,12 @@ impl Machine {
             }
         }
         commands
+    }
+
+    /// Whether every possible leader removes a checkpoint before it renews the lease. etcd does
+    /// that only with a feature gate, and it can be a member below this level.
+    fn all_remove_checkpoints(&self) -> bool {
+        self.published().level >= Level::MIGRATION
     }
 }
 

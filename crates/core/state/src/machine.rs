@@ -370,6 +370,7 @@ impl Machine {
 
     /// Handles the deadlines that have passed. Returns the commands to propose: revocations of
     /// expired leases, checkpoints, and an automatic compaction. Only the leader has any.
+    /// Checkpoints must enter the log in their order, and only in this member's current term.
     pub fn handle_timeout(&mut self, now: Time) -> Vec<Command> {
         let mut commands = self.due_for_leases(now);
         commands.extend(self.due_compaction(now));
@@ -450,6 +451,9 @@ impl<'a> Work<'a> {
             self.group.prefetch(commands.iter().flatten().filter_map(main_key));
             for (entry, command) in entries.iter().zip(&commands) {
                 assert_eq!(entry.index, self.position.index.next(), "entries must be without gaps");
+                if entry.term != self.position.term {
+                    self.lessor.begin_term(self.now);
+                }
                 self.position = Position { term: entry.term, index: entry.index };
                 let end = self.entry(entry, command, is_awaited)?;
                 if entry.kind != EntryKind::Normal {

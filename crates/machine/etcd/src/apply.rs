@@ -33,9 +33,9 @@ pub struct EtcdMachine<S> {
     hub: Hub,
     /// The latest term in which this member was the leader.
     term: Term,
-    /// Keep-alives for leases that had already expired. They are answered once the lease is revoked
-    /// or this member stops being the leader.
-    too_late: Vec<(Ticket, LeaseId)>,
+    /// Keep-alives that wait for the revocation of an expired lease, or for the removal of a
+    /// checkpoint. They are answered once that is applied or this member stops being the leader.
+    held: Vec<(Ticket, LeaseId)>,
     /// The limit for one step of a compaction.
     compaction_budget: Budget,
     /// `None` if all steps have that limit.
@@ -73,7 +73,7 @@ impl<S> EtcdMachine<S> {
             machine,
             hub,
             term: Term(0),
-            too_late: Vec::new(),
+            held: Vec::new(),
             compaction_budget,
             compaction_growth: None,
             compaction_pace: Pace::new(),
@@ -185,10 +185,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
                 self.awaited = Some(index);
                 self.report_state(context);
             }
-            Request::KeepAlive { ticket, id } => match self.machine.keep_alive(now, id) {
-                Renewal::Expired => self.too_late.push((ticket, id)),
-                renewal => answer(ticket, Answer::Renewal(renewal))?,
-            },
+            Request::KeepAlive { ticket, id } => self.renew(context, now, ticket, id)?,
             Request::Leases { ticket } => answer(ticket, Answer::Leases(self.machine.leases()))?,
             Request::Replace(id) => {
                 let result = self.replace(context)?.map(|()| Output::Done);
@@ -208,7 +205,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
                 self.tell_watchers(context)?;
             }
             Request::Watchers { ticket } => answer(ticket, Answer::Watchers(self.hub.counts()))?,
-            Request::Withdraw { ticket } => self.too_late.retain(|(waiting, _)| *waiting != ticket),
+            Request::Withdraw { ticket } => self.held.retain(|(waiting, _)| *waiting != ticket),
         }
         Ok(())
     }
@@ -357,9 +354,7 @@ impl<S> EtcdMachine<S> {
             Ok(machine) => machine,
             Err(error) => return Ok(Err(error)),
         };
-        if self.machine.is_primary() {
-            machine.promote(context.time());
-        }
+        machine.continue_term_of(context.time(), &self.machine);
         let published = Arc::clone(machine.published());
         self.machine = machine;
         self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());
@@ -405,18 +400,28 @@ impl<S> EtcdMachine<S> {
         reads.into_iter().try_for_each(|read| context.carry_out(Effect::ReadChanges(read)))
     }
 
-    /// Tries late keep-alives again, because the lease may be revoked by now or this member may not
+    /// Answers a keep-alive, or holds it until a command about its lease is applied.
+    fn renew(
+        &mut self,
+        context: &dyn Context<S>,
+        now: Time,
+        ticket: Ticket,
+        id: LeaseId,
+    ) -> Result<(), S> {
+        let renewal = self.machine.keep_alive(now, id);
+        if matches!(renewal, Renewal::Expired | Renewal::NeedsCheckpoint) {
+            self.held.push((ticket, id));
+            return Ok(());
+        }
+        context.carry_out(Effect::Answer { ticket, answer: Answer::Renewal(renewal) })
+    }
+
+    /// Tries held keep-alives again, because their commands may be applied or this member may not
     /// be the leader any more.
     fn renew_again(&mut self, context: &dyn Context<S>) -> Result<(), S> {
         let now = context.time();
-        for (ticket, id) in mem::take(&mut self.too_late) {
-            match self.machine.keep_alive(now, id) {
-                Renewal::Expired => self.too_late.push((ticket, id)),
-                renewal => {
-                    let answer = Answer::Renewal(renewal);
-                    context.carry_out(Effect::Answer { ticket, answer })?;
-                }
-            }
+        for (ticket, id) in mem::take(&mut self.held) {
+            self.renew(context, now, ticket, id)?;
         }
         Ok(())
     }

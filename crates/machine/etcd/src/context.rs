@@ -109,7 +109,7 @@ pub enum Effect<'a> {
     },
     /// Ask the engine to merge its files soon, because many records were deleted.
     MergeSoon,
-    /// Propose the command.
+    /// Propose the command. Checkpoints of leases must reach the node in their order.
     Propose {
         /// The command.
         command: Box<Command>,

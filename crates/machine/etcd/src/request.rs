@@ -57,7 +57,8 @@ pub enum Answer {
     /// The remaining time of a lease. The outer `None` means that this member is not the leader,
     /// the inner `None` that the lease does not exist.
     Remaining(Option<Option<Remaining>>),
-    /// The result of a keep-alive.
+    /// The result of a keep-alive. It is never `Expired` or `NeedsCheckpoint`, because the state
+    /// machine holds such keep-alives until it can answer them.
     Renewal(Renewal),
     /// The numbers of watch streams and watchers.
     Watchers(watch::WatcherCounts),

@@ -1,4 +1,4 @@
-//! Runs the suite of the contract on etcd's state machine.
+//! Runs the suite of the contract on etcd's state machine, and tests what the suite does not know.
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
@@ -8,13 +8,16 @@ use backend::{Backend, MemBackend, MemDisk, Records};
 use bytes::Bytes;
 use machine::suite::{self, Subject};
 use machine::{Marker, StateMachine};
-use machine_etcd::{Context, Effect, EtcdMachine};
+use machine_etcd::{Answer, Context, Effect, EtcdMachine, Request};
 use mvcc::Budget;
+use node::Ticket;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
-use state::{Command, Halt, LeaseConfig, Level, Machine, Member, Published, Version};
-use units::{Entry, EntryKind, Index, NodeId, Term, Time};
+use state::{
+    Command, CommonVersion, Halt, LeaseConfig, Level, Machine, Member, Published, Renewal, Version,
+};
+use units::{Entry, EntryKind, Index, LeaseId, NodeId, Term, Time};
 use upkeep::{Digest, TaskError};
 use watch::Hub;
 
@@ -47,6 +50,9 @@ struct InMemory {
     answers: RefCell<Vec<(u64, Bytes)>>,
     durable: Cell<Index>,
     taken: RefCell<Vec<(NodeId, Weak<Published>)>>,
+    now: Cell<Time>,
+    proposed: RefCell<Vec<Command>>,
+    renewals: RefCell<Vec<Renewal>>,
 }
 
 impl InMemory {
@@ -57,7 +63,7 @@ impl InMemory {
 
 impl Context<Halt> for InMemory {
     fn time(&self) -> Time {
-        Time::ZERO
+        self.now.get()
     }
 
     fn carry_out(&self, effect: Effect<'_>) -> Result<(), Halt> {
@@ -66,6 +72,12 @@ impl Context<Halt> for InMemory {
                 let outcome = Bytes::from(format!("{:?}", completion.result));
                 self.answers.borrow_mut().push((completion.request, outcome));
             }
+        }
+        if let Effect::Propose { command, .. } = &effect {
+            self.proposed.borrow_mut().push(Command::clone(command));
+        }
+        if let Effect::Answer { answer: Answer::Renewal(renewal), .. } = &effect {
+            self.renewals.borrow_mut().push(*renewal);
         }
         if let Effect::Publish(published) = effect {
             self.published.replace(Some(Arc::clone(published)));
@@ -210,4 +222,47 @@ fn only_the_snapshot_of_an_open_state_keeps_that_state_for_the_context() {
     assert_eq!((to, state.upgrade().unwrap().open_version()), (NodeId(2), Some(version)));
     drop(records);
     assert!(state.upgrade().is_none());
+}
+
+fn apply(member: &InMemory, machine: &mut EtcdMachine<Halt>, command: &Command) {
+    let (index, data) = (machine.applied().next(), state::encode(command));
+    let entry = Entry { kind: EntryKind::Normal, term: Term(2), index, data };
+    let group = machine.apply(member.context(), &[entry], &mut Vec::new()).expect("no faults");
+    machine.publish(member.context(), group).expect("no faults");
+}
+
+/// A new leader that has proposed a checkpoint, and has then received a keep-alive for that lease.
+fn with_held_keep_alive() -> (InMemory, EtcdMachine<Halt>) {
+    let mut member = InMemory::create();
+    let mut machine = member.open();
+    let version = Version { major: 3, minor: 7, patch: 0 };
+    apply(&member, &mut machine, &CommonVersion { version, level: Level::NEWEST }.command());
+    let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
+    apply(&member, &mut machine, &Command { lease_grant, ..Command::default() });
+    machine.set_leading(member.context(), Some(Term(2))).expect("no faults");
+    member.now.set(Time(Duration::from_secs(1)));
+    machine.handle_timeout(member.context()).expect("no faults");
+    let request = Request::KeepAlive { ticket: Ticket(1), id: LeaseId(7) };
+    machine.handle(member.context(), request).expect("no faults");
+    machine.handle_timeout(member.context()).expect("no faults");
+    (member, machine)
+}
+
+#[test]
+fn a_keep_alive_is_answered_when_the_checkpoint_before_it_is_removed() {
+    let (member, mut machine) = with_held_keep_alive();
+    let proposed = member.proposed.take();
+    assert_eq!(proposed[1..], [Machine::clear_checkpoint(LeaseId(7))]);
+    for command in &proposed {
+        assert!(member.renewals.borrow().is_empty());
+        apply(&member, &mut machine, command);
+    }
+    assert_eq!(member.renewals.take(), [Renewal::Renewed { ttl_s: 60 }]);
+}
+
+#[test]
+fn a_held_keep_alive_is_refused_when_the_leadership_ends() {
+    let (member, mut machine) = with_held_keep_alive();
+    machine.set_leading(member.context(), None).unwrap();
+    assert_eq!(member.renewals.take(), [Renewal::NotPrimary]);
 }

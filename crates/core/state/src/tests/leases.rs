@@ -10,10 +10,10 @@ use proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest, PutRequest,
 };
 use proto::membershippb::ClusterVersionSetRequest;
-use units::{LeaseId, Time};
+use units::{Entry, EntryKind, LeaseId, Term, Time};
 
 use super::world::{CONFIG, World, all, delete, op, put};
-use crate::{Command, Config, Refusal};
+use crate::{Command, Config, Level, Refusal};
 
 fn at(seconds: u64) -> Time {
     Time::ZERO + Duration::from_secs(seconds)
@@ -127,29 +127,29 @@ fn an_expired_lease_stays_until_its_revocation_is_applied() {
 }
 
 #[test]
-fn a_new_leader_gives_leases_their_ttl_plus_an_election_timeout() {
+fn a_new_leader_gives_leases_their_ttl_plus_two_election_timeouts() {
     let mut world = World::new();
     world.grant(1, 20).expect("it is new");
     world.machine.promote(at(100));
     let left = |world: &World, now| {
         world.machine.time_to_live(now, LeaseId(1)).map(|left| (left.remaining_s, left.ttl_s))
     };
-    assert_eq!(left(&world, at(100)), Some((21, 20)));
-    assert_eq!(left(&world, at(110)), Some((11, 20)));
+    assert_eq!(left(&world, at(100)), Some((22, 20)));
+    assert_eq!(left(&world, at(110)), Some((12, 20)));
     world.machine.demote();
     assert_eq!(world.machine.keep_alive(at(110), LeaseId(1)), Renewal::NotPrimary);
     world.machine.promote(at(110));
-    assert_eq!(left(&world, at(110)), Some((21, 20)));
+    assert_eq!(left(&world, at(110)), Some((22, 20)));
     let mut world = world.restart(usize::MAX);
     world.machine.promote(at(3));
-    assert_eq!(left(&world, at(3)), Some((21, 20)));
+    assert_eq!(left(&world, at(3)), Some((22, 20)));
     assert_eq!(world.machine.time_to_live(at(3), LeaseId(2)), None);
 }
 
 #[test]
 fn checkpoints_are_stored_where_all_members_store_them() {
     for (version, store_checkpoints, remaining) in
-        [("3.5.0", false, 61), ("3.5.0", true, 31), ("3.6.0", false, 31), ("3.7.0", false, 31)]
+        [("3.5.0", false, 62), ("3.5.0", true, 30), ("3.6.0", false, 30), ("3.7.0", false, 30)]
     {
         let mut world = World::with(Config { store_checkpoints, ..CONFIG });
         let cluster_version_set = Some(ClusterVersionSetRequest { ver: version.into() });
@@ -161,7 +161,7 @@ fn checkpoints_are_stored_where_all_members_store_them() {
         let left = |world: &World| {
             world.machine.time_to_live(at(0), LeaseId(1)).expect("it is there").remaining_s
         };
-        assert_eq!(left(&world), 31);
+        assert_eq!(left(&world), 30);
         let mut world = world.restart(usize::MAX);
         world.machine.promote(at(0));
         assert_eq!(left(&world), remaining, "{version} {store_checkpoints}");
@@ -178,4 +178,42 @@ fn a_renewal_first_clears_the_checkpoint() {
     assert_eq!(renew(&mut world), Renewal::NeedsCheckpoint);
     world.run(crate::Machine::clear_checkpoint(LeaseId(1))).expect("it is noted");
     assert_eq!(renew(&mut world), Renewal::Renewed { ttl_s: 60 });
+}
+
+/// Applies the first entry of a term.
+fn begin_term(world: &mut World, term: u64, now: Time) {
+    let entry = Entry { term: Term(term), ..world.entry(EntryKind::Normal, Vec::new()) };
+    world.machine.apply(now, &[entry]).expect("no faults");
+}
+
+#[test]
+fn inherited_leases_are_checkpointed_after_a_short_term_unless_etcd_may_be_a_member() {
+    for (level, elected_s, expected) in [
+        (Level::MIGRATION, 5, vec![checkpoint(1, 11)]),
+        (Level::MIGRATION, 60, vec![]),
+        (Level::V2, 5, vec![]),
+    ] {
+        let mut world = World::new();
+        world.raise(level);
+        world.grant(1, 10).expect("it is new");
+        begin_term(&mut world, 2, at(elected_s));
+        world.machine.promote(at(elected_s));
+        assert_eq!(world.machine.handle_timeout(at(elected_s + 1)), expected, "{level}");
+    }
+}
+
+#[test]
+fn a_dead_lease_ends_although_the_leader_restarts_again_and_again() {
+    let mut world = World::new();
+    world.raise(Level::MIGRATION);
+    world.grant(1, 5).expect("it is new");
+    for _ in 0..7 {
+        assert_eq!(world.machine.leases(), [LeaseId(1)]);
+        world = world.restart(usize::MAX);
+        world.machine.promote(at(0));
+        for command in world.machine.handle_timeout(at(1)) {
+            world.run(command).expect("the lease exists");
+        }
+    }
+    assert!(world.machine.leases().is_empty());
 }

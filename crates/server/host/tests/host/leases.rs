@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use host::{Cause, Error, Handle, Inline, Keys};
 use node::LAG_MAX;
-use state::{Command, Outcome, Published, Refusal, TABLES};
+use state::{Command, Level, Outcome, Published, Refusal, TABLES};
 use tokio::task::JoinSet;
 use units::{LeaseId, NodeId};
 
@@ -80,13 +80,14 @@ async fn any_member_renews_a_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_gives_leases_their_ttl_plus_an_election_timeout() {
+async fn a_new_leader_gives_leases_their_ttl_plus_two_election_timeouts() {
     let mut world = World::with(3, |config| config.state.lease.election_timeout = NEVER);
     let leader = world.leader().await;
     grant_with_key(&world, leader, TTL_S).await;
     assert!(remaining_s(&world).await <= TTL_S);
     world.kill(leader);
-    assert!(remaining_s(&world).await > TTL_S);
+    let timeout_s = i64::try_from(NEVER.as_secs()).expect("it is a few hours");
+    assert!(remaining_s(&world).await > TTL_S + timeout_s);
 }
 
 /// The remaining time of the lease, from the leader.
@@ -129,6 +130,28 @@ async fn a_new_leader_goes_on_where_leases_were_checkpointed() {
     // A renewal restores the whole TTL.
     let leader = world.member(world.leader().await);
     assert_eq!(in_time(|| leader.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_checkpoints_an_inherited_lease_until_a_keep_alive_arrives() {
+    let (mut world, leader) = World::with_leader(3).await;
+    until(world.member(leader), "the level", |seen| seen.level == Level::NEWEST).await;
+    grant_with_key(&world, leader, TTL_S).await;
+    let granted = stored(&world.member(leader).published());
+    world.kill(leader);
+    let member = world.member(world.leader().await);
+    let is_checkpointed = |seen: &Published| stored(seen).is_some() && stored(seen) != granted;
+    until(member, "a checkpoint", is_checkpointed).await;
+    // A further election can bring a further checkpoint.
+    within("a renewed lease without a checkpoint", async {
+        loop {
+            assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+            if stored(&member.published()) == granted {
+                break;
+            }
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

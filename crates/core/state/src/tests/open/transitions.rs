@@ -47,6 +47,19 @@ fn both_commands_are_lists_of_alarms_without_a_mark() {
 }
 
 #[test]
+fn opening_a_cluster_ends_the_checkpoints_of_inherited_leases() {
+    let mut world = closed();
+    world.grant(1, 60).unwrap();
+    world.machine.promote(world.now);
+    let first = world.machine.deadline().unwrap();
+    assert_eq!(world.machine.handle_timeout(first).len(), 1);
+    let second = world.machine.deadline().unwrap();
+    let command = reopen(&world.published().members, Version::etcd(5));
+    assert_eq!(world.run(command), Ok(Outcome::Done));
+    assert!(world.machine.handle_timeout(second).is_empty());
+}
+
+#[test]
 fn a_cluster_is_opened_and_closed_across_crashes() {
     for survivors in [0, 1, usize::MAX] {
         let (mut world, version) = (closed(), Version::etcd(5));

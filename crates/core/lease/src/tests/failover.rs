@@ -1,0 +1,222 @@
+//! Leases while leaders change, and the order of checkpoints and renewals.
+
+use alloc::vec::Vec;
+
+use units::{LeaseId, Time};
+
+use super::{CHECKPOINTING, CONFIG, at, checkpoints, leader, run};
+use crate::{Effect, Lessor, Record, Renewal};
+
+const ID: LeaseId = LeaseId(1);
+
+/// Lets the lessor win an election.
+fn elect(lessor: &mut Lessor, now: Time) {
+    lessor.begin_term(now);
+    lessor.promote(now);
+    lessor.checkpoint_inherited(now);
+}
+
+/// A member that starts with one lease.
+fn started(ttl_s: i64, remaining_s: i64) -> Lessor {
+    let mut lessor = Lessor::new(CONFIG);
+    lessor.restore(Record { id: ID, ttl_s, remaining_s });
+    lessor
+}
+
+/// A leader that has emitted a checkpoint at 1 s, for a lease of 10 s.
+fn with_emitted_checkpoint() -> Lessor {
+    let mut lessor = started(10, 0);
+    elect(&mut lessor, at(0));
+    assert_eq!(run(&mut lessor, at(1_000)), [emitted(1_000, 11)]);
+    lessor
+}
+
+fn emitted(millis: u64, remaining_s: i64) -> (Time, Effect) {
+    (at(millis), Effect::Checkpoint([(ID, remaining_s)].to_vec()))
+}
+
+/// Lets time pass, and applies checkpoints at once. Returns when the lease expires, if it does.
+fn lead(lessor: &mut Lessor, until: Time) -> Option<Time> {
+    while let Some(now) = lessor.deadline().filter(|deadline| *deadline <= until) {
+        lessor.handle_timeout(now);
+        while let Some(effect) = lessor.poll() {
+            let Effect::Checkpoint(left) = effect else { return Some(now) };
+            for (id, remaining_s) in left {
+                lessor.checkpoint(now, id, remaining_s).unwrap();
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn a_dead_lease_ends_although_leaders_change_every_one_and_a_half_seconds() {
+    for restarts in [false, true] {
+        let mut lessor = started(10, 0);
+        let end = (0..100).find_map(|term| {
+            if restarts {
+                lessor = started(10, lessor.record(ID).unwrap().remaining_s);
+            }
+            elect(&mut lessor, at(term * 1_500));
+            lead(&mut lessor, at(term * 1_500 + 1_499))
+        });
+        // Each term uses up one of twelve seconds.
+        assert_eq!(end, Some(at(11 * 1_500 + 1_000)));
+    }
+}
+
+#[test]
+fn a_dead_lease_ends_although_slow_elections_make_terms_look_long() {
+    let mut lessor = started(2, 0);
+    lessor.begin_term(at(0));
+    let end = (1..100).find_map(|term| {
+        elect(&mut lessor, at(term * 5_000));
+        lead(&mut lessor, at(term * 5_000 + 3_500))
+    });
+    assert_eq!(end, Some(at(12_000)));
+}
+
+#[test]
+fn a_live_lease_outlasts_any_number_of_leaders() {
+    let mut lessor = started(5, 0);
+    for term in 0..100 {
+        let began = term * 1_500;
+        elect(&mut lessor, at(began));
+        assert_eq!(lead(&mut lessor, at(began + 1_200)), None);
+        if term % 3 == 2 {
+            assert_eq!(lessor.renew(at(began + 1_200), ID), Renewal::NeedsCheckpoint);
+            assert_eq!(lead(&mut lessor, at(began + 1_200)), None);
+            assert_eq!(lessor.renew(at(began + 1_200), ID), Renewal::Renewed { ttl_s: 5 });
+        }
+        assert_eq!(lead(&mut lessor, at(began + 1_499)), None);
+    }
+}
+
+#[test]
+fn the_time_between_checkpoints_doubles() {
+    let mut lessor = started(20, 0);
+    elect(&mut lessor, at(0));
+    let expected = [1, 2, 4, 8, 16].map(|s: u8| (at(u64::from(s) * 1_000), 1, 22 - i64::from(s)));
+    assert_eq!(checkpoints(&mut lessor, at(21_999)), expected);
+}
+
+#[test]
+fn one_failover_after_a_long_term_writes_nothing() {
+    let mut lessor = started(10, 0);
+    lessor.begin_term(at(0));
+    elect(&mut lessor, at(14_000));
+    assert_eq!(run(&mut lessor, at(26_000)), [(at(26_000), Effect::Expire([ID].to_vec()))]);
+}
+
+#[test]
+fn a_lease_with_a_checkpoint_is_checkpointed_after_a_long_term_too() {
+    let mut lessor = started(10, 6);
+    lessor.begin_term(at(0));
+    elect(&mut lessor, at(60_000));
+    assert_eq!(run(&mut lessor, at(61_000)), [emitted(61_000, 5)]);
+}
+
+#[test]
+fn a_renewed_lease_gets_no_checkpoint_and_outlasts_renewals_of_the_former_leader() {
+    let mut lessor = started(10, 0);
+    elect(&mut lessor, at(0));
+    assert_eq!(lessor.renew(at(100), ID), Renewal::Renewed { ttl_s: 10 });
+    assert_eq!(lessor.remaining(at(100), ID).unwrap().remaining_s, 10);
+    assert_eq!(run(&mut lessor, at(12_000)), [(at(12_000), Effect::Expire([ID].to_vec()))]);
+}
+
+#[test]
+fn a_renewal_waits_for_the_removal_of_an_emitted_checkpoint() {
+    let mut lessor = with_emitted_checkpoint();
+    assert_eq!(lessor.renew(at(1_001), ID), Renewal::NeedsCheckpoint);
+    assert_eq!(lessor.renew(at(1_002), ID), Renewal::NeedsCheckpoint);
+    assert_eq!(run(&mut lessor, at(1_100)), [emitted(1_001, 0)]);
+    lessor.checkpoint(at(1_100), ID, 11).unwrap();
+    assert_eq!(lessor.renew(at(1_100), ID), Renewal::NeedsCheckpoint);
+    lessor.checkpoint(at(1_200), ID, 0).unwrap();
+    assert_eq!(lessor.renew(at(1_200), ID), Renewal::Renewed { ttl_s: 10 });
+    assert_eq!(run(&mut lessor, at(11_999)), []);
+}
+
+#[test]
+fn lost_commands_do_not_block_renewals() {
+    let mut lessor = with_emitted_checkpoint();
+    assert_eq!(lessor.renew(at(1_500), ID), Renewal::NeedsCheckpoint);
+    assert_eq!(run(&mut lessor, at(2_500)), [emitted(1_500, 0), emitted(2_500, 0)]);
+    lessor.checkpoint(at(2_600), ID, 0).unwrap();
+    assert_eq!(lessor.renew(at(2_600), ID), Renewal::Renewed { ttl_s: 10 });
+}
+
+#[test]
+fn a_lease_does_not_expire_while_a_timely_keep_alive_waits() {
+    let mut lessor = started(10, 1);
+    elect(&mut lessor, at(0));
+    assert_eq!(lessor.renew(at(999), ID), Renewal::NeedsCheckpoint);
+    assert_eq!(run(&mut lessor, at(1_500)), [emitted(999, 0)]);
+    lessor.checkpoint(at(1_500), ID, 0).unwrap();
+    assert_eq!(lessor.renew(at(1_500), ID), Renewal::Renewed { ttl_s: 10 });
+}
+
+#[test]
+fn no_checkpoint_is_emitted_while_a_removal_may_be_under_way() {
+    let mut lessor = leader(CHECKPOINTING, &[1_000]);
+    assert_eq!(checkpoints(&mut lessor, at(300_000)), [(at(300_000), 1, 700)]);
+    assert_eq!(lessor.renew(at(301_000), ID), Renewal::NeedsCheckpoint);
+    assert_eq!(run(&mut lessor, at(302_000)), [emitted(301_000, 0), emitted(302_000, 0)]);
+    lessor.checkpoint(at(302_000), ID, 0).unwrap();
+    assert_eq!(run(&mut lessor, at(700_000)), []);
+    lessor.checkpoint(at(700_000), ID, 0).unwrap();
+    assert_eq!(run(&mut lessor, at(1_000_000)), [emitted(1_000_000, 301)]);
+}
+
+#[test]
+fn the_checkpoint_of_a_revoked_lease_is_removed_from_a_new_one_with_its_id() {
+    let mut lessor = with_emitted_checkpoint();
+    lessor.revoke(ID).unwrap();
+    lessor.grant(at(1_001), ID, 60).unwrap();
+    assert_eq!(run(&mut lessor, at(1_001)), [emitted(1_001, 0)]);
+    assert_eq!(lessor.renew(at(1_002), ID), Renewal::NeedsCheckpoint);
+}
+
+#[test]
+fn an_emitted_checkpoint_counts_for_a_new_lessor_but_not_in_a_new_term() {
+    let mut former = with_emitted_checkpoint();
+    let mut lessor = started(10, 0);
+    elect(&mut lessor, at(1_001));
+    lessor.continue_term_of(&former);
+    assert_eq!(lessor.renew(at(1_002), ID), Renewal::NeedsCheckpoint);
+    elect(&mut former, at(1_001));
+    assert_eq!(former.renew(at(1_002), ID), Renewal::Renewed { ttl_s: 10 });
+}
+
+#[test]
+fn many_checkpoints_and_removals_share_commands_and_delay_no_expiry() {
+    let mut lessor = Lessor::new(CONFIG);
+    for id in 1..=100_000 {
+        let remaining_s = if id % 1_000 == 0 { 1 } else { 0 };
+        lessor.restore(Record { id: LeaseId(id), ttl_s: 600, remaining_s });
+    }
+    elect(&mut lessor, at(0));
+    let (mut expired, mut checkpointed) = (0, 0);
+    for (_, effect) in run(&mut lessor, at(1_000)) {
+        match effect {
+            Effect::Checkpoint(left) => {
+                assert!(left.len() <= 1_000);
+                checkpointed += left.len();
+            }
+            Effect::Expire(ids) => expired += ids.len(),
+        }
+    }
+    assert_eq!((expired, checkpointed), (100, 99_900));
+    for id in (1..=1_500).filter(|id| *id != 1_000) {
+        assert_eq!(lessor.renew(at(1_100), LeaseId(id)), Renewal::NeedsCheckpoint);
+    }
+    let removals: Vec<usize> = run(&mut lessor, at(1_100))
+        .into_iter()
+        .map(|(_, effect)| match effect {
+            Effect::Checkpoint(left) => left.len(),
+            Effect::Expire(_) => panic!("nothing expires here"),
+        })
+        .collect();
+    assert_eq!(removals, [1_000, 499]);
+}

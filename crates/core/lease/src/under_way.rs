@@ -1,0 +1,132 @@
+//! The checkpoints and removals of checkpoints that the leader has emitted, but not applied.
+//!
+//! A renewal is safe only if no checkpoint of the lease can be committed after it, because the next
+//! leader would use that checkpoint. The commands enter the log in the order in which they are
+//! emitted, but each may be lost. No checkpoint is emitted while a removal may be under way. So
+//! when a removal is applied, every checkpoint of that lease is applied or lost.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use units::{LeaseId, Time};
+
+use crate::schedule::Schedule;
+
+/// The number of leases in one checkpoint command, as in etcd. It limits the size of the log entry.
+pub(crate) const CHECKPOINTS_MAX: usize = 1_000;
+
+/// The time between two commands with removals, unless the first is full. Many keep-alives then
+/// share a log entry, and none waits much longer than for a commit.
+const REMOVE_EVERY: Duration = Duration::from_millis(10);
+
+/// How many revoked leases are remembered. Each is forgotten when its commands are applied, so only
+/// lost commands add up to this number. It takes a few MiB.
+const REVOKED_MAX: usize = 65_536;
+
+/// The commands under way for each lease. They outlast a revocation, because a client can be
+/// granted the same id again before they are applied.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UnderWay {
+    leases: BTreeMap<LeaseId, Commands>,
+    /// When to emit each removal, for the first time or again.
+    removals: Schedule,
+    /// The earliest time of the next command with removals.
+    remove_from: Time,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Commands {
+    checkpoints: u32,
+    /// A lost removal stays counted, so the lease gets no further checkpoint in this term.
+    removals: u32,
+    /// The time of this lease's entry in the schedule of removals, if it has one.
+    remove_at: Option<Time>,
+}
+
+impl UnderWay {
+    /// Whether a checkpoint of the lease may still be applied.
+    pub(crate) fn has_checkpoint(&self, id: LeaseId) -> bool {
+        self.leases.get(&id).is_some_and(|commands| commands.checkpoints > 0)
+    }
+
+    /// Counts a checkpoint, and returns whether it may be emitted.
+    pub(crate) fn admit_checkpoint(&mut self, id: LeaseId) -> bool {
+        let commands = self.leases.entry(id).or_default();
+        let is_admitted = commands.removals == 0 && commands.remove_at.is_none();
+        commands.checkpoints = commands.checkpoints.saturating_add(u32::from(is_admitted));
+        is_admitted
+    }
+
+    /// Schedules the removal of the lease's checkpoint, unless it is scheduled.
+    pub(crate) fn request_removal(&mut self, now: Time, id: LeaseId) {
+        let commands = self.leases.entry(id).or_default();
+        if commands.remove_at.is_none() {
+            commands.remove_at = Some(now);
+            self.removals.insert(now, id);
+        }
+    }
+
+    /// A checkpoint of the lease was applied, or a removal if `remaining_s` is not positive.
+    pub(crate) fn applied(&mut self, id: LeaseId, remaining_s: i64) {
+        let Some(commands) = self.leases.get_mut(&id) else { return };
+        if remaining_s > 0 {
+            commands.checkpoints = commands.checkpoints.saturating_sub(1);
+        } else if commands.removals > 0 {
+            commands.removals -= 1;
+            commands.checkpoints = 0;
+            if let Some(at) = commands.remove_at.take() {
+                self.removals.remove(at, id);
+            }
+        }
+        self.forget_if_done(id);
+    }
+
+    /// The lease was revoked, and this many others exist.
+    pub(crate) fn revoked(&mut self, id: LeaseId, existing: usize) {
+        if self.leases.len() > existing + REVOKED_MAX
+            && let Some(Commands { remove_at: Some(at), .. }) = self.leases.remove(&id)
+        {
+            self.removals.remove(at, id);
+        }
+    }
+
+    /// When the next removal is due.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.removals.first().map(|first| first.max(self.remove_from))
+    }
+
+    /// The removals for one command. They are due again at `again`, unless they are applied.
+    /// `stored_s` returns the checkpoint of a lease that exists.
+    pub(crate) fn due_removals(
+        &mut self,
+        now: Time,
+        again: Time,
+        stored_s: impl Fn(LeaseId) -> Option<i64>,
+    ) -> Vec<(LeaseId, i64)> {
+        let mut due = Vec::new();
+        while now >= self.remove_from && due.len() < CHECKPOINTS_MAX {
+            let Some(id) = self.removals.pop(now) else { break };
+            let commands = self.leases.get_mut(&id).expect("a scheduled removal is remembered");
+            if stored_s(id).is_some_and(|stored_s| stored_s > 0 || commands.checkpoints > 0) {
+                commands.removals = commands.removals.saturating_add(1);
+                commands.remove_at = Some(again);
+                self.removals.insert(again, id);
+                due.push((id, 0));
+            } else {
+                commands.remove_at = None;
+                self.forget_if_done(id);
+            }
+        }
+        if (1..CHECKPOINTS_MAX).contains(&due.len()) {
+            self.remove_from = now + REMOVE_EVERY;
+        }
+        due
+    }
+
+    fn forget_if_done(&mut self, id: LeaseId) {
+        if self.leases.get(&id) == Some(&Commands::default()) {
+            self.leases.remove(&id);
+        }
+    }
+}
