@@ -116,6 +116,15 @@ impl Network {
         self.lock().members.remove(&id);
     }
 
+    /// Reports to the member `to` that `peer` is [down](Sink::peer_down), whether that is true or
+    /// not. The report can overtake frames that wait in a lane.
+    pub fn report_down(&self, peer: NodeId, to: NodeId) {
+        let sink = self.lock().members.get(&to).map(|member| Arc::clone(&member.sink));
+        if let Some(sink) = sink {
+            sink.peer_down(peer);
+        }
+    }
+
     /// Cuts the route from one member to another, in this direction only.
     pub fn cut(&self, from: NodeId, to: NodeId) {
         self.lock().cut.insert((from, to));

@@ -92,6 +92,7 @@ pub struct Recorder {
     held: Mutex<Option<Lane>>,
     let_go: Condvar,
     connection_changes: AtomicUsize,
+    peers_down: Mutex<Vec<NodeId>>,
 }
 
 /// Everything that a [`Recorder`] received, oldest first.
@@ -138,7 +139,14 @@ impl Recorder {
             held: Mutex::default(),
             let_go: Condvar::new(),
             connection_changes: AtomicUsize::new(0),
+            peers_down: Mutex::default(),
         })
+    }
+
+    /// The peers that were reported as down, once for each report.
+    #[must_use]
+    pub fn peers_down(&self) -> Vec<NodeId> {
+        self.peers_down.lock().clone()
     }
 
     /// Waits until the condition holds for everything that was received. `what` describes it.
@@ -240,6 +248,10 @@ impl Sink for Recorder {
 
     fn connection_changed(&self, _: NodeId) {
         self.note(|_| _ = self.connection_changes.fetch_add(1, Ordering::Relaxed));
+    }
+
+    fn peer_down(&self, peer: NodeId) {
+        self.peers_down.lock().push(peer);
     }
 }
 

@@ -55,4 +55,7 @@ fn loses_on_demand() {
     assert_eq!(sender.connected(two), None);
     network.mend();
     assert!(sender.connected(two).is_some());
+
+    network.report_down(one, two);
+    assert_eq!(heard.peers_down(), [one]);
 }

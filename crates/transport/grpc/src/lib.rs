@@ -21,7 +21,10 @@
 //!   packet of one lane delays another lane.
 //! - Frames wait only while their lane connects. If that fails, they are dropped.
 //! - Connections to a peer are opened one after the other. If one cannot be opened, no other is
-//!   tried until the pause after it is over.
+//!   tried until the pause after it is over. A peer that connects to this member shortens the
+//!   pause.
+//! - When the last lane to or from a peer has closed, its URLs are probed at once. If all of them
+//!   refuse the connection, the peer is reported as down.
 //! - The invariants of `links` hold: which callers are admitted, when a snapshot is whole, and that
 //!   everything that waits is bounded.
 //!
@@ -29,6 +32,7 @@
 //!
 //! - A lost packet delays its whole lane until the kernel sends it again. If no later packet shows
 //!   the loss, that takes at least 200 ms.
+//! - A peer behind a proxy that accepts connections for it is never reported as down.
 //! - Without certificates, traffic is neither encrypted nor authenticated.
 //! - All members must run etcdd, because etcd's peers use another protocol.
 //!

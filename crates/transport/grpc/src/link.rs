@@ -73,12 +73,35 @@ pub(crate) async fn run(line: Arc<PeerLink>, lane: Lane) {
     }
 }
 
+/// Reports each end of the peer's process, until the task is dropped.
+pub(crate) async fn report_ends(line: Arc<PeerLink>) {
+    line.report_ends(|| refuses(&line)).await;
+}
+
+/// Whether nothing listens at any of the peer's URLs. This does not wait for the pause after a
+/// failed attempt, and does not count as an attempt.
+async fn refuses(line: &PeerLink) -> bool {
+    for url in &line.peer.urls {
+        let Ok(target) = Target::parse(url, false) else { return false };
+        let Ok(uri) = target.uri.parse::<Uri>() else { return false };
+        let is_unix = target.socket.is_some();
+        let connecting = connector(line, url, target.socket).call(uri);
+        match connecting.await.err().map(|error| error.kind()) {
+            Some(io::ErrorKind::ConnectionRefused) => {}
+            Some(io::ErrorKind::NotFound) if is_unix => {}
+            _ => return false,
+        }
+    }
+    !line.peer.urls.is_empty()
+}
+
 /// Connects the lane and waits until the connection ends. Returns why it ended.
 async fn session(line: &PeerLink, lane: Lane) -> String {
     let mut answer = match line.attempt(open(line, lane)).await {
         Ok(answer) => answer,
         Err(why) => return why,
     };
+    let _counted = line.count_outgoing();
     line.set_open(lane, Some(Instant::now()));
     info!(
         "local-member-id" = %line.local.options.id,
@@ -134,12 +157,7 @@ pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, String> {
     let url = line.url().ok_or("the peer has no URL")?;
     let in_vain = |why: &dyn ToString| format!("cannot connect to {url}: {}", why.to_string());
     let Target { uri, socket } = Target::parse(url, false).map_err(|why| in_vain(&why))?;
-    let mut connector = line.local.dialer.0.clone();
-    if let Some(path) = socket {
-        // The path in the URL may contain escapes.
-        let path = url.parse::<Url>().map_or(path, |url| url.host().to_owned());
-        connector = connector.with_unix_socket(path);
-    }
+    let connector = connector(line, url, socket);
     let endpoint = Endpoint::from_shared(uri)
         .map_err(|error| in_vain(&error))?
         .http2_keep_alive_interval(TEST_INTERVAL)
@@ -154,6 +172,14 @@ pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, String> {
         .http2_max_local_error_reset_streams(None);
     let connected = endpoint.connect_with_connector(Once(Some(connector))).await;
     connected.map_err(|error| in_vain(&innermost(&error)))
+}
+
+/// The connector for a URL. `socket` is that of the URL's [`Target`].
+fn connector(line: &PeerLink, url: &str, socket: Option<String>) -> Connector {
+    let connector = line.local.dialer.0.clone();
+    let Some(path) = socket else { return connector };
+    // The path in the URL may contain escapes.
+    connector.with_unix_socket(url.parse::<Url>().map_or(path, |url| url.host().to_owned()))
 }
 
 /// Connects once and then fails. Otherwise `tonic` would replace a lost connection by itself, and

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
-use links::{IncomingSnapshots, Meter, NoAnswer, Refusal};
+use links::{IncomingSnapshots, Meter, NoAnswer, OpenStream, Refusal};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use transport::Lane;
@@ -47,7 +47,8 @@ impl Peer for Service {
         let lane = wire::read_lane(request.metadata())?;
         let (peers, batches) = (Arc::clone(&self.peers), request.into_inner());
         let meter = peers.local().meters.of(from);
-        let reading = Reading { peers, from, lane, batches, meter };
+        let counted = peers.get(from).map(|remote| remote.line.count_incoming());
+        let reading = Reading { peers, from, lane, batches, meter, _counted: counted };
         // The answer has no messages. Polling it reads the lane, and it ends when the lane ends.
         let answer = stream::try_unfold(reading, |mut reading| async move {
             let drained = reading.drain().await;
@@ -90,6 +91,8 @@ struct Reading {
     lane: Lane,
     batches: Streaming<Batch>,
     meter: Arc<Meter>,
+    /// `None` if the peer was removed directly after it was admitted.
+    _counted: Option<OpenStream>,
 }
 
 impl Reading {

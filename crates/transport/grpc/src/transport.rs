@@ -48,6 +48,7 @@ impl Grpc {
             for lane in Lane::ALL {
                 remote.spawn(link::run(Arc::clone(&remote.line), lane));
             }
+            remote.spawn(link::report_ends(Arc::clone(&remote.line)));
         });
         Self { peers: Arc::new(peers) }
     }

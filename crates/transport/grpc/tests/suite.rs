@@ -1,10 +1,11 @@
-//! Runs the contract's suite over loopback, with TLS and without.
+//! Runs the contract's suite over loopback, with TLS and without, and ends a peer in steps.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 use std::sync::Arc;
 
+use harness::{free_address, until};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -13,9 +14,9 @@ use tempfile::TempDir;
 use tls::Acceptor;
 use tls::authority::{Authority, Subject};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinSet;
-use transport::suite::{self, World};
-use transport::{Peer, Sink, Transport};
+use tokio::task::JoinHandle;
+use transport::suite::{self, Recorder, World};
+use transport::{Lane, Peer, Sink, Transport};
 use transport_grpc::Grpc;
 use units::{ClusterId, NodeId};
 
@@ -119,11 +120,10 @@ impl Drop for Loopback {
 
 async fn serve(listener: TcpListener, acceptor: Option<Acceptor>, router: axum::Router) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("within a runtime");
-    let mut connections = JoinSet::new();
     while let Ok((stream, from)) = listener.accept().await {
         let service = TowerToHyperService::new(router.clone());
         let acceptor = acceptor.clone();
-        connections.spawn(async move {
+        tokio::spawn(async move {
             let builder = auto::Builder::new(TokioExecutor::new());
             let Some(acceptor) = acceptor else {
                 drop(builder.serve_connection(TokioIo::new(stream), service).await);
@@ -144,4 +144,72 @@ fn passes_the_suite() {
 #[test]
 fn passes_the_suite_over_tls() {
     suite::run(&mut || Box::new(Loopback::secured()));
+}
+
+/// A member whose incoming and outgoing connections can be closed separately.
+struct TwoSided {
+    grpc: Grpc,
+    heard: Arc<Recorder>,
+    /// Owns the listener.
+    accepting: JoinHandle<()>,
+    incoming: Option<Runtime>,
+    outgoing: Option<Runtime>,
+}
+
+impl TwoSided {
+    fn start(id: NodeId, address: &str) -> Self {
+        let runtime = || {
+            let built = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+            built.expect("a runtime can be built")
+        };
+        let (incoming, outgoing, heard) = (runtime(), runtime(), Recorder::new());
+        let options = Timeouts::Endless.options(ClusterId(0xc1), id, Vec::new());
+        let security = tls::Settings::default();
+        let grpc = Grpc::new(options, &security, outgoing.handle().clone(), heard.clone());
+        let listener = TcpListener::bind(address).expect("the port is free");
+        listener.set_nonblocking(true).expect("a listener can be made nonblocking");
+        let accepting = incoming.spawn(serve(listener, None, grpc.router()));
+        Self { grpc, heard, accepting, incoming: Some(incoming), outgoing: Some(outgoing) }
+    }
+}
+
+const OWN: NodeId = NodeId(1);
+const PEER: NodeId = NodeId(2);
+
+/// Two members that are connected in both directions.
+fn two_sided_pair() -> (TwoSided, TwoSided) {
+    let (here, there) = (free_address(), free_address());
+    let (own, peer) = (TwoSided::start(OWN, &here), TwoSided::start(PEER, &there));
+    own.grpc.set_peers(&[Peer { id: PEER, urls: vec![format!("http://{there}")] }]);
+    peer.grpc.set_peers(&[Peer { id: OWN, urls: vec![format!("http://{here}")] }]);
+    until("both are connected", || {
+        own.grpc.connected(PEER).is_some() && peer.grpc.connected(OWN).is_some()
+    });
+    (own, peer)
+}
+
+#[test]
+fn a_peer_that_refuses_connections_is_down_when_its_own_have_closed() {
+    let (own, mut peer) = two_sided_pair();
+    drop(peer.incoming.take());
+    until("the peer is disconnected", || own.grpc.connected(PEER).is_none());
+    peer.grpc.send(OWN, Lane::Heartbeat, "alive".into());
+    own.heard.wait_until("the frame arrives", |heard| !heard.frames.is_empty());
+    assert!(own.heard.peers_down().is_empty());
+    drop(peer.outgoing.take());
+    until("the peer is down", || own.heard.peers_down() == [PEER]);
+}
+
+#[test]
+fn a_peer_that_has_closed_its_connections_is_down_when_it_stops_listening() {
+    let (own, mut peer) = two_sided_pair();
+    drop(peer.outgoing.take());
+    own.grpc.send(PEER, Lane::Heartbeat, "alive".into());
+    peer.heard.wait_until("the frame arrives", |heard| !heard.frames.is_empty());
+    assert!(own.heard.peers_down().is_empty());
+    // The listener closes before the connections, so that the first probe is refused.
+    peer.accepting.abort();
+    until("the listener is closed", || peer.accepting.is_finished());
+    drop(peer.incoming.take());
+    until("the peer is down", || own.heard.peers_down() == [PEER]);
 }

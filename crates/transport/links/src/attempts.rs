@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
 /// The pause after the first failed attempt. etcd's members retry at this interval.
@@ -21,6 +22,8 @@ pub(crate) struct Attempts {
     /// Held during an attempt.
     turn: tokio::sync::Mutex<()>,
     failure: Mutex<Option<Failure>>,
+    /// Is notified when the peer has connected to this member.
+    returned: Notify,
 }
 
 /// The latest failed attempt. There is none after the peer has answered.
@@ -64,13 +67,25 @@ impl Attempts {
         *self.failure.lock() = None;
     }
 
+    /// Shortens the current pause, because the peer has connected to this member. Otherwise a
+    /// restarted peer could get no vote and no entry of this member for up to [`PAUSE_MAX`].
+    pub(crate) fn peer_returned(&self) {
+        *self.failure.lock() = None;
+        self.returned.notify_waiters();
+    }
+
     /// Waits before the next attempt.
     pub(crate) async fn pause(&self) {
+        // This future is created before the failure is read, so that it misses no notification.
+        let returned = self.returned.notified();
         let retry_at = self.failure.lock().as_ref().map(|failure| failure.retry_at);
         // A pause is needed even if no attempt has failed. A peer that accepts every connection and
         // then closes it would otherwise keep both members busy.
         let lost = Instant::now() + PAUSE_MIN;
-        time::sleep_until(retry_at.map_or(lost, |retry_at| retry_at.max(lost))).await;
+        if let Some(retry_at) = retry_at {
+            _ = time::timeout_at(retry_at, returned).await;
+        }
+        time::sleep_until(lost).await;
     }
 
     fn recent_failure(&self) -> Option<String> {

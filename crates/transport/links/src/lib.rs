@@ -18,6 +18,8 @@
 //!   are not yet known here.
 //! - There is at most one attempt to connect to a peer at a time, and all its lanes share the
 //!   outcome.
+//! - A peer is reported as down only if it has no stream in either direction, and refuses
+//!   connections.
 //! - A request and a snapshot have exactly one result, however they end.
 //! - A snapshot counts as arrived only if the receiver finds the length and checksum that the
 //!   sender computed, and the receiver's sink accepted it. etcd's protocol has neither length nor
@@ -38,6 +40,7 @@ mod introduction;
 mod meter;
 mod options;
 mod peers;
+mod presence;
 mod question;
 mod queue;
 mod remote;
@@ -50,6 +53,7 @@ pub use self::introduction::{Introduction, Refusal, lane_name};
 pub use self::meter::{Meter, Meters};
 pub use self::options::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
 pub use self::peers::{Dialer, LocalMember, Peers};
+pub use self::presence::OpenStream;
 pub use self::question::{NoAnswer, answer};
 pub use self::queue::{BATCH_BYTES_MAX, Outgoing, Queue};
 pub use self::remote::{PeerLink, Remote};

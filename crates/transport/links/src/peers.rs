@@ -166,7 +166,7 @@ impl<D: Dialer> Peers<D> {
             let kept = former.remove(&peer.id).or_else(|| table.strangers.remove(&peer.id));
             let remote = match kept {
                 Some(remote) if remote.line.peer == *peer => remote,
-                _ => self.start(peer.clone()),
+                replaced => self.start(peer.clone(), replaced.as_deref()),
             };
             table.peers.insert(peer.id, remote);
         }
@@ -262,7 +262,8 @@ impl<D: Dialer> Peers<D> {
             "remote-peer-urls" = ?peer.urls,
             "added remote peer"
         );
-        table.strangers.insert(caller.from, self.start(peer));
+        let remote = self.start(peer, table.strangers.get(&caller.from).map(Arc::as_ref));
+        table.strangers.insert(caller.from, remote);
         Ok(())
     }
 
@@ -271,8 +272,8 @@ impl<D: Dialer> Peers<D> {
         self.table.read().removed.contains(&id)
     }
 
-    fn start(&self, peer: Peer) -> Arc<Remote<D>> {
-        let remote = Remote::new(Arc::clone(&self.local), peer);
+    fn start(&self, peer: Peer, former: Option<&Remote<D>>) -> Arc<Remote<D>> {
+        let remote = Remote::new(Arc::clone(&self.local), peer, former);
         (self.begin)(&remote);
         Arc::new(remote)
     }

@@ -13,6 +13,7 @@ use tracing::{info, warn};
 use transport::{CallError, Lane, Peer};
 
 use crate::attempts::Attempts;
+use crate::presence::{OpenStream, Presence};
 use crate::question::Asked;
 use crate::{Dialer, LocalMember, Meter, Queue, lane_name};
 
@@ -42,13 +43,15 @@ pub struct PeerLink<D: Dialer> {
     /// How many URLs were tried without success. Selects the peer's URL for the next attempt.
     next_url: AtomicUsize,
     attempts: Attempts,
+    presence: Presence,
     kept: watch::Sender<D::Kept>,
     calls: Arc<Semaphore>,
     sends_snapshot: AtomicBool,
 }
 
 impl<D: Dialer> Remote<D> {
-    pub(crate) fn new(local: Arc<LocalMember<D>>, peer: Peer) -> Self {
+    /// `former` is the same member with other URLs. Its incoming streams stay open.
+    pub(crate) fn new(local: Arc<LocalMember<D>>, peer: Peer, former: Option<&Self>) -> Self {
         let meter = local.meters.of(peer.id);
         let line = Arc::new(PeerLink {
             local,
@@ -58,6 +61,7 @@ impl<D: Dialer> Remote<D> {
             open: Mutex::default(),
             next_url: AtomicUsize::new(0),
             attempts: Attempts::default(),
+            presence: former.map(|former| former.line.presence.clone()).unwrap_or_default(),
             kept: watch::Sender::default(),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             sends_snapshot: AtomicBool::new(false),
@@ -137,6 +141,31 @@ impl<D: Dialer> PeerLink<D> {
                 "error" = format!("the connection of the lane {} was lost", lane_name(lane)),
                 "peer became inactive (message send to peer failed)"
             );
+        }
+    }
+
+    /// Counts a stream that this member has opened to the peer.
+    pub fn count_outgoing(&self) -> OpenStream {
+        self.presence.open()
+    }
+
+    /// Counts a stream that the peer has opened, and shortens the [pause](Self::pause) before the
+    /// next attempt. Drop the result after the stream's last frame was delivered.
+    pub fn count_incoming(&self) -> OpenStream {
+        self.attempts.peer_returned();
+        self.presence.open()
+    }
+
+    /// Calls [`Sink::peer_down`](transport::Sink::peer_down) whenever the last counted stream has
+    /// closed and the peer refuses connections. `refuses` tries all its URLs. Does not return.
+    pub async fn report_ends<F>(&self, refuses: impl Fn() -> F)
+    where
+        F: Future<Output = bool>,
+    {
+        loop {
+            self.presence.ended(self.local.options.connect_timeout, &refuses).await;
+            self.local.sink.peer_down(self.peer.id);
+            info!("peer-id" = %self.peer.id, "peer is disconnected and refuses connections");
         }
     }
 

@@ -82,4 +82,8 @@ impl Sink for Waiting {
     fn connection_changed(&self, peer: NodeId) {
         self.0.connection_changed(peer);
     }
+
+    fn peer_down(&self, peer: NodeId) {
+        self.0.peer_down(peer);
+    }
 }

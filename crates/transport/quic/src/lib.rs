@@ -42,6 +42,9 @@
 //! - The network must allow UDP with datagrams of 1200 bytes. The transport probes for larger ones.
 //! - If a peer vanishes without closing its connection, this member notices after five seconds, or
 //!   when the peer connects again.
+//! - No peer is reported as [down](::transport::Sink::peer_down). A killed process closes no
+//!   connection, and `quinn` does not deliver ICMP errors, which anyone could forge. A killed
+//!   leader is therefore replaced after the election timeout, like a frozen one.
 //!
 //! # What it does not know
 //!

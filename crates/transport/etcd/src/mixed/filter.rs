@@ -133,4 +133,12 @@ impl Sink for Filter {
             self.sink.connection_changed(peer);
         }
     }
+
+    fn peer_down(&self, peer: NodeId) {
+        // A native route has ended with its connection, so it is unknown when this report arrives.
+        let route = self.routes.get(peer).map_or(Route::Native, |to| to.route());
+        if self.protocol == Protocol::Native && matches!(route, Route::Native | Route::Unknown) {
+            self.sink.peer_down(peer);
+        }
+    }
 }

@@ -34,6 +34,7 @@ enum Event {
     Called(Result<Bytes, CallError>),
     SnapshotSent(bool),
     Unreachable(NodeId),
+    Down(NodeId),
 }
 
 #[derive(Default)]
@@ -75,6 +76,10 @@ impl Sink for Events {
     }
 
     fn removed(&self, _: NodeId) {}
+
+    fn peer_down(&self, peer: NodeId) {
+        self.0.lock().push(Event::Down(peer));
+    }
 }
 
 struct Empty;
@@ -261,4 +266,22 @@ fn an_unsuitable_peer_is_cut_off_and_a_stranger_is_not() {
         scene.events.wait_for(&Event::Frame(STRANGER, "entries".into()));
         assert!(!scene.events.has(&Event::Frame(PEER, "entries".into())));
     }
+}
+
+#[test]
+fn only_a_peer_that_used_the_native_transport_is_reported_as_down() {
+    let is_reported = |scene: &Scene| {
+        scene.network.report_down(PEER, OWN);
+        scene.events.has(&Event::Down(PEER))
+    };
+    assert!(is_reported(&Scene::new(finished(), |_| etcd_pages())));
+
+    let native = Scene::new(open(), |runtime| etcdd_pages(open(), runtime));
+    native.wait_for_program(PeerProgram::Etcdd(open()));
+    native.own.transports.routes.get(PEER).expect("it is a peer").native_disconnected();
+    assert!(is_reported(&native));
+
+    let etcd = Scene::new(open(), |_| etcd_pages());
+    etcd.wait_for_program(PeerProgram::Etcd([3, 5, 33]));
+    assert!(!is_reported(&etcd));
 }

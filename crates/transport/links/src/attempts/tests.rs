@@ -59,3 +59,18 @@ async fn after_a_success_the_others_connect_without_a_pause() {
     assert_eq!(tokio::join!(lane(1), lane(2), lane(3)), (Ok(1), Ok(2), Ok(3)));
     assert_eq!(begin.elapsed(), Duration::ZERO);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_connects_shortens_a_long_pause() {
+    let attempts = Attempts::default();
+    let fail = || attempts.attempt(async { Err::<(), _>(String::new()) });
+    for _ in 0..4 {
+        fail().await.expect_err("it fails");
+        attempts.pause().await;
+    }
+    fail().await.expect_err("it fails");
+    let begin = Instant::now();
+    tokio::join!(attempts.pause(), async { attempts.peer_returned() });
+    assert_eq!(begin.elapsed(), PAUSE_MIN);
+    assert_eq!(attempts.attempt(async { Ok(()) }).await, Ok(()));
+}
