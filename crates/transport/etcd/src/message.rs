@@ -50,6 +50,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Message, &'static str> {
 pub(crate) fn to_frame(mut message: Message) -> Result<(Lane, Bytes), &'static str> {
     let lane = lane_of(message.r#type()).ok_or(NOT_OF_A_LANE)?;
     message.snapshot = None;
+    remove_offer(&mut message);
     let mut frame = Vec::with_capacity(1 + message.encoded_len());
     frame.push(FRAME_VERSION);
     message.encode(&mut frame).expect("a vector grows");
@@ -65,7 +66,8 @@ pub(crate) fn from_frame(
         return Err("the frame has a version that etcd cannot read");
     }
     let bytes = frame.slice(1..);
-    let message = Message::decode(bytes.clone()).map_err(|_| MALFORMED)?;
+    let mut message = Message::decode(bytes.clone()).map_err(|_| MALFORMED)?;
+    let bytes = if remove_offer(&mut message) { message.encode_to_vec().into() } else { bytes };
     let kind = message.r#type();
     let is_joint = message.entries.iter().any(|one| one.r#type() == EntryType::EntryConfChangeV2);
     match kind {
@@ -85,6 +87,13 @@ pub(crate) fn from_frame(
         }
         _ => Ok((kind, bytes)),
     }
+}
+
+/// Clears `reject_hint` in an append or a heartbeat, and returns whether it was set. By that field
+/// a leader asks its followers for frames of version 2, which this protocol cannot carry.
+fn remove_offer(message: &mut Message) -> bool {
+    matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat)
+        && message.reject_hint.take_if(|hint| *hint != 0).is_some()
 }
 
 fn lane_of(kind: MessageType) -> Option<Lane> {

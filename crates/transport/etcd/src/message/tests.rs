@@ -58,6 +58,29 @@ fn messages_that_stop_etcd_are_not_sent() {
 }
 
 #[test]
+fn the_offer_of_bound_proposals_is_removed_in_both_directions() {
+    for (kind, kept) in [
+        (MessageType::MsgApp, None),
+        (MessageType::MsgHeartbeat, None),
+        (MessageType::MsgAppResp, Some(1)),
+    ] {
+        let hinted = Message { reject: Some(true), reject_hint: Some(1), ..of_kind(kind) };
+        let expected = Ok(Message { reject_hint: kept, ..hinted.clone() });
+        let frame = Bytes::from([vec![FRAME_VERSION], hinted.encode_to_vec()].concat());
+        assert_eq!(decode(from_frame(&frame, Index(0)).unwrap().1), expected);
+        assert_eq!(decode(to_frame(hinted).unwrap().1.slice(1..)), expected);
+    }
+}
+
+#[test]
+fn a_frame_of_another_version_is_not_sent() {
+    for version in [0, 2, u8::MAX] {
+        let frame = [vec![version], of_kind(MessageType::MsgProp).encode_to_vec()].concat();
+        assert!(from_frame(&frame.into(), Index(0)).is_err());
+    }
+}
+
+#[test]
 fn an_append_from_below_the_floor_is_not_sent() {
     let append = Message { index: Some(10), ..of_kind(MessageType::MsgApp) };
     assert!(is_sent(&append, 10));
