@@ -87,6 +87,7 @@ impl From<node::Refusal> for RequestError {
             node::Refusal::NoLeader => Self::NoLeader,
             node::Refusal::NoSpace => Self::Refused(Refusal::NoSpace),
             node::Refusal::NotLeader => Self::NotLeader,
+            node::Refusal::OutcomeUnknown => Self::TimedOut(TimeoutCause::LeaderFailed),
             // A removed member stops a moment later.
             node::Refusal::Removed => Self::Stopped,
             node::Refusal::TooManyRequests => Self::TooManyRequests,

@@ -131,7 +131,7 @@ impl<M: BasicMachine> Environment for Shared<M> {
                 self.waiters.answer(ticket, Ok(Bytes::new()));
             }
             Effect::Answer { ticket, answer: Answer::Rejected(why) } => {
-                self.waiters.answer(ticket, Err(RequestError::Refused(why)));
+                self.waiters.answer(ticket, Err(RequestError::of_refusal(why)));
             }
             Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
             Effect::Leadership(leadership) => *self.leader.lock() = leadership.leader,
@@ -156,9 +156,10 @@ impl<M: BasicMachine> Environment for Shared<M> {
                 self.spool.installed().map_err(StopReason::io("removing an installed snapshot"))?;
                 self.snapshots_installed.fetch_add(1, Ordering::Relaxed);
             }
-            // This member asks for no status and measures no timers. The pipeline tells the state
-            // machine when it leads.
+            // This member asks for no status, measures no timers and logs nothing. The pipeline
+            // tells the state machine when it leads.
             Effect::Answer { answer: Answer::Status(_), .. }
+            | Effect::HandingOver { .. }
             | Effect::LeaderReady { .. }
             | Effect::StatusReported { .. }
             | Effect::TimersHandled(_) => {}

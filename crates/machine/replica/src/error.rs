@@ -13,12 +13,24 @@ pub enum RequestError {
     /// This member has stopped. A command may still be applied.
     #[error("the member has stopped")]
     Stopped,
-    /// No answer has arrived in time. A command may still be applied.
+    /// No answer has arrived in time, or none can arrive. A command may have been applied, or may
+    /// still be applied.
     #[error("the request has timed out")]
     TimedOut,
     /// The command exceeds [`Config::command_bytes_max`](crate::Config::command_bytes_max).
     #[error("the command is too large")]
     TooLarge,
+}
+
+impl RequestError {
+    /// The error for a refusal of the node. [`Refused`](Self::Refused) promises that the request
+    /// had no effect, so it cannot stand for an unknown outcome.
+    pub(crate) fn of_refusal(refusal: node::Refusal) -> Self {
+        match refusal {
+            node::Refusal::OutcomeUnknown => Self::TimedOut,
+            refusal => Self::Refused(refusal),
+        }
+    }
 }
 
 impl<W> From<Rejected<W>> for RequestError {
@@ -83,5 +95,20 @@ pub enum StopReason {
 impl StopReason {
     pub(crate) fn io(doing: &'static str) -> impl FnOnce(std::io::Error) -> Self {
         move |error| Self::Io { doing, error: error.to_string() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node::Refusal;
+
+    use super::RequestError;
+
+    #[test]
+    fn an_unknown_outcome_is_not_reported_as_refused() {
+        let unknown = RequestError::of_refusal(Refusal::OutcomeUnknown);
+        assert!(matches!(unknown, RequestError::TimedOut));
+        let refused = RequestError::of_refusal(Refusal::NoSpace);
+        assert!(matches!(refused, RequestError::Refused(Refusal::NoSpace)));
     }
 }

@@ -59,6 +59,10 @@ impl<M: BasicMachine> Sink for Inbox<M> {
         self.offer(Event::Unreachable { peer });
     }
 
+    fn peer_down(&self, peer: NodeId) {
+        self.offer(Event::PeerDown { peer });
+    }
+
     fn removed(&self, _: NodeId) {
         if let Some(member) = self.0.upgrade() {
             member.stop(StopReason::Removed);

@@ -71,6 +71,14 @@ impl Inbox {
     fn member(&self) -> Option<Arc<Recipients>> {
         self.member.get()?.upgrade()
     }
+
+    /// Queues an event behind the frames that have arrived. If too much work waits, it is dropped
+    /// like a message that the network loses.
+    fn offer(&self, event: Event) {
+        if let Some(member) = self.member() {
+            drop(member.queues.orderer.offer(Work::Event(event), FRAME_WORK_MAX));
+        }
+    }
 }
 
 impl fmt::Debug for Inbox {
@@ -159,15 +167,11 @@ impl Sink for Inbox {
     }
 
     fn unreachable(&self, peer: NodeId) {
-        if let Some(member) = self.member() {
-            // If too much work waits, this is dropped like a message that the network loses.
-            drop(
-                member
-                    .queues
-                    .orderer
-                    .offer(Work::Event(Event::Unreachable { peer }), FRAME_WORK_MAX),
-            );
-        }
+        self.offer(Event::Unreachable { peer });
+    }
+
+    fn peer_down(&self, peer: NodeId) {
+        self.offer(Event::PeerDown { peer });
     }
 
     fn removed(&self, _by: NodeId) {

@@ -1,6 +1,6 @@
 //! The log lines of transfers of leadership.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 use units::NodeId;
@@ -26,6 +26,16 @@ pub(crate) fn finished(node: NodeId, to: NodeId, began: Instant) {
         "new-leader-member-id" = %to,
         "took" = go::format_duration(began.elapsed()),
         "leadership transfer finished"
+    );
+}
+
+/// Logs that this member transfers its leadership, because its log has not been synced for `lag`.
+pub(crate) fn stalled(node: NodeId, to: NodeId, lag: Duration) {
+    warn!(
+        "local-member-id" = %node,
+        "transferee-member-id" = %to,
+        "lag" = go::format_duration(lag),
+        "the log's disk stalls; transferring leadership"
     );
 }
 

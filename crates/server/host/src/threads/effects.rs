@@ -127,6 +127,9 @@ impl Environment for Effects {
                 self.queues.statuses.answer(ticket, Ok(status));
             }
             Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
+            Effect::HandingOver { to, lag } => {
+                log_lines::transfers::stalled(self.latest.identity.node, to, lag);
+            }
             Effect::Leadership(leadership) => self.latest.set_leadership(leadership),
             Effect::LeaderReady { .. } => self.latest.set_ready(),
             Effect::Outdated { leader, index } => return Err(StopReason::outdated(leader, index)),
