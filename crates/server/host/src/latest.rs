@@ -76,6 +76,15 @@ impl Latest {
         self.leading.subscribe()
     }
 
+    /// Waits until the leadership fulfils a condition, and returns it.
+    pub(crate) async fn until_leading(
+        &self,
+        holds: impl FnMut(&LeaderStatus) -> bool,
+    ) -> LeaderStatus {
+        let mut leading = self.watch_leading();
+        *leading.wait_for(holds).await.expect("this value holds the sender")
+    }
+
     /// Changes the leadership, and logs a new role or leader.
     pub(crate) fn set_leadership(&self, leadership: Leadership) {
         let node = self.identity.node;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::Ticket;
+use node::{Leadership, Ticket};
 use state::Version;
 use tokio::time::sleep;
 use transport::{CallError, CallTicket};
@@ -12,9 +12,14 @@ use upkeep::question::{Answer, Question};
 
 use super::Peers;
 use crate::error::{Error, TimeoutCause};
+use crate::latest::LeaderStatus;
 
 /// The backoff before a connected leader is asked again that could not answer. etcd's value.
 const BACKOFF: Duration = Duration::from_millis(50);
+
+/// How long a promotion waits for a former leader's answer after another leader became known. A
+/// former leader that runs needs a few round trips to finish it.
+const FORMER_LEADER_WAIT: Duration = Duration::from_millis(300);
 
 /// A question that waits for its answer. Dropping it removes its ticket, and a late answer is
 /// ignored.
@@ -33,18 +38,7 @@ impl Peers {
     /// Sends a question to a member, and waits for the answer. If there is none, the member may
     /// still have done what the question asks for.
     pub(crate) async fn ask(&self, to: NodeId, question: Question) -> Result<Answer, Error> {
-        self.ask_with_token(to, question, None).await
-    }
-
-    async fn ask_with_token(
-        &self,
-        to: NodeId,
-        question: Question,
-        token: Option<&str>,
-    ) -> Result<Answer, Error> {
-        let answer = self.call_with_token(to, question, token).await?;
-        let bytes = answer.map_err(|_| Error::TimedOut(TimeoutCause::ConnectionLost))?;
-        Answer::from_wire(&bytes).ok_or(Error::TimedOut(TimeoutCause::Unknown))?.into_result()
+        decode(self.call(to, question).await?)
     }
 
     /// Sends a question. The inner result is the transport's.
@@ -77,30 +71,42 @@ impl Peers {
     }
 
     /// Sends a question to the leader. Repeats it, if necessary to a new leader, until there is an
-    /// answer. The caller limits the time. Fails with [`Error::LeaderChanged`] if this member
-    /// leads. `token` is that of the client for which this member asks, if etcd would check it.
+    /// answer. A promotion is repeated only if it had no effect. The caller limits the time. Fails
+    /// with [`Error::LeaderChanged`] if this member leads. `token` is that of the client for which
+    /// this member asks, if etcd would check it.
     pub(crate) async fn ask_the_leader(
         &self,
         question: Question,
         token: Option<&str>,
     ) -> Result<Answer, Error> {
-        let mut leading = self.latest.watch_leading();
+        let is_idempotent = !matches!(question, Question::Promote(_));
         loop {
-            let known = leading.wait_for(|leading| leading.leadership.leader.is_some()).await;
-            let leader = known.map_err(|_| Error::Stopped)?.leadership.leader;
-            let leader =
-                leader.filter(|leader| *leader != self.node).ok_or(Error::LeaderChanged)?;
-            match self.ask_with_token(leader, question, token).await {
+            let known = self.latest.until_leading(|seen| seen.leadership.leader.is_some()).await;
+            let known = known.leadership;
+            let leader = known.leader.filter(|id| *id != self.node).ok_or(Error::LeaderChanged)?;
+            // A leader that is frozen or cut off neither answers nor closes the connection.
+            let abandoned = async {
+                self.replaced(known).await;
+                if !is_idempotent {
+                    sleep(FORMER_LEADER_WAIT).await;
+                }
+            };
+            let result = tokio::select! {
+                biased;
+                () = abandoned => None,
+                result = self.call_with_token(leader, question, token) => Some(result?),
+            };
+            let is_unsent = matches!(result, Some(Err(CallError::Unreachable)));
+            match result.map_or(Err(Error::TimedOut(TimeoutCause::LeaderFailed)), decode) {
                 // After these errors, another attempt or another leader can succeed. All other
                 // errors are final.
                 Err(
                     Error::LeaderChanged
-                    | Error::NoLeader
                     | Error::NotLeader
                     | Error::NotPrimary
-                    | Error::TimedOut(_)
                     | Error::TooManyRequests,
                 ) => {}
+                Err(Error::NoLeader | Error::TimedOut(_)) if is_idempotent || is_unsent => {}
                 answer => return answer,
             }
             // No event tells this member when a leader that has refused can answer again.
@@ -112,10 +118,18 @@ impl Peers {
                 .await;
             };
             tokio::select! {
-                _ = leading.changed() => {}
+                () = self.replaced(known) => {}
                 () = may_retry => {}
             }
         }
+    }
+
+    /// Waits until this member knows the leader of a later term.
+    async fn replaced(&self, former: Leadership) {
+        let is_replaced = |seen: &LeaderStatus| {
+            seen.leadership.leader.is_some() && seen.leadership.term > former.term
+        };
+        self.latest.until_leading(is_replaced).await;
     }
 
     /// The version of etcd that a member implements; `None` if it does not answer.
@@ -125,4 +139,10 @@ impl Peers {
             _ => None,
         }
     }
+}
+
+/// The answer or the error in the transport's result.
+fn decode(result: Result<Bytes, CallError>) -> Result<Answer, Error> {
+    let bytes = result.map_err(|_| Error::TimedOut(TimeoutCause::ConnectionLost))?;
+    Answer::from_wire(&bytes).ok_or(Error::TimedOut(TimeoutCause::Unknown))?.into_result()
 }

@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use machine_etcd::{Answer as Reading, Request};
-use node::Urgency;
 use state::read::lease_keys;
-use state::{Machine, Renewal, TimeToLive};
+use state::{Renewal, TimeToLive};
 use tokio::time::timeout;
 use units::LeaseId;
 use upkeep::question::{Answer, LeaseAsked, Question};
 
-use super::{Proposer, Requests};
+use super::Requests;
 use crate::config::Config;
 use crate::disks::Reads;
 use crate::error::{Error, TimeoutCause};
-use crate::latest::Latest;
+use crate::latest::{Latest, LeaderStatus};
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
 
@@ -124,8 +123,51 @@ impl Leases {
     }
 
     /// Renews a lease on the leader. A lease that is past its deadline is never renewed: the state
-    /// machine answers after the lease is revoked.
+    /// machine answers after the lease is revoked. If the lease has a checkpoint, it answers after
+    /// the checkpoint is removed.
     pub(crate) async fn keep_alive_here(&self, id: LeaseId) -> Result<Option<i64>, Error> {
+        self.as_leader(self.renew(id)).await
+    }
+
+    /// The remaining time of a lease, on the leader.
+    pub(crate) async fn time_to_live_here(
+        &self,
+        id: LeaseId,
+        keys: LeaseKeys,
+    ) -> Result<Option<TimeToLive>, Error> {
+        self.as_leader(self.look_up(id, keys)).await
+    }
+
+    /// Does work that only the leader can do, once this member has applied the entries of earlier
+    /// terms. Fails with [`Error::LeaderChanged`] as soon as it does not lead its current term,
+    /// because the work may wait for a quorum or a disk that the next leader does not need.
+    async fn as_leader<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let (began, node) = (self.latest.leading(), self.latest.identity.node);
+        let is_deposed = |seen: &LeaderStatus| {
+            (seen.leadership.term, seen.leadership.leader) != (began.leadership.term, Some(node))
+        };
+        let answered = async {
+            if !began.ready {
+                let ready = self.latest.until_leading(|seen| seen.ready);
+                self.requests.shutdown.unless_stopped(ready).await.ok_or(Error::Stopped)?;
+                // The node's answer follows its report to the state machine.
+                self.requests.status().await?;
+            }
+            work.await
+        };
+        let answer = tokio::select! {
+            biased;
+            _ = self.latest.until_leading(is_deposed) => return Err(Error::LeaderChanged),
+            answer = timeout(self.config.request_timeout, answered) => answer,
+        };
+        // Any leader can confirm a read, so a read does not prove that this member still leads.
+        if is_deposed(&self.latest.leading()) {
+            return Err(Error::LeaderChanged);
+        }
+        answer.unwrap_or(Err(Error::TimedOut(TimeoutCause::Unknown)))
+    }
+
+    async fn renew(&self, id: LeaseId) -> Result<Option<i64>, Error> {
         self.ensure_leadership().await?;
         if self.config.renewals_wait {
             let applied = timeout(APPLYING_MAX, self.apply_committed()).await;
@@ -149,26 +191,15 @@ impl Leases {
                     self.catch_up().await?;
                     sure = true;
                 }
-                Renewal::NeedsCheckpoint => {
-                    // If the stored remaining time stayed, the next leader would use it despite
-                    // this renewal.
-                    let term = self.latest.leading().leadership.term;
-                    let command = Machine::clear_checkpoint(id);
-                    self.requests
-                        .propose(command, Urgency::Urgent, Proposer::LeaderOf(term))
-                        .await?;
+                Renewal::NotPrimary => return Err(Error::LeaderChanged),
+                Renewal::Expired | Renewal::NeedsCheckpoint => {
+                    unreachable!("the state machine must hold a keep-alive that is {renewal:?}")
                 }
-                Renewal::Expired | Renewal::NotPrimary => return Err(Error::LeaderChanged),
             }
         }
     }
 
-    /// The remaining time of a lease, on the leader.
-    pub(crate) async fn time_to_live_here(
-        &self,
-        id: LeaseId,
-        keys: LeaseKeys,
-    ) -> Result<Option<TimeToLive>, Error> {
+    async fn look_up(&self, id: LeaseId, keys: LeaseKeys) -> Result<Option<TimeToLive>, Error> {
         self.catch_up().await?;
         let answer = self.requests.ask_applier(|ticket| Request::TimeToLive { ticket, id }).await?;
         let Reading::Remaining(known) = answer else {
@@ -191,7 +222,6 @@ impl Leases {
             return Ok(());
         }
         let span = self.config.request_timeout;
-        // As in etcd, the client gets this error at once, so that it can turn to another member.
         self.requests.linearize(span).await.map_err(|_| Error::NotPrimary)
     }
 
@@ -203,11 +233,19 @@ impl Leases {
         applied.map(|_| ()).map_err(|_| Error::Stopped)
     }
 
-    /// Waits until this member has applied every write that was completed before this call.
+    /// Waits until this member has applied every write that was completed before this call. Fails
+    /// if the state machine is late. Goes on waiting if the quorum is, because an election follows
+    /// then. The caller limits the time.
     async fn catch_up(&self) -> Result<(), Error> {
-        match self.requests.linearize(APPLYING_MAX).await {
-            Err(Error::TimedOut(_)) => Err(Error::TimedOut(TimeoutCause::Applying)),
-            done => done,
+        loop {
+            match self.requests.linearize(APPLYING_MAX).await {
+                Err(Error::TimedOut(TimeoutCause::Unknown)) => {}
+                done => return done,
+            }
+            let status = self.requests.status().await?.consensus;
+            if status.applied < status.commit {
+                return Err(Error::TimedOut(TimeoutCause::Applying));
+            }
         }
     }
 
