@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use node::{Event, Ticket};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use units::NodeId;
 
@@ -18,6 +19,10 @@ use crate::peers::Peers;
 /// How often a leader with a full disk tries to transfer leadership. Members with full disks refuse
 /// it, so it may take some attempts to find a member that accepts.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
+
+/// Each step of choosing a successor takes at most the election timeout divided by this. A healthy
+/// member answers much sooner, and the others elect a leader by themselves after a whole timeout.
+const CHOICE_DIVISOR: u32 = 4;
 
 /// Transfers leadership to other voters.
 pub(crate) struct Handover {
@@ -74,7 +79,7 @@ impl Handover {
     /// timeout, or when that voter is disconnected, because it may be stopping as well. The other
     /// members then elect a leader by themselves.
     pub(crate) async fn before_stop(&self) {
-        let Some(to) = self.successors().first().copied() else {
+        let Some(to) = self.best_successor().await else {
             return transfers::skipped(&self.latest);
         };
         let disconnected = self.peers.wait_for_connections(|| !self.peers.is_connected(to));
@@ -89,6 +94,42 @@ impl Handover {
             () = disconnected => Error::Unhealthy,
         };
         transfers::failed(self.latest.identity.node, &error.to_string());
+    }
+
+    /// The connected voter with the longest log. Among equal ones, the first that answers, because
+    /// the log of an idle cluster does not show that a member is frozen.
+    async fn best_successor(&self) -> Option<NodeId> {
+        let patience = self.config.consensus.election_timeout / CHOICE_DIVISOR;
+        let mut successors = self.successors();
+        if successors.len() > 1
+            && let Ok(Ok(status)) = timeout(patience, self.requests.status()).await
+        {
+            let peers = &status.consensus.peers;
+            let matched = |id: NodeId| Some(peers.iter().find(|peer| peer.id == id)?.matched);
+            let highest = successors.iter().filter_map(|id| matched(*id)).max();
+            successors.retain(|id| matched(*id) == highest);
+        }
+        if successors.len() > 1
+            && let Ok(Some(id)) = timeout(patience, self.first_to_answer(&successors)).await
+        {
+            return Some(id);
+        }
+        successors.first().copied()
+    }
+
+    /// The member that first answers a question; `None` if none of them does.
+    async fn first_to_answer(&self, members: &[NodeId]) -> Option<NodeId> {
+        let mut asking = JoinSet::new();
+        for &id in members {
+            let peers = Arc::clone(&self.peers);
+            asking.spawn(async move { peers.version_of(id).await.map(|_| id) });
+        }
+        while let Some(answered) = asking.join_next().await {
+            if let Ok(Some(id)) = answered {
+                return Some(id);
+            }
+        }
+        None
     }
 
     /// Transfers leadership whenever this member leads with a full disk, to a different voter in
