@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Change, Config, Consensus, Effect, Marker, Message, ReadTicket, Refused, Role, Status,
-    WriteTicket,
+    Change, Config, Consensus, Effect, FailoverTiming, Leadership, Marker, Message, ReadTicket,
+    Refused, Role, Status, WriteTicket,
 };
 use host::MakeConsensus;
 use parking_lot::Mutex;
@@ -21,6 +21,10 @@ use units::{ConfState, Entry, EntryKind, Index, NodeId, Time};
 
 /// Raft's election timeout. The clock of a member that is configured with it never runs fast.
 pub(crate) const NEVER: Duration = Duration::from_secs(36_000);
+
+/// A leader that is configured with this election timeout hands over if its log stalls. Others do
+/// not, because a slow machine would look like a slow disk.
+pub(crate) const NOTICES_STALLS: Duration = Duration::from_millis(400);
 
 /// The members of a cluster that lead at the moment.
 #[derive(Clone, Default)]
@@ -103,6 +107,8 @@ impl Consensus for ClockedRaft {
         fn applied(index: Index);
         fn snapshot_ended(to: NodeId, arrived: bool);
         fn snapshot_installed(marker: &Marker);
+        fn forget_leader() -> bool;
+        fn campaign_early();
     }
 
     fn trimmed(&mut self, marker: &Marker) {
@@ -143,6 +149,16 @@ impl Consensus for ClockedRaft {
 
     fn status(&self) -> Status {
         self.raft.status()
+    }
+
+    fn leadership(&self) -> Leadership {
+        self.raft.leadership()
+    }
+
+    fn failover_timing(&self) -> Option<FailoverTiming> {
+        let notices_stalls = self.config.election_timeout == NOTICES_STALLS;
+        let election_timeout = if notices_stalls { NOTICES_STALLS } else { NEVER };
+        Some(FailoverTiming::new(self.config.heartbeat, election_timeout))
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod elections;
+mod failover;
 mod faults;
 mod full_disks;
 mod leases;

@@ -1,17 +1,25 @@
-//! An engine whose writes can be stopped, so that committed entries are not applied.
+//! An engine whose writes can be stopped, and a log whose syncs can be stopped.
 
 use std::sync::Arc;
 
 use backend::{Backend, Batch, Fault, MemBackend, Records, Stats, View};
 use parking_lot::{Condvar, Mutex};
+use raftlog::{LogReader, Marker, RaftLog, WriteCost};
+use units::{Entry, HardState};
 
-/// Stops the writes of a [`StallingBackend`].
+/// Stops the writes of a [`StallingBackend`], or the syncs of a [`StallingLog`].
 #[derive(Clone, Default)]
 pub(crate) struct Stall(Arc<(Mutex<bool>, Condvar)>);
 
 /// An engine in memory whose writes wait while its [`Stall`] is on.
 pub(crate) struct StallingBackend {
     pub(crate) backend: MemBackend,
+    pub(crate) stall: Stall,
+}
+
+/// A log whose syncs wait while its [`Stall`] is on.
+pub(crate) struct StallingLog {
+    pub(crate) log: Box<dyn RaftLog>,
     pub(crate) stall: Stall,
 }
 
@@ -53,5 +61,36 @@ impl Backend for StallingBackend {
 
     fn stats(&self) -> Stats {
         self.backend.stats()
+    }
+}
+
+impl RaftLog for StallingLog {
+    fn append(
+        &mut self,
+        entries: &[Entry],
+        hard_state: Option<HardState>,
+    ) -> Result<(), raftlog::Fault> {
+        self.log.append(entries, hard_state)
+    }
+
+    fn sync(&mut self) -> Result<(), raftlog::Fault> {
+        self.stall.wait();
+        self.log.sync()
+    }
+
+    fn trim(&mut self, marker: &Marker) -> Result<(), raftlog::Fault> {
+        self.log.trim(marker)
+    }
+
+    fn install(&mut self, marker: &Marker) -> Result<(), raftlog::Fault> {
+        self.log.install(marker)
+    }
+
+    fn reader(&self) -> Arc<dyn LogReader> {
+        self.log.reader()
+    }
+
+    fn last_write(&mut self) -> Option<WriteCost> {
+        self.log.last_write()
     }
 }

@@ -22,7 +22,7 @@ use units::{ClusterId, Index, LeaseId, NodeId, Position, Revision};
 use crate::elections::Leaders;
 use crate::programs::Programs;
 use crate::small_disk::SmallDisk;
-use crate::stall::{Stall, StallingBackend};
+use crate::stall::{Stall, StallingBackend, StallingLog};
 
 pub(crate) use harness::within;
 
@@ -45,6 +45,8 @@ pub(crate) struct Seat {
     pub(crate) disk: SmallDisk,
     /// Holds up the engine's writes.
     pub(crate) stall: Stall,
+    /// Holds up the log's syncs.
+    pub(crate) log_stall: Stall,
     folder: TempDir,
     pub(crate) running: Option<Handle>,
 }
@@ -88,8 +90,8 @@ impl World {
     fn seat(&mut self, id: NodeId, log: Disk) {
         let folder = TempDir::new().expect("there is room for a folder");
         let disk = SmallDisk::new(folder.path());
-        let (engine, stall) = (MemDisk::new(), Stall::default());
-        let seat = Seat { log, engine, disk, stall, folder, running: None };
+        let (engine, stall, log_stall) = (MemDisk::new(), Stall::default(), Stall::default());
+        let seat = Seat { log, engine, disk, stall, log_stall, folder, running: None };
         self.seats.insert(id, seat);
     }
 
@@ -119,8 +121,10 @@ impl World {
         let inbox = Arc::new(Inbox::default());
         let memory = self.network.join(CLUSTER, id, inbox.clone());
         let transport = self.programs.transport(id, memory, &inbox);
+        let mut log = seat.log.open().expect("no other member uses the disk");
+        log.log = Box::new(StallingLog { log: log.log, stall: seat.log_stall.clone() });
         let parts = Parts {
-            log: seat.log.open().expect("no other member uses the disk"),
+            log,
             backend: Arc::new(backend),
             consensus: self.leaders.consensus(&transport),
             transport,
@@ -386,7 +390,7 @@ pub(crate) async fn read(handle: &Handle, key: &str) -> Option<String> {
         loop {
             match handle.linearize().await {
                 Ok(()) => return local(handle, key),
-                Err(Error::LeaderChanged | Error::TimedOut(_)) => {}
+                Err(Error::TimedOut(_)) => {}
                 Err(error) => panic!("a read failed: {error}"),
             }
         }
