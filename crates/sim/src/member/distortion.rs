@@ -1,7 +1,6 @@
 //! Makes a member apply another command than the one in its log, as failing memory or a bug would.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -47,9 +46,10 @@ impl Distortion {
     }
 }
 
-/// Changes entries between consensus and the state machine. Clones share their state.
-#[derive(Clone, Default)]
-pub(crate) struct Distorter(Arc<Mutex<Distorted>>);
+/// Changes entries between the node and the state machine. The node must see the real ones, because
+/// it repeats a proposal whose entry it does not find.
+#[derive(Default)]
+pub(crate) struct Distorter(Mutex<Distorted>);
 
 #[derive(Default)]
 struct Distorted {
@@ -65,6 +65,11 @@ impl Distorter {
     /// Chooses what happens to the next entry.
     pub(crate) fn arm(&self, distortion: Option<Distortion>) {
         self.0.lock().armed = distortion;
+    }
+
+    /// Whether an entry is still to be changed.
+    pub(super) fn is_armed(&self) -> bool {
+        self.0.lock().armed.is_some()
     }
 
     /// Records a change that states before this index do not show.

@@ -11,7 +11,6 @@ use consensus::{
 use raftlog::{Fault, LogReader, RaftLog};
 use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Term, Time};
 
-use super::distortion::Distorter;
 use super::facts::{Fact, Facts};
 use crate::checks::Violation;
 
@@ -19,7 +18,6 @@ use crate::checks::Violation;
 pub(super) struct RecordingConsensus {
     pub(super) machine: Box<dyn Consensus>,
     pub(super) facts: Facts,
-    pub(super) distorter: Distorter,
     /// The last entry that it has appended.
     pub(super) last: Index,
     /// Whether it leads according to its effects.
@@ -161,10 +159,7 @@ impl Consensus for RecordingConsensus {
     }
 
     fn poll(&mut self) -> Option<Effect> {
-        let mut effect = self.machine.poll();
-        if let Some(Effect::Apply { entries }) = &mut effect {
-            self.distorter.distort(entries);
-        }
+        let effect = self.machine.poll();
         match &effect {
             Some(effect) => self.note(effect),
             None => self.applied_when_idle = self.applied,

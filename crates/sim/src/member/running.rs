@@ -133,11 +133,9 @@ impl Running {
         let ((id, incarnation), parameters) = (options.name, options.parameters);
         let mut random = Random::new(options.seed).stream("node", id.0 << 16 | incarnation);
         let (seed, facts) = (random.next(), Facts::default());
-        let distorter = Distorter::default();
         let consensus = RecordingConsensus {
             machine: parameters.part.make(now, consensus_config(id, seed, parameters), start),
             facts: facts.clone(),
-            distorter: distorter.clone(),
             last: opened.last.index,
             leads: false,
             led: Term(0),
@@ -169,7 +167,7 @@ impl Running {
         Self {
             machine,
             upkeep,
-            distorter,
+            distorter: Distorter::default(),
             orderer: ThreadQueue::new(Orderer::new(node).gathering_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
             applier: ThreadQueue::new(Applier::new(EtcdMachine::new(
@@ -292,7 +290,12 @@ impl Running {
             // `Installer`.
             Worker::Applier if self.has_snapshot() => {}
             Worker::Applier | Worker::Installer => {
-                let Some((mut applier, work)) = self.applier.begin(now) else { return Ok(()) };
+                let Some((mut applier, mut work)) = self.applier.begin(now) else { return Ok(()) };
+                for one in &mut work {
+                    if let StateWork::Entries(entries) = one {
+                        self.distorter.distort(entries);
+                    }
+                }
                 run_applier(self, &mut applier, work)?;
                 self.applier.put_back(applier);
                 let mut outside = self.outside();
@@ -522,7 +525,8 @@ impl Environment for Running {
     }
 
     fn inline(&self) -> Inline {
-        self.inline
+        // Entries are distorted when the state machine's thread takes them from its queue.
+        Inline { apply: self.inline.apply && !self.distorter.is_armed(), ..self.inline }
     }
 
     fn requests_in_flight(&self) -> usize {
