@@ -31,6 +31,8 @@ pub enum FaultKind {
     CrashInRecovery,
     /// A member loses power at one of the next steps of a repair.
     CrashInRepair,
+    /// For a moment, a follower can send but receives nothing.
+    DeafFollower,
     /// A member's data becomes wrong, without an error.
     Diverge,
     /// An operator enables a downgrade, or restarts a member with the older version.
@@ -39,6 +41,8 @@ pub enum FaultKind {
     Drift,
     /// A write or sync of an engine fails.
     EngineError,
+    /// One member, or all others, are told that a running member has ended.
+    FalseReport,
     /// A clock stands still.
     Freeze,
     /// A disk is full for a while.
@@ -55,6 +59,8 @@ pub enum FaultKind {
     LoseDirectory,
     /// A member's engine is lost, and its log stays.
     LoseEngine,
+    /// The leader ends, is paused or is isolated, and returns soon.
+    LoseLeader,
     /// All links are restored.
     Mend,
     /// One link is restored.
@@ -95,6 +101,10 @@ pub enum FaultKind {
     RotSnapshot,
     /// A link has little bandwidth.
     SlowLink,
+    /// For a while, all logs are slow.
+    SlowLogs,
+    /// For a while, no sync of a log ends.
+    StalledLog,
     /// Syncs of a log take seconds.
     StalledSync,
     /// A member shuts down cleanly.
@@ -111,7 +121,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 50] = [
         Self::AddMember,
         Self::AddLearner,
         Self::ClientDies,
@@ -119,10 +129,12 @@ impl FaultKind {
         Self::CrashAll,
         Self::CrashInRecovery,
         Self::CrashInRepair,
+        Self::DeafFollower,
         Self::Diverge,
         Self::Downgrade,
         Self::Drift,
         Self::EngineError,
+        Self::FalseReport,
         Self::Freeze,
         Self::FullDisk,
         Self::GarbageTail,
@@ -131,6 +143,7 @@ impl FaultKind {
         Self::Kill,
         Self::LoseDirectory,
         Self::LoseEngine,
+        Self::LoseLeader,
         Self::Mend,
         Self::MendOne,
         Self::Migrate,
@@ -151,6 +164,8 @@ impl FaultKind {
         Self::RotLog,
         Self::RotSnapshot,
         Self::SlowLink,
+        Self::SlowLogs,
+        Self::StalledLog,
         Self::StalledSync,
         Self::Stop,
         Self::Storm,

@@ -49,6 +49,9 @@ pub(crate) struct Member {
     pub(crate) program: Common,
     /// Whether it answers only the questions that etcd's protocol has.
     pub(crate) answers_like_etcd: bool,
+    /// Whether its program has the rules for a lost leader. Without them it is like an earlier
+    /// release, which binds no proposal to a term. A change takes effect at the next start.
+    pub(crate) binds: bool,
     /// The number of starts. Events of an earlier start are recognized by it, and dropped.
     pub(crate) incarnation: u64,
     pub(crate) running: Option<Running>,
@@ -74,6 +77,10 @@ pub(crate) struct Member {
     pub(crate) power_off_in_start: Option<u64>,
     /// How many of its next syncs are stalled.
     pub(crate) stalls: u64,
+    /// No sync of its log ends before this time.
+    pub(crate) stalled_until: Time,
+    /// Syncs of its log that begin before this time are slow.
+    pub(crate) slow_until: Time,
     /// The data that its disks must still contain.
     pub(crate) durable: DurableData,
     /// The snapshot that is being installed. This is persisted before the installation begins.
@@ -151,6 +158,7 @@ impl Member {
             random,
             program: NEWEST,
             answers_like_etcd: false,
+            binds: true,
             incarnation: 0,
             running: None,
             offline: None,
@@ -163,6 +171,8 @@ impl Member {
             lost: false,
             power_off_in_start: None,
             stalls: 0,
+            stalled_until: Time::ZERO,
+            slow_until: Time::ZERO,
             durable: DurableData::default(),
             installing: None,
             lives: LeaseDeadlines::default(),
@@ -240,8 +250,8 @@ impl Member {
         let begin = node::Start { applied, log: opened.marker.position };
         let local = self.clock.says(now);
         self.past.begins(local, machine.0.revision());
-        let name = (self.id, self.incarnation);
-        let options = running::Options { name, seed, program: self.program, parameters };
+        let (name, program, binds) = ((self.id, self.incarnation), self.program, self.binds);
+        let options = running::Options { name, seed, program, binds, parameters };
         self.running = Some(Running::new(local, (opened, machine), (start, begin), &options));
         Ok(())
     }
@@ -275,6 +285,11 @@ impl Member {
         let durable = std::mem::take(&mut self.durable);
         self.forgotten.get_or_insert(durable);
         self.installing = None;
+    }
+
+    /// Ends all delays of the syncs that begin from here on.
+    pub(crate) fn mend_syncs(&mut self) {
+        (self.stalls, self.stalled_until, self.slow_until) = (0, Time::ZERO, Time::ZERO);
     }
 
     /// Whether it runs, or fetches a copy in order to run.

@@ -2,6 +2,7 @@
 
 mod damage;
 mod data;
+mod failover;
 mod inspection;
 mod membership;
 
@@ -65,6 +66,11 @@ impl World {
             | FaultKind::LoseEngine
             | FaultKind::OldCopy
             | FaultKind::RotCopy => return self.impair(kind, one),
+            FaultKind::DeafFollower
+            | FaultKind::FalseReport
+            | FaultKind::LoseLeader
+            | FaultKind::SlowLogs
+            | FaultKind::StalledLog => return self.provoke_failover(kind, one, ids),
             FaultKind::Downgrade if runs => return self.downgrade(one),
             FaultKind::Migrate if runs => self.migrate_at_random(one)?,
             FaultKind::Repair if runs => {
@@ -144,7 +150,7 @@ impl World {
     }
 
     /// A member that leads, or believes that it does.
-    fn leader(&self, ids: &[NodeId]) -> Option<NodeId> {
+    pub(crate) fn leader(&self, ids: &[NodeId]) -> Option<NodeId> {
         let leads =
             |id: &NodeId| self.members[id].running.as_ref().is_some_and(|running| running.leads());
         ids.iter().copied().find(leads)

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use node::Lane;
+use bytes::Bytes;
+use node::{Lane, frame};
 use units::{NodeId, Time};
 
 use crate::parameters::NetworkParameters;
@@ -41,6 +42,8 @@ pub(crate) struct Network {
     slow: BTreeMap<(NodeId, NodeId), Slow>,
     /// The latest arrival time on each link.
     last: BTreeMap<(NodeId, NodeId), Time>,
+    /// The newest bound proposals on each link, for a replay.
+    last_bound: BTreeMap<(NodeId, NodeId), Bytes>,
     /// How many frames were lost, duplicated or delayed.
     pub(crate) disturbed: u64,
     /// How often each of these happened.
@@ -50,36 +53,65 @@ pub(crate) struct Network {
 impl Network {
     pub(crate) fn new(parameters: NetworkParameters, random: Random) -> Self {
         let (cut, last, tally) = (BTreeSet::new(), BTreeMap::new(), Tally::default());
-        Self { parameters, random, cut, slow: BTreeMap::new(), last, disturbed: 0, tally }
+        let (slow, last_bound) = (BTreeMap::new(), BTreeMap::new());
+        Self { parameters, random, cut, slow, last, last_bound, disturbed: 0, tally }
     }
 
-    /// The delays after which copies of the frame arrive; none if the frame is lost. Forwarded
-    /// requests (`Lane::Bulk`) are never duplicated, because no transport repeats a request by
-    /// itself: the cluster would execute it twice.
-    pub(crate) fn carry(
-        &mut self,
-        now: Time,
-        (from, to): (NodeId, NodeId),
-        lane: Lane,
-    ) -> Vec<Duration> {
+    /// The delay after which a message arrives; `None` if it is lost.
+    pub(crate) fn carry(&mut self, now: Time, (from, to): (NodeId, NodeId)) -> Option<Duration> {
         let is_cut = !self.carries(from, to);
         if is_cut || self.random.permille(self.parameters.lost_permille) {
             self.disturb(if is_cut { "frame into a cut" } else { "frame lost" });
-            return Vec::new();
+            return None;
         }
-        let Some(held_back) = self.holds_back(now, (from, to)) else { return Vec::new() };
-        let mut delays = vec![held_back + self.delay()];
-        if lane != Lane::Bulk {
-            if self.random.permille(self.parameters.doubled_permille) {
-                delays.push(self.delay());
-                self.disturb("frame doubled");
+        Some(self.holds_back(now, (from, to))? + self.delay())
+    }
+
+    /// The delays after which copies of the frame arrive; none if the frame is lost. Forwarded
+    /// proposals (`Lane::Bulk`) are duplicated only if they are bound to a term. The cluster would
+    /// execute the others twice, and no transport repeats a frame by itself.
+    pub(crate) fn carry_frame(
+        &mut self,
+        now: Time,
+        link: (NodeId, NodeId),
+        lane: Lane,
+        frame: &Bytes,
+    ) -> Vec<Duration> {
+        let Some(mut delay) = self.carry(now, link) else { return Vec::new() };
+        if lane == Lane::Bulk {
+            if self.random.permille(self.parameters.late_forward_permille) {
+                delay += self.random.duration(&self.parameters.spike);
+                self.disturb("forwarded proposal held up");
             }
-            if self.random.permille(self.parameters.replayed_permille) {
-                delays.push(self.random.duration(&REPLAY));
-                self.disturb("frame replayed");
+            if !frame::is_bound(frame) {
+                return vec![delay];
             }
+            self.last_bound.insert(link, frame.clone());
+        }
+        let mut delays = vec![delay];
+        if self.random.permille(self.parameters.doubled_permille) {
+            delays.push(self.delay());
+            self.disturb("frame doubled");
+        }
+        if self.random.permille(self.parameters.replayed_permille) {
+            delays.push(self.random.duration(&REPLAY));
+            self.disturb("frame replayed");
         }
         delays
+    }
+
+    /// Old bound proposals to replay to a member that was just elected, with their senders. A
+    /// replay at a random time would seldom meet its receiver in a later term as the leader.
+    pub(crate) fn replays_for(&mut self, leader: NodeId) -> Vec<(NodeId, Bytes)> {
+        if self.parameters.replayed_permille == 0 {
+            return Vec::new();
+        }
+        let sent = self.last_bound.iter().filter(|((_, to), _)| *to == leader);
+        let replays: Vec<_> = sent.map(|((from, _), frame)| (*from, frame.clone())).collect();
+        for _ in &replays {
+            self.disturb("bound proposal replayed after an election");
+        }
+        replays
     }
 
     /// How long a link delays a frame that is sent now; `None` if it drops the frame.
@@ -196,6 +228,16 @@ impl Network {
         }
     }
 
+    /// Cuts all links to one member. It can still send.
+    pub(crate) fn deafen(&mut self, one: NodeId, members: &[NodeId]) {
+        self.cut.extend(members.iter().filter(|other| **other != one).map(|other| (*other, one)));
+    }
+
+    /// Restores all cut links from and to one member.
+    pub(crate) fn reconnect(&mut self, one: NodeId) {
+        self.cut.retain(|(from, to)| *from != one && *to != one);
+    }
+
     /// Whether the sender of a lost frame learns of the loss.
     pub(crate) fn reports_loss(&mut self) -> bool {
         self.random.permille(300)
@@ -225,6 +267,7 @@ impl Network {
         self.parameters.doubled_permille = 0;
         self.parameters.replayed_permille = 0;
         self.parameters.spike_permille = 0;
+        self.parameters.late_forward_permille = 0;
         self.parameters.cut_off_permille = 0;
     }
 }

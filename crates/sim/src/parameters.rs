@@ -84,6 +84,20 @@ pub(crate) struct Parameters {
     pub(crate) retention: Option<Retention>,
     /// The settings of the members' upkeep, if they run it.
     pub(crate) upkeep: Option<UpkeepParameters>,
+    pub(crate) failover: FailoverParameters,
+}
+
+/// What decides how members deal with a lost leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FailoverParameters {
+    /// How often a peer's transport reports the end of a member. That for QUIC never does.
+    pub(crate) reported_permille: u64,
+    /// How often a member starts without the rules for a lost leader, like an earlier release.
+    pub(crate) unbound_permille: u64,
+    /// Whether the founders start at the newest level, at which inherited leases get checkpoints.
+    pub(crate) at_newest_level: bool,
+    /// Whether keep-alives go to a member that believes that it leads, as `host` forwards them.
+    pub(crate) renews_at_leader: bool,
 }
 
 /// The settings of the members' upkeep.
@@ -106,6 +120,8 @@ pub(crate) struct NetworkParameters {
     /// Frames that arrive again, much later.
     pub(crate) replayed_permille: u64,
     pub(crate) spike_permille: u64,
+    /// Forwarded proposals that have a spike, in addition to those of all frames.
+    pub(crate) late_forward_permille: u64,
     pub(crate) delay: RangeInclusive<Duration>,
     pub(crate) spike: RangeInclusive<Duration>,
     /// Snapshots whose connection breaks.
@@ -157,7 +173,7 @@ const GROUPS: [(u64, &[FaultKind]); 13] = [
     (150, &[FaultKind::FullDisk]),
     (500, &[FaultKind::MoveLeader]),
     (300, &[FaultKind::ClientDies]),
-    (200, &[FaultKind::Drift, FaultKind::Freeze, FaultKind::Jump]),
+    (200, CLOCKS),
 ];
 
 /// Disks that return errors.
@@ -211,13 +227,27 @@ const DATA_GROUPS: [(u64, &[FaultKind]); 8] = [
     (350, &[FaultKind::AddLearner]),
 ];
 
+/// Faults of clocks.
+const CLOCKS: &[FaultKind] = &[FaultKind::Drift, FaultKind::Freeze, FaultKind::Jump];
+
+/// Like [`GROUPS`], for the rules for a lost leader. Every run with faults can have them.
+const RULE_GROUPS: [(u64, &[FaultKind]); 3] = [
+    (200, &[FaultKind::FalseReport]),
+    (100, &[FaultKind::StalledLog]),
+    (60, &[FaultKind::SlowLogs]),
+];
+
+/// Like [`GROUPS`], for the runs about lost leaders.
+const FAILOVER_GROUPS: [(u64, &[FaultKind]); 3] = [
+    (1_000, &[FaultKind::LoseLeader, FaultKind::LoseLeader]),
+    (500, &[FaultKind::MoveLeader, FaultKind::MoveLeader]),
+    (500, &[FaultKind::DeafFollower, FaultKind::DeafFollower]),
+];
+
 impl Parameters {
     pub(crate) fn draw(random: &mut Random) -> Self {
         let kinds = Self::draw_kinds(random);
-        let untrue = |kind: &FaultKind| {
-            matches!(kind, FaultKind::Drift | FaultKind::Freeze | FaultKind::Jump)
-        };
-        let true_clocks = !kinds.iter().any(untrue);
+        let true_clocks = !kinds.iter().any(|kind| CLOCKS.contains(kind));
         // Reads that rely on the leader's lease are only linearizable if all clocks run at the same
         // rate.
         let by_lease = true_clocks && random.permille(250);
@@ -258,6 +288,7 @@ impl Parameters {
             users: random.permille(250),
             retention: random.permille(250).then(|| *random.pick(&RETENTIONS)),
             upkeep: None,
+            failover: FailoverParameters::default(),
         }
     }
 
@@ -299,11 +330,46 @@ impl Parameters {
         let kept_permille = *random.pick(&[0, 300, 1_000]);
         self.kinds.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
         self.kinds.retain(|_| random.permille(kept_permille));
-        for (permille, group) in DATA_GROUPS {
-            if random.permille(permille) {
-                self.kinds.extend_from_slice(group);
-            }
+        add_groups(&mut self.kinds, &DATA_GROUPS, random);
+    }
+
+    /// Draws how members deal with a lost leader. A quarter of the runs without upkeep is about
+    /// that topic.
+    pub(crate) fn with_failover(mut self, random: &mut Random) -> Self {
+        self.failover.reported_permille = *random.pick(&[0, 900, 900, 900]);
+        self.failover.unbound_permille = *random.pick(&[0, 0, 0, 400]);
+        if self.upkeep.is_none() && random.permille(250) {
+            self.lose_leaders_often(random);
         }
+        if !self.kinds.is_empty() {
+            add_groups(&mut self.kinds, &RULE_GROUPS, random);
+        }
+        self
+    }
+
+    /// Lets the leader change often while clients wait at followers.
+    fn lose_leaders_often(&mut self, random: &mut Random) {
+        self.members = *random.pick(&[3, 3, 3, 5]);
+        self.clients = random.below(4) + 5;
+        self.think = random.pick(&[millis(0, 200), millis(0, 1_000)]).clone();
+        // A node does not repeat a proposal whose client has given up.
+        self.patience = random.duration(&millis(3_000, 7_000));
+        self.fault_every = random.pick(&[millis(100, 1_000), millis(500, 2_500)]).clone();
+        self.away = millis(10, 500);
+        // With these, a follower that misses a few entries needs a snapshot.
+        (self.kept_entries, self.engine_sync) = (*random.pick(&[0, 0, 1_000]), millis(10, 200));
+        self.checkpoint_every = random.permille(400).then_some(Duration::from_secs(1));
+        self.network.late_forward_permille = *random.pick(&[0, 50, 200]);
+        (self.failover.at_newest_level, self.failover.renews_at_leader) = (true, true);
+        // With all the other faults, there would seldom be a leader to lose.
+        let kept_permille = *random.pick(&[0, 0, 300]);
+        self.kinds.retain(|kind| !DAMAGE.contains(kind) && random.permille(kept_permille));
+        add_groups(&mut self.kinds, &FAILOVER_GROUPS, random);
+    }
+
+    /// Whether all clocks run at the simulation's rate.
+    pub(crate) fn has_true_clocks(&self) -> bool {
+        !self.kinds.iter().any(|kind| CLOCKS.contains(kind))
     }
 
     /// Whether the run has faults that only a repair can undo.
@@ -317,11 +383,7 @@ impl Parameters {
         if random.permille(120) {
             return kinds;
         }
-        for (permille, group) in GROUPS {
-            if random.permille(permille) {
-                kinds.extend_from_slice(group);
-            }
-        }
+        add_groups(&mut kinds, &GROUPS, random);
         match random.below(4) {
             0 => kinds.extend_from_slice(MEMBERSHIP),
             1 => kinds.extend_from_slice(DAMAGE),
@@ -362,6 +424,16 @@ impl NetworkParameters {
             cut_off_permille: sometimes(500),
             delay: random.pick(&[millis(1, 2), millis(1, 20), millis(5, 80)]).clone(),
             spike: millis(200, 3_000),
+            late_forward_permille: 0,
+        }
+    }
+}
+
+/// Adds each group of faults with its probability.
+fn add_groups(kinds: &mut Vec<FaultKind>, groups: &[(u64, &[FaultKind])], random: &mut Random) {
+    for (permille, group) in groups {
+        if random.permille(*permille) {
+            kinds.extend_from_slice(group);
         }
     }
 }

@@ -24,7 +24,7 @@ use upkeep::Checks;
 use watch::{Create, Filters, WatchId};
 
 use crate::checks::Violation;
-use crate::parameters::{NetworkParameters, Parameters, UpkeepParameters};
+use crate::parameters::{FailoverParameters, NetworkParameters, Parameters, UpkeepParameters};
 use crate::part::ConsensusPart;
 use crate::workload::ClientRequest;
 use crate::world::{Options, World, WorldEvent};
@@ -58,6 +58,7 @@ fn calm(members: usize) -> Parameters {
             doubled_permille: 0,
             replayed_permille: 0,
             spike_permille: 0,
+            late_forward_permille: 0,
             cut_off_permille: 0,
             delay: exactly(MILLISECOND),
             spike: exactly(MILLISECOND),
@@ -88,6 +89,7 @@ fn calm(members: usize) -> Parameters {
         users: false,
         retention: None,
         upkeep: None,
+        failover: FailoverParameters::default(),
     }
 }
 

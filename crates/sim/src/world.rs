@@ -87,6 +87,10 @@ pub(crate) enum WorldEvent {
     Inspection,
     /// The operator looks for lost members and replaces them.
     Operator,
+    /// All links from and to a member are restored.
+    Reconnect {
+        node: NodeId,
+    },
     Restart {
         node: NodeId,
     },
@@ -144,6 +148,8 @@ pub(crate) struct World {
     pub(crate) parameters: Parameters,
     /// The random numbers that decide which faults happen.
     pub(crate) nemesis: Random,
+    /// The random numbers that decide which ends of members are reported, and when.
+    pub(crate) reports: Random,
     /// Faults that are skipped when they are drawn.
     pub(crate) without: FaultKinds,
     pub(crate) now: Time,
@@ -180,6 +186,7 @@ impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
         let drawn = Parameters::draw(&mut Random::new(seed).stream("parameters", 0));
         let drawn = drawn.with_upkeep(&mut Random::new(seed).stream("upkeep", 0));
+        let drawn = drawn.with_failover(&mut Random::new(seed).stream("failover", 0));
         Self::of(Parameters { part: options.part, ..drawn }, seed, options)
     }
 
@@ -192,6 +199,7 @@ impl World {
         Self {
             seed,
             nemesis: root.stream("nemesis", 0),
+            reports: root.stream("reports", 0),
             without: options.without,
             now: Time::ZERO,
             queue: BTreeMap::new(),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Body, Change, Consensus, Effect, Marker, Message, ReadTicket, Refused, Role, Status,
-    WriteTicket,
+    Body, Change, Consensus, Effect, FailoverTiming, Leadership, Marker, Message, ReadTicket,
+    Refused, Role, Status, WriteTicket,
 };
 use raftlog::{Fault, LogReader, RaftLog};
 use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Term, Time};
@@ -169,6 +169,27 @@ impl Consensus for RecordingConsensus {
 
     fn status(&self) -> Status {
         self.machine.status()
+    }
+
+    fn leadership(&self) -> Leadership {
+        self.machine.leadership()
+    }
+
+    fn failover_timing(&self) -> Option<FailoverTiming> {
+        self.machine.failover_timing()
+    }
+
+    fn forget_leader(&mut self, now: Time) -> bool {
+        let has_forgotten = self.machine.forget_leader(now);
+        if has_forgotten {
+            self.facts.note(Fact::Note("leader forgotten"));
+        }
+        has_forgotten
+    }
+
+    fn campaign_early(&mut self, now: Time) {
+        self.machine.campaign_early(now);
+        self.look();
     }
 }
 

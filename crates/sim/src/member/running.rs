@@ -120,6 +120,7 @@ pub(super) struct Options<'a> {
     pub(super) name: (NodeId, u64),
     pub(super) seed: u64,
     pub(super) program: CommonVersion,
+    pub(super) binds: bool,
     pub(super) parameters: &'a Parameters,
 }
 
@@ -157,7 +158,8 @@ impl Running {
         let hub = Hub::new(watching, machine.revision(), Revision(machine.at().compacted));
         let (reader, log) = (opened.log.reader(), opened.log);
         let log = RecordingLog { log, facts: facts.clone() };
-        let mut node = Node::new(config, begin, Box::new(consensus));
+        let node = Node::new(config, begin, Box::new(consensus));
+        let mut node = if options.binds { node } else { node.without_binding() };
         if let Some(position) = state.published().floor() {
             node.handle(now, Event::Floor { position });
         }
@@ -547,6 +549,7 @@ impl Environment for Running {
                 answer => unreachable!("no request leads to {answer:?}"),
             },
             Effect::DiscardSnapshot { spool } => drop(self.outside().spooled.remove(&spool)),
+            Effect::HandingOver { .. } => self.facts.note(Fact::Note("stalled leader hands over")),
             Effect::Leadership(leadership) => {
                 let leads = leadership.role == Role::Leader;
                 self.outside().leads = leads.then_some(leadership.term);

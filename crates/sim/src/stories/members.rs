@@ -5,7 +5,7 @@ use std::time::Duration;
 use units::NodeId;
 
 use super::{Story, calm, exactly, put};
-use crate::parameters::Parameters;
+use crate::parameters::{FailoverParameters, Parameters};
 use crate::part::ConsensusPart;
 
 /// The voters at the highest index that any member has applied.
@@ -128,7 +128,9 @@ fn a_removed_leader_replicates_to_a_lagging_member_before_it_leaves() {
 fn an_entry_that_a_leader_commits_while_it_steps_down_is_committed() {
     for part in ConsensusPart::ALL {
         let engine_sync = exactly(Duration::from_secs(1_000));
-        let mut story = Story::like(Parameters { part, engine_sync, ..calm(3) });
+        // An attempt to hand over would restart the timer at which the leader steps down.
+        let failover = FailoverParameters { unbound_permille: 1_000, ..Default::default() };
+        let mut story = Story::like(Parameters { part, engine_sync, failover, ..calm(3) });
         let leader = story.leader();
         story.put("a", "what all know");
         let before = story.0.checks.decided();

@@ -45,7 +45,10 @@ impl World {
         let mut generator =
             RequestGenerator { random, keys, revision, only_reads, users, is_administrator };
         let wanted = again.unwrap_or_else(|| generator.wants());
-        self.request(client, node, wanted)
+        let is_forwarded = self.parameters.failover.renews_at_leader
+            && matches!(wanted, ClientRequest::KeepAlive(_));
+        let leader = self.leader(&running).filter(|_| is_forwarded);
+        self.request(client, leader.unwrap_or(node), wanted)
     }
 
     /// A client sends this request to this member.

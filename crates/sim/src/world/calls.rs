@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use node::Lane;
 use state::{Export, Published};
 use transport::CallError;
 use units::NodeId;
@@ -63,7 +62,7 @@ impl World {
         }
         self.finish_after(id, task, self.upkeep().request_timeout, Err(lost));
         let from = Caller { node: id, incarnation: self.members[&id].incarnation, task };
-        if let Some(delay) = self.network.carry(self.now, (id, to), Lane::Bulk).pop() {
+        if let Some(delay) = self.network.carry(self.now, (id, to)) {
             self.after(delay, WorldEvent::Call { from, to, call });
         }
     }
@@ -112,7 +111,7 @@ impl World {
     }
 
     fn reply(&mut self, id: NodeId, to: Caller, result: TaskResult) {
-        let delay = self.network.carry(self.now, (id, to.node), Lane::Bulk).pop();
+        let delay = self.network.carry(self.now, (id, to.node));
         if let Some(delay) = delay
             && self.members[&to.node].incarnation == to.incarnation
         {

@@ -60,6 +60,7 @@ impl World {
                 checks.is_complete(id, term, |position| member.durable.holds(position))?;
                 checks.tally.note("election");
                 self.log.add(self.now, || format!("{id} leads term {term}"));
+                self.replay_proposals(id);
             }
             Fact::LogInstalled(index) => member.durable.installed(index),
             Fact::LogTrimmed => checks.tally.note("log trimmed"),

@@ -89,6 +89,10 @@ impl World {
                 self.send_to_node(from, Event::Unreachable { peer: to })
             }
             WorldEvent::Operator => self.operate(),
+            WorldEvent::Reconnect { node } => {
+                self.network.reconnect(node);
+                self.update_connections()
+            }
             WorldEvent::Restart { node } => self.start(node),
             WorldEvent::FreeSpace { node } => self.make_room(node),
             WorldEvent::SnapshotArrives { from, to, heard, header, records } => {

@@ -3,7 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use node::{Event, Intake, Urgency};
+use bytes::Bytes;
+use node::{Event, Intake, Lane, Urgency};
 use state::{Command, Completion};
 use units::{ConfState, NodeId, Term};
 
@@ -18,6 +19,9 @@ use crate::stop::MemberStop;
 /// The duration of a stalled sync. It can exceed an election timeout and the time that a client
 /// waits.
 const STALL: RangeInclusive<Duration> = Duration::from_millis(300)..=Duration::from_secs(10);
+
+/// The duration of a sync while all logs are slow. A leader with such a lag looks for a successor.
+const SLOW_SYNC: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_millis(800);
 
 impl World {
     /// Checks what a member has done, and carries out its requests or handles its end.
@@ -74,18 +78,7 @@ impl World {
                 };
                 self.soon(id, range, MemberEvent::Runs(worker));
             }
-            MemberEffect::Send { to, lane, frame } => {
-                let delays = self.network.carry(self.now, (id, to), lane);
-                if delays.is_empty() && self.network.reports_loss() {
-                    let delay = self.network.delay();
-                    self.after(delay, WorldEvent::Lost { from: id, to });
-                }
-                for delay in delays {
-                    let frame = frame.clone();
-                    self.network.record_arrival(id, to, self.now + delay);
-                    self.after(delay, WorldEvent::Frame { from: id, to, frame });
-                }
-            }
+            MemberEffect::Send { to, lane, frame } => self.send_frame((id, to), lane, &frame),
             MemberEffect::SendSnapshot { to, header, records } => {
                 let delay = self.network.delay() * 3;
                 let from = (id, self.members[&id].incarnation);
@@ -102,13 +95,28 @@ impl World {
             }
             MemberEffect::Stop => self.soon(id, self.parameters.sync.clone(), MemberEvent::Stops),
             MemberEffect::Sync => {
-                let range = self.stalls(id).unwrap_or(self.parameters.sync.clone());
+                let range = self.stalls(id).unwrap_or_else(|| self.sync_duration(id));
                 self.soon(id, range, MemberEvent::Synced);
             }
             MemberEffect::Tell { stream, response } => self.receive_response(stream, response)?,
             MemberEffect::Upkeep(effect) => self.perform_upkeep(id, effect)?,
         }
         Ok(())
+    }
+
+    fn send_frame(&mut self, (from, to): (NodeId, NodeId), lane: Lane, frame: &Bytes) {
+        if lane == Lane::Bulk {
+            self.note("proposal forwarded");
+        }
+        let delays = self.network.carry_frame(self.now, (from, to), lane, frame);
+        if delays.is_empty() && self.network.reports_loss() {
+            let delay = self.network.delay();
+            self.after(delay, WorldEvent::Lost { from, to });
+        }
+        for delay in delays {
+            self.network.record_arrival(from, to, self.now + delay);
+            self.after(delay, WorldEvent::Frame { from, to, frame: frame.clone() });
+        }
     }
 
     fn complete(&mut self, id: NodeId, completions: &[Completion]) -> Result<(), Violation> {
@@ -145,12 +153,23 @@ impl World {
         Some(STALL)
     }
 
+    /// The duration of any other sync that begins now.
+    fn sync_duration(&self, id: NodeId) -> RangeInclusive<Duration> {
+        let member = &self.members[&id];
+        if self.now < member.stalled_until {
+            let rest = member.stalled_until.since(self.now);
+            return rest..=rest;
+        }
+        if self.now < member.slow_until { SLOW_SYNC } else { self.parameters.sync.clone() }
+    }
+
     pub(crate) fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         let member = &self.members[&id];
         if member.is_up() || member.removed || member.lost {
             return Ok(());
         }
         self.replace_program(id);
+        self.draw_binding(id);
         self.seed_joiner(id)?;
         let member = self.members.get_mut(&id).expect("the member exists");
         let power_off_in_start = member.power_off_in_start.take();
@@ -225,9 +244,10 @@ impl World {
 
     fn has_ended(&mut self, id: NodeId) -> Result<(), Violation> {
         let member = self.members.get_mut(&id).expect("the member exists");
-        member.stalls = 0;
+        member.mend_syncs();
         let away = member.random.duration(&self.parameters.away);
         self.disconnect_clients(id);
+        self.report_end(id);
         self.streams_end(id)?;
         self.after(away, WorldEvent::Restart { node: id });
         self.tasks.remove(&id);

@@ -46,7 +46,8 @@ impl World {
             let now = self.now;
             let member = self.members.get_mut(&id).expect("the member exists");
             member.clock.mend(now);
-            (member.power_off_in_start, member.stalls) = (None, 0);
+            member.power_off_in_start = None;
+            member.mend_syncs();
             member.running.iter().for_each(|running| running.distorter.arm(None));
             self.make_room(id)?;
             self.start(id)?;

@@ -35,10 +35,11 @@ impl World {
         if self.parameters.mixed && oldest.version == FORMER {
             return vec![oldest.command()];
         }
-        if !self.parameters.users || self.parameters.mixed {
-            return Vec::new();
+        match (self.parameters.mixed, self.parameters.users) {
+            (false, true) => [NEWEST.command()].into_iter().chain(setup()).collect(),
+            (false, false) if self.parameters.failover.at_newest_level => vec![NEWEST.command()],
+            _ => Vec::new(),
         }
-        [NEWEST.command()].into_iter().chain(setup()).collect()
     }
 
     /// Gives some of the founding members an older program.
@@ -70,6 +71,20 @@ impl World {
         };
         self.log.add(self.now, || format!("{id} has the program {}", member.program));
         self.note("program replaced");
+    }
+
+    /// Decides whether a member starts with the rules for a lost leader, in the runs in which
+    /// some do not. They need no level, so a member can lose them again at a later start.
+    pub(super) fn draw_binding(&mut self, id: NodeId) {
+        let permille = self.parameters.failover.unbound_permille;
+        let mut random = self.root.stream("binding", id.0 << 16 | self.members[&id].incarnation);
+        if permille > 0 {
+            self.member(id).binds = !random.permille(permille);
+        }
+        if !self.members[&id].binds {
+            self.note("start without binding");
+            self.log.add(self.now, || format!("{id} binds no proposals"));
+        }
     }
 
     /// Enables a downgrade, or restarts the member for the one that is enabled. Returns whether

@@ -1,0 +1,108 @@
+//! Faults that are aimed at the rules for a lost leader, and a transport's reports of ended peers.
+
+use std::time::Duration;
+
+use node::Event;
+use units::NodeId;
+
+use super::millis;
+use crate::checks::Violation;
+use crate::kinds::FaultKind;
+use crate::world::{MemberEvent, World, WorldEvent};
+
+impl World {
+    /// Injects a fault of this module. Returns whether it happened.
+    pub(super) fn provoke_failover(
+        &mut self,
+        kind: FaultKind,
+        one: NodeId,
+        ids: &[NodeId],
+    ) -> Result<bool, Violation> {
+        let Some(leader) = self.leader(ids) else { return Ok(false) };
+        // The rules are about the leader, but must not be confused by any other member.
+        let target = if self.nemesis.permille(700) { leader } else { one };
+        match kind {
+            FaultKind::DeafFollower if one != leader => {
+                self.network.deafen(one, ids);
+                let span = self.nemesis.duration(&millis(300, 2_500));
+                self.after(span, WorldEvent::Reconnect { node: one });
+            }
+            FaultKind::FalseReport if self.nemesis.permille(500) => {
+                ids.iter().for_each(|id| self.report_down(*id, target));
+            }
+            FaultKind::FalseReport if one != target => self.report_down(one, target),
+            FaultKind::LoseLeader => return self.lose_leader(leader, ids),
+            FaultKind::SlowLogs => {
+                let span = self.nemesis.duration(&millis(1_000, 6_000));
+                self.slow_down_logs(span);
+            }
+            FaultKind::StalledLog => {
+                let span = self.nemesis.duration(&millis(500, 6_000));
+                self.stall_log(target, span);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Reports the end of a member to those of its peers whose transports notice it.
+    pub(crate) fn report_end(&mut self, ended: NodeId) {
+        for id in self.ids() {
+            let is_linked = self.network.carries(id, ended) && self.network.carries(ended, id);
+            if is_linked && self.reports.permille(self.parameters.failover.reported_permille) {
+                self.report_down(id, ended);
+            }
+        }
+    }
+
+    /// Tells a member that the peer has ended, whether that is true or not. The report follows the
+    /// peer's frames, except those that the network holds up.
+    pub(crate) fn report_down(&mut self, node: NodeId, peer: NodeId) {
+        if node == peer || self.running(node).is_none() {
+            return;
+        }
+        let one_way = *self.parameters.network.delay.end();
+        let delay = self.reports.duration(&(one_way..=one_way * 3));
+        let incarnation = self.members[&node].incarnation;
+        let what = MemberEvent::Node(Box::new(Event::PeerDown { peer }));
+        self.note("peer reported as down");
+        self.log.add(self.now, || format!("{node} is told that {peer} is down"));
+        self.after(delay, WorldEvent::Member { node, incarnation, what });
+    }
+
+    /// Delivers old proposals once more to a member that was just elected.
+    pub(crate) fn replay_proposals(&mut self, to: NodeId) {
+        for (from, frame) in self.network.replays_for(to) {
+            let delay = self.network.delay();
+            self.after(delay, WorldEvent::Frame { from, to, frame });
+        }
+    }
+
+    /// Lets no further sync of the member's log end for this long.
+    pub(crate) fn stall_log(&mut self, id: NodeId, span: Duration) {
+        let until = self.now + span;
+        self.member(id).stalled_until = until;
+    }
+
+    /// Makes the logs of all members slow for this long.
+    pub(crate) fn slow_down_logs(&mut self, span: Duration) {
+        let until = self.now + span;
+        self.members.values_mut().for_each(|member| member.slow_until = until);
+    }
+
+    /// Takes the leader away in one of several ways. It returns while proposals of its term may
+    /// still be on their way.
+    fn lose_leader(&mut self, leader: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
+        match self.nemesis.below(5) {
+            0 | 1 => self.kill(leader)?,
+            2 => self.crash(leader)?,
+            3 => return Ok(self.pause(leader, millis(1_000, 3_000))),
+            _ => {
+                self.network.isolate(leader, ids);
+                let span = self.nemesis.duration(&millis(1_000, 3_000));
+                self.after(span, WorldEvent::Reconnect { node: leader });
+            }
+        }
+        Ok(true)
+    }
+}
