@@ -4,8 +4,9 @@
 //! checks leaders and commits, [`answers`] the results of commands and reads, [`durable`] the
 //! durable data of a member, [`history`] that answers respect real time, [`leases`] that no lease
 //! expires early, [`order`] that an order explains what clients saw, without any other knowledge,
-//! [`retention`] that automatic compaction keeps enough history, [`upkeep`] alarms, repairs and
-//! promotions, and [`watching`] what watchers receive.
+//! [`requests`] that each request is applied at most once, [`retention`] that automatic compaction
+//! keeps enough history, [`upkeep`] alarms, repairs and promotions, and [`watching`] what watchers
+//! receive.
 
 pub(crate) mod answers;
 pub(crate) mod consensus;
@@ -13,6 +14,7 @@ pub(crate) mod durable;
 pub(crate) mod history;
 pub(crate) mod leases;
 pub(crate) mod order;
+pub(crate) mod requests;
 pub(crate) mod retention;
 pub(crate) mod upkeep;
 pub(crate) mod watching;
@@ -67,8 +69,10 @@ pub(crate) struct Checks {
     decided: BTreeMap<Index, (Term, Term)>,
     /// Every entry that was handed to a state machine, by index.
     committed: BTreeMap<Index, (Term, Written)>,
-    /// The request IDs of these entries.
-    requests: BTreeSet<u64>,
+    /// The indexes of these entries, by their request IDs.
+    requests: BTreeMap<u64, Index>,
+    /// The requests that a node has refused with the promise that they have no effect.
+    refused: BTreeSet<u64>,
     /// The hash of the state after each index at which a member has published it.
     states: BTreeMap<Index, u64>,
     /// The size of the stored data, by index and last finished compaction.

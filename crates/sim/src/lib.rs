@@ -27,6 +27,10 @@
 //! A member whose data a fault may have changed is a suspect (`checks/upkeep.rs`). It has no
 //! clients, and must have the right data again at the end of the run.
 //!
+//! About an eighth of the runs loses its leader again and again (`nemesis/failover.rs`). In a
+//! quarter of all runs, some members start without the rules for a lost leader, like an earlier
+//! release.
+//!
 //! # Invariants
 //!
 //! - A run depends on its seed alone, not on real clocks, threads or memory addresses.

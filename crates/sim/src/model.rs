@@ -70,11 +70,21 @@ pub(crate) struct Model {
 /// A lease, and the keys that are attached to it.
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {
-    /// The lowest remaining time in a checkpoint; `None` without a checkpoint.
-    pub(crate) least_s: Option<i64>,
+    /// The entry that has granted it.
+    pub(crate) granted: Index,
+    /// The remaining time that each of these entries has stored; 0 for a removal.
+    checkpoints: Vec<(Index, i64)>,
     /// The TTL that was granted.
     pub(crate) ttl_s: i64,
     pub(crate) keys: BTreeSet<Bytes>,
+}
+
+impl Lease {
+    /// The remaining time in its checkpoint after this entry, if it has one there.
+    pub(crate) fn checkpoint_at(&self, index: Index) -> Option<i64> {
+        let (_, left_s) = self.checkpoints.iter().rfind(|(at, _)| *at <= index)?;
+        (*left_s > 0).then_some(*left_s)
+    }
 }
 
 impl Default for Model {
@@ -194,7 +204,8 @@ impl Model {
                 return Err(Refusal::LeaseExists);
             }
             let ttl_s = request.ttl.max(TTL_MIN_S);
-            let lease = Lease { least_s: None, ttl_s, keys: BTreeSet::new() };
+            let lease =
+                Lease { granted: index, checkpoints: Vec::new(), ttl_s, keys: BTreeSet::new() };
             self.leases.insert(request.id, lease);
             let (header, id) = (self.header(), request.id);
             let granted = LeaseGrantResponse { header, id, ttl: ttl_s, ..Default::default() };
@@ -210,8 +221,7 @@ impl Model {
         if let Some(request) = &command.lease_checkpoint {
             for one in &request.checkpoints {
                 if let Some(lease) = self.leases.get_mut(&one.id) {
-                    let left = (one.remaining_ttl > 0).then_some(one.remaining_ttl);
-                    lease.least_s = left.map(|left| lease.least_s.unwrap_or(left).min(left));
+                    lease.checkpoints.push((index, one.remaining_ttl));
                 }
             }
             return Ok(Outcome::Done);

@@ -24,6 +24,7 @@ use units::{ConfState, Index, NodeId, Time};
 use upkeep::TaskId;
 use watch::{ReadRequest, StreamId};
 
+use crate::checks::leases::Renewals;
 use crate::checks::upkeep::UpkeepChecks;
 use crate::checks::{Checks, Violation};
 use crate::kinds::{FaultKind, FaultKinds};
@@ -170,6 +171,7 @@ pub(crate) struct World {
     pub(crate) streams: Streams,
     pub(crate) checks: Checks,
     pub(crate) upkeep_checks: UpkeepChecks,
+    pub(crate) renewals: Renewals,
     pub(crate) ambush: Ambush,
     pub(crate) operation: Option<Replacement>,
     /// Whether faults are injected.
@@ -215,6 +217,7 @@ impl World {
             streams: Streams::default(),
             checks: Checks::new(options.judge),
             upkeep_checks: UpkeepChecks::new(crate::machine::config(NodeId(0), &parameters)),
+            renewals: Renewals::default(),
             ambush: Ambush::default(),
             operation: None,
             injects_faults: true,

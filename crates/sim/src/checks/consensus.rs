@@ -147,11 +147,7 @@ impl Checks {
         );
         self.committed.insert(entry.index, fact);
         self.model.apply(entry);
-        if let Some((request, _)) = self.model.end(entry.index) {
-            let first = *request == 0 || self.requests.insert(*request);
-            ensure!(first, "request {request} is applied twice, again at {}", entry.index);
-        }
-        Ok(())
+        self.request_applied(entry)
     }
 
     /// The position of the last committed entry.

@@ -1,11 +1,15 @@
-//! Checks that no lease expires early by the clock of the leader.
+//! Checks that no lease expires early: by the clock of each leader, and across leaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use units::{NodeId, Time};
+use units::{Index, NodeId, Term, Time};
 
 use super::{Violation, ensure};
+
+/// For how many seconds a former leader may renew leases: two election timeouts. A promotion adds
+/// this to each lease without a checkpoint.
+pub(crate) const GRACE_S: i64 = 2;
 
 /// The earliest time at which a leader may expire each lease; empty on other members.
 #[derive(Debug, Default)]
@@ -16,8 +20,7 @@ pub(crate) struct LeaseDeadlines {
 impl LeaseDeadlines {
     /// The lease must last at least this long from now on.
     pub(crate) fn renewed(&mut self, now: Time, lease: i64, ttl_s: i64) {
-        let ttl = Duration::from_secs(ttl_s.unsigned_abs());
-        self.until.insert(lease, now + ttl);
+        self.until.insert(lease, now + seconds(ttl_s));
     }
 
     /// The member's clock is set back. Its state machine may learn of the leadership after that,
@@ -44,4 +47,107 @@ impl LeaseDeadlines {
         );
         Ok(())
     }
+}
+
+/// A lease's ID, and the entry that has granted it. Clients use IDs again.
+pub(crate) type Grant = (i64, Index);
+
+/// What all leaders have promised by answering keep-alives, in the simulation's time.
+#[derive(Debug, Default)]
+pub(crate) struct Renewals {
+    /// The leader of each term, and when it had applied the entries of earlier terms.
+    promotions: BTreeMap<Term, (NodeId, Time)>,
+    /// The last answered renewal of each lease, plus its TTL.
+    promised: BTreeMap<Grant, Time>,
+    /// The commands with checkpoints or removals that are not applied, by request ID.
+    under_way: BTreeMap<u64, Checkpoints>,
+    /// The request ID of each member's last such command that was applied.
+    last_applied: BTreeMap<NodeId, u64>,
+}
+
+/// A command with checkpoints or removals.
+#[derive(Debug)]
+struct Checkpoints {
+    proposer: NodeId,
+    /// The leases that get a checkpoint.
+    leases: Vec<i64>,
+    /// One of them that the proposer has renewed since.
+    renewed: Option<i64>,
+}
+
+impl Renewals {
+    /// The leader of a term begins to keep the deadlines of leases.
+    pub(crate) fn promoted(&mut self, now: Time, node: NodeId, term: Term) {
+        self.promotions.entry(term).or_insert((node, now));
+    }
+
+    /// A member that has applied an entry of this term answers a keep-alive.
+    ///
+    /// A leader that was paused can do so long after its successor's promotion. That promises
+    /// nothing, because only `host` checks a leadership against the clock.
+    pub(crate) fn renewed(&mut self, now: Time, by: (NodeId, Term), grant: Grant, ttl_s: i64) {
+        for command in self.under_way.values_mut() {
+            if command.proposer == by.0 && command.leases.contains(&grant.0) {
+                command.renewed = Some(grant.0);
+            }
+        }
+        if self.has_led(by) && self.successions(by.1).all(|at| now <= at + seconds(GRACE_S)) {
+            self.promised.insert(grant, now + seconds(ttl_s));
+        }
+    }
+
+    /// Checks a lease that a member has found expired. A former leader may be wrong about that,
+    /// because it cannot commit the revocation.
+    pub(crate) fn expired(
+        &self,
+        now: Time,
+        by: (NodeId, Term),
+        grant: Grant,
+    ) -> Result<(), Violation> {
+        let is_newest = self.has_led(by) && self.successions(by.1).next().is_none();
+        let until = self.promised.get(&grant).copied().unwrap_or_default();
+        ensure!(
+            now >= until || !is_newest,
+            "{} expires lease {} at {:?}, but a leader has renewed it until {:?}",
+            by.0,
+            grant.0,
+            now.0,
+            until.0
+        );
+        Ok(())
+    }
+
+    /// A member proposes checkpoints of these leases, and perhaps removals. Request IDs ascend.
+    pub(crate) fn checkpoint_proposed(&mut self, proposer: NodeId, request: u64, leases: Vec<i64>) {
+        self.under_way.insert(request, Checkpoints { proposer, leases, renewed: None });
+    }
+
+    /// Checks an applied request. Checkpoints and removals must keep their order. A checkpoint must
+    /// not follow a later renewal, because the next leader would shorten the lease to it.
+    pub(crate) fn applied(&mut self, request: u64) -> Result<(), Violation> {
+        let Some(Checkpoints { proposer, renewed, .. }) = self.under_way.remove(&request) else {
+            return Ok(());
+        };
+        let last = self.last_applied.insert(proposer, request).unwrap_or_default();
+        ensure!(last < request, "the checkpoints {request} of {proposer} follow its later {last}");
+        match renewed {
+            Some(lease) => Err(Violation(format!(
+                "{proposer} has renewed lease {lease} while its checkpoint {request} was under way"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn has_led(&self, (node, term): (NodeId, Term)) -> bool {
+        self.promotions.get(&term).is_some_and(|(leader, _)| *leader == node)
+    }
+
+    /// When the leaders of later terms were promoted.
+    fn successions(&self, term: Term) -> impl Iterator<Item = Time> {
+        self.promotions.range(Term(term.0 + 1)..).map(|(_, (_, at))| *at)
+    }
+}
+
+fn seconds(span_s: i64) -> Duration {
+    Duration::from_secs(span_s.unsigned_abs())
 }

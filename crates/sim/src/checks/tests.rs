@@ -8,6 +8,7 @@ use mvcc::Changes;
 use prost::Message;
 use proto::etcdserverpb::{AuthUserRevokeRoleRequest, RequestHeader};
 use proto::mvccpb::KeyValue;
+use proto::raftpb::ConfChange;
 use proto::spliced::RangeResponse;
 use state::auth::{self, Auth, Caller, ROOT};
 use state::{Command, CommonVersion, Level, Refusal, Retention, Version};
@@ -16,7 +17,7 @@ use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Revision, Term
 use super::Checks;
 use super::durable::DurableData;
 use super::history::{History, ReadPoint};
-use super::leases::LeaseDeadlines;
+use super::leases::{LeaseDeadlines, Renewals};
 use super::retention::RevisionTimes;
 use crate::workload::{Answer, setup};
 
@@ -171,6 +172,59 @@ fn leases_that_expire_early_are_detected() {
     lives.set_back(Duration::from_secs(2));
     lives.expired(NodeId(1), at(1), 7).unwrap_err();
     lives.expired(NodeId(1), at(2), 7).unwrap();
+}
+
+#[test]
+fn leases_that_a_later_leader_expires_before_a_renewal_ends_are_detected() {
+    let at = |seconds| Time(Duration::from_secs(seconds));
+    let (first, second, grant) = ((NodeId(1), Term(2)), (NodeId(2), Term(3)), (7, Index(5)));
+    let mut renewals = Renewals::default();
+    renewals.promoted(at(0), first.0, first.1);
+    renewals.promoted(at(10), second.0, second.1);
+    renewals.renewed(at(12), first, grant, 5);
+    renewals.renewed(at(13), first, grant, 5);
+    renewals.expired(at(16), second, grant).unwrap_err();
+    renewals.expired(at(16), first, grant).unwrap();
+    renewals.expired(at(16), second, (7, Index(9))).unwrap();
+    renewals.expired(at(17), second, grant).unwrap();
+}
+
+#[test]
+fn checkpoints_that_follow_a_renewal_or_a_later_removal_are_detected() {
+    let (node, mut renewals) = (NodeId(1), Renewals::default());
+    for (request, leases) in [(1, vec![8]), (2, vec![7]), (3, vec![8]), (4, Vec::new())] {
+        renewals.checkpoint_proposed(node, request, leases);
+    }
+    renewals.renewed(Time::ZERO, (node, Term(2)), (7, Index(5)), 5);
+    renewals.applied(1).unwrap();
+    renewals.applied(2).unwrap_err();
+    renewals.applied(4).unwrap();
+    renewals.applied(3).unwrap_err();
+}
+
+#[test]
+fn requests_that_are_applied_twice_or_despite_a_refusal_are_detected() {
+    let change = |index, id| {
+        let change = ConfChange { id: Some(id), ..ConfChange::default() };
+        Entry { data: change.encode_to_vec().into(), ..entry(1, index, "") }
+    };
+    let command = |index, id| {
+        let header = Some(RequestHeader { id, ..RequestHeader::default() });
+        let data = state::encode(&Command { header, ..Command::default() });
+        Entry { kind: EntryKind::Normal, data, ..entry(1, index, "") }
+    };
+    let entries = [command(1, 7), command(2, 7), change(3, 8), change(4, 8), command(5, 9)];
+    let mut checks = Checks::default();
+    checks.founded(&entries);
+    checks.request_answered(7, Index(1)).unwrap_err();
+    checks.handed_out(&entries[0]).unwrap();
+    checks.request_answered(7, Index(1)).unwrap();
+    checks.request_refused(7).unwrap_err();
+    checks.handed_out(&entries[1]).unwrap_err();
+    checks.handed_out(&entries[2]).unwrap();
+    checks.handed_out(&entries[3]).unwrap_err();
+    checks.request_refused(9).unwrap();
+    checks.handed_out(&entries[4]).unwrap_err();
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mvcc::Changes;
 use parking_lot::Mutex;
 use state::{Completion, Published};
-use units::{ConfState, Entry, HardState, Index, Revision, Term, Time};
+use units::{ConfState, Entry, HardState, Index, Position, Revision, Term, Time};
 
 use crate::checks::Violation;
 
@@ -28,9 +28,9 @@ pub(crate) enum Fact {
     /// The engine and the log hold the snapshot durably.
     InstallEnds,
     /// As the leader, it found that a lease has expired.
-    LeaseExpired { now: Time, lease: i64 },
+    LeaseExpired { at: Moment, lease: i64 },
     /// It renewed a lease.
-    LeaseRenewed { now: Time, lease: i64, ttl_s: i64 },
+    LeaseRenewed { at: Moment, lease: i64, ttl_s: i64 },
     /// It leads the term.
     Leads(Term),
     /// Its log was replaced by a snapshot that ends here.
@@ -43,8 +43,8 @@ pub(crate) enum Fact {
     Note(&'static str),
     /// Reads see this state from now on.
     Published(Arc<Published>),
-    /// As the leader, it has applied all entries of earlier terms.
-    Ready(Time),
+    /// As the leader of this term, it has applied all entries of earlier terms.
+    Ready(Moment, Term),
     /// A repair has replaced its data with this state.
     Repaired(Arc<Published>),
     /// As the leader, it sends the entries after `previous`, although it has applied later ones.
@@ -58,6 +58,15 @@ pub(crate) enum Fact {
     /// It wrote this to its log. `previous` is the term of the entry before, if that entry can be
     /// read.
     Written { previous: Option<Term>, entries: Vec<Entry>, hard_state: Option<HardState> },
+}
+
+/// When a member acts.
+#[derive(Clone, Copy)]
+pub(crate) struct Moment {
+    /// The time of its own clock.
+    pub(crate) now: Time,
+    /// The last entry that it has published.
+    pub(crate) applied: Position,
 }
 
 /// Applied entries and their results.

@@ -24,7 +24,7 @@ use upkeep::TaskError;
 use watch::Hub;
 
 use super::distortion::Distorter;
-use super::facts::{Applied, Fact, Facts};
+use super::facts::{Applied, Fact, Facts, Moment};
 use super::queue::ThreadQueue;
 use super::recording::{RecordingConsensus, RecordingLog};
 use super::upkeep::RunningUpkeep;
@@ -445,6 +445,10 @@ impl Running {
         self.outside.borrow_mut()
     }
 
+    fn moment(&self) -> Moment {
+        Moment { now: self.now(), applied: self.machine.published().applied }
+    }
+
     fn request(&self, effect: MemberEffect) {
         self.outside().effects.push(effect);
     }
@@ -479,19 +483,9 @@ impl Running {
 
     fn renewed(&self, ticket: Ticket, renewal: Renewal) {
         let Some(lease) = self.outside().renewing.remove(&ticket) else { return };
-        match renewal {
-            Renewal::Renewed { ttl_s } => {
-                self.facts.note(Fact::Note("lease renewed"));
-                self.facts.note(Fact::LeaseRenewed { now: self.now(), lease, ttl_s });
-            }
-            Renewal::NeedsCheckpoint => {
-                // A member that has lost its leadership meanwhile proposes nothing.
-                if let by_leader_of @ Some(_) = self.leads_term() {
-                    let command = Box::new(state::Machine::clear_checkpoint(LeaseId(lease)));
-                    self.request(MemberEffect::Propose { command, by_leader_of });
-                }
-            }
-            Renewal::Expired | Renewal::NotPrimary | Renewal::Unknown => {}
+        if let Renewal::Renewed { ttl_s } = renewal {
+            self.facts.note(Fact::Note("lease renewed"));
+            self.facts.note(Fact::LeaseRenewed { at: self.moment(), lease, ttl_s });
         }
         self.request(MemberEffect::Renewed(ticket));
     }
@@ -536,7 +530,6 @@ impl Environment for Running {
     }
 
     fn perform(&self, effect: Effect<'_>) -> Result<(), MemberStop> {
-        let now = self.now();
         if let Some(event) = upkeep_event(&effect) {
             self.notify_upkeep(event);
         }
@@ -557,7 +550,7 @@ impl Environment for Running {
                     self.facts.note(Fact::Follows);
                 }
             }
-            Effect::LeaderReady { .. } => self.facts.note(Fact::Ready(now)),
+            Effect::LeaderReady { term } => self.facts.note(Fact::Ready(self.moment(), term)),
             Effect::Outdated { .. } => return Err(MemberStop::Outdated),
             Effect::ReadLog { first, last, bytes_max } => {
                 self.request(MemberEffect::ReadLog { first, last, bytes_max });
@@ -624,7 +617,7 @@ impl Context<MemberStop> for Running {
             }
             MachineEffect::Propose { command, by_leader_of } => {
                 if let Some(revoke) = &command.lease_revoke {
-                    self.facts.note(Fact::LeaseExpired { now, lease: revoke.id });
+                    self.facts.note(Fact::LeaseExpired { at: self.moment(), lease: revoke.id });
                 }
                 if let Some(compaction) = &command.compaction {
                     self.facts.note(Fact::Compacts { now, to: Revision(compaction.revision) });

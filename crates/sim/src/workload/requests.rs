@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node::{Event, Ticket, Urgency};
+use node::{Event, Refusal, Ticket, Urgency};
 use proto::etcdserverpb::RequestHeader;
 use state::Completion;
 use state::auth::Caller;
@@ -196,6 +196,7 @@ impl World {
         let Some(waiting) = self.clients.waiting.get(&ticket).filter(|it| it.node == node) else {
             return Ok(());
         };
+        self.checks.request_answered(completion.request, completion.index)?;
         let at = self.checks.model.at(completion.index).expect("the model has applied the entry");
         let told = ReadPoint { index: completion.index, revision: Revision(at.newest) };
         let in_time = self.clients.history.wrote(waiting.floor, told);
@@ -224,8 +225,20 @@ impl World {
         self.answer_locally(node, ticket)
     }
 
+    /// A node has refused a request.
+    pub(crate) fn node_refuses(&mut self, ticket: Ticket, why: Refusal) -> Result<(), Violation> {
+        self.log.add(self.now, || format!("{ticket:?} is refused: {why}"));
+        if why == Refusal::OutcomeUnknown {
+            self.note("outcome unknown");
+            return self.gives_up(ticket);
+        }
+        self.note("request refused");
+        self.checks.request_refused(ticket.0)?;
+        self.is_refused(ticket)
+    }
+
     /// A request was rejected and will never be executed.
-    pub(crate) fn is_refused(&mut self, ticket: Ticket) -> Result<(), Violation> {
+    fn is_refused(&mut self, ticket: Ticket) -> Result<(), Violation> {
         self.clients.calls.rejected(ticket);
         match self.clients.waiting.remove(&ticket) {
             Some(waiting) => self.next_request(waiting.client),

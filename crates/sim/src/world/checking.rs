@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use proto::etcdserverpb::AlarmType;
 use state::Published;
-use units::{Index, NodeId, Position, Time};
+use units::{Index, NodeId, Position, Term};
 
 use super::World;
 use super::effects::{change, quorum};
+use crate::checks::Violation;
+use crate::checks::leases::{GRACE_S, Grant};
 use crate::checks::upkeep::Likeness;
-use crate::checks::{Checks, Violation};
 use crate::machine::{at, fingerprint, size};
-use crate::member::Member;
-use crate::member::facts::{Applied, Fact};
+use crate::member::facts::{Applied, Fact, Moment};
 use crate::stop::MemberStop;
 
 impl World {
@@ -47,14 +47,8 @@ impl World {
                 self.log.add(self.now, || format!("{id} installs a snapshot of {index}"));
             }
             Fact::InstallEnds => member.installing = None,
-            Fact::LeaseExpired { now, lease } => {
-                // A suspect can have a lease that the model does not have.
-                if !member.is_suspect {
-                    member.lives.expired(id, now, lease)?;
-                }
-                checks.tally.note("lease expired");
-            }
-            Fact::LeaseRenewed { now, lease, ttl_s } => member.lives.renewed(now, lease, ttl_s),
+            Fact::LeaseExpired { at, lease } => self.check_expired(id, at, lease)?,
+            Fact::LeaseRenewed { at, lease, ttl_s } => self.record_renewal(id, at, (lease, ttl_s)),
             Fact::Leads(term) => {
                 checks.leads(id, term)?;
                 checks.is_complete(id, term, |position| member.durable.holds(position))?;
@@ -70,7 +64,7 @@ impl World {
             Fact::Note(what) => checks.tally.note(what),
             Fact::Published(published) => self.check_published(id, &published)?,
             Fact::Repaired(state) => self.check_repaired(id, &state)?,
-            Fact::Ready(now) => leads_from(now, member, checks),
+            Fact::Ready(at, term) => self.record_promotion(id, at, term),
             Fact::SendsApplied { previous, applied } => self.check_floor(id, previous, applied)?,
             Fact::StatusRead(applied) => self.tasks_of(id).chosen_at = applied,
             Fact::Synced => member.durable.synced(),
@@ -84,6 +78,49 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// The member is the leader, so its lease deadlines count. Each lease lasts at least for the
+    /// time in its checkpoint, or else for its TTL after the last renewal by a former leader.
+    fn record_promotion(&mut self, id: NodeId, at: Moment, term: Term) {
+        self.renewals.promoted(self.now, id, term);
+        let lives = &mut self.members.get_mut(&id).expect("the member exists").lives;
+        lives.demoted();
+        // The model is ahead if the member learns late that it was elected.
+        for (lease, known) in &self.checks.model.leases {
+            if known.granted <= at.applied.index {
+                let left_s = known.checkpoint_at(at.applied.index);
+                lives.renewed(at.now, *lease, left_s.unwrap_or(known.ttl_s + GRACE_S));
+            }
+        }
+    }
+
+    fn record_renewal(&mut self, id: NodeId, at: Moment, (lease, ttl_s): (i64, i64)) {
+        self.member(id).lives.renewed(at.now, lease, ttl_s);
+        if let Some(grant) = self.grant_at(at, lease) {
+            self.renewals.renewed(self.now, (id, at.applied.term), grant, ttl_s);
+        }
+    }
+
+    fn check_expired(&mut self, id: NodeId, at: Moment, lease: i64) -> Result<(), Violation> {
+        self.note("lease expired");
+        let member = &self.members[&id];
+        // A suspect can have a lease that the model does not have.
+        if !member.is_suspect {
+            member.lives.expired(id, at.now, lease)?;
+        }
+        match self.grant_at(at, lease).filter(|_| self.parameters.has_true_clocks()) {
+            Some(grant) => self.renewals.expired(self.now, (id, at.applied.term), grant),
+            None => Ok(()),
+        }
+    }
+
+    /// The lease that a member knows by this ID. `None` if it is revoked, or if any leader may have
+    /// had wrong data.
+    fn grant_at(&self, at: Moment, lease: i64) -> Option<Grant> {
+        let granted = self.checks.model.leases.get(&lease)?.granted;
+        let is_known = granted <= at.applied.index && !self.upkeep_checks.has_suspects;
+        is_known.then_some((lease, granted))
     }
 
     /// Checks a state that reads see. It must be that of the model and of all other members.
@@ -133,6 +170,9 @@ impl World {
         for entry in entries {
             self.tell_members_to_model(entry);
             self.checks.handed_out(entry)?;
+            if let Some((request, _)) = self.checks.model.end(entry.index) {
+                self.renewals.applied(*request)?;
+            }
         }
         let Self { checks, members, .. } = self;
         let member = members.get_mut(&id).expect("the member exists");
@@ -172,14 +212,5 @@ impl World {
         }
         self.newest_state = Some(Arc::clone(state));
         Ok(())
-    }
-}
-
-/// The member is the leader, so its lease deadlines count. Each lease lasts at least for its
-/// checkpointed remaining time, or for its TTL without a checkpoint.
-fn leads_from(now: Time, member: &mut Member, checks: &Checks) {
-    for (lease, known) in &checks.model.leases {
-        let left = known.least_s.unwrap_or(known.ttl_s).min(known.ttl_s);
-        member.lives.renewed(now, *lease, left);
     }
 }

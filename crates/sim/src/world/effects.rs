@@ -65,7 +65,7 @@ impl World {
             }
             MemberEffect::Refused(ticket, why) => {
                 self.node_answers(id, ticket, Err(why.into()))?;
-                self.is_refused(ticket)?;
+                self.node_refuses(ticket, why)?;
             }
             MemberEffect::Renewed(ticket) => self.is_answered(ticket)?,
             MemberEffect::Run(worker) => {
@@ -138,6 +138,12 @@ impl World {
         let ticket = self.clients.ticket();
         // The header may name a user already. `host` adds the ID in the same way.
         command.header.get_or_insert_default().id = ticket.0;
+        if let Some(request) = &command.lease_checkpoint {
+            self.note("checkpoint or removal proposed");
+            self.log.add(self.now, || format!("{id} proposes as {ticket:?}: {request:?}"));
+            let stored = request.checkpoints.iter().filter(|one| one.remaining_ttl > 0);
+            self.renewals.checkpoint_proposed(id, ticket.0, stored.map(|one| one.id).collect());
+        }
         let (command, urgency) = (self.encode(id, &command), Urgency::Urgent);
         self.send_to_node(id, Event::Propose { ticket, command, urgency, by_leader_of })
     }
