@@ -2,8 +2,10 @@
 //! which the simulator has found a problem. Nothing depends on a seed, so a reader can follow the
 //! steps. All checks run as in any other run.
 
+mod failover;
 mod healing;
 mod keyspace;
+mod leases;
 mod members;
 mod migration;
 mod repairs;
@@ -15,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::ReadPolicy;
+use node::Event;
 use pipeline::Inline;
 use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, TxnRequest};
 use raftlog_wal::files::Call;
@@ -103,6 +106,18 @@ fn with_upkeep(members: usize) -> Parameters {
         work: exactly(5 * MILLISECOND),
     });
     Parameters { upkeep, kept_entries: 1_000, ..calm(members) }
+}
+
+/// The same as [`calm`], with a transport that reports the end of a member, a log that keeps its
+/// entries, and syncs that take time on followers too.
+fn with_reports(part: ConsensusPart, members: usize) -> Parameters {
+    let failover = FailoverParameters {
+        reported_permille: 1_000,
+        at_newest_level: true,
+        ..FailoverParameters::default()
+    };
+    let inline = Inline { apply: true, keep: false };
+    Parameters { part, failover, inline, kept_entries: 1_000, ..calm(members) }
 }
 
 impl Story {
@@ -264,6 +279,21 @@ impl Story {
     #[track_caller]
     fn crash(&mut self, id: u64) {
         self.sound(|world| world.crash(NodeId(id)));
+    }
+
+    /// Ends the process of a member.
+    #[track_caller]
+    fn kill(&mut self, id: u64) {
+        self.sound(|world| world.kill(NodeId(id)));
+    }
+
+    /// Transfers the leadership, and waits until the new leader's followers know it.
+    #[track_caller]
+    fn moves_leader(&mut self, id: u64) {
+        let (from, ticket, to) = (NodeId(self.leader()), self.0.clients.ticket(), NodeId(id));
+        self.sound(|world| world.send_to_node(from, Event::Transfer { ticket, to }));
+        self.until("the leadership has moved", |world| leader(world) == Some(to));
+        self.passes(200 * MILLISECOND);
     }
 
     #[track_caller]

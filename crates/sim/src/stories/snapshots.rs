@@ -23,7 +23,7 @@ fn comes_back(installs_in: Duration) -> (Story, u64) {
 }
 
 /// Writes until the log is trimmed.
-fn goes_on(story: &mut Story) {
+pub(super) fn goes_on(story: &mut Story) {
     let trimmed = story.count("log trimmed");
     for value in 0..30 {
         story.put("a", &value.to_string());
