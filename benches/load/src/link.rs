@@ -43,6 +43,8 @@ impl Weather {
 /// ended before.
 #[derive(Debug)]
 pub struct Link {
+    /// The number of the first network. Names and addresses are made from these numbers.
+    first: usize,
     places: Vec<MemberNetwork>,
     router: Arc<Router>,
     threads: Vec<JoinHandle<()>>,
@@ -65,7 +67,14 @@ impl Link {
     ///
     /// If one of them is missing.
     pub fn make(members: usize, weather: Weather) -> io::Result<Self> {
-        let mut this = Self { places: Vec::new(), router: Arc::default(), threads: Vec::new() };
+        Self::make_from(0, members, weather)
+    }
+
+    /// As [`Link::make`], with networks that are numbered from `first`. Links that exist at the
+    /// same time need different numbers, all below 64.
+    pub(crate) fn make_from(first: usize, members: usize, weather: Weather) -> io::Result<Self> {
+        let (places, threads) = (Vec::new(), Vec::new());
+        let mut this = Self { first, places, router: Arc::default(), threads };
         let mut devices = Vec::new();
         for member in 0..members {
             devices.push(Arc::new(this.add(member)?));
@@ -73,7 +82,7 @@ impl Link {
         for (member, device) in devices.iter().enumerate() {
             let (router, device) = (Arc::clone(&this.router), Arc::clone(device));
             let rng = Rng::with_seed(weather.seed + member as u64);
-            let listen = move || router.listen(&device, weather, rng);
+            let listen = move || router.listen(member, &device, weather, rng);
             this.threads.push(thread::Builder::new().name("link-in".into()).spawn(listen)?);
         }
         let router = Arc::clone(&this.router);
@@ -87,10 +96,18 @@ impl Link {
         &self.places
     }
 
+    /// Drops all further packets between this member and the others. The generator still reaches
+    /// it.
+    pub(crate) fn cut_off(&self, member: usize) {
+        *self.router.cut_off.lock() = Some(member);
+    }
+
     /// Creates a network with one device to the router and one to the generator.
     fn add(&mut self, member: usize) -> io::Result<Device> {
-        let (name, near) = (name(member), near(member));
-        let (far, here, there) = addresses(member);
+        let (name, near) = (name(self.first + member), near(self.first + member));
+        // The router finds a member by this address. Only the networks of this link contain it.
+        let (far, ..) = addresses(member);
+        let (_, here, there) = addresses(self.first + member);
         ip(&["netns", "add", &name])?;
         let prefix = ["ip", "netns", "exec", &name].map(str::to_owned).to_vec();
         let (client_host, peer_host) = (there.to_string(), far.to_string());
@@ -120,7 +137,7 @@ impl Drop for Link {
                 eprintln!("a thread of the simulated network panicked");
             }
         }
-        for member in 0..self.places.len() {
+        for member in self.first..self.first + self.places.len() {
             // Deleting the namespace also deletes its devices, but later. The next `Link` uses the
             // same names, so the device is deleted first.
             let gone = ip(&["link", "del", &near(member)]);
@@ -137,9 +154,9 @@ fn name(member: usize) -> String {
     format!("ed{:x}-{member}", id() & 0xff_ffff)
 }
 
-/// The generator's device for a member.
+/// The generator's device for a member. The name of a device has at most 15 bytes.
 fn near(member: usize) -> String {
-    format!("{}-near", name(member))
+    format!("{}-n", name(member))
 }
 
 /// Three addresses: the member's address for other members, the generator's address for this
@@ -165,6 +182,8 @@ fn ip(arguments: &[&str]) -> io::Result<()> {
 struct Router {
     under_way: Mutex<BinaryHeap<Reverse<Packet>>>,
     more: Condvar,
+    /// The member that neither sends nor receives packets.
+    cut_off: Mutex<Option<usize>>,
     ended: AtomicBool,
 }
 
@@ -179,13 +198,13 @@ struct Packet {
 
 impl Router {
     /// Receives the packets that a member sends.
-    fn listen(&self, device: &Device, weather: Weather, mut rng: Rng) {
+    fn listen(&self, from: usize, device: &Device, weather: Weather, mut rng: Rng) {
         let mut buffer = [0; PACKET_BYTES_MAX];
         let mut number = 0;
         while !self.ended.load(Ordering::Relaxed) {
             let Ok(len) = device.recv_timeout(&mut buffer, LOOK_EVERY) else { continue };
             let Some(to) = receiver(&buffer[..len]) else { continue };
-            if rng.u32(..100) < weather.lost_percent {
+            if self.separates(from, to) || rng.u32(..100) < weather.lost_percent {
                 continue;
             }
             number += 1;
@@ -197,6 +216,11 @@ impl Router {
                 self.more.notify_one();
             }
         }
+    }
+
+    /// Whether one of two members is cut off.
+    fn separates(&self, from: usize, to: usize) -> bool {
+        self.cut_off.lock().is_some_and(|member| member == from || member == to)
     }
 
     /// Delivers packets when they are due.
@@ -231,7 +255,7 @@ fn receiver(packet: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Packet, receiver};
+    use super::{Packet, Router, receiver};
     use std::cmp::Reverse;
     use std::collections::BinaryHeap;
     use std::time::{Duration, Instant};
@@ -246,6 +270,14 @@ mod tests {
         assert_eq!(receiver(&packet), None, "an IPv6 packet");
         assert_eq!(receiver(&packet[..10]), None);
         assert_eq!(receiver(&[]), None);
+    }
+
+    #[test]
+    fn a_cut_separates_one_member_in_both_directions() {
+        let router = Router::default();
+        assert!(!router.separates(0, 1));
+        *router.cut_off.lock() = Some(1);
+        assert!(router.separates(0, 1) && router.separates(1, 2) && !router.separates(0, 2));
     }
 
     #[test]
