@@ -1,4 +1,4 @@
-//! The two forms of chart, as SVG: panels with lines, and horizontal bars.
+//! The forms of chart, as SVG: panels with lines or dots, and horizontal bars.
 
 use std::error::Error;
 use std::ops::Range;
@@ -48,6 +48,21 @@ pub(crate) struct Panel {
     pub(crate) scale: Scale,
 }
 
+/// One of the small charts in [`scatters`]. Its vertical axis is logarithmic.
+pub(crate) struct Scatter {
+    pub(crate) title: String,
+    pub(crate) dots: Vec<Dot>,
+}
+
+/// A point in a [`Scatter`].
+pub(crate) struct Dot {
+    /// The position of its server.
+    pub(crate) server: usize,
+    pub(crate) x: f64,
+    pub(crate) y: f64,
+    pub(crate) is_cross: bool,
+}
+
 /// A row in [`bars`].
 pub(crate) struct Bar {
     pub(crate) name: String,
@@ -63,20 +78,37 @@ pub(crate) fn colour(servers: &[String], server: usize) -> RGBColor {
 
 /// Draws panels in rows, or nothing if there are none.
 pub(crate) fn panels(title: &str, servers: &[String], panels: &[Panel]) -> Option<String> {
-    let rows = Some(panels.len().div_ceil(PANELS_ACROSS)).filter(|rows| *rows > 0)?;
-    let size = (PANEL_SIZE.0 * PANELS_ACROSS as u32, PANEL_SIZE.1 * rows as u32);
-    Some(svg(title, servers, size, |area| {
-        for (area, panel) in area.split_evenly((rows, PANELS_ACROSS)).iter().zip(panels) {
-            let points = || panel.lines.iter().flat_map(|(_, points)| points);
-            let (x, y) = (span(points().map(|point| point.0)), span(points().map(|point| point.1)));
-            match panel.scale {
-                Scale::Linear => panel.draw(area, servers, 0.0..x.end, 0.0..y.end)?,
-                Scale::BothLogarithmic => panel.draw(area, servers, decades(x), decades(y))?,
-                _ => panel.draw(area, servers, x, decades(y))?,
+    grid(title, servers, panels, |area, panel| {
+        let points = || panel.lines.iter().flat_map(|(_, points)| points);
+        let (x, y) = (span(points().map(|point| point.0)), span(points().map(|point| point.1)));
+        match panel.scale {
+            Scale::Linear => panel.draw(area, servers, 0.0..x.end, 0.0..y.end),
+            Scale::BothLogarithmic => panel.draw(area, servers, decades(x), decades(y)),
+            _ => panel.draw(area, servers, x, decades(y)),
+        }
+    })
+}
+
+/// Draws panels with dots in rows, or nothing if there are none. All have the same vertical axis.
+pub(crate) fn scatters(title: &str, servers: &[String], panels: &[Scatter]) -> Option<String> {
+    let y = span(panels.iter().flat_map(|panel| &panel.dots).map(|dot| dot.y));
+    grid(title, servers, panels, |area, panel| {
+        let x = || panel.dots.iter().map(|dot| dot.x);
+        let x = x().fold(0.0, f64::min)..span(x()).end;
+        let mut chart = builder(area, &panel.title).build_cartesian_2d(x, decades(y.clone()))?;
+        let mut mesh = chart.configure_mesh();
+        mesh.max_light_lines(0).x_labels(6).x_label_formatter(&short);
+        mesh.y_label_formatter(&short).draw()?;
+        for dot in &panel.dots {
+            let (at, colour) = ((dot.x, dot.y.max(y.start)), colour(servers, dot.server));
+            if dot.is_cross {
+                chart.plotting_area().draw(&Cross::new(at, 4_i32, colour))?;
+            } else {
+                chart.plotting_area().draw(&Circle::new(at, 2_i32, colour.mix(0.6).filled()))?;
             }
         }
         Ok(())
-    }))
+    })
 }
 
 /// Draws bars below each other, with their names on the left.
@@ -116,12 +148,7 @@ impl Panel {
         X: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
         Y: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
     {
-        let mut chart = ChartBuilder::on(area)
-            .caption(&self.title, FONT)
-            .margin_right(20)
-            .x_label_area_size(30)
-            .y_label_area_size(45)
-            .build_cartesian_2d(x, y)?;
+        let mut chart = builder(area, &self.title).build_cartesian_2d(x, y)?;
         let x_label = |x: &f64| match self.scale {
             Scale::Quantiles => format!("{} %", short(&(100.0 - 10_f64.powf(2.0 - x)))),
             _ => short(x),
@@ -144,6 +171,30 @@ impl Panel {
         }
         Ok(())
     }
+}
+
+/// A chart with the title and the margins of a panel.
+fn builder<'a, 'b>(area: &'a Area<'b>, title: &str) -> ChartBuilder<'a, 'static, SVGBackend<'b>> {
+    let mut builder = ChartBuilder::on(area);
+    builder.caption(title, FONT).margin_right(20).x_label_area_size(30).y_label_area_size(45);
+    builder
+}
+
+/// A document with panels in rows, or nothing if there are none.
+fn grid<P>(
+    title: &str,
+    servers: &[String],
+    panels: &[P],
+    draw: impl Fn(&Area<'_>, &P) -> Drawn,
+) -> Option<String> {
+    let rows = Some(panels.len().div_ceil(PANELS_ACROSS)).filter(|rows| *rows > 0)?;
+    let size = (PANEL_SIZE.0 * PANELS_ACROSS as u32, PANEL_SIZE.1 * rows as u32);
+    Some(svg(title, servers, size, |area| {
+        for (area, panel) in area.split_evenly((rows, PANELS_ACROSS)).iter().zip(panels) {
+            draw(area, panel)?;
+        }
+        Ok(())
+    }))
 }
 
 /// A document with a title, the names of the servers in their colours, and an area of this size.
