@@ -8,13 +8,15 @@
 //!   and checks the guarantees on which clients rely. With `--dev` the programs are not optimized:
 //!   they build much faster, and the checks are the same.
 //! - `growth` measures one member with 1, 10 and 50 million keys.
+//! - `failover` kills, freezes, cuts off, stalls and stops the leaders of etcdd and etcd under
+//!   load, and reports the pause and the errors that clients see. It takes about 15 minutes.
 //! - `checks` measures how much corruption checks delay puts.
 //! - `proxy` compares the gRPC proxies of etcdd and etcd, with 10,000 watchers of one prefix.
 //! - `snapshot` saves and restores 10 GiB with etcd and with etcdd.
 //! - `profile` shows where a put, or another request, spends its instructions.
 //! - `counts` shows how many system calls and similar events a request causes.
 //!
-//! The first four write tables, data and plots to `bench/` in the target directory, or to the
+//! The first five write tables, data and plots to `bench/` in the target directory, or to the
 //! folder that `--output` names.
 
 mod counts;
@@ -29,6 +31,7 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     matrix [--quick] …: compare the parts of etcdd; \
     kubernetes …: half an hour of a control plane's load; \
     growth …: up to 50 million keys; checks …: puts during corruption checks; \
+    failover …: the pause and the errors when the leader is lost; \
     proxy …: many watchers behind the gRPC proxy; \
     snapshot …: save and restore a large database; \
     profile [put|get]: instructions by function; counts [put|get]: system calls and other events";
@@ -41,13 +44,16 @@ bench versus [arguments of etcdd-load versus]
        cargo xtask bench checks [--alone]
        cargo xtask bench proxy [--watchers=N] [--rate=N] [--seconds=N]
        cargo xtask bench growth [--keys=N,…]
+       cargo xtask bench failover [arguments of etcdd-load failover]
        cargo xtask bench profile [put|get|serializable-get|txn|…]
        cargo xtask bench counts [put|get|… [PROGRAM]]";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let Some((name, rest)) = arguments.split_first() else { usage(USAGE) };
     match name.as_str() {
-        "versus" | "growth" => load(&build(packages(arguments), &[])?, arguments, "bench"),
+        "versus" | "growth" | "failover" => {
+            load(&build(packages(arguments), &[])?, arguments, "bench")
+        }
         "matrix" => matrix(arguments),
         "kubernetes" => kubernetes(arguments),
         "snapshot" | "checks" => with_tools(arguments),

@@ -4,7 +4,8 @@
 //! clients. The output is throughput, latencies, and the CPU time, memory and disk space that the
 //! servers' processes use, as the kernel counts them. [`versus`] starts different servers in turn
 //! and compares them. [`matrix`] compares one server with different parts. [`kubernetes`] runs the
-//! load of a Kubernetes control plane for a long time and checks the results.
+//! load of a Kubernetes control plane for a long time and checks the results. [`failover`]
+//! measures the pause and the errors that clients see when the leader is lost.
 //!
 //! ```text
 //!   versus ──► integration::Cluster     new members for every stage of every round
@@ -16,6 +17,8 @@
 //!   matrix ──► versus, one combination of parts at a time ──► cells, table, page
 //!
 //!   kubernetes ──► all clusters at the same time ──► samples, Report, plot
+//!
+//!   failover ──► a new cluster and a fault in every round ──► table, JSON, plot
 //! ```
 //!
 //! # Invariants
@@ -34,6 +37,7 @@
 
 pub mod checks;
 mod closed;
+pub mod failover;
 mod fill;
 pub mod growth;
 mod histogram;

@@ -3,11 +3,12 @@
 mod options;
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use integration::{Server, Tools};
+use load::failover::{Fault, Schedule};
 use load::kubernetes::{Scenario, UPDATES_PER_SECOND_MIN};
 use load::matrix::{Extent, Matrix};
 use load::versus::{Side, compare};
@@ -66,6 +67,21 @@ usage: etcdd-load versus [OPTION]…
              --updates-per-second=N   default: 500
              --output=FOLDER          folder for samples.csv, KUBERNETES.md and kubernetes.svg
              --publish=FOLDER         second folder for the table and the plot
+       etcdd-load failover [OPTION]…
+           Hits the leader of a new cluster under load, and reports the longest pause and the errors
+           of clients at the other members. This takes about 15 minutes, and 5 GiB in TMPDIR. Fails
+           if a put is lost or applied twice, a round has no result, or etcdd does not recover.
+             --bin=[NAME=]PATH        the server to test; default: the etcdd beside this program
+             --servers=etcd,etcdd     etcd 3.7, the server to test, or both (the default)
+             --members=3,5            sizes of clusters
+             --faults=FAULT,…         by default kill (SIGKILL), freeze (SIGSTOP), cut (from its
+                                      peers; needs root, ip and /dev/net/tun), stall (of syncs;
+                                      needs strace) and term (SIGTERM); on request follower-freeze
+                                      and follower-stall
+             --rounds=N               for each server, size and fault; default: 20
+             --overlap=N              how many rounds of etcd run at the same time, if they mostly
+                                      wait for timers; default: 7
+             --output=FOLDER          folder for failover.md, failover.json and failover.svg
        etcdd-load snapshot [OPTION]…
            Saves and restores a snapshot with etcd 3.7 and with etcdd, and prints times, memory and
            the delay of puts. TMPDIR needs four times the size of the data.
@@ -106,6 +122,7 @@ fn main() -> ExitCode {
         Some((name, rest)) if name == "versus" => versus(rest),
         Some((name, rest)) if name == "matrix" => matrix(rest),
         Some((name, rest)) if name == "kubernetes" => kubernetes(rest),
+        Some((name, rest)) if name == "failover" => failover(rest),
         Some((name, rest)) if name == "snapshot" => snapshot(rest),
         Some((name, rest)) if name == "checks" => checks(rest),
         Some((name, rest)) if name == "proxy" => proxy(rest),
@@ -180,6 +197,35 @@ fn versus(arguments: &[String]) -> Result<ExitCode, String> {
 fn candidate(options: Options<'_>) -> Result<String, String> {
     let beside = env::current_exe().map_err(|error| error.to_string())?.with_file_name("etcdd");
     Ok(options.text("--bin").map_or_else(|| beside.display().to_string(), str::to_owned))
+}
+
+fn failover(arguments: &[String]) -> Result<ExitCode, String> {
+    let known =
+        ["--bin", "--faults", "--members", "--output", "--overlap", "--rounds", "--servers"];
+    let options = Options::parse(arguments, &known)?;
+    if let Some(bare) = known.iter().find(|name| options.has(name)) {
+        return Err(format!("{bare} needs a value, as in {bare}=VALUE"));
+    }
+    let mut schedule = Schedule::usual();
+    if let Some(names) = options.text("--faults") {
+        schedule.faults = names.split(',').map(str::parse::<Fault>).collect::<Result<_, _>>()?;
+    }
+    schedule.members = options.numbers("--members", schedule.members)?;
+    schedule.rounds = options.number("--rounds", schedule.rounds)?;
+    schedule.overlap = options.number("--overlap", schedule.overlap)?;
+    let (mut reference, mut tested) = (None, None);
+    for name in options.text("--servers").unwrap_or("etcd,etcdd").split(',') {
+        match name {
+            "etcd" => reference = Some(side("3.7")?),
+            "etcdd" => tested = Some(side(&candidate(options)?)?),
+            _ => return Err(format!("unknown server {name:?}; --servers takes etcd,etcdd")),
+        }
+    }
+    let folder = options.text("--output").map(Path::new);
+    let report = load::failover::compare(reference.as_ref(), tested.as_ref(), &schedule, folder);
+    let report = report.map_err(|broken| broken.to_string())?;
+    print!("{}", report.markdown());
+    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn snapshot(arguments: &[String]) -> Result<ExitCode, String> {

@@ -287,7 +287,7 @@ pub(crate) fn plural(number: usize, what: &str) -> String {
 }
 
 /// The median. For an even number of values, the mean of the two in the middle.
-fn median(mut values: Vec<f64>) -> Option<f64> {
+pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_unstable_by(f64::total_cmp);
     let middle = values.len() / 2;
     match values.len() {

@@ -16,6 +16,7 @@ pub(crate) const PREFIX_END: &[u8] = b"load0";
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
 /// How many of a hundred requests of [`Load::Mix`] are puts.

@@ -20,9 +20,8 @@ use super::{News, Scenario};
 use crate::histogram::Histogram;
 use crate::pace::Pace;
 use crate::pool::{Loss, Pool};
+use crate::request::STATUS;
 use crate::wire::{Broken, Event, Failure, framed};
-
-const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
 /// How many updates may wait for a response. It limits the generator's memory while a member is
 /// stopped.

@@ -1,0 +1,169 @@
+//! The clients of a round: a writer and a reader at each member. They never repeat a request, and
+//! never move to another member.
+
+use std::time::{Duration, Instant};
+
+use prost::Message;
+use proto::etcdserverpb::{PutRequest, RangeRequest, StatusRequest, StatusResponse};
+
+use super::history::History;
+use crate::pace::Pace;
+use crate::pool::Pool;
+use crate::request::{PUT, RANGE, STATUS};
+use crate::versus::VALUE_BYTES;
+use crate::wire::{Broken, Event, framed};
+
+/// The requests of all clients together. The clients take turns, and a client that waits for a
+/// response skips its turn.
+pub(super) const PER_SECOND: u32 = 200;
+
+/// Longer than the 7 s after which a server gives up a request, so that its own error is seen.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A member's writer has an even number, and its reader has the next one.
+const PER_MEMBER: usize = 2;
+
+/// A surviving member is asked for its leader in every second turn, so each 10 ms.
+const TURNS_PER_STATUS: usize = 2;
+
+/// The token of a status request. Other tokens contain the numbers of the client and its request.
+const STATUS_TOKEN: u64 = u64::MAX;
+
+/// The error of a request whose connection breaks. It has no address, so that rounds can be summed.
+const DISCONNECTED: &str = "the connection is lost";
+
+/// The key of a member's clients.
+pub(super) fn key(member: usize) -> String {
+    format!("failover/{member}")
+}
+
+/// All clients, with one connection to each member.
+pub(super) struct Clients {
+    pool: Pool,
+    start: Instant,
+    turn: usize,
+    histories: Vec<History>,
+    /// The position of the member that the fault hits.
+    hit: usize,
+    /// The id of the leader before the fault.
+    leader: u64,
+    awaits_status: bool,
+    new_leader: Option<Duration>,
+}
+
+impl Clients {
+    pub(super) fn connect(endpoints: &[String], hit: usize, leader: u64) -> Result<Self, Broken> {
+        Ok(Self {
+            pool: Pool::open(endpoints, endpoints.len())?,
+            start: Instant::now(),
+            turn: 0,
+            histories: vec![History::default(); PER_MEMBER * endpoints.len()],
+            hit,
+            leader,
+            awaits_status: false,
+            new_leader: None,
+        })
+    }
+
+    /// The time since the start of the load.
+    pub(super) fn now(&self) -> Duration {
+        self.start.elapsed()
+    }
+
+    /// When a surviving member has first reported another leader.
+    pub(super) fn new_leader(&self) -> Option<Duration> {
+        self.new_leader
+    }
+
+    /// The clients of the members that the fault does not hit.
+    pub(super) fn survivors(&self) -> impl Iterator<Item = &History> {
+        let members = self.histories.chunks(PER_MEMBER).enumerate();
+        members.filter(|(member, _)| *member != self.hit).flat_map(|(_, clients)| clients)
+    }
+
+    /// The writer and the reader of a member.
+    pub(super) fn at(&self, member: usize) -> &[History] {
+        &self.histories[PER_MEMBER * member..][..PER_MEMBER]
+    }
+
+    /// Sends the requests that are due. Then waits for a response or for the next turn.
+    pub(super) fn step(&mut self) -> Result<(), Broken> {
+        let (pace, now) = (Pace::new(self.start, PER_SECOND), Instant::now());
+        while pace.due(self.turn as u64) <= now {
+            self.send(self.turn % self.histories.len());
+            if self.turn.is_multiple_of(TURNS_PER_STATUS) {
+                self.ask_for_leader();
+            }
+            self.turn += 1;
+        }
+        let (mut ended, mut statuses) = (Vec::new(), Vec::new());
+        let next = pace.due(self.turn as u64);
+        let losses = self.pool.turn_with_losses(next, &mut |_, event, _| match event {
+            Event::Message { token: STATUS_TOKEN, body } => {
+                statuses.push(StatusResponse::decode(body));
+            }
+            Event::Message { .. } => {}
+            Event::Ended { token, result } => {
+                ended.push((token, result.map_err(|failure| failure.to_string())));
+            }
+        })?;
+        let now = self.now();
+        for status in statuses {
+            let status = status.map_err(|error| Broken(format!("malformed status: {error}")))?;
+            if status.leader != 0 && status.leader != self.leader {
+                self.new_leader.get_or_insert(now);
+            }
+        }
+        let lost = losses.into_iter().flat_map(|loss| loss.tokens);
+        ended.extend(lost.map(|token| (token, Err(DISCONNECTED.to_owned()))));
+        for (token, result) in ended {
+            if token == STATUS_TOKEN {
+                // After an error, the next member is asked.
+                self.awaits_status = false;
+            } else {
+                self.histories[(token >> 32) as usize].end(token as u32 as usize, now, result);
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, client: usize) {
+        let (member, now) = (client / PER_MEMBER, self.now());
+        let history = &mut self.histories[client];
+        if let Some(began) = history.open_since() {
+            if now - began < TIMEOUT {
+                return;
+            }
+            history.end(history.number(), now, Err(format!("no response within {TIMEOUT:?}")));
+        }
+        let is_open = self.pool.is_open(member);
+        // The clients of a member that has ended stop.
+        if !is_open && member == self.hit {
+            return;
+        }
+        history.begin(now);
+        if !is_open && self.pool.reopen(member).is_err() {
+            history.end(history.number(), now, Err(DISCONNECTED.to_owned()));
+            return;
+        }
+        let key = key(member).into();
+        let (path, message) = if client.is_multiple_of(PER_MEMBER) {
+            let value = vec![b'v'; VALUE_BYTES].into();
+            (PUT, framed(&PutRequest { key, value, ..PutRequest::default() }))
+        } else {
+            (RANGE, framed(&RangeRequest { key, ..RangeRequest::default() }))
+        };
+        let token = ((client as u64) << 32) | history.number() as u64;
+        self.pool.streams(member).call(path, &message, token);
+    }
+
+    fn ask_for_leader(&mut self) {
+        let members = self.pool.connections();
+        let member = (self.hit + 1 + self.turn / TURNS_PER_STATUS % (members - 1)) % members;
+        if self.new_leader.is_none() && !self.awaits_status && self.pool.is_open(member) {
+            let message = framed(&StatusRequest::default());
+            self.pool.streams(member).call(STATUS, &message, STATUS_TOKEN);
+            self.awaits_status = true;
+        }
+    }
+}

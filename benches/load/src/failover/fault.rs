@@ -1,0 +1,169 @@
+//! The faults, and how they are caused. Each works from outside, and so alike for all servers.
+
+use std::process::Command;
+use std::str::FromStr;
+use std::time::Duration;
+
+use integration::{Member, PATIENCE, Process};
+use rustix::process::Signal;
+
+use crate::link::{Link, Weather};
+use crate::wire::Broken;
+
+/// What `strace` prints when it traces all threads of a process.
+const ATTACHED: &str = "attached";
+
+/// Delays each sync for longer than a round can last.
+const DELAY_SYNCS: &str = "inject=fsync,fdatasync:delay_enter=20s";
+
+/// Until the cut, the router loses and delays nothing.
+const CALM: Weather = Weather { lost_percent: 0, delay: Duration::ZERO, seed: 0 };
+
+/// What happens to a member in a round.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Fault {
+    /// The leader gets SIGKILL.
+    Kill,
+    /// The leader gets SIGSTOP.
+    Freeze,
+    /// All packets between the leader and its peers are lost. Its clients still reach it.
+    Cut,
+    /// The leader's calls of `fsync` and `fdatasync` do not return.
+    Stall,
+    /// The leader gets SIGTERM.
+    Term,
+    /// A follower gets SIGSTOP.
+    FollowerFreeze,
+    /// A follower's calls of `fsync` and `fdatasync` do not return.
+    FollowerStall,
+}
+
+impl Fault {
+    pub(super) const ALL: [Self; 7] = [
+        Self::Kill,
+        Self::Freeze,
+        Self::Cut,
+        Self::Stall,
+        Self::Term,
+        Self::FollowerFreeze,
+        Self::FollowerStall,
+    ];
+
+    /// The name on the command line and in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::Freeze => "freeze",
+            Self::Cut => "cut",
+            Self::Stall => "stall",
+            Self::Term => "term",
+            Self::FollowerFreeze => "follower-freeze",
+            Self::FollowerStall => "follower-stall",
+        }
+    }
+
+    pub(super) fn hits_leader(self) -> bool {
+        !matches!(self, Self::FollowerFreeze | Self::FollowerStall)
+    }
+
+    pub(super) fn is_stall(self) -> bool {
+        matches!(self, Self::Stall | Self::FollowerStall)
+    }
+
+    /// Checks that this machine has the programs and the permissions for this fault.
+    pub(super) fn check_possible(self) -> Result<(), Broken> {
+        let (needs, result) = match self {
+            Self::Cut => ("root, the program ip and /dev/net/tun", self.networks(0, 1).map(drop)),
+            _ if self.is_stall() => ("strace, and permission to trace", try_strace()),
+            _ => return Ok(()),
+        };
+        result.map_err(|why| {
+            let name = self.name();
+            Broken(format!("the fault {name} needs {needs}: {why}; choose others with --faults"))
+        })
+    }
+
+    /// Creates the networks for the members, if this fault needs them. Clusters that run at the
+    /// same time have the same size and different lanes.
+    pub(super) fn networks(self, lane: usize, members: usize) -> Result<Option<Link>, Broken> {
+        let make = || Link::make_from(lane * members, members, CALM);
+        Ok((self == Self::Cut).then(make).transpose()?)
+    }
+
+    /// Hits the member at this position. It does not wait, because the clients share the thread.
+    pub(super) fn hit(self, member: &mut Member, position: usize, link: Option<&Link>) -> Hit {
+        match self {
+            Self::Kill => member.process().signal(Signal::KILL),
+            Self::Freeze | Self::FollowerFreeze => member.pause(),
+            Self::Cut => link.expect("a cut has its networks").cut_off(position),
+            Self::Term => member.process().terminate(),
+            Self::Stall | Self::FollowerStall => {
+                return Hit { tracer: Some(stall(member.process().pid())) };
+            }
+        }
+        Hit { tracer: None }
+    }
+}
+
+impl FromStr for Fault {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        Self::ALL.into_iter().find(|fault| fault.name() == name).ok_or_else(|| {
+            format!(
+                "unknown fault {name:?}; --faults takes {}",
+                Self::ALL.map(Self::name).join(",")
+            )
+        })
+    }
+}
+
+/// A fault that was caused. Dropping it ends a stall.
+#[derive(Debug)]
+pub(super) struct Hit {
+    tracer: Option<Process>,
+}
+
+impl Hit {
+    /// Whether the fault is in effect. A stall begins some milliseconds after it was caused.
+    pub(super) fn has_begun(&mut self) -> Result<bool, Broken> {
+        let Some(tracer) = &mut self.tracer else { return Ok(true) };
+        if tracer.has_ended() {
+            return Err(Broken(format!("strace has ended: {}", tracer.lines().join("; "))));
+        }
+        Ok(tracer.lines().iter().any(|line| line.contains(ATTACHED)))
+    }
+}
+
+/// Starts a tracer that stalls the syncs of a process.
+fn stall(pid: u32) -> Process {
+    let mut strace = Command::new("strace");
+    strace.args(["-f", "-p", &pid.to_string(), "-o", "/dev/null"]);
+    strace.args(["-e", "trace=fsync,fdatasync", "-e", DELAY_SYNCS]);
+    Process::spawn(&mut strace, None)
+}
+
+/// Stalls a child process that only waits for its input.
+fn try_strace() -> Result<(), Broken> {
+    Command::new("strace").arg("-V").output()?;
+    let idle = Process::spawn(&mut Command::new("cat"), None);
+    let tracer = stall(idle.pid());
+    tracer.wait_for_line(ATTACHED, PATIENCE).map(drop).map_err(Broken)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fault;
+
+    #[test]
+    fn faults_are_found_by_name() {
+        for fault in Fault::ALL {
+            assert_eq!(fault.name().parse::<Fault>(), Ok(fault));
+        }
+        for name in ["", "Kill", "kill,term"] {
+            let error = name.parse::<Fault>().expect_err("no fault has this name");
+            assert!(error.contains("--faults takes kill,freeze,cut,"), "{error}");
+        }
+    }
+}

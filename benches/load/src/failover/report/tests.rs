@@ -1,0 +1,103 @@
+use std::time::Duration;
+
+use super::{Cell, FailoverReport};
+use crate::failover::fault::Fault;
+use crate::failover::history::{Experience, Latency};
+use crate::failover::round::Round;
+
+/// A cell of the candidate, with a round for each pause.
+fn cell(fault: Fault, pauses_ms: &[u64]) -> Cell {
+    let round = |&ms: &u64| {
+        let pause = Duration::from_millis(ms);
+        let before = Latency { ended: -0.2, ms: 1.0, has_failed: false };
+        let after = Latency { ended: pause.as_secs_f64(), ms: ms as f64, has_failed: false };
+        Round {
+            survivors: Experience { pause, ..Experience::default() },
+            new_leader: Some(pause),
+            latencies: vec![before, after],
+            ..Round::default()
+        }
+    };
+    let (rounds, failures) = (pauses_ms.iter().map(round).collect(), Vec::new());
+    Cell { server: 1, is_candidate: true, members: 3, fault, overlap: 1, rounds, failures }
+}
+
+fn report() -> FailoverReport {
+    let mut report = FailoverReport::new(vec!["etcd".to_owned(), "etcdd".to_owned()]);
+    let mut reference =
+        Cell { server: 0, is_candidate: false, overlap: 3, ..cell(Fault::Kill, &[7_000, 7_000]) };
+    for round in &mut reference.rounds {
+        round.survivors.errors.insert("timed out".to_owned(), 2);
+        round.hit.errors.insert("lost".to_owned(), 1);
+        round.latencies[1].has_failed = true;
+    }
+    report.add(reference);
+    report.add(cell(Fault::Kill, &[40, 300, 60]));
+    report
+}
+
+#[test]
+fn a_target_limits_the_median_and_the_longest_pause() {
+    let meets = |fault, pauses: &[u64]| cell(fault, pauses).meets_target();
+    assert_eq!(meets(Fault::Kill, &[100, 140, 340]), Some(true));
+    assert_eq!(meets(Fault::Kill, &[100, 160, 340]), Some(false));
+    assert_eq!(meets(Fault::Kill, &[100, 140, 360]), Some(false));
+    assert_eq!(meets(Fault::Cut, &[1_200, 1_400, 3_000]), Some(true));
+    assert_eq!(meets(Fault::Stall, &[600, 700, 2_100]), Some(false));
+    assert_eq!(meets(Fault::Term, &[]), Some(false));
+    assert_eq!(meets(Fault::FollowerStall, &[5]), None);
+}
+
+#[test]
+fn only_errors_at_surviving_members_miss_a_target() {
+    let mut cell = cell(Fault::Kill, &[50]);
+    cell.rounds[0].hit.errors.insert("lost".to_owned(), 1);
+    assert_eq!(cell.meets_target(), Some(true));
+    cell.rounds[0].survivors.errors.insert("timed out".to_owned(), 1);
+    assert_eq!(cell.meets_target(), Some(false));
+}
+
+#[test]
+fn wrong_versions_and_failed_rounds_are_reported() {
+    assert!(report().is_clean());
+    let mut cells = [(); 3].map(|()| cell(Fault::Kill, &[50]));
+    cells[0].rounds[0].violations.push("wrong version".to_owned());
+    cells[1].rounds[0].is_unrecovered = true;
+    cells[2].failures.push("no start".to_owned());
+    for (cell, text) in cells.into_iter().zip(["wrong version", "no recovery", "no start"]) {
+        let mut report = report();
+        report.add(cell);
+        let markdown = report.markdown();
+        assert!(!report.is_clean() && markdown.contains("**missed**"), "{markdown}");
+        assert!(markdown.contains(&format!("- kill, 3 members, etcdd: {text}")), "{markdown}");
+    }
+}
+
+#[test]
+fn tables_and_json_contain_pauses_errors_and_targets() {
+    let markdown = report().markdown();
+    for expected in [
+        "| kill | 3 | etcd | 2 | 3 | 7.000 s | 7.000 s | 4 | 7.000 s | – |\n",
+        "| kill | 3 | etcdd | 3 | 1 | 0.060 s | 0.300 s | 0 | 0.060 s | met: median 0.15 s, ",
+        "- kill, 3 members, etcd: 4 × timed out\n",
+        "| kill | 3 | etcd | 0 | 0 | 2 × lost |\n",
+        "staggered starts",
+    ] {
+        assert!(markdown.contains(expected), "{expected} is not in {markdown}");
+    }
+    let json = report().json();
+    assert_eq!(json["cells"][0]["rounds"][1]["survivors"]["errors"]["timed out"], 2);
+    assert_eq!(json["cells"][1]["meets_target"], true);
+}
+
+#[test]
+fn the_plot_has_a_panel_for_each_fault_and_merges_equal_dots() {
+    assert_eq!(FailoverReport::new(Vec::new()).plot(), None);
+    let mut report = report();
+    report.add(cell(Fault::Stall, &[700]));
+    let plot = report.plot().expect("there are requests");
+    assert!(plot.contains("\nkill\n") && plot.contains("\nstall\n") && !plot.contains("freeze"));
+    // Before the fault: one for each server and panel. After it: the candidate's four requests.
+    assert_eq!(plot.matches("<circle").count(), 3 + 4, "{plot}");
+    assert_eq!(report.dots(Fault::Kill).iter().filter(|dot| dot.is_cross).count(), 1);
+}

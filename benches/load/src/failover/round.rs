@@ -1,0 +1,185 @@
+//! One round: a new cluster, load, a fault, and the recovery.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use integration::{Client, Cluster, Consistency, PATIENCE, eventually};
+
+use super::clients::{Clients, TIMEOUT, key};
+use super::fault::Fault;
+use super::history::{Experience, Latency};
+use crate::link::Link;
+use crate::versus::Side;
+use crate::wire::Broken;
+
+/// How long the load runs before the fault, at least.
+const WARMUP: Duration = Duration::from_millis(500);
+
+/// The default interval of heartbeats. The fault comes at a random point in it.
+const HEARTBEAT: Duration = Duration::from_millis(100);
+
+/// How long a round waits for a new leader, if the fault need not cause an election.
+const OBSERVED: Duration = Duration::from_secs(5);
+
+/// How long a round lasts after the fault, at most. It exceeds an election and a client's timeout.
+pub(super) const RECOVERY_MAX: Duration = Duration::from_secs(15);
+
+/// What a round needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup<'a> {
+    pub(super) side: &'a Side,
+    pub(super) members: usize,
+    pub(super) fault: Fault,
+    /// Rounds that run at the same time have different lanes.
+    pub(super) lane: usize,
+    pub(super) interrupted: &'a AtomicBool,
+}
+
+/// The result of a round.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Round {
+    /// The clients of the members that were not hit.
+    pub(super) survivors: Experience,
+    /// The clients of the member that was hit.
+    pub(super) hit: Experience,
+    /// The time from the fault until a surviving member reported another leader.
+    pub(super) new_leader: Option<Duration>,
+    /// Whether the round was ended at [`RECOVERY_MAX`].
+    pub(super) is_unrecovered: bool,
+    /// The keys whose versions are wrong or cannot be read.
+    pub(super) violations: Vec<String>,
+    /// The requests of the surviving clients.
+    pub(super) latencies: Vec<Latency>,
+}
+
+impl Setup<'_> {
+    /// Runs the round. Its processes, data and networks are gone afterwards, also after a panic.
+    pub(super) fn run(self) -> Result<Round, Broken> {
+        // Variables are dropped in reverse order: the tracer, the members, and their networks.
+        let link = self.fault.networks(self.lane, self.members)?;
+        let places = link.as_ref().map_or(&[][..], Link::places);
+        let flags: Vec<&str> = self.side.flags.iter().map(String::as_str).collect();
+        let mut cluster = Cluster::prepare_at(places, &self.side.server, self.members, &flags);
+        cluster.start_all();
+        let (leader, leader_id) = self.wait_until_connected(&mut cluster)?;
+        let offset = if self.fault.hits_leader() { 0 } else { fastrand::usize(1..self.members) };
+        let position = (leader + offset) % self.members;
+
+        let mut clients = Clients::connect(&cluster.endpoints(), position, leader_id)?;
+        let due = WARMUP + HEARTBEAT.mul_f64(fastrand::f64());
+        self.load_until(&mut clients, due, |_| Ok(false))?;
+        if clients.new_leader().is_some() {
+            return Err(Broken("the leader changed before the fault".to_owned()));
+        }
+        let mut fault = clients.now();
+        let mut hit = self.fault.hit(&mut cluster.members[position], position, link.as_ref());
+        if self.fault.is_stall() {
+            if !self.load_until(&mut clients, fault + OBSERVED, |_| hit.has_begun())? {
+                return Err(Broken(format!("strace has not attached within {OBSERVED:?}")));
+            }
+            fault = clients.now();
+        }
+        let has_recovered = self.load_until(&mut clients, fault + RECOVERY_MAX, |clients| {
+            let may_stay = self.fault.is_stall() || !self.fault.hits_leader();
+            let recovered = clients.new_leader().or(may_stay.then_some(fault + OBSERVED));
+            Ok(recovered.is_some_and(|at| clients.survivors().all(|client| client.is_steady(at))))
+        })?;
+
+        let (end, mut round) = (clients.now(), Round::default());
+        for history in clients.survivors() {
+            round.survivors.add(history, fault, end);
+            round.latencies.extend(history.latencies(fault));
+        }
+        for history in clients.at(position) {
+            round.hit.add(history, fault, end);
+        }
+        round.new_leader = clients.new_leader().map(|at| at.saturating_sub(fault));
+        round.is_unrecovered = !has_recovered;
+        let survivor = &cluster.members[(position + 1) % self.members];
+        round.violations = self.check_versions(&clients, &survivor.client_url);
+        Ok(round)
+    }
+
+    /// Waits until all members agree on a leader and are connected to each other. Returns the
+    /// leader's position and id.
+    fn wait_until_connected(self, cluster: &mut Cluster) -> Result<(usize, u64), Broken> {
+        eventually(PATIENCE, "connections between all members", || {
+            if let Err(interrupted) = self.check_signals() {
+                return Ok(Err(interrupted));
+            }
+            for member in &cluster.members {
+                let (_, page) = member.client().page("metrics").map_err(|why| why.to_string())?;
+                if active_peers(&page) < self.members - 1 {
+                    return Err(format!("{} lacks a connection", member.name));
+                }
+            }
+            let leader = cluster.leader();
+            Ok(Ok((leader, cluster.member_id(leader))))
+        })
+    }
+
+    /// Runs the load until a condition holds or a time has come. Returns whether it holds.
+    fn load_until(
+        self,
+        clients: &mut Clients,
+        limit: Duration,
+        mut holds: impl FnMut(&Clients) -> Result<bool, Broken>,
+    ) -> Result<bool, Broken> {
+        while clients.now() < limit {
+            self.check_signals()?;
+            if holds(clients)? {
+                return Ok(true);
+            }
+            clients.step()?;
+        }
+        Ok(false)
+    }
+
+    fn check_signals(self) -> Result<(), Broken> {
+        if self.interrupted.load(Ordering::Relaxed) {
+            return Err(Broken("it was interrupted".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Finds the writers of which a put was lost or applied twice, by reading at this URL.
+    fn check_versions(self, clients: &Clients, url: &str) -> Vec<String> {
+        let mut reader = Client::with_timeout(vec![url.to_owned()], TIMEOUT);
+        let mut violations = Vec::new();
+        for member in 0..self.members {
+            let (key, possible) = (key(member), clients.at(member)[0].versions());
+            let version = match reader.get(&key, Consistency::Linearizable) {
+                Ok(record) => record.map_or(0, |record| record.version),
+                Err(failure) => {
+                    violations.push(format!("{key} cannot be read: {failure}"));
+                    break;
+                }
+            };
+            if !possible.contains(&version) {
+                violations.push(format!("{key} has version {version}, not one of {possible:?}"));
+            }
+        }
+        violations
+    }
+}
+
+/// To how many peers a member is connected, according to its page of metrics.
+fn active_peers(page: &str) -> usize {
+    let lines = page.lines().filter(|line| line.starts_with("etcd_network_active_peers{"));
+    let values = lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
+    values.filter(|value| *value > 0.0).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::active_peers;
+
+    #[test]
+    fn only_connected_peers_are_counted() {
+        let page = "# TYPE etcd_network_active_peers gauge\n\
+            etcd_network_active_peers{Local=\"a\",Remote=\"b\"} 1\n\
+            etcd_network_active_peers{Local=\"a\",Remote=\"c\"} 0\n\
+            etcd_network_known_peers{Local=\"a\",Remote=\"c\"} 1\n";
+        assert_eq!((active_peers(page), active_peers("")), (1, 0));
+    }
+}
