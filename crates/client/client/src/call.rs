@@ -3,7 +3,7 @@
 use std::collections::hash_map::RandomState;
 use std::error::Error as _;
 use std::hash::{BuildHasher, Hasher};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::liveness::{abandoned, unsent};
 use crate::pool::{Link, Pool};
 use crate::rules::{Repeat, Rules};
 use crate::tokens::RENEWALS_MAX;
@@ -152,6 +153,8 @@ impl Pool {
     {
         let mut pauses = Pauses::new(self.members());
         let mut previous = None;
+        // A request that stalls each member that works on it must not move for ever.
+        let mut moves_left = pauses.members;
         loop {
             let link = self.pick();
             let mut caller = caller.clone();
@@ -159,7 +162,12 @@ impl Pool {
             // stopped waiting.
             caller.timeout =
                 deadlines.answer.map(|end| end.saturating_duration_since(Instant::now()));
-            let status = match answer(&link, deadlines, attempt(Arc::clone(&link), caller)).await {
+            let outcome = {
+                let sending = pin!(attempt(Arc::clone(&link), caller));
+                let attended = pin!(self.attend(&link, repeat, &mut moves_left, sending));
+                answer(&link, deadlines, attended).await
+            };
+            let status = match outcome {
                 Some(Ok(answer)) => {
                     self.record_success(link.member);
                     return Ok(answer);
@@ -195,11 +203,47 @@ impl Pool {
             previous = Some(status);
         }
     }
+
+    /// Runs an attempt that has not been polled yet. Ends it if its member becomes silent and
+    /// another member may get the request.
+    async fn attend<R, F>(
+        &self,
+        link: &Link,
+        repeat: Repeat,
+        moves_left: &mut usize,
+        mut attempt: Pin<&mut F>,
+    ) -> Result<R, Status>
+    where
+        F: Future<Output = Result<R, Status>>,
+    {
+        let Some(liveness) = &link.liveness else { return attempt.await };
+        if repeat == Repeat::IfUndone && !link.is_connected() {
+            // A request that waits for a connection is sent as soon as there is one, and cannot be
+            // withdrawn for certain. A write therefore begins after another request has connected.
+            let connected = self.unless_silent(link, liveness.connect()).await;
+            if let Err(status) = connected.unwrap_or_else(|| Err(unsent()))
+                && repeat.allows(&Error::of_status(&status))
+            {
+                return Err(status);
+            }
+        }
+        if let Some(output) = self.unless_silent(link, attempt.as_mut()).await {
+            return output;
+        }
+        if repeat == Repeat::Always && *moves_left > 0 {
+            *moves_left -= 1;
+            return Err(abandoned());
+        }
+        attempt.await
+    }
 }
 
 /// The output of an attempt, or `None` if a deadline passes first.
-async fn answer<F: Future>(link: &Link, deadlines: Deadlines, attempt: F) -> Option<F::Output> {
-    let mut attempt = pin!(attempt);
+async fn answer<F: Future>(
+    link: &Link,
+    deadlines: Deadlines,
+    mut attempt: Pin<&mut F>,
+) -> Option<F::Output> {
     if let Some(output) = before(deadlines.attempts, attempt.as_mut()).await {
         return Some(output);
     }

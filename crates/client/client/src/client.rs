@@ -109,7 +109,7 @@ impl Client {
         Self::of(Arc::new(Pool::new(&options, common_name)?), options)
     }
 
-    fn of(pool: Arc<Pool>, options: Options) -> Result<Self, Error> {
+    pub(crate) fn of(pool: Arc<Pool>, options: Options) -> Result<Self, Error> {
         let tokens = Arc::new(Tokens::new(&pool, options.credentials.as_ref())?);
         Ok(Self {
             sessions: Arc::new(Sessions::new(&pool, &tokens)),

@@ -179,13 +179,15 @@ async fn renew_at_one_member(client: &Client, id: i64, life: &mut Life, state: &
         return failed(None);
     }
     let opening = link.services.lease.lease_keep_alive(&caller, outgoing(receiver));
-    let mut answers = match before(answer_deadline(life), opening).await {
+    let opening = client.pool.unless_silent(&link, opening);
+    let mut answers = match before(answer_deadline(life), opening).await.flatten() {
         Some(Ok(answers)) => Incoming::new(answers),
         Some(Err(status)) => return failed(Some(status)),
         None => return failed(None),
     };
     loop {
-        let renewal = match before(answer_deadline(life), answers.message()).await {
+        let answer = client.pool.unless_silent(&link, answers.message());
+        let renewal = match before(answer_deadline(life), answer).await.flatten() {
             Some(Ok(Some(renewal))) => renewal,
             Some(Err(status)) => return failed(Some(status)),
             Some(Ok(None)) | None => return failed(None),

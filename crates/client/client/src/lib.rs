@@ -19,6 +19,8 @@
 //! - A request that may have changed something is sent again only if the first attempt certainly
 //!   did nothing: either the client could not connect, or a member rejected the request before it
 //!   processed it.
+//! - With several endpoints, reads, watchers and keepers leave a frozen member within a second, and
+//!   further calls avoid it until it answers. A write that may have been sent waits for its answer.
 //! - A [`Watcher`] yields every event from its start on, once and in order, even if connections
 //!   break. If it cannot, it ends with an error that gives the reason.
 //! - A [`Lock`] or a [`Leadership`] that is dropped, and a call that stops waiting for one, deletes
@@ -37,8 +39,8 @@
 //!
 //! # Where to start
 //!
-//! The [`guide`] and [`Client`]; then `rules.rs` and `call.rs` for retrying, and
-//! `watch/session.rs` for resuming watches.
+//! The [`guide`] and [`Client`]; then `rules.rs` and `call.rs` for retrying, `liveness.rs` for
+//! frozen members, and `watch/session.rs` for resuming watches.
 
 mod auth;
 mod call;
@@ -55,6 +57,7 @@ mod keeper;
 mod keys;
 mod kv;
 mod lease;
+mod liveness;
 mod lock;
 mod maintenance;
 mod pool;

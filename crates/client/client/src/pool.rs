@@ -1,12 +1,14 @@
 //! The connections to the members, and the choice of a member for each request.
 
+use std::future;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use services::{Caller, Services};
 use tls::Connector;
+use tokio::time;
 use tonic::client::Grpc;
 use tonic::transport::Endpoint;
 use urls::Target;
@@ -14,7 +16,8 @@ use urls::Target;
 use crate::client::Options;
 use crate::connection::MemberConnection;
 use crate::error::Error;
-use crate::preface::Confirming;
+use crate::liveness::{Liveness, PROBED_AFTER};
+use crate::preface::{Confirming, Sockets};
 
 /// How long a member is avoided after its last failure. It is then chosen only if all others have
 /// failed, too. A restart or an election takes about as long.
@@ -70,9 +73,14 @@ pub(crate) struct Link {
     /// Its position in the pool.
     pub(crate) member: usize,
     pub(crate) services: Services,
-    /// The number of open sockets to it; `None` if it needs none.
-    sockets: Option<Arc<AtomicUsize>>,
+    /// Its sockets; `None` if it needs none.
+    sockets: Option<Arc<Sockets>>,
+    /// `None` if the pool has no other member.
+    pub(crate) liveness: Option<Liveness>,
 }
+
+/// Completes when a stream should leave its member.
+pub(crate) type Silence = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Pool {
     /// # Errors
@@ -107,7 +115,18 @@ impl Pool {
 
     /// A pool whose only member is an implementation of the contract.
     pub(crate) fn over(services: Services) -> Self {
-        Self::of(vec![Arc::new(Link { member: 0, services, sockets: None })], CommonName::Allowed)
+        let link = Link { member: 0, services, sockets: None, liveness: None };
+        Self::of(vec![Arc::new(link)], CommonName::Allowed)
+    }
+
+    /// A pool of several implementations of the contract.
+    #[cfg(test)]
+    pub(crate) fn over_each(members: impl Iterator<Item = Services>) -> Self {
+        let links = members.enumerate().map(|(member, services)| {
+            let liveness = Some(Liveness::new(services.clone(), Arc::default()));
+            Arc::new(Link { member, services, sockets: None, liveness })
+        });
+        Self::of(links.collect(), CommonName::Allowed)
     }
 
     fn of(links: Vec<Arc<Link>>, common_name: CommonName) -> Self {
@@ -130,7 +149,7 @@ impl Pool {
     }
 
     /// Chooses the next member in turn that is not avoided. If all are avoided, chooses the one
-    /// whose last failure is the oldest.
+    /// whose last failure is the oldest. Chooses a silent member only if all are silent.
     pub(crate) fn pick(&self) -> Arc<Link> {
         let now = Instant::now();
         let mut turns = self.turns.lock();
@@ -138,11 +157,51 @@ impl Pool {
         let first = turns.next;
         let in_turn = (first..first + members).map(|position| position % members);
         // `None` is less than every time, so members that are not avoided come first.
-        let avoided = |member: &usize| turns.avoided_until[*member].filter(|until| *until > now);
+        let avoided = |member: &usize| {
+            let until = turns.avoided_until[*member].filter(|until| *until > now);
+            (turns.links[*member].is_silent(), until)
+        };
         // `min_by_key` returns the first of several equal members, so they take turns.
         let member = in_turn.min_by_key(avoided).expect("a pool has at least one member");
         turns.next = (member + 1) % members;
         Arc::clone(&turns.links[member])
+    }
+
+    /// The output of `future`, or `None` if the member becomes silent first and another one is not.
+    /// A future that is ready within [`PROBED_AFTER`] costs only a timer.
+    pub(crate) async fn unless_silent<F: Future>(
+        &self,
+        link: &Link,
+        future: F,
+    ) -> Option<F::Output> {
+        let silence = async {
+            time::sleep(PROBED_AFTER).await;
+            self.until_silent(link).await;
+        };
+        tokio::select! {
+            biased;
+            output = future => Some(output),
+            () = silence => None,
+        }
+    }
+
+    /// Probes the member of a stream from the first poll on, because an idle stream expects no
+    /// answer whose absence it could notice.
+    pub(crate) fn silence(self: &Arc<Self>, link: &Arc<Link>) -> Silence {
+        let (pool, link) = (Arc::clone(self), Arc::clone(link));
+        Box::pin(async move { pool.until_silent(&link).await })
+    }
+
+    /// Probes a member until it is silent and another one is not.
+    async fn until_silent(&self, link: &Link) {
+        match &link.liveness {
+            Some(liveness) => liveness.silence(|| self.has_answering_member()).await,
+            None => future::pending().await,
+        }
+    }
+
+    fn has_answering_member(&self) -> bool {
+        self.turns.lock().links.iter().any(|link| !link.is_silent())
     }
 
     /// Records that a member has answered.
@@ -166,7 +225,11 @@ impl Pool {
 impl Link {
     /// Whether a request can have reached the member, and can still be answered.
     pub(crate) fn is_connected(&self) -> bool {
-        self.sockets.as_ref().is_none_or(|sockets| sockets.load(Ordering::Relaxed) > 0)
+        self.sockets.as_ref().is_none_or(|sockets| sockets.is_any_open())
+    }
+
+    fn is_silent(&self) -> bool {
+        self.liveness.as_ref().is_some_and(Liveness::is_silent)
     }
 }
 
@@ -192,14 +255,16 @@ fn link(
         // A server may answer requests that the client has cancelled. `h2` counts such answers as
         // errors over the whole life of a connection, and closes it after 1,024 of them.
         .http2_max_local_error_reset_streams(None);
-    let sockets = Arc::new(AtomicUsize::new(0));
+    let sockets = Arc::new(Sockets::default());
     let timeout = options.connect_timeout;
     let confirming = Confirming { connector, timeout, sockets: Arc::clone(&sockets) };
     let grpc = Grpc::new(endpoint.connect_with_connector_lazy(confirming))
         .max_decoding_message_size(options.receive_bytes_max)
         .max_encoding_message_size(options.send_bytes_max);
     let services = Services::of(Arc::new(MemberConnection(grpc)));
-    Ok(Link { member, services, sockets: Some(sockets) })
+    let has_others = options.endpoints.len() > 1;
+    let liveness = has_others.then(|| Liveness::new(services.clone(), Arc::clone(&sockets)));
+    Ok(Link { member, services, sockets: Some(sockets), liveness })
 }
 
 /// How long nothing may arrive on a connection with open requests before the client sends a ping.

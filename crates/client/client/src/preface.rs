@@ -32,14 +32,31 @@ const ACKNOWLEDGEMENT: [u8; HEAD_BYTES] = [0, 0, 0, SETTINGS, 1, 0, 0, 0, 0];
 /// Limit of the frames before the acknowledgement. Servers send fewer than a hundred bytes.
 const EARLY_BYTES_MAX: usize = 16 << 10;
 
+/// Counts the connections to one member, and their reads.
+#[derive(Debug, Default)]
+pub(crate) struct Sockets {
+    open: AtomicUsize,
+    reads: AtomicUsize,
+}
+
+impl Sockets {
+    pub(crate) fn is_any_open(&self) -> bool {
+        self.open.load(Ordering::Relaxed) > 0
+    }
+
+    /// A number that changes whenever bytes arrive.
+    pub(crate) fn reads(&self) -> usize {
+        self.reads.load(Ordering::Relaxed)
+    }
+}
+
 /// Opens connections whose server has answered.
 #[derive(Clone)]
 pub(crate) struct Confirming {
     pub(crate) connector: Connector,
     /// How long the server has for its answer.
     pub(crate) timeout: Duration,
-    /// Counts the connections that are open.
-    pub(crate) sockets: Arc<AtomicUsize>,
+    pub(crate) sockets: Arc<Sockets>,
 }
 
 impl Service<Uri> for Confirming {
@@ -59,7 +76,7 @@ impl Service<Uri> for Confirming {
             let answered = timeout(limit, exchange(&mut stream)).await;
             match answered.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
                 Ok(early) => {
-                    sockets.fetch_add(1, Ordering::Relaxed);
+                    sockets.open.fetch_add(1, Ordering::Relaxed);
                     Ok(TokioIo::new(Confirmed { stream, early, skipped: PREFACE.len(), sockets }))
                 }
                 Err(error) => {
@@ -106,12 +123,12 @@ pub(crate) struct Confirmed {
     early: Bytes,
     /// How many bytes of the next writes are dropped, because they repeat the preface.
     skipped: usize,
-    sockets: Arc<AtomicUsize>,
+    sockets: Arc<Sockets>,
 }
 
 impl Drop for Confirmed {
     fn drop(&mut self) {
-        self.sockets.fetch_sub(1, Ordering::Relaxed);
+        self.sockets.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -122,7 +139,11 @@ impl AsyncRead for Confirmed {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.early.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+            let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+            if read.is_ready() {
+                self.sockets.reads.fetch_add(1, Ordering::Relaxed);
+            }
+            return read;
         }
         let length = self.early.len().min(buffer.remaining());
         buffer.put_slice(&self.early[..length]);

@@ -2,6 +2,7 @@
 
 use std::error::Error as _;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,18 +17,23 @@ use tonic::Status;
 use crate::call::{Deadlines, Failure};
 use crate::client::Client;
 use crate::error::Error;
-use crate::pool::{Link, Pool};
+use crate::liveness::abandoned;
+use crate::pool::{Link, Pool, Silence};
 use crate::rules::{Repeat, Rules, Wait};
 
 /// A longer timeout of a caller counts as this one, a year. Clocks and gRPC's metadata cannot
 /// express every duration.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
+/// The requests of a stream, until an attempt reads them.
+type Place<Q> = Arc<Mutex<Option<Messages<Q>>>>;
+
 impl Client {
     /// This client's cluster as an implementation of the contract, for proxies. It uses the
     /// client's connections, and repeats calls by the client's rules. The statuses of members keep
     /// their code and text. If no member is reached within the client's timeout, or a connection
-    /// breaks, the code is `Unavailable`.
+    /// breaks, the code is `Unavailable`. Streams of watches and keep-alives also end with this
+    /// code if their member stops answering and the client knows another one.
     ///
     /// Each call has the token of its caller, and never this client's credentials. **But members
     /// may take the common name in this client's TLS certificate for the user of a caller without a
@@ -95,7 +101,8 @@ impl Remote {
         // call `Leader`, whose wait is short.
         let wait = if method == Method::ElectionObserve { Wait::Unlimited } else { request.wait() };
         let attempt = |link, caller| send(link, caller, request.clone());
-        self.open(caller, request.repeat(), wait, attempt).await
+        let (link, answers) = self.open(caller, request.repeat(), wait, attempt).await?;
+        Ok(passed_on(Arc::clone(&self.pool), link.member, answers))
     }
 
     /// Opens a stream in both directions. Other members are tried until one reads the requests.
@@ -111,12 +118,14 @@ impl Remote {
         A: Send + 'static,
         F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
     {
-        let unread = Mutex::new(Some(requests));
+        let unread = Mutex::new(Arc::new(Mutex::new(Some(requests))));
         let (unread, send) = (&unread, &send);
         let attempt = move |link: Arc<Link>, caller: Caller| {
             offer(unread, move |requests| send(link, caller, requests))
         };
-        self.open(caller, Repeat::Always, Wait::Short, attempt).await
+        let (link, answers) = self.open(caller, Repeat::Always, Wait::Short, attempt).await?;
+        let answers = until_silence(answers, self.pool.silence(&link));
+        Ok(passed_on(Arc::clone(&self.pool), link.member, answers))
     }
 
     async fn open<A, F>(
@@ -125,7 +134,7 @@ impl Remote {
         repeat: Repeat,
         wait: Wait,
         attempt: impl Fn(Arc<Link>, Caller) -> F,
-    ) -> Result<Messages<A>, Status>
+    ) -> Result<(Arc<Link>, Messages<A>), Status>
     where
         A: 'static,
         F: Future<Output = Result<Messages<A>, Status>>,
@@ -136,12 +145,10 @@ impl Remote {
             if !has_timeout {
                 caller.timeout = None;
             }
-            let member = link.member;
-            let opening = attempt(link, caller);
-            async move { opening.await.map(|answers| (member, answers)) }
+            let opening = attempt(Arc::clone(&link), caller);
+            async move { opening.await.map(|answers| (link, answers)) }
         };
-        let (member, answers) = self.forward(caller, repeat, wait, attempt).await?;
-        Ok(passed_on(Arc::clone(&self.pool), member, answers))
+        self.forward(caller, repeat, wait, attempt).await
     }
 
     async fn forward<A, F>(
@@ -175,13 +182,14 @@ impl Remote {
     }
 }
 
-/// Makes one attempt to open a stream with the requests in `unread`. Puts them back if it fails.
+/// Makes one attempt to open a stream with the requests in `unread`. They stay there if it fails or
+/// is dropped.
 ///
 /// The stream counts as open when its requests are first read, which happens only on an established
 /// connection. This function does not wait for the response headers: etcd sends them with its first
 /// answer, and a caller may send its first request only after the stream is open.
 async fn offer<Q, A, F>(
-    unread: &Mutex<Option<Messages<Q>>>,
+    unread: &Mutex<Place<Q>>,
     send: impl FnOnce(Messages<Q>) -> F,
 ) -> Result<Messages<A>, Status>
 where
@@ -189,10 +197,12 @@ where
     A: Send + 'static,
     F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
 {
-    // Each attempt has a place of its own, so that a failed one cannot take the requests later.
-    let offered = Arc::new(Mutex::new(unread.lock().take()));
+    let Some(offered) = withdraw(unread) else {
+        // A silent member's connection has read the requests just when its attempt was dropped.
+        return Ok(stream::iter([Err(abandoned())]).boxed());
+    };
     let (taken, taking) = oneshot::channel();
-    let mut opening = Box::pin(send(taken_when_read(Arc::clone(&offered), taken)));
+    let mut opening = Box::pin(send(taken_when_read(offered, taken)));
     let opened = tokio::select! {
         biased;
         opened = &mut opening => Some(opened),
@@ -202,20 +212,28 @@ where
         None => Ok(opening.try_flatten_stream().boxed()),
         Some(Ok(answers)) => Ok(answers),
         Some(Err(status)) => {
-            let requests = offered.lock().take();
-            if requests.is_none() {
+            if withdraw(unread).is_none() {
                 // Another member would miss the requests that this one has read.
                 return Ok(stream::iter([Err(status)]).boxed());
             }
-            *unread.lock() = requests;
             Err(status)
         }
     }
 }
 
+/// Moves the requests to a new place, so that an earlier attempt cannot take them later. Returns
+/// that place, or `None` if they have been taken.
+fn withdraw<Q>(unread: &Mutex<Place<Q>>) -> Option<Place<Q>> {
+    let mut place = unread.lock();
+    let requests = place.lock().take()?;
+    let fresh = Arc::new(Mutex::new(Some(requests)));
+    *place = Arc::clone(&fresh);
+    Some(fresh)
+}
+
 /// A stream that takes the offered requests when it is first read, and reports that.
 fn taken_when_read<Q: Send + 'static>(
-    offered: Arc<Mutex<Option<Messages<Q>>>>,
+    offered: Place<Q>,
     taken: oneshot::Sender<()>,
 ) -> Messages<Q> {
     let take = future::lazy(move |_| {
@@ -225,6 +243,25 @@ fn taken_when_read<Q: Send + 'static>(
         stream::iter(requests).flatten()
     });
     stream::once(take).flatten().boxed()
+}
+
+/// The answers of a member, and an error if it becomes silent.
+fn until_silence<A: 'static>(answers: Messages<A>, silence: Silence) -> Messages<A> {
+    let mut open = Some((answers, silence));
+    Box::pin(stream::poll_fn(move |context| {
+        let Some((answers, silence)) = &mut open else { return Poll::Ready(None) };
+        let next = match answers.poll_next_unpin(context) {
+            Poll::Ready(next) => next,
+            Poll::Pending => {
+                ready!(silence.as_mut().poll(context));
+                Some(Err(abandoned()))
+            }
+        };
+        if !matches!(next, Some(Ok(_))) {
+            open = None;
+        }
+        Poll::Ready(next)
+    }))
 }
 
 /// The answers of a member, with the statuses that a caller gets.

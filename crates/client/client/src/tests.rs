@@ -1,3 +1,5 @@
+mod silence;
+
 use std::time::Duration;
 
 use tonic::{Code, Status};

@@ -1,6 +1,6 @@
 //! The task that serves all watchers on one stream. It opens the stream, and opens it again when it
-//! breaks. Then it creates each watch again, from the revision after the last one that its watcher
-//! has received.
+//! breaks or its member is silent. Then it creates each watch again, from the revision after the
+//! last one that its watcher has received.
 //!
 //! Members answer requests in order. The answer to a request for a watch therefore belongs to the
 //! oldest such request. The watch id cannot identify it, because a rejected watch has none.
@@ -26,7 +26,8 @@ use super::UNREAD_MAX;
 use crate::call::Pauses;
 use crate::error::Error;
 use crate::incoming::Incoming;
-use crate::pool::Pool;
+use crate::liveness::abandoned;
+use crate::pool::{Pool, Silence};
 use crate::tokens::{RENEWALS_MAX, Token, Tokens};
 
 /// The watch id in responses that concern no watch, or all of them.
@@ -122,6 +123,7 @@ struct Stream {
     /// Unbounded, but it holds at most one creation and one cancellation for each watch.
     requests: mpsc::UnboundedSender<WatchRequest>,
     answers: Answers,
+    silence: Silence,
     /// The requested watches that the member has not answered, the oldest first. Some of their
     /// watchers may have been dropped since.
     beginning: VecDeque<u64>,
@@ -231,7 +233,7 @@ impl Session {
         }));
         let mut caller = self.pool.caller();
         caller.requires_leader = self.leader_required;
-        let member = link.member;
+        let (member, silence) = (link.member, self.pool.silence(&link));
         let tokens = Arc::clone(&self.tokens);
         let opening = Box::pin(async move {
             let token = tokens.get(None).await?;
@@ -248,6 +250,7 @@ impl Session {
             member,
             requests,
             answers: Answers::Opening(opening),
+            silence,
             beginning: VecDeque::new(),
             running: BTreeMap::new(),
         });
@@ -452,10 +455,18 @@ async fn report(
 /// The next response. This function is cancel-safe: no response is lost if its future is dropped.
 async fn answer(stream: &mut Option<Stream>) -> Result<WatchResponse, Error> {
     let stream = stream.as_mut().expect("asked only if there is a stream");
-    if let Answers::Opening(opening) = &mut stream.answers {
-        stream.answers = Answers::Open(Box::new(opening.await?));
+    tokio::select! {
+        biased;
+        answer = open_and_receive(&mut stream.answers) => answer,
+        () = &mut stream.silence => Err(Error::of_status(&abandoned())),
     }
-    let Answers::Open(open) = &mut stream.answers else { unreachable!("it has been opened") };
+}
+
+async fn open_and_receive(answers: &mut Answers) -> Result<WatchResponse, Error> {
+    if let Answers::Opening(opening) = answers {
+        *answers = Answers::Open(Box::new(opening.await?));
+    }
+    let Answers::Open(open) = answers else { unreachable!("it has been opened") };
     receive(&mut open.answers).await
 }
 

@@ -5,8 +5,10 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use client::{Client, Options, Put};
+use futures_util::stream;
 use prost::Message;
-use proto::etcdserverpb::LeaseKeepAliveResponse;
+use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use services::Caller;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 use tokio::task::JoinSet;
@@ -51,6 +53,27 @@ async fn a_write_goes_to_another_member_if_the_first_does_not_answer() {
         client.put(Put::new("a", "1")).await.expect("the member answers");
     }
     assert_eq!(member.methods(), ["put", "put"]);
+}
+
+/// The kernel accepts connections for a frozen process, and no preface follows.
+#[tokio::test]
+async fn a_frozen_member_is_left_before_connecting_times_out() {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
+    let frozen = listener.local_addr().expect("it is bound");
+    let mut member = Member::start();
+    let client = || {
+        let endpoints = [frozen, member.address].map(|address| address.to_string());
+        let connect_timeout = Duration::from_secs(86_400);
+        Client::new(Options { connect_timeout, ..options(endpoints) }).expect("these are endpoints")
+    };
+    let (writer, remote) = (client(), client().remote());
+    put(writer).await;
+    assert_eq!(member.methods(), ["put"]);
+
+    let (request, caller) = (LeaseKeepAliveRequest { id: 7 }, Caller::default());
+    let requests = Box::pin(stream::iter([Ok(request)]));
+    let _answers = remote.lease.lease_keep_alive(&caller, requests).await.expect("it is opened");
+    assert_eq!(member.keep_alive_stream().await.request().await.id, 7);
 }
 
 /// A server that rejects a certificate closes the connection in the same way.

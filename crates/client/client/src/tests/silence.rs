@@ -1,0 +1,274 @@
+//! Members that freeze. They have no sockets, and the clock of the tests is paused.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, PutResponse, RangeRequest,
+    RangeResponse, ResponseHeader, WatchRequest, WatchResponse,
+};
+use proto::health::{HealthCheckRequest, HealthCheckResponse};
+use services::{Caller, Health, Kv, Lease, Messages, Services, Watch, async_trait};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use crate::pool::Pool;
+use crate::{Client, Get, Options, Put};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A lease with this TTL is renewed once a minute.
+const TTL_S: i64 = 180;
+
+/// The revision of each member.
+const REVISION: i64 = 7;
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum State {
+    #[default]
+    Running,
+    /// It answers only probes.
+    Busy,
+    Frozen,
+}
+
+#[derive(Clone, Default)]
+struct Member {
+    state: Arc<watch::Sender<State>>,
+    received: Arc<Mutex<Vec<String>>>,
+}
+
+impl Member {
+    fn set(&self, state: State) {
+        self.state.send_replace(state);
+    }
+
+    fn count(&self, request: &str) -> usize {
+        self.received.lock().iter().filter(|received| *received == request).count()
+    }
+
+    /// Records a request, and waits until the member answers it.
+    async fn receive(&self, request: &str) {
+        self.received.lock().push(request.to_owned());
+        let mut states = self.state.subscribe();
+        loop {
+            let state = *states.borrow_and_update();
+            if state == State::Running || (state == State::Busy && request == "probe") {
+                break;
+            }
+            states.changed().await.expect("the member owns the sender");
+        }
+    }
+
+    fn services(&self) -> Services {
+        let mut all = Services::default();
+        all.kv = Arc::new(self.clone());
+        all.watch = Arc::new(self.clone());
+        all.lease = Arc::new(self.clone());
+        all.health = Arc::new(self.clone());
+        all
+    }
+}
+
+#[async_trait]
+impl Health for Member {
+    /// A status counts as an answer, too.
+    async fn health_check(
+        &self,
+        _caller: &Caller,
+        _request: HealthCheckRequest,
+    ) -> Result<HealthCheckResponse, Status> {
+        self.receive("probe").await;
+        Err(Status::unavailable("etcdserver: rpc not supported for learner"))
+    }
+}
+
+#[async_trait]
+impl Kv for Member {
+    async fn range(&self, _caller: &Caller, _: RangeRequest) -> Result<RangeResponse, Status> {
+        self.receive("range").await;
+        Ok(RangeResponse::default())
+    }
+
+    async fn put(&self, _caller: &Caller, _: PutRequest) -> Result<PutResponse, Status> {
+        self.receive("put").await;
+        Ok(PutResponse::default())
+    }
+}
+
+#[async_trait]
+impl Watch for Member {
+    async fn watch(
+        &self,
+        _caller: &Caller,
+        requests: Messages<WatchRequest>,
+    ) -> Result<Messages<WatchResponse>, Status> {
+        Ok(requests.zip(stream::repeat(self.clone())).then(create_watch).boxed())
+    }
+}
+
+async fn create_watch(
+    (request, member): (Result<WatchRequest, Status>, Member),
+) -> Result<WatchResponse, Status> {
+    let Some(RequestUnion::CreateRequest(create)) = request?.request_union else {
+        return Ok(WatchResponse { canceled: true, ..WatchResponse::default() });
+    };
+    member.receive(&format!("watch from {}", create.start_revision)).await;
+    let header = Some(ResponseHeader { revision: REVISION, ..ResponseHeader::default() });
+    Ok(WatchResponse { header, created: true, ..WatchResponse::default() })
+}
+
+#[async_trait]
+impl Lease for Member {
+    async fn lease_keep_alive(
+        &self,
+        _caller: &Caller,
+        requests: Messages<LeaseKeepAliveRequest>,
+    ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
+        Ok(requests.zip(stream::repeat(self.clone())).then(renew).boxed())
+    }
+}
+
+async fn renew(
+    (request, member): (Result<LeaseKeepAliveRequest, Status>, Member),
+) -> Result<LeaseKeepAliveResponse, Status> {
+    let id = request?.id;
+    member.receive("renewal").await;
+    Ok(LeaseKeepAliveResponse { header: None, id, ttl: TTL_S })
+}
+
+/// Two members, and a client without a timeout.
+fn cluster() -> ([Member; 2], Client) {
+    let members = [Member::default(), Member::default()];
+    let pool = Arc::new(Pool::over_each(members.iter().map(Member::services)));
+    let client = Client::of(pool, Options::new(Vec::<String>::new())).unwrap();
+    (members, client.with_timeout(None))
+}
+
+/// Advances the clock from timer to timer, and lets all tasks run.
+async fn advance(time: Duration) {
+    timeout(time, pending::<()>()).await.unwrap_err();
+}
+
+async fn get(client: Client) {
+    client.get(Get::new("a")).await.unwrap();
+}
+
+async fn put(client: Client) {
+    client.put(Put::new("a", "1")).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_are_answered_soon_cause_no_probe() {
+    let (members, client) = cluster();
+    get(client.clone()).await;
+    put(client.clone()).await;
+    advance(MINUTE).await;
+    assert_eq!(members.map(|member| member.count("probe")), [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_leave_a_frozen_member_within_a_second_and_share_one_probe() {
+    let ([frozen, other], client) = cluster();
+    frozen.set(State::Frozen);
+    let reads = [(); 6].map(|()| tokio::spawn(get(client.clone())));
+    advance(SECOND).await;
+    assert!(reads.iter().all(|read| read.is_finished()));
+    assert_eq!((frozen.count("range"), other.count("range"), frozen.count("probe")), (3, 6, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sent_write_waits_while_further_calls_avoid_its_member() {
+    let ([frozen, other], client) = cluster();
+    frozen.set(State::Frozen);
+    let write = tokio::spawn(put(client.clone()));
+    advance(MINUTE).await;
+    assert!(!write.is_finished() && other.count("put") == 0);
+    for _ in 0..4 {
+        timeout(SECOND, put(client.clone())).await.unwrap();
+    }
+    assert_eq!((frozen.count("put"), other.count("put")), (1, 4));
+
+    frozen.set(State::Running);
+    write.await.unwrap();
+    advance(SECOND).await;
+    put(client.clone()).await;
+    put(client).await;
+    assert_eq!((frozen.count("put"), other.count("put")), (2, 5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_stays_at_a_member_that_answers_probes() {
+    let ([busy, other], client) = cluster();
+    busy.set(State::Busy);
+    let read = tokio::spawn(get(client.clone()));
+    advance(MINUTE).await;
+    busy.set(State::Running);
+    read.await.unwrap();
+    let probes = busy.count("probe");
+    advance(MINUTE).await;
+    assert_eq!((other.count("range"), busy.count("probe")), (0, probes));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_waits_while_all_members_are_silent_and_moves_to_the_first_that_answers() {
+    let (members, client) = cluster();
+    members.iter().for_each(|member| member.set(State::Frozen));
+    let read = tokio::spawn(get(client));
+    advance(MINUTE).await;
+    assert_eq!((members[0].count("range"), members[1].count("range")), (1, 1));
+    members[0].set(State::Running);
+    timeout(SECOND, read).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_watch_continues_at_another_member_within_a_second() {
+    let ([frozen, other], client) = cluster();
+    let _watcher = client.watch(crate::Watch::new("a")).await.unwrap();
+    advance(MINUTE).await;
+    let resumed = format!("watch from {}", REVISION + 1);
+    assert_eq!(other.count(&resumed), 0);
+    frozen.set(State::Frozen);
+    advance(SECOND).await;
+    assert_eq!(other.count(&resumed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keeper_renews_at_another_member_within_a_second() {
+    let ([other, frozen], client) = cluster();
+    let mut keeper = client.keep_alive(7).await.unwrap();
+    keeper.renewed().await.unwrap();
+    frozen.set(State::Frozen);
+    timeout(MINUTE + SECOND, keeper.renewed()).await.unwrap().unwrap();
+    assert_eq!((other.count("renewal"), frozen.count("renewal")), (2, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_a_proxy_ends_when_its_member_freezes() {
+    let ([frozen, _other], client) = cluster();
+    let (remote, caller) = (client.remote(), Caller::default());
+    let requests: Messages<WatchRequest> = Box::pin(stream::pending());
+    let mut answers = remote.watch.watch(&caller, requests).await.unwrap();
+    timeout(MINUTE, answers.next()).await.unwrap_err();
+    frozen.set(State::Frozen);
+    let status = timeout(SECOND, answers.next()).await.unwrap().unwrap().unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable);
+    assert!(answers.next().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn probes_end_with_the_client() {
+    let ([frozen, _other], client) = cluster();
+    frozen.set(State::Frozen);
+    timeout(SECOND, get(client.clone())).await.unwrap();
+    assert_eq!(frozen.state.receiver_count(), 1, "the probe waits for its answer");
+    drop(client);
+    advance(SECOND).await;
+    assert_eq!(frozen.state.receiver_count(), 0);
+}
