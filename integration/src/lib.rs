@@ -9,6 +9,7 @@
 //!   test ──► Cluster ──► Member ──► Process     one server process per member, with its log
 //!     │         └─► Client, Etcdctl             requests by gRPC and by the command line
 //!     ├──► Load ──► Ledger                      writers, and the writes that were acknowledged
+//!     ├──► PinnedLoad                           clients at each member, while members fail
 //!     ├──► Workload                             writers, watchers and leases, as in Kubernetes
 //!     └──► run_script                           a client program that asks for faults
 //! ```
@@ -35,6 +36,7 @@ mod cluster;
 mod etcdctl;
 mod load;
 mod member;
+mod pinned;
 mod relay;
 mod script;
 mod spoiled;
@@ -47,6 +49,7 @@ pub use etcdctl::Etcdctl;
 pub use harness::{Missing, PATIENCE, Process, eventually, free_address, skip, succeed};
 pub use load::{Ledger, Load};
 pub use member::{Member, MemberNetwork};
+pub use pinned::PinnedLoad;
 pub use relay::Relay;
 pub use script::run_script;
 pub use spoiled::{LEASE_EXPIRED, OTHER_LEADER, repeat_if_spoiled};

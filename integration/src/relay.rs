@@ -28,9 +28,19 @@ impl Relay {
 
     /// Starts the gateway of this server, and waits until it listens.
     pub fn gateway(server: &Server, endpoints: &[String], flags: &[&str]) -> Self {
+        Self::gateway_at(&free_address(), server, endpoints, flags)
+    }
+
+    /// As [`Relay::gateway`], at this address.
+    pub fn gateway_at(
+        address: &str,
+        server: &Server,
+        endpoints: &[String],
+        flags: &[&str],
+    ) -> Self {
         let mut command = Command::new(&server.path);
         command.args(["gateway", "start"]).args(flags);
-        Self::start(command, &free_address(), endpoints, "ready to proxy client requests")
+        Self::start(command, address, endpoints, "ready to proxy client requests")
     }
 
     /// A client that connects to this process only.

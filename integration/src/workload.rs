@@ -10,7 +10,7 @@
 
 mod history;
 mod lists;
-mod requests;
+pub(crate) mod requests;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

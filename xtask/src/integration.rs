@@ -2,7 +2,7 @@
 //! programs, starts a Docker engine if there is none, and writes a report.
 //!
 //! `cargo xtask integration migration` runs the long tests of clusters with etcd instead. They need
-//! no containers.
+//! no containers. Neither does `cargo xtask integration failover`, which kills and freezes leaders.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -20,11 +20,15 @@ use crate::test::Parts;
 
 pub(crate) const DOES: &str = "test members in containers, with all parts; \
     --quick: only default parts; NAME …: these tests; \
-    migration [NAME …]: test clusters with each version of etcd instead";
+    migration [NAME …]: test clusters with each version of etcd instead; \
+    failover: kill and freeze a hundred leaders instead";
 
 /// The names of the tests of a quick run: the default parts with each transport, and the compose
 /// file.
 const QUICK: [&str; 2] = ["usual", "compose"];
+
+/// The number of kills and freezes of `failover`.
+const FAULTS: &str = "100";
 
 /// The timeout for the start of a Docker engine.
 const STARTS_IN: Duration = Duration::from_secs(60);
@@ -33,9 +37,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let names: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let tests: &[&str] = match &names[..] {
         ["--quick"] => &QUICK,
+        ["failover"] => return failover(),
         ["migration", names @ ..] => return migration(names),
         names if names.iter().all(|name| !name.starts_with('-')) => names,
-        _ => usage("integration [--quick | NAME … | migration [NAME …]]"),
+        _ => usage("integration [--quick | NAME … | migration [NAME …] | failover]"),
     };
     finish(Command::new("integration/setup").arg("containers"))?;
     finish(Parts::All.cargo("build").args(["--bins", "--test", "containers"]))?;
@@ -64,6 +69,14 @@ fn migration(names: &[&str]) -> Result<(), String> {
     };
     run("migration", names)?;
     if names.is_empty() { run("differential", &["mixed::"]) } else { Ok(()) }
+}
+
+/// Runs the black-box test that kills and freezes leaders, with more rounds than in CI.
+fn failover() -> Result<(), String> {
+    finish(Parts::InRust.cargo("build").args(["--bins", "--test", "blackbox"]))?;
+    let mut suite = Parts::InRust.cargo("test");
+    suite.args(["--test", "blackbox", "--", "--nocapture", "failover::kills_and_freezes"]);
+    finish(suite.env("ETCDD_ROUNDS", FAULTS))
 }
 
 /// Runs the tests. Prints their output, and writes it to the report with the versions of Docker,

@@ -25,7 +25,7 @@ use super::history::{Change, History};
 use crate::client::{Client, Connection, Failure, Record};
 
 /// The prefix of all keys, and the first key after them.
-pub(super) const PREFIX: &str = "/registry/";
+pub(crate) const PREFIX: &str = "/registry/";
 pub(super) const PREFIX_END: &str = "/registry0";
 
 /// The number of keys that each writer changes in turn.
@@ -114,7 +114,7 @@ pub(super) fn put_steadily(
 }
 
 /// Grants a lease, and attaches the key with this name to it. Returns the lease's id.
-pub(super) fn put_with_lease(client: &mut Client, name: &str, ttl: i64) -> Result<i64, Failure> {
+pub(crate) fn put_with_lease(client: &mut Client, name: &str, ttl: i64) -> Result<i64, Failure> {
     let granted = client.call(|channel| async move {
         LeaseClient::new(channel).lease_grant(LeaseGrantRequest { id: 0, ttl }).await
     })?;
@@ -125,7 +125,7 @@ pub(super) fn put_with_lease(client: &mut Client, name: &str, ttl: i64) -> Resul
 }
 
 /// Renews a lease. Returns its TTL, which is 0 if the lease does not exist.
-pub(super) fn renew(client: &mut Client, id: i64) -> Result<i64, Failure> {
+pub(crate) fn renew(client: &mut Client, id: i64) -> Result<i64, Failure> {
     client.call(|channel| keep_alive(channel, id))
 }
 

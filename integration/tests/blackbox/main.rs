@@ -17,6 +17,7 @@ mod disk_full;
 mod downgrade;
 mod etcdctl;
 mod exchange;
+mod failover;
 mod figures;
 mod flags;
 mod floods;

@@ -1,0 +1,230 @@
+//! Clients that stay at one member each and never repeat a request, while members fail.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use harness::{PATIENCE, eventually, until};
+use parking_lot::Mutex;
+
+use crate::client::{Client, Consistency, Failure};
+use crate::spoiled::LEASE_EXPIRED;
+use crate::workload::requests::{PREFIX as LEASED_PREFIX, put_with_lease, renew};
+
+/// The prefix of the keys whose versions are counted.
+const PREFIX: &str = "counted/";
+
+/// A writer takes a new key after this many answers, or after one failure. Few keys then have a
+/// write with an unknown outcome, which could hide a write that was applied twice.
+const WRITES_PER_KEY: i64 = 4;
+
+/// The pause after each request. It leaves the processors to the members.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The TTL of both leases, in seconds. It is longer than an election.
+const TTL_S: i64 = 5;
+
+/// How many further answers show that a client is served. The first one may be an old one.
+const ANSWERS: u64 = 3;
+
+/// A writer, a reader and a client that renews a lease, at each member. Another lease is never
+/// renewed.
+#[derive(Debug)]
+pub struct PinnedLoad {
+    endpoints: Vec<String>,
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    stop: AtomicBool,
+    members: Vec<MemberTally>,
+    lease: i64,
+    has_lease_ended: AtomicBool,
+    writes: Mutex<BTreeMap<String, Writes>>,
+    /// The key of a recently answered write, and the lowest version that it has since.
+    newest: Mutex<Option<(String, i64)>>,
+    stale_reads: AtomicU64,
+    /// The failures of requests at members that had no fault.
+    failures: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct MemberTally {
+    /// Rises when a fault of the member begins and when it ends, so it is odd during a fault.
+    phase: AtomicU64,
+    /// The answers to each of the [`ROLES`].
+    answers: [AtomicU64; ROLES.len()],
+}
+
+/// The outcomes of the writes to one key.
+#[derive(Clone, Copy, Debug, Default)]
+struct Writes {
+    answered: i64,
+    unknown: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Role {
+    Writer,
+    Reader,
+    Keeper,
+}
+
+const ROLES: [Role; 3] = [Role::Writer, Role::Reader, Role::Keeper];
+
+impl PinnedLoad {
+    /// Grants the leases, starts the clients, and waits until all of them are served.
+    pub fn start(endpoints: Vec<String>) -> Self {
+        let mut client = Client::new(endpoints.clone());
+        // Without its renewals, the first lease would end before the second.
+        let [lease, _] = ["renewed", "abandoned"].map(|name| {
+            eventually(PATIENCE, "a lease", || put_with_lease(&mut client, name, TTL_S))
+        });
+        let members = endpoints.iter().map(|_| MemberTally::default()).collect();
+        let shared = Arc::new(Shared { members, lease, ..Shared::default() });
+        let mut threads = Vec::new();
+        for (member, endpoint) in endpoints.iter().enumerate() {
+            for role in ROLES {
+                let (shared, endpoint) = (Arc::clone(&shared), endpoint.clone());
+                threads.push(thread::spawn(move || shared.run(member, role, endpoint)));
+            }
+        }
+        let load = Self { endpoints, shared, threads };
+        (0..load.endpoints.len()).for_each(|member| load.wait_for_answers(member));
+        load
+    }
+
+    /// Announces a fault of a member. Its clients may fail until [`PinnedLoad::end_fault`].
+    pub fn begin_fault(&self, member: usize) {
+        self.shared.members[member].phase.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Waits until the clients of a member are served again after its fault.
+    pub fn end_fault(&self, member: usize) {
+        self.wait_for_answers(member);
+        self.shared.members[member].phase.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Waits until each client of a member has received further answers.
+    pub fn wait_for_answers(&self, member: usize) {
+        for (role, answers) in ROLES.iter().zip(&self.shared.members[member].answers) {
+            let wanted = answers.load(Ordering::SeqCst) + ANSWERS;
+            let what = format!("answers to the {role:?} at member {member}");
+            until(&what, || answers.load(Ordering::SeqCst) >= wanted);
+        }
+    }
+
+    /// Waits until the abandoned lease has ended, and stops the clients. All members must run.
+    /// Returns how many requests have failed at members without a fault. Each was printed.
+    ///
+    /// # Panics
+    ///
+    /// If a write is lost or was applied twice, if a read was stale, or if the renewed lease has
+    /// ended.
+    pub fn finish(mut self) -> u64 {
+        let mut client = Client::new(self.endpoints.clone());
+        let abandoned = format!("{LEASED_PREFIX}abandoned");
+        until("the end of the abandoned lease", || {
+            client.get(&abandoned, Consistency::Linearizable) == Ok(None)
+        });
+        self.wait_for_answers(0);
+        self.shared.stop.store(true, Ordering::SeqCst);
+        for thread in std::mem::take(&mut self.threads) {
+            thread.join().expect("a client does not panic");
+        }
+        for endpoint in &self.endpoints {
+            self.shared.check_versions(&mut Client::new(vec![endpoint.clone()]));
+        }
+        assert_eq!(self.shared.stale_reads.load(Ordering::SeqCst), 0, "reads were stale");
+        assert!(!self.shared.has_lease_ended.load(Ordering::SeqCst), "{LEASE_EXPIRED}");
+        self.shared.failures.load(Ordering::SeqCst)
+    }
+}
+
+impl Drop for PinnedLoad {
+    /// Stops the clients of a test that has failed, because the test may be repeated.
+    fn drop(&mut self) {
+        self.shared.stop.store(true, Ordering::SeqCst);
+    }
+}
+
+impl Shared {
+    fn run(&self, member: usize, role: Role, endpoint: String) {
+        let mut client = Client::new(vec![endpoint]);
+        let tally = &self.members[member];
+        let mut key_number = 0;
+        while !self.stop.load(Ordering::SeqCst) {
+            let phase = tally.phase.load(Ordering::SeqCst);
+            let outcome = match role {
+                Role::Writer => self.write(&mut client, member, &mut key_number),
+                Role::Reader => self.read(&mut client, member),
+                Role::Keeper => self.keep(&mut client),
+            };
+            let had_fault = !phase.is_multiple_of(2) || phase != tally.phase.load(Ordering::SeqCst);
+            match outcome {
+                Ok(()) => {
+                    tally.answers[role as usize].fetch_add(1, Ordering::SeqCst);
+                }
+                Err(_) if had_fault => {}
+                Err(failure) => {
+                    eprintln!("the {role:?} at member {member}: {failure}");
+                    self.failures.fetch_add(1, Ordering::SeqCst);
+                }
+            }
+            thread::sleep(PAUSE);
+        }
+    }
+
+    fn write(&self, client: &mut Client, member: usize, number: &mut u64) -> Result<(), Failure> {
+        let key = format!("{PREFIX}{member}/{number}");
+        let outcome = client.put(&key, "");
+        let mut all = self.writes.lock();
+        let writes = all.entry(key.clone()).or_default();
+        if outcome.is_ok() {
+            writes.answered += 1;
+            *self.newest.lock() = Some((key, writes.answered));
+        } else {
+            writes.unknown += 1;
+        }
+        if outcome.is_err() || writes.answered == WRITES_PER_KEY {
+            *number += 1;
+        }
+        outcome.map(drop)
+    }
+
+    fn read(&self, client: &mut Client, member: usize) -> Result<(), Failure> {
+        let (key, lowest) = self.newest.lock().clone().unwrap_or_else(|| (PREFIX.to_owned(), 0));
+        let record = client.get(&key, Consistency::Linearizable)?;
+        let version = record.map_or(0, |record| record.version);
+        if version < lowest {
+            eprintln!("member {member} shows version {version} of {key} after {lowest} answers");
+            self.stale_reads.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+
+    fn keep(&self, client: &mut Client) -> Result<(), Failure> {
+        if renew(client, self.lease)? <= 0 {
+            self.has_lease_ended.store(true, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+
+    fn check_versions(&self, client: &mut Client) {
+        let (_, records) = eventually(PATIENCE, "a read of all keys", || {
+            client.prefix(PREFIX, Consistency::Linearizable)
+        });
+        let mut versions: BTreeMap<String, i64> =
+            records.into_iter().map(|record| (record.key, record.version)).collect();
+        for (key, writes) in self.writes.lock().iter() {
+            let version = versions.remove(key).unwrap_or(0);
+            let possible = writes.answered..=writes.answered + writes.unknown;
+            assert!(possible.contains(&version), "{key} has version {version} after {writes:?}");
+        }
+        assert!(versions.is_empty(), "no client wrote {versions:?}");
+    }
+}

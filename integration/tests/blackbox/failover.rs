@@ -1,0 +1,144 @@
+//! The leader fails while clients at all members write, read and renew a lease.
+
+use std::time::Duration;
+
+use integration::{
+    Client, Cluster, Missing, PATIENCE, PinnedLoad, Relay, Release, Server, Tools, eventually,
+    free_address, repeat_if_spoiled, skip,
+};
+
+use crate::chaos::variable;
+
+/// The number of kills and freezes if `ETCDD_ROUNDS` is not set. `cargo xtask integration failover`
+/// sets it.
+const ROUNDS: usize = 4;
+
+const MEMBERS: usize = 3;
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Kill,
+    Freeze,
+    Terminate,
+}
+
+#[test]
+fn kills_and_freezes_of_the_leader_cause_no_error_at_other_members() {
+    let rounds = variable("ETCDD_ROUNDS").unwrap_or(ROUNDS);
+    let faults: Vec<Fault> =
+        [Fault::Kill, Fault::Freeze].into_iter().cycle().take(rounds).collect();
+    survive(&[], &faults);
+}
+
+#[test]
+fn sigterm_of_the_leader_causes_no_error_at_other_members() {
+    survive(&[], &[Fault::Terminate]);
+}
+
+#[test]
+fn a_kill_of_the_leader_over_quic_causes_no_error_at_other_members() {
+    survive(&["--peer-transport=quic"], &[Fault::Kill]);
+}
+
+#[test]
+fn a_failover_beside_the_second_release_applies_nothing_twice() {
+    let Some(former) = Server::of_release(Release::Second) else { return skip(Missing::Release) };
+    repeat_if_spoiled(|| fail_over_in_mixed(Cluster::start_of(&former, MEMBERS, &[])));
+}
+
+#[test]
+fn a_failover_beside_etcd_applies_nothing_twice() {
+    let etcd = Server::at(Tools::installed().etcd("3.6"));
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::prepare(&etcd, MEMBERS, &[]);
+        cluster.start_etcd();
+        fail_over_in_mixed(cluster);
+    });
+}
+
+/// The followers' connections to the leader close and are refused, but the leader's own stay.
+#[test]
+fn a_relay_before_the_leader_restarts_without_an_election() {
+    let server = Server::under_test();
+    // The relay must be back before the leader misses its quorum for an election timeout.
+    let mut cluster = Cluster::prepare(server, MEMBERS, &["--election-timeout=3000"]);
+    let advertised = cluster.members[0].peer_url.replace("http://", "");
+    let hidden = [format!("http://{}", free_address())];
+    cluster.members[0].add_flag(format!("--listen-peer-urls={}", hidden[0]));
+    let start_relay = || Relay::gateway_at(&advertised, server, &hidden, &["--retry-delay=50ms"]);
+    let mut relay = start_relay();
+    cluster.start_all();
+    // A stalled machine causes elections, too.
+    eventually(PATIENCE, "a restart of the relay within one term", || {
+        cluster.make_leader(0);
+        let before = term_after_writes(&cluster);
+        relay.process.kill();
+        // No acknowledgement reaches the leader. An early election would end before this timeout.
+        let leader = vec![cluster.members[0].client_url.clone()];
+        let unanswered = Client::with_timeout(leader, Duration::from_millis(400)).put("a", "");
+        relay = start_relay();
+        let after = term_after_writes(&cluster);
+        let has_stayed = after == before;
+        has_stayed.then_some(()).ok_or(format!("term {before}, {unanswered:?}, term {after}"))
+    });
+}
+
+/// The highest term of the members, after each of them has answered a write.
+fn term_after_writes(cluster: &Cluster) -> u64 {
+    let terms = cluster.members.iter().map(|member| {
+        let mut client = member.client();
+        eventually(PATIENCE, "a put", || client.put("a", ""));
+        eventually(PATIENCE, "a status", || client.status()).raft_term
+    });
+    terms.max().expect("a cluster has members")
+}
+
+/// Hits the leader of a new cluster with each fault.
+fn survive(flags: &[&str], faults: &[Fault]) {
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start_with(MEMBERS, flags);
+        let load = PinnedLoad::start(cluster.endpoints());
+        for &fault in faults {
+            hit_leader(&mut cluster, &load, fault);
+        }
+        assert_eq!(load.finish(), 0, "requests have failed at members without a fault");
+        cluster.wait_for_same_hashes();
+    });
+}
+
+/// Lets the first member keep its program. A leader of each program is killed. Requests may fail,
+/// because a member repeats no proposal that it has sent to the other program.
+fn fail_over_in_mixed(mut cluster: Cluster) {
+    for member in &mut cluster.members[1..] {
+        member.restart_as(Server::under_test());
+    }
+    cluster.make_leader(0);
+    let load = PinnedLoad::start(cluster.endpoints());
+    // One of the other members leads after the first fault.
+    for _ in 0..2 {
+        hit_leader(&mut cluster, &load, Fault::Kill);
+    }
+    println!("failures at members without a fault: {}", load.finish());
+    cluster.wait_for_same_hashes();
+}
+
+/// Takes the leader away until the other members serve their clients, and then brings it back.
+fn hit_leader(cluster: &mut Cluster, load: &PinnedLoad, fault: Fault) {
+    let leader = cluster.leader();
+    let member = &mut cluster.members[leader];
+    println!("{fault:?}: {}", member.name);
+    load.begin_fault(leader);
+    match fault {
+        Fault::Kill => member.kill(),
+        Fault::Freeze => member.pause(),
+        Fault::Terminate => {
+            member.terminate();
+        }
+    }
+    (0..MEMBERS).filter(|&other| other != leader).for_each(|other| load.wait_for_answers(other));
+    match fault {
+        Fault::Freeze => member.resume(),
+        Fault::Kill | Fault::Terminate => member.start(),
+    }
+    load.end_fault(leader);
+}
