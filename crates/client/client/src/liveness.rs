@@ -32,8 +32,12 @@ const PROBE_EVERY: Duration = Duration::from_millis(400);
 
 /// A member is silent if a probe is unanswered and nothing arrives for this many steps in a row,
 /// 500 ms in all. With one long timer, a stall of the client's own process would look the same.
-const QUIET_STEPS_MAX: usize = 5;
+const QUIET_STEPS: usize = 5;
 const STEP: Duration = Duration::from_millis(100);
+
+/// The most steps for a member whose answers are always late, 3 s. A round trip over a satellite
+/// takes less than half of that.
+const QUIET_STEPS_MAX: usize = 30;
 
 /// Why a call or a stream has left its member.
 const SILENT: &str = "the member does not answer";
@@ -59,6 +63,10 @@ struct Prober {
     /// Wakes the task when there is a new observer.
     observed: Notify,
 }
+
+/// How many quiet steps came before each of the last two answers, the older one first.
+#[derive(Clone, Copy, Debug, Default)]
+struct Delays([usize; 2]);
 
 impl Liveness {
     /// Call this function on a Tokio runtime.
@@ -111,20 +119,23 @@ impl Prober {
         self.is_silent.load(Ordering::Relaxed)
     }
 
-    /// Probes the member while it has observers or is silent.
+    /// Probes the member while it has observers or is silent, and once more after a late answer.
     async fn run(self: Arc<Self>) {
+        let mut delays = Delays::default();
         loop {
             self.observed.notified().await;
-            while self.observers.receiver_count() > 0 || self.is_silent() {
+            while self.observers.receiver_count() > 0 || self.is_silent() || delays.is_last_late() {
                 let next = Instant::now() + PROBE_EVERY;
-                self.probe().await;
+                let delay = self.probe(delays.steps_allowed()).await;
+                delays = delay.map_or_else(Delays::default, |steps| delays.followed_by(steps));
                 time::sleep_until(next).await;
             }
         }
     }
 
-    /// Sends one probe, and waits for as long as its connection lasts.
-    async fn probe(&self) {
+    /// Sends one probe, and waits for as long as its connection lasts. Returns the number of quiet
+    /// steps before its answer, or `None` if the connection has failed.
+    async fn probe(&self, steps_allowed: usize) -> Option<usize> {
         let mut asking = pin!(self.ask());
         let (mut reads, mut quiet_steps) = (self.sockets.reads(), 0);
         let outcome = loop {
@@ -134,17 +145,18 @@ impl Prober {
             // On a slow network, the answer can wait behind the large answers of other calls.
             let before = std::mem::replace(&mut reads, self.sockets.reads());
             quiet_steps = if reads == before { quiet_steps + 1 } else { 0 };
-            if quiet_steps >= QUIET_STEPS_MAX {
+            if quiet_steps >= steps_allowed {
                 self.is_silent.store(true, Ordering::Relaxed);
                 self.observers.send_replace(());
             }
         };
-        match outcome {
+        match &outcome {
             Ok(()) => self.is_silent.store(false, Ordering::Relaxed),
             Err(_) if self.is_silent() => self.observers.send_replace(()),
             // The calls on this connection fail by themselves.
             Err(_) => {}
         }
+        outcome.is_ok().then_some(quiet_steps)
     }
 
     async fn ask(&self) -> Result<(), Status> {
@@ -154,6 +166,22 @@ impl Prober {
             Err(status) if status.source().is_some() => Err(status),
             Ok(_) | Err(_) => Ok(()),
         }
+    }
+}
+
+impl Delays {
+    fn followed_by(self, steps: usize) -> Self {
+        Self([self.0[1], steps])
+    }
+
+    /// After how many quiet steps the member is silent. One late answer ends a freeze, but two in a
+    /// row show a slow network. Without more time, streams would move between its members for ever.
+    fn steps_allowed(self) -> usize {
+        self.0[0].min(self.0[1]).saturating_mul(2).clamp(QUIET_STEPS, QUIET_STEPS_MAX)
+    }
+
+    fn is_last_late(self) -> bool {
+        self.0[1] >= self.steps_allowed()
     }
 }
 

@@ -23,6 +23,9 @@ use crate::{Client, Get, Options, Put};
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// The time for each answer of a distant member. It is longer than the usual time for a probe.
+const ROUND_TRIP: Duration = Duration::from_millis(730);
+
 /// A lease with this TTL is renewed once a minute.
 const TTL_S: i64 = 180;
 
@@ -35,6 +38,7 @@ enum State {
     Running,
     /// It answers only probes.
     Busy,
+    Distant,
     Frozen,
 }
 
@@ -59,6 +63,10 @@ impl Member {
         let mut states = self.state.subscribe();
         loop {
             let state = *states.borrow_and_update();
+            if state == State::Distant {
+                advance(ROUND_TRIP).await;
+                break;
+            }
             if state == State::Running || (state == State::Busy && request == "probe") {
                 break;
             }
@@ -237,6 +245,34 @@ async fn an_idle_watch_continues_at_another_member_within_a_second() {
     frozen.set(State::Frozen);
     advance(SECOND).await;
     assert_eq!(other.count(&resumed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_stops_moving_if_all_members_are_distant() {
+    let (members, client) = cluster();
+    members.iter().for_each(|member| member.set(State::Distant));
+    let _watcher = timeout(MINUTE, client.watch(crate::Watch::new("a"))).await.unwrap().unwrap();
+    advance(MINUTE).await;
+    let resumed = format!("watch from {}", REVISION + 1);
+    let moves = || members.each_ref().map(|member| member.count(&resumed));
+    let before = moves();
+    advance(MINUTE).await;
+    assert_eq!(moves(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_freezes_again_is_left_as_quickly() {
+    let ([frozen, _other], client) = cluster();
+    for round in 1..=3 {
+        frozen.set(State::Frozen);
+        // The pool remembers a failure by a clock that is not paused.
+        client.pool.record_success(0);
+        timeout(SECOND, get(client.clone())).await.unwrap();
+        assert_eq!(frozen.count("range"), round);
+        advance(MINUTE).await;
+        frozen.set(State::Running);
+        advance(SECOND).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
