@@ -157,10 +157,10 @@ func tryLease(ctx context.Context, client *clientv3.Client, prefix string) {
 	_, err = client.Put(ctx, prefix+"a", "still leased", clientv3.WithIgnoreLease())
 	must(err)
 	// The leader answers TimeToLive. It may apply the last put later than the member that answered
-	// it.
+	// it. An election adds two seconds to the remaining time.
 	eventually("the lease's keys", func() error {
 		left, err := client.TimeToLive(ctx, grant.ID, clientv3.WithAttachedKeys())
-		if err == nil && (left.GrantedTTL != 3600 || left.TTL <= 0 || left.TTL > 3600 || len(left.Keys) != 2) {
+		if err == nil && (left.GrantedTTL != 3600 || left.TTL <= 0 || left.TTL > 3602 || len(left.Keys) != 2) {
 			err = fmt.Errorf("%+v", left)
 		}
 		return err

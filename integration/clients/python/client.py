@@ -246,7 +246,8 @@ def try_leases(etcd, prefix):
     names = [f"{key}/{name}".encode() for name in "abc"]
     eventually("the lease's keys", lambda: sorted(lease.keys) == names)
     equal(lease.granted_ttl, 3600)
-    assert 0 < lease.remaining_ttl <= 3600
+    # An election adds two seconds to the remaining time.
+    assert 0 < lease.remaining_ttl <= 3602
     equal(lease.refresh()[0].TTL, 3600)
     info = etcd.get_lease_info(lease.id)
     equal((info.ID, info.grantedTTL), (lease.id, 3600))

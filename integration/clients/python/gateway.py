@@ -138,7 +138,8 @@ def try_leases(etcd, prefix):
     equal(etcd.get(key, metadata=True)[0][1]["lease"], str(lease.id))
     # The leader answers this request. It may apply the put later than the member that answered it.
     eventually("the lease's keys", lambda: lease.keys() == [key.encode()])
-    assert 0 < lease.ttl() <= 3600
+    # An election adds two seconds to the remaining time.
+    assert 0 < lease.ttl() <= 3602
     equal(lease.refresh(), 3600)
     assert lease.revoke()
     equal(etcd.get(key), [])

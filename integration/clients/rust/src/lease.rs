@@ -28,7 +28,8 @@ pub async fn try_lease(client: &mut Client, prefix: &str) {
     eventually("the lease's keys", async || {
         let options = LeaseTimeToLiveOptions::new().with_keys();
         let left = client.clone().lease_time_to_live(lease, Some(options)).await.expect("ttl");
-        assert!(left.granted_ttl() == 3600 && left.ttl() > 0 && left.ttl() <= 3600, "{left:?}");
+        // An election adds two seconds to the remaining time.
+        assert!(left.granted_ttl() == 3600 && left.ttl() > 0 && left.ttl() <= 3602, "{left:?}");
         if left.keys().len() == 2 { Ok(()) } else { Err(format!("{left:?}")) }
     })
     .await;
