@@ -62,11 +62,13 @@ impl Forwarder {
 /// The leader's side: appends each bound frame at most once.
 #[derive(Debug, Default)]
 pub(crate) struct Acceptor {
-    /// The term to which the other fields belong.
+    /// The newest term in which this member, as the leader, has applied an entry of that term.
+    opened: Term,
+    /// The term to which the following fields belong.
     term: Term,
     /// The highest accepted number of each peer and life.
     highest: BTreeMap<(NodeId, u64), u64>,
-    /// Accepted frames that wait for the end of a transfer of leadership, in order of arrival.
+    /// Accepted frames that consensus cannot append yet, in order of arrival.
     held: VecDeque<Group>,
     held_bytes: usize,
 }
@@ -77,8 +79,26 @@ impl Acceptor {
         term != Some(self.term) || self.highest.len() < LIVES_MAX
     }
 
-    /// Appends the proposals of a bound frame, holds them during a transfer, or drops them. They
-    /// are never forwarded.
+    /// Whether the group is a configuration change that must wait for [`open`](Self::open).
+    /// Consensus replaces a change with an empty entry until a new leader has applied the entries
+    /// of earlier terms, and the change's client would wait in vain.
+    pub(crate) fn is_early(&self, consensus: &dyn Consensus, group: &Group) -> bool {
+        if !matches!(group, Group::Change(_)) {
+            return false;
+        }
+        let status = consensus.status();
+        // The entry that opens the term does not count.
+        let has_backlog = status.applied.next() < status.last.index;
+        status.role == Role::Leader && status.term != self.opened && has_backlog
+    }
+
+    /// Records that this member leads the term and has applied all entries of earlier terms.
+    pub(crate) fn open(&mut self, term: Term) {
+        self.opened = term;
+    }
+
+    /// Appends the proposals of a bound frame, holds them until consensus can append them, or drops
+    /// them. They are never forwarded.
     pub(crate) fn receive(
         &mut self,
         now: Time,
@@ -99,8 +119,8 @@ impl Acceptor {
         self.release(now, consensus, Intake::Open);
     }
 
-    /// Appends the held frames unless a transfer continues. Drops them if this member has stopped
-    /// leading their term.
+    /// Appends the held frames, unless a transfer continues or the first of them is early. Drops
+    /// them if this member has stopped leading their term.
     pub(crate) fn release(&mut self, now: Time, consensus: &mut dyn Consensus, intake: Intake) {
         while let Some(group) = self.held.front() {
             let Leadership { term, role, .. } = consensus.leadership();
@@ -108,7 +128,8 @@ impl Acceptor {
             // Other refusals lose the frame, because its sender waits only for the entries.
             if (term, role) == (self.term, Role::Leader)
                 && may_enter
-                && group.clone().propose(now, consensus) == Err(Refused::Transferring)
+                && (self.is_early(&*consensus, group)
+                    || group.clone().propose(now, consensus) == Err(Refused::Transferring))
             {
                 return;
             }
@@ -125,7 +146,7 @@ impl Acceptor {
             return false;
         }
         if self.term != leadership.term {
-            *self = Self { term: leadership.term, ..Self::default() };
+            *self = Self { opened: self.opened, term: leadership.term, ..Self::default() };
         }
         let life = (from, binding.life);
         let is_new = match self.highest.get(&life) {

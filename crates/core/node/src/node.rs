@@ -380,6 +380,10 @@ impl Node {
 
     /// Appends or forwards the front of the queue, and keeps the proposals that were accepted.
     fn propose_group(&mut self, route: Route, group: Group) {
+        let consensus = &*self.consensus;
+        if self.failover.as_ref().is_some_and(|one| one.acceptor.is_early(consensus, &group)) {
+            return self.proposals.hold();
+        }
         let count = group.count();
         let result = match (&mut self.failover, route) {
             (Some(failover), Route::Bound { leader, term }) => {
@@ -511,7 +515,7 @@ impl Node {
         self.applied = index;
         self.consensus.applied(self.now, index);
         if !was_open && self.is_open() {
-            self.effects.push_back(Effect::LeaderReady { term: self.leadership.term });
+            self.open_term();
         }
         self.trim.applied(end, bytes, self.membership.conf_state());
         if planted!(TrimAheadOfEngine) {
@@ -529,6 +533,16 @@ impl Node {
         self.leadership.leader == Some(self.id)
             && self.opening.term == self.leadership.term
             && self.opening.index <= self.applied
+    }
+
+    /// Reports that this leader is ready, and resumes the proposals that have waited for that.
+    fn open_term(&mut self) {
+        let term = self.leadership.term;
+        self.effects.push_back(Effect::LeaderReady { term });
+        let Some(failover) = &mut self.failover else { return };
+        failover.acceptor.open(term);
+        failover.acceptor.release(self.now, &mut *self.consensus, self.admission.intake());
+        self.proposals.release();
     }
 
     fn read_ready(&mut self, ticket: ReadTicket, index: Index) {

@@ -93,7 +93,12 @@ impl Proposals {
         }
     }
 
-    /// Allows new attempts, because the leader has changed or a timeout has expired.
+    /// Offers no proposals until [`release`](Self::release).
+    pub(crate) fn hold(&mut self) {
+        self.held = true;
+    }
+
+    /// Allows new attempts, because the leadership has changed or a timeout has expired.
     pub(crate) fn release(&mut self) {
         self.held = false;
     }

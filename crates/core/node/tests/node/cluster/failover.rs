@@ -50,6 +50,36 @@ fn a_leader_that_returns_repeats_its_lost_proposal_once() {
 }
 
 #[test]
+fn a_change_waits_until_a_new_leader_has_applied_the_earlier_terms() {
+    for is_forwarded in [false, true] {
+        let (mut world, former, next) = running();
+        let other = world.third(former);
+        // Only one follower receives an uncommitted entry, so only that follower can be elected.
+        world.propose(former, "left over");
+        while let Some(effect) = world.member(former).node.poll() {
+            world.carry_out(former, effect);
+        }
+        for (from, to, frame) in std::mem::take(&mut world.frames) {
+            if to == next {
+                world.handle(to, Event::Receive { from, frame });
+            }
+        }
+        let (proposer, away) = if is_forwarded { (other, next) } else { (next, other) };
+        world.member(former).up = false;
+        world.member(away).up = false;
+        world.run_until("the leader to be missed", |world| {
+            world.members[&proposer].node.leadership().leader.is_none()
+        });
+        world.change(proposer, ConfChangeKind::AddLearnerNode, NodeId(4));
+        world.member(away).up = true;
+        world.run_until("the change", |world| {
+            world.members[&proposer].node.conf_state().learners.contains(&NodeId(4))
+        });
+        assert_eq!(world.member(proposer).applied, ["first", "left over"]);
+    }
+}
+
+#[test]
 fn a_leader_whose_disk_stalls_hands_over() {
     let (mut world, leader, follower) = running();
     world.run_for(Duration::from_secs(6));
