@@ -39,6 +39,7 @@ pub use failover::{
     a_silent_follower_delays_nothing, a_transfer_needs_no_write_of_the_leader,
     an_early_campaign_can_be_repeated, an_early_campaign_leaves_the_timer_running,
     an_early_campaign_needs_pre_votes_and_check_quorum, one_follower_that_forgets_deposes_nobody,
+    reads_do_not_flood_a_stalled_follower,
 };
 pub use member::{Image, Member, encode};
 pub use peers::{
@@ -119,6 +120,7 @@ macro_rules! suite_of_peers {
             entries_reach_everybody
             followers_pass_on_what_they_are_asked
             one_follower_that_forgets_deposes_nobody
+            reads_do_not_flood_a_stalled_follower
             what_is_committed_outlives_its_leader
         );
     };

@@ -221,6 +221,9 @@ impl Raft {
         let RoleState::Leader(leading) = &mut self.role else { return };
         if leading.heartbeat_at <= now {
             leading.heartbeat_at = now + self.config.heartbeat;
+            for peer in leading.peers.values_mut() {
+                peer.probed_by_read = false;
+            }
             self.send_heartbeats();
         }
     }

@@ -30,6 +30,8 @@ pub(crate) struct Progress {
     /// Whether to send a message even if there is nothing new, because the peer may have missed
     /// one.
     pub(crate) nudged: bool,
+    /// Whether a round of reads has repeated a probe since the heartbeat timer last expired.
+    pub(crate) probed_by_read: bool,
     /// The first index of a read of the log whose entries are for this peer.
     pub(crate) reading: Option<Index>,
     /// The newest round of reads that the peer has confirmed.
@@ -72,6 +74,7 @@ impl Progress {
             active,
             commit_told: Index(0),
             nudged: false,
+            probed_by_read: false,
             reading: None,
             round: 0,
         }
@@ -123,11 +126,16 @@ impl Progress {
     }
 
     /// Handles an answer to a heartbeat. A peer that did not answer an earlier message can be sent
-    /// another one.
-    pub(crate) fn answered_heartbeat(&mut self, last: Index) {
-        if let Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } = &mut self.feeding
-        {
-            *waiting = false;
+    /// another one. `round` is the round of reads that the answer confirms.
+    pub(crate) fn answered_heartbeat(&mut self, last: Index, round: Option<u64>) {
+        match &mut self.feeding {
+            // A peer whose disk stalls answers every round of reads, but no probe. A probe can be a
+            // full message of entries, so reads repeat it only once in a heartbeat interval.
+            Feeding::Probe { waiting } if *waiting && round.is_some() => {
+                *waiting = core::mem::replace(&mut self.probed_by_read, true);
+            }
+            Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } => *waiting = false,
+            Feeding::Replicate | Feeding::Snapshot(_) => {}
         }
         self.nudged = self.matched < last || matches!(self.feeding, Feeding::Probe { .. });
     }

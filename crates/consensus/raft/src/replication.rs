@@ -110,8 +110,9 @@ impl Raft {
         let RoleState::Leader(leading) = &mut self.role else { return };
         let Some(peer) = leading.peers.get_mut(&from) else { return };
         peer.active = true;
-        peer.answered_heartbeat(last);
-        if let Some(round) = leading.reads.echoed(context) {
+        let round = leading.reads.echoed(context);
+        peer.answered_heartbeat(last, round);
+        if let Some(round) = round {
             peer.round = peer.round.max(round);
             self.answer_reads();
         }

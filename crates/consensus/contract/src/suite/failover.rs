@@ -8,7 +8,7 @@ use super::{
     Cluster, ELECTION_TIMEOUT, HEARTBEAT, Make, Member, commands, effects, elect, propose, rest,
     started,
 };
-use crate::{Config, Effect, ReadPolicy, Role};
+use crate::{Body, Config, Effect, ReadPolicy, Role};
 
 /// A wrong report at one follower changes neither the leader nor the term.
 pub fn one_follower_that_forgets_deposes_nobody(make: Make) {
@@ -165,6 +165,37 @@ pub fn a_silent_follower_delays_nothing(make: Make) {
             let is_ready = |effect: &Effect| matches!(effect, Effect::ReadReady { .. });
             assert!(effects(cluster, id).iter().any(is_ready), "at {id}");
         }
+    });
+}
+
+/// A former leader whose disk stalls acknowledges nothing. Its successor does not send it the same
+/// entries again with each read.
+pub fn reads_do_not_flood_a_stalled_follower(make: Make) {
+    with_leader(make, 3, unchanged, |cluster, old| {
+        let chosen = others(cluster, old)[0];
+        cluster.held_disks.insert(old);
+        let begun = cluster.call(old, |machine, now| machine.transfer(now, chosen));
+        assert_eq!(begun, Some(Ok(())));
+        cluster.run();
+        propose(cluster, chosen, &["a"]).expect("the member leads");
+        cluster.run();
+
+        cluster.seen.clear();
+        for ticket in 1..=10 {
+            ask(cluster, chosen, ticket);
+            cluster.run();
+        }
+        let is_append = |effect: &Effect| match effect {
+            Effect::Send(sent) => sent.to == old && matches!(sent.body, Body::Append { .. }),
+            _ => false,
+        };
+        let appends = effects(cluster, chosen).into_iter().filter(is_append).count();
+        assert!(appends <= 1, "ten reads have caused {appends} messages with entries");
+
+        cluster.held_disks.clear();
+        cluster.run();
+        rest(cluster, 1);
+        assert_eq!(commands(cluster, old), ["a"]);
     });
 }
 
