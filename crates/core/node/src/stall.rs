@@ -96,7 +96,10 @@ impl StallWatch {
             _ => None,
         };
         let lag = self.lag(now, status.persisted);
-        if status.transferee.is_some() || lag < self.lag_min(now) {
+        if status.transferee.is_some()
+            || lag < self.lag_min(now)
+            || self.are_too_many_away(now, status, lag)
+        {
             return None;
         }
         // Consensus transfers only to voters of the incoming half of a joint configuration.
@@ -112,6 +115,20 @@ impl StallWatch {
             .min_by_key(|(peer, worst)| (Some(peer.id) == failed, *worst, Reverse(peer.matched)))?;
         self.attempt = Some(Attempt::Begun { to: successor.id, at: now });
         Some((successor.id, lag))
+    }
+
+    /// Whether so many voters are unreachable that a successor needs this member's vote. That vote
+    /// waits for the stalled disk, so a transfer would leave the cluster without a leader. It would
+    /// stop reads and keep-alives, which need no disk.
+    fn are_too_many_away(&self, now: Time, status: &Status, lag: Duration) -> bool {
+        let voters = &status.conf_state.voters;
+        let is_away = |peer: &&PeerStatus| {
+            peer.state == PeerState::Probe
+                && self.lag(now, peer.matched).saturating_mul(LAG_RATIO_MIN) > lag
+        };
+        let others = status.peers.iter().filter(|peer| voters.contains(&peer.id));
+        let away = others.clone().filter(is_away).count();
+        away > 0 && (others.count() - away) * 2 <= voters.len()
     }
 
     /// Finds out how the latest transfer has ended. It was a hand-over if its term is over.

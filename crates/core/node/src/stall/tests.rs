@@ -177,6 +177,15 @@ fn a_leader_without_other_voters_keeps_its_leadership() {
 }
 
 #[test]
+fn a_leader_stays_while_an_unreachable_voter_makes_its_own_vote_necessary() {
+    let mut leader = Leader::new();
+    leader.status.peers[1].state = PeerState::Probe;
+    assert_eq!(leader.run(3_000, [STALLED, 0, STALLED]), None);
+    leader.status.peers[1].state = PeerState::Replicate;
+    assert_eq!(leader.run(100, [STALLED, 0, 0]), Some((2, 3_000)));
+}
+
+#[test]
 fn a_transfer_in_progress_is_not_disturbed() {
     let mut leader = Leader::new();
     leader.status.transferee = Some(NodeId(3));
