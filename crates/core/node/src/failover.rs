@@ -1,6 +1,6 @@
 //! Joins the machines that hide the loss of a leader from clients.
 
-use consensus::{Consensus, FailoverTiming, Leadership, ReadTicket, Role, Status};
+use consensus::{Consensus, FailoverTiming, Leadership, Message, ReadTicket, Role, Status};
 use units::{ConfState, NodeId, Time};
 
 use crate::attempts::{Attempts, Route};
@@ -47,6 +47,12 @@ impl Failover {
             (_, Some(leader)) if self.forwarder.may_bind(term) => Route::Bound { leader, term },
             _ => Route::Unbound { term },
         }
+    }
+
+    /// Observes a received message, before consensus gets it.
+    pub(crate) fn received(&mut self, now: Time, message: &Message) {
+        self.succession.received(now, message);
+        self.stall.received(now, message);
     }
 
     /// Follows each expired timer of consensus. Returns [`Effect::HandingOver`] if this member has

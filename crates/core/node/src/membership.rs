@@ -81,6 +81,15 @@ fn decode_step(wire: &raftpb::ConfChangeSingle) -> Result<ChangeStep, MalformedC
     }
 }
 
+/// Whether the voters for which `counts` returns true are a majority, in both halves of a joint
+/// configuration.
+pub(crate) fn is_quorum(conf: &ConfState, counts: impl Fn(NodeId) -> bool) -> bool {
+    [&conf.voters, &conf.voters_outgoing].into_iter().all(|half| {
+        let counted = half.iter().filter(|voter| counts(**voter)).count();
+        half.is_empty() || counted * 2 > half.len()
+    })
+}
+
 /// The configuration as of the applied index, and the changes that the state machine has not
 /// applied yet.
 #[derive(Debug)]

@@ -458,7 +458,7 @@ impl Node {
         }
         if let Some(failover) = &mut self.failover {
             failover.forwarder.note_offer(&decoded);
-            failover.succession.received(self.now, &decoded.message);
+            failover.received(self.now, &decoded.message);
         }
         let Some(message) = self.admission.admit(decoded.message) else { return };
         match (message, decoded.binding) {
@@ -598,7 +598,7 @@ impl Node {
                 // If consensus needs the snapshot, `drain` takes it from `offered`.
                 self.offered = Some(spool);
                 if let Some(failover) = &mut self.failover {
-                    failover.succession.received(self.now, &message);
+                    failover.received(self.now, &message);
                 }
                 self.consensus.step(self.now, message);
                 self.drain();

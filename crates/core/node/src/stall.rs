@@ -4,14 +4,20 @@
 //! *lag* is the age of the oldest sample whose entries it has not made durable. The leader compares
 //! its current lag with each voter's worst recent one. So disks that are all slow, or that stall
 //! together, cause no transfer.
+//!
+//! The leader steps down when its successor asks for votes, but its own vote waits for the stalled
+//! disk. So it transfers only if the healthy voters are a quorum without it. Otherwise the cluster
+//! would have no leader, and would lose the reads and keep-alives that need no disk.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use consensus::{FailoverTiming, PeerState, PeerStatus, Role, Status};
+use consensus::{Body, FailoverTiming, Message, PeerState, PeerStatus, Role, Status};
 use units::{Index, NodeId, Term, Time};
+
+use crate::membership::is_quorum;
 
 /// The number of samples that are kept. At their greatest density, they cover more than
 /// [`WORST_LAG_TIMEOUTS`].
@@ -21,11 +27,15 @@ const SAMPLES_MAX: usize = 64;
 const SAMPLES_PER_TIMEOUT: u32 = 12;
 
 /// A voter's worst lag is that of this many election timeouts, so that one fast sync of a slow disk
-/// does not make it the successor.
+/// does not make it healthy.
 const WORST_LAG_TIMEOUTS: u32 = 5;
 
-/// The leader's lag must be this many times the successor's worst lag. Equal disks differ by less.
+/// The leader's lag must be this many times a healthy voter's worst lag. Equal disks differ by less.
 const LAG_RATIO_MIN: u32 = 4;
+
+/// A healthy voter has answered a heartbeat within this many heartbeat intervals. The second
+/// interval allows for a late answer.
+const SILENT_HEARTBEATS_MAX: u32 = 2;
 
 /// After a hand-over, a member distrusts short stalls for this many election timeouts. If it leads
 /// again so soon, the hand-over has probably not helped.
@@ -48,6 +58,9 @@ pub(crate) struct StallWatch {
     samples: VecDeque<Sample>,
     /// When [`sample`](Self::sample) was last called.
     sampled_at: Time,
+    /// When each peer of the latest status last answered a heartbeat. A lag is not enough, because
+    /// a peer that fails after the last write has none.
+    answered_at: BTreeMap<NodeId, Option<Time>>,
     attempt: Option<Attempt>,
     /// Until then a hand-over needs a lag of [`CAUTIOUS_LAG_TIMEOUTS`].
     cautious_until: Time,
@@ -77,8 +90,18 @@ impl StallWatch {
             term: Term(0),
             samples: VecDeque::new(),
             sampled_at: Time::ZERO,
+            answered_at: BTreeMap::new(),
             attempt: None,
             cautious_until: Time::ZERO,
+        }
+    }
+
+    /// Observes a received message.
+    pub(crate) fn received(&mut self, now: Time, message: &Message) {
+        if matches!(message.body, Body::HeartbeatAnswer { .. })
+            && let Some(at) = self.answered_at.get_mut(&message.from)
+        {
+            *at = Some(now);
         }
     }
 
@@ -96,39 +119,38 @@ impl StallWatch {
             _ => None,
         };
         let lag = self.lag(now, status.persisted);
-        if status.transferee.is_some()
-            || lag < self.lag_min(now)
-            || self.are_too_many_away(now, status, lag)
-        {
+        if status.transferee.is_some() || lag < self.lag_min(now) {
+            return None;
+        }
+        let healthy: Vec<(&PeerStatus, Duration)> = status
+            .peers
+            .iter()
+            .filter(|peer| self.is_in_contact(now, peer))
+            .map(|peer| (peer, self.worst_lag(now, peer)))
+            .filter(|(_, worst)| worst.saturating_mul(LAG_RATIO_MIN) <= lag)
+            .collect();
+        let conf = &status.conf_state;
+        if !is_quorum(conf, |voter| healthy.iter().any(|(peer, _)| peer.id == voter)) {
             return None;
         }
         // Consensus transfers only to voters of the incoming half of a joint configuration.
-        let may_lead = |peer: &&PeerStatus| {
-            peer.state == PeerState::Replicate && status.conf_state.voters.contains(&peer.id)
-        };
-        let (successor, _) = status
-            .peers
-            .iter()
-            .filter(may_lead)
-            .map(|peer| (peer, self.worst_lag(now, peer)))
-            .filter(|(_, worst)| worst.saturating_mul(LAG_RATIO_MIN) <= lag)
+        let (successor, _) = healthy
+            .into_iter()
+            .filter(|(peer, _)| conf.voters.contains(&peer.id))
             .min_by_key(|(peer, worst)| (Some(peer.id) == failed, *worst, Reverse(peer.matched)))?;
         self.attempt = Some(Attempt::Begun { to: successor.id, at: now });
         Some((successor.id, lag))
     }
 
-    /// Whether so many voters are unreachable that a successor needs this member's vote. That vote
-    /// waits for the stalled disk, so a transfer would leave the cluster without a leader. It would
-    /// stop reads and keep-alives, which need no disk.
-    fn are_too_many_away(&self, now: Time, status: &Status, lag: Duration) -> bool {
-        let voters = &status.conf_state.voters;
-        let is_away = |peer: &&PeerStatus| {
-            peer.state == PeerState::Probe
-                && self.lag(now, peer.matched).saturating_mul(LAG_RATIO_MIN) > lag
-        };
-        let others = status.peers.iter().filter(|peer| voters.contains(&peer.id));
-        let away = others.clone().filter(is_away).count();
-        away > 0 && (others.count() - away) * 2 <= voters.len()
+    /// Whether the peer receives entries and answers heartbeats.
+    fn is_in_contact(&self, now: Time, peer: &PeerStatus) -> bool {
+        let silence_max = self.timing.heartbeat.saturating_mul(SILENT_HEARTBEATS_MAX);
+        peer.state == PeerState::Replicate
+            && self.last_answer(peer.id).is_some_and(|at| now.since(at) <= silence_max)
+    }
+
+    fn last_answer(&self, peer: NodeId) -> Option<Time> {
+        self.answered_at.get(&peer).copied().flatten()
     }
 
     /// Finds out how the latest transfer has ended. It was a hand-over if its term is over.
@@ -154,6 +176,8 @@ impl StallWatch {
         }
         self.term = status.term;
         self.sampled_at = now;
+        self.answered_at =
+            status.peers.iter().map(|peer| (peer.id, self.last_answer(peer.id))).collect();
         let distance_min = election_timeout / SAMPLES_PER_TIMEOUT;
         if self.samples.back().is_some_and(|newest| now.since(newest.at) < distance_min) {
             return;

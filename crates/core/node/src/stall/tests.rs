@@ -2,7 +2,8 @@
 
 use core::time::Duration;
 
-use consensus::{FailoverTiming, PeerState, PeerStatus, Role, Status};
+use bytes::Bytes;
+use consensus::{Body, FailoverTiming, Message, PeerState, PeerStatus, Role, Status};
 use units::{ConfState, Index, NodeId, Position, Term, Time};
 
 use super::{SAMPLES_MAX, StallWatch};
@@ -10,21 +11,23 @@ use super::{SAMPLES_MAX, StallWatch};
 /// The delay of a disk that finishes no write.
 const STALLED: u64 = u64::MAX;
 
-/// Member 1, which leads members 2 and 3. It appends one entry in each millisecond, so the end of
+/// Member 1, which leads the other members. It appends one entry in each millisecond, so the end of
 /// its log is the time.
 struct Leader {
     watch: StallWatch,
     status: Status,
     heartbeat: u64,
     now: u64,
+    /// The peer that answers no heartbeat.
+    silent: Option<NodeId>,
 }
 
 impl Leader {
     fn new() -> Self {
-        Self::with_heartbeat(100)
+        Self::with(3, 100)
     }
 
-    fn with_heartbeat(heartbeat: u64) -> Self {
+    fn with(voters: u64, heartbeat: u64) -> Self {
         let peer = |id| PeerStatus {
             id: NodeId(id),
             matched: Index(0),
@@ -43,17 +46,20 @@ impl Leader {
             applied: Index(0),
             last: Position::default(),
             persisted: Index(0),
-            conf_state: ConfState { voters: [1, 2, 3].map(NodeId).into(), ..ConfState::default() },
+            conf_state: ConfState {
+                voters: (1..=voters).map(NodeId).collect(),
+                ..ConfState::default()
+            },
             transferee: None,
-            peers: [2, 3].map(peer).into(),
+            peers: (2..=voters).map(peer).collect(),
         };
         let timing = FailoverTiming::new(Duration::from_millis(heartbeat), Duration::from_secs(1));
-        Self { watch: StallWatch::new(timing), status, heartbeat, now: 0 }
+        Self { watch: StallWatch::new(timing), status, heartbeat, now: 0, silent: None }
     }
 
     /// Takes a sample at each heartbeat for `span`, while each member's writes take its delay.
     /// Stops at a transfer, and returns its target and the leader's lag.
-    fn run(&mut self, span: u64, delays: [u64; 3]) -> Option<(u64, u128)> {
+    fn run<const N: usize>(&mut self, span: u64, delays: [u64; N]) -> Option<(u64, u128)> {
         (0..span / self.heartbeat).find_map(|_| {
             self.now += self.heartbeat;
             let durable = delays.map(|delay| Index(self.now.saturating_sub(delay)));
@@ -67,7 +73,13 @@ impl Leader {
     }
 
     fn sample(&mut self) -> Option<(u64, u128)> {
-        let (to, lag) = self.watch.sample(Time(Duration::from_millis(self.now)), &self.status)?;
+        let now = Time(Duration::from_millis(self.now));
+        for peer in self.status.peers.iter().filter(|peer| Some(peer.id) != self.silent) {
+            let (to, term) = (self.status.id, Some(self.status.term));
+            let body = Body::HeartbeatAnswer { context: Bytes::new() };
+            self.watch.received(now, &Message { from: peer.id, to, term, body });
+        }
+        let (to, lag) = self.watch.sample(now, &self.status)?;
         Some((to.0, lag.as_millis()))
     }
 }
@@ -88,7 +100,7 @@ fn a_smaller_lag_is_tolerated() {
 
 #[test]
 fn the_samples_cover_a_stall_also_with_a_short_heartbeat() {
-    assert_eq!(Leader::with_heartbeat(1).run(10_000, [STALLED, 0, 0]), Some((2, 500)));
+    assert_eq!(Leader::with(3, 1).run(10_000, [STALLED, 0, 0]), Some((2, 500)));
 }
 
 #[test]
@@ -115,8 +127,8 @@ fn a_tie_goes_to_the_longest_log() {
 }
 
 #[test]
-fn the_leaders_lag_must_be_four_times_the_successors() {
-    assert_eq!(Leader::new().run(10_000, [STALLED, 350, 450]), Some((2, 1_200)));
+fn the_leaders_lag_must_be_four_times_that_of_a_quorum() {
+    assert_eq!(Leader::new().run(10_000, [STALLED, 350, 450]), Some((2, 1_600)));
 }
 
 #[test]
@@ -163,9 +175,9 @@ fn only_an_incoming_voter_that_replicates_succeeds() {
         },
     ];
     for change in changes {
-        let mut leader = Leader::new();
+        let mut leader = Leader::with(5, 100);
         change(&mut leader.status);
-        assert_eq!(leader.run(10_000, [STALLED, 0, 150]), Some((3, 500)));
+        assert_eq!(leader.run(10_000, [STALLED, 0, 110, 150, 150]), Some((3, 500)));
     }
 }
 
@@ -177,12 +189,52 @@ fn a_leader_without_other_voters_keeps_its_leadership() {
 }
 
 #[test]
-fn a_leader_stays_while_an_unreachable_voter_makes_its_own_vote_necessary() {
+fn a_leader_stays_if_the_healthy_voters_are_no_quorum_without_it() {
+    assert_eq!(Leader::with(2, 100).run(10_000, [STALLED, 0]), None);
+    assert_eq!(Leader::new().run(10_000, [STALLED, 0, STALLED]), None);
+    assert_eq!(Leader::with(4, 100).run(10_000, [STALLED, 0, 0, STALLED]), None);
+    assert_eq!(Leader::with(5, 100).run(10_000, [STALLED, 0, 0, STALLED, STALLED]), None);
+    assert_eq!(Leader::with(5, 100).run(10_000, [STALLED, 0, 0, 0, STALLED]), Some((2, 500)));
+}
+
+#[test]
+fn a_voter_without_lag_counts_only_while_it_is_in_contact() {
+    let changes: [fn(&mut Leader); 3] = [
+        |leader| leader.silent = Some(NodeId(3)),
+        |leader| leader.status.peers[1].state = PeerState::Probe,
+        |leader| leader.status.peers[1].state = PeerState::Snapshot,
+    ];
+    for change in changes {
+        let mut leader = Leader::new();
+        assert_eq!(leader.run(300, [STALLED, 0, 0]), None);
+        change(&mut leader);
+        assert_eq!(leader.run(2_700, [STALLED, 0, 0]), None);
+        leader.silent = None;
+        leader.status.peers[1].state = PeerState::Replicate;
+        assert_eq!(leader.run(100, [STALLED, 0, 0]), Some((2, 3_000)));
+    }
+}
+
+#[test]
+fn a_learner_does_not_count_for_the_quorum() {
     let mut leader = Leader::new();
-    leader.status.peers[1].state = PeerState::Probe;
-    assert_eq!(leader.run(3_000, [STALLED, 0, STALLED]), None);
-    leader.status.peers[1].state = PeerState::Replicate;
-    assert_eq!(leader.run(100, [STALLED, 0, 0]), Some((2, 3_000)));
+    leader.status.peers[1].learner = true;
+    leader.status.conf_state.learners = leader.status.conf_state.voters.split_off(2);
+    assert_eq!(leader.run(10_000, [STALLED, 0, 0]), None);
+}
+
+#[test]
+fn both_halves_of_a_joint_configuration_need_a_healthy_quorum() {
+    for (delays, transfer) in [
+        ([STALLED, 0, 0, 0], Some((2, 500))),
+        ([STALLED, 0, STALLED, 0], None),
+        ([STALLED, 0, 0, STALLED], None),
+    ] {
+        let mut leader = Leader::with(4, 100);
+        leader.status.conf_state.voters = [1, 2, 3].map(NodeId).into();
+        leader.status.conf_state.voters_outgoing = [1, 2, 4].map(NodeId).into();
+        assert_eq!(leader.run(10_000, delays), transfer, "{delays:?}");
+    }
 }
 
 #[test]
@@ -205,10 +257,12 @@ fn after_a_failed_transfer_the_leader_waits_and_prefers_another_voter() {
 }
 
 #[test]
-fn a_failed_voter_is_tried_again_if_no_other_one_is_healthy() {
+fn a_failed_voter_is_tried_again_if_no_other_one_may_lead() {
     let mut leader = Leader::new();
-    assert_eq!(leader.run(10_000, [STALLED, 0, STALLED]), Some((2, 500)));
-    assert_eq!(leader.run(10_000, [STALLED, 0, STALLED]), Some((2, 3_600)));
+    leader.status.conf_state.voters_outgoing = leader.status.conf_state.voters.clone();
+    leader.status.conf_state.voters = [NodeId(2)].into();
+    assert_eq!(leader.run(10_000, [STALLED, 0, 0]), Some((2, 500)));
+    assert_eq!(leader.run(10_000, [STALLED, 0, 0]), Some((2, 3_600)));
 }
 
 #[test]
