@@ -14,12 +14,17 @@
 //! A report may be wrong. That deposes no healthy leader, because pre-votes change no term, and
 //! members that have not forgotten the leader ignore them. The election timer of consensus runs
 //! beside the turns, so an election happens even if all turns fail.
+//!
+//! A follower keeps its leader if too many voters are reported. It checks that again when a message
+//! shows that one of them has returned.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use consensus::{Body, FailoverTiming, Leadership, Message};
 use units::{ConfState, NodeId, Term, Time};
+
+use crate::membership::is_quorum;
 
 /// The number of peers whose latest report is kept. It is far above the size of a cluster.
 const REPORTS_MAX: usize = 64;
@@ -32,7 +37,9 @@ pub(crate) struct Succession {
     term: Term,
     /// The latest known leader. It stays when consensus forgets it, because ranks depend on it.
     leader: Option<NodeId>,
-    /// The latest report about each peer, oldest first.
+    /// When the latest message of a leader arrived.
+    leader_seen_at: Time,
+    /// The latest report about each peer that has not returned, oldest first.
     reports: VecDeque<(NodeId, Time)>,
     /// The sender of the latest request for a pre-vote, if that request is for the next term.
     candidate: Option<NodeId>,
@@ -92,6 +99,7 @@ impl Succession {
             timing,
             term: Term(0),
             leader: None,
+            leader_seen_at: Time::ZERO,
             reports: VecDeque::new(),
             candidate: None,
             phase: Phase::Idle,
@@ -115,7 +123,7 @@ impl Succession {
     }
 
     /// Observes a received message, before consensus gets it.
-    pub(crate) fn received(&mut self, _now: Time, message: &Message) {
+    pub(crate) fn received(&mut self, now: Time, message: &Message) {
         match message.body {
             // `changed` is not enough. It follows only at the next poll, and not at all if the
             // leader was forgotten and has returned since the last one.
@@ -130,8 +138,14 @@ impl Succession {
             }
             _ => {}
         }
-        if matches!(self.phase, Phase::Suspecting { .. }) && self.leader == Some(message.from) {
-            self.phase = Phase::Idle;
+        if self.leader == Some(message.from) {
+            self.leader_seen_at = now;
+            self.reports.retain(|(peer, _)| *peer != message.from);
+            if matches!(self.phase, Phase::Suspecting { .. }) {
+                self.phase = Phase::Idle;
+            }
+        } else {
+            self.clear_report(now, message.from);
         }
     }
 
@@ -178,7 +192,8 @@ impl Succession {
     pub(crate) fn next(&mut self, now: Time, conf: &ConfState) -> Option<Step> {
         if let Phase::Rejected { at } = self.phase {
             self.phase = match self.rank(conf) {
-                Some(rank) => Phase::OneTurn { at: at + self.turns(rank.position) },
+                // The rejected candidate can win with the other voters, so it gets the first turn.
+                Some(rank) => Phase::OneTurn { at: at + self.turns(rank.position + 1) },
                 None => Phase::Idle,
             };
         }
@@ -222,6 +237,23 @@ impl Succession {
         }
     }
 
+    /// Handles a message of a peer that does not lead. The report about that peer stays unless the
+    /// leader has sent a message after it. Otherwise both links may have failed together, and the
+    /// leader's may only be the last one to return.
+    fn clear_report(&mut self, now: Time, from: NodeId) {
+        let is_outdated = |(peer, at): &(NodeId, Time)| *peer == from && *at < self.leader_seen_at;
+        let Some(position) = self.reports.iter().position(is_outdated) else { return };
+        self.reports.remove(position);
+        // Followers exchange messages only in elections. So a restarted peer's first one is usually
+        // a request for a pre-vote, and arrives after this member has decided to keep the leader.
+        let is_leader_reported = self.reports.iter().any(|(peer, _)| Some(*peer) == self.leader);
+        // After an election timeout, consensus answers the request, and a turn would disturb that.
+        let is_early = now.since(self.leader_seen_at) < self.timing.election_timeout;
+        if self.phase == Phase::Idle && is_leader_reported && is_early {
+            self.phase = Phase::Suspecting { until: now };
+        }
+    }
+
     /// The duration of `count` turns. One turn is 0.3 heartbeats, which is enough for a round trip.
     /// It is never zero, so that time passes between two rounds.
     fn turns(&self, count: u32) -> Duration {
@@ -245,17 +277,14 @@ impl Succession {
         is_voter.then_some(rank)
     }
 
-    /// Whether the voters that were not reported within the last election timeout are a quorum. If
-    /// they are not, this member's own links have probably failed, and not the leader.
+    /// Whether the voters without a report from the last election timeout are a quorum. If they are
+    /// not, this member's own links have probably failed, and not the leader.
     fn quorum_remains(&self, now: Time, conf: &ConfState) -> bool {
         let is_reported = |voter: NodeId| {
             let is_recent = |at: Time| now.since(at) < self.timing.election_timeout;
             self.reports.iter().any(|(peer, at)| *peer == voter && is_recent(*at))
         };
-        [&conf.voters, &conf.voters_outgoing].into_iter().all(|half| {
-            let remaining = half.iter().filter(|voter| !is_reported(**voter)).count();
-            half.is_empty() || remaining * 2 > half.len()
-        })
+        is_quorum(conf, |voter| !is_reported(voter))
     }
 }
 

@@ -42,6 +42,15 @@ impl Follower {
         follower
     }
 
+    /// Member 2 of three after a report about member 3, and a heartbeat at time 100.
+    fn after_restart_of_peer() -> Self {
+        let mut follower = Self::new(2, 3);
+        follower.report(3);
+        follower.run(100);
+        follower.receive_heartbeat(1, TERM);
+        follower
+    }
+
     fn report(&mut self, peer: u64) {
         self.succession.peer_down(self.now, NodeId(peer));
     }
@@ -61,6 +70,11 @@ impl Follower {
         self.receive(from, term, Body::Heartbeat { commit: Index(0), context: Bytes::new() });
     }
 
+    fn receive_pre_vote(&mut self, from: u64, term: u64) {
+        let last = Position::default();
+        self.receive(from, term, Body::PreVote { last, transfer: false, committed: last });
+    }
+
     fn grant(&mut self, candidate: u64, term: u64) {
         let answer = Body::PreVoteAnswer { granted: true, committed: Position::default() };
         self.answer(candidate, term, answer);
@@ -72,8 +86,7 @@ impl Follower {
     }
 
     fn answer(&mut self, candidate: u64, term: u64, body: Body) {
-        let last = Position::default();
-        self.receive(candidate, term, Body::PreVote { last, transfer: false, committed: last });
+        self.receive_pre_vote(candidate, term);
         let (from, to) = (self.succession.id, NodeId(candidate));
         self.succession.sent(self.now, &Message { from, to, term: Some(Term(term)), body });
     }
@@ -198,6 +211,52 @@ fn a_report_counts_for_an_election_timeout() {
 }
 
 #[test]
+fn a_report_does_not_count_after_a_message_of_its_peer() {
+    // The message arrives during the wait for the leader, or after it.
+    for (arrival, at) in [(110, 120), (150, 150)] {
+        let mut follower = Follower::after_restart_of_peer();
+        follower.report(1);
+        assert_eq!(follower.run(arrival), []);
+        follower.receive_pre_vote(3, TERM + 1);
+        assert_eq!(follower.run(160), [(at, ForgetLeader), (at, Campaign)]);
+    }
+}
+
+#[test]
+fn a_peer_that_returns_starts_nothing_if_the_leader_has_returned_too() {
+    let mut follower = Follower::after_restart_of_peer();
+    follower.report(1);
+    assert_eq!(follower.run(150), []);
+    follower.receive_heartbeat(1, TERM);
+    follower.receive_pre_vote(3, TERM + 1);
+    assert_eq!(follower.run(10_000), []);
+}
+
+#[test]
+fn a_peer_that_returns_starts_nothing_after_the_election_timeout() {
+    let mut follower = Follower::after_restart_of_peer();
+    follower.report(1);
+    assert_eq!(follower.run(1_100), []);
+    follower.grant(3, TERM + 1);
+    assert_eq!(follower.run(10_000), []);
+}
+
+/// A proxy that carries all links restarts, and the leader is the last one to connect again.
+#[test]
+fn a_peer_that_was_lost_together_with_the_leader_stays_reported() {
+    for arrival in [110, 200] {
+        let mut follower = Follower::new(2, 3);
+        follower.run(100);
+        follower.receive_heartbeat(1, TERM);
+        follower.report(3);
+        follower.report(1);
+        assert_eq!(follower.run(arrival), []);
+        follower.receive_pre_vote(3, TERM + 1);
+        assert_eq!(follower.run(10_000), []);
+    }
+}
+
+#[test]
 fn both_halves_of_a_joint_configuration_need_a_quorum_and_take_turns() {
     let joint = || {
         let mut follower = Follower::after_report(4, 3);
@@ -278,11 +337,20 @@ fn a_further_term_cancels_the_last_turn() {
 #[test]
 fn a_member_that_rejects_a_pre_vote_for_the_next_term_takes_one_turn() {
     // Member 1 is the former leader, so it comes last.
-    for (id, at) in [(2, 0), (3, 30), (4, 60), (1, 120)] {
+    for (id, at) in [(2, 30), (3, 60), (4, 90), (1, 150)] {
         let mut follower = Follower::new(id, 5);
         follower.reject(5, TERM + 1);
         assert_eq!(follower.run(10_000), [(at, Campaign)]);
     }
+}
+
+#[test]
+fn a_rejected_candidate_that_starts_its_term_is_not_disturbed() {
+    let mut follower = Follower::new(2, 5);
+    follower.reject(5, TERM + 1);
+    assert_eq!(follower.run(29), []);
+    follower.change(TERM + 1, None);
+    assert_eq!(follower.run(10_000), []);
 }
 
 #[test]

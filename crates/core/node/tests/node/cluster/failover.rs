@@ -29,6 +29,24 @@ fn requests_survive_a_killed_leader_before_the_election_timeout() {
 }
 
 #[test]
+fn a_leader_that_is_killed_after_a_followers_restart_is_replaced_early() {
+    for (observer, restarted) in [(0, 1), (1, 0)] {
+        let (mut world, leader, follower) = running();
+        let followers = [follower, world.third(leader)];
+        world.handle(followers[observer], Event::PeerDown { peer: followers[restarted] });
+        world.run_for(Duration::from_millis(300));
+        world.member(leader).up = false;
+        world.propose(follower, "lost");
+        world.settle();
+        for id in followers {
+            world.handle(id, Event::PeerDown { peer: leader });
+        }
+        world.run_for(Duration::from_millis(350));
+        assert_eq!(world.member(follower).applied, ["first", "lost"]);
+    }
+}
+
+#[test]
 fn one_wrong_report_deposes_no_leader() {
     let (mut world, leader, follower) = running();
     let before = world.member(leader).node.leadership();
@@ -91,4 +109,17 @@ fn a_leader_whose_disk_stalls_hands_over() {
     let successor = world.member(leader).successor;
     assert_eq!(world.member(follower).node.leadership().leader, successor);
     assert_eq!(world.member(follower).applied, ["first", "before", "after"]);
+}
+
+#[test]
+fn a_stalled_leader_stays_if_a_followers_disk_stalls_too() {
+    let (mut world, leader, follower) = running();
+    world.run_for(Duration::from_secs(6));
+    let before = world.member(leader).node.leadership();
+    world.member(leader).stalls = true;
+    world.member(follower).stalls = true;
+    world.propose(leader, "waits");
+    world.run_for(Duration::from_secs(5));
+    let member = world.member(leader);
+    assert_eq!((member.successor, member.node.leadership()), (None, before));
 }
