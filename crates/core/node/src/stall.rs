@@ -30,7 +30,8 @@ const SAMPLES_PER_TIMEOUT: u32 = 12;
 /// does not make it healthy.
 const WORST_LAG_TIMEOUTS: u32 = 5;
 
-/// The leader's lag must be this many times a healthy voter's worst lag. Equal disks differ by less.
+/// The leader's lag is at least this many times a healthy voter's worst lag. Equal disks differ by
+/// less.
 const LAG_RATIO_MIN: u32 = 4;
 
 /// A healthy voter has answered a heartbeat within this many heartbeat intervals. The second
