@@ -22,7 +22,7 @@ const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 /// expire in a second. The rest is left to leases that expire at their regular time, as in etcd.
 const PROMOTED_PER_SECOND: usize = 750;
 
-/// A promotion spreads the deadlines if there are at least this many leases.
+/// A promotion spreads the deadlines if at least this many leases have no checkpoint.
 const SPREAD_FROM: usize = 1_000;
 
 /// The settings of a [`Lessor`].
@@ -229,21 +229,23 @@ impl Lessor {
         self.demote();
         self.primary = true;
         self.grace_until = now + self.config.grace();
-        let mut deadlines: Vec<(Time, LeaseId)> = self
-            .leases
-            .iter()
-            .map(|(id, lease)| {
-                let left = lease.left_s() / if planted!(LeaseShortened) { 2 } else { 1 };
-                // No leader can renew a lease while its checkpoint exists.
-                let from = if lease.remaining_s > 0 { now } else { self.grace_until };
-                (from + seconds(left), *id)
-            })
-            .collect();
-        deadlines.sort_unstable();
-        if deadlines.len() >= SPREAD_FROM {
-            spread(&mut deadlines);
+        let (mut checkpointed, mut restarted) = (Vec::new(), Vec::new());
+        for (id, lease) in &self.leases {
+            let left = seconds(lease.left_s() / if planted!(LeaseShortened) { 2 } else { 1 });
+            // No leader can renew a lease while its checkpoint exists.
+            if lease.remaining_s > 0 {
+                checkpointed.push((now + left, *id));
+            } else {
+                restarted.push((self.grace_until + left, *id));
+            }
         }
-        for (deadline, id) in deadlines {
+        // Checkpoints are not spread. Each leader would put a dead client's lease behind those of
+        // live clients again, and give it back the time that it has used up.
+        if restarted.len() >= SPREAD_FROM {
+            restarted.sort_unstable();
+            spread(&mut restarted);
+        }
+        for (deadline, id) in checkpointed.into_iter().chain(restarted) {
             let lease = self.leases.get_mut(&id).expect("the ids were taken from the leases");
             lease.deadline = deadline;
             lease.origin = Origin::Inherited;
@@ -260,11 +262,10 @@ impl Lessor {
         // The previous leader did not lead during the election, which can take two timeouts.
         let election = self.config.election_timeout.saturating_mul(2);
         let led = self.terms.previous().saturating_sub(election);
-        let spare = led.saturating_sub(self.config.grace());
         let ids = self
             .leases
             .iter()
-            .filter(|(_, lease)| lease.remaining_s > 0 || spare < seconds(lease.ttl_s))
+            .filter(|(_, lease)| lease.remaining_s > 0 || led < lease.deadline.since(now))
             .map(|(id, _)| *id);
         self.inherited = Inherited::new(now, ids.collect());
     }

@@ -76,6 +76,39 @@ fn a_dead_lease_ends_although_slow_elections_make_terms_look_long() {
     assert_eq!(end, Some(at(12_000)));
 }
 
+/// Elects a leader at this interval, while 2,000 leases are renewed and one with a higher id is
+/// not. Returns when a lease expires.
+fn end_among_live_leases(term_ms: u64) -> Option<Time> {
+    const LIVE: i64 = 2_000;
+    let mut lessor = Lessor::new(CONFIG);
+    for id in 1..=LIVE + 1 {
+        lessor.restore(Record { id: LeaseId(id), ttl_s: 10, remaining_s: 0 });
+    }
+    lessor.begin_term(at(0));
+    (1..20_u64).find_map(|term| {
+        let (began, end) = (term * term_ms, (term + 1) * term_ms);
+        elect(&mut lessor, at(began));
+        (began..end).step_by(5_000).find_map(|now| {
+            for id in 1..=LIVE {
+                assert_eq!(lessor.renew(at(now), LeaseId(id)), Renewal::Renewed { ttl_s: 10 });
+            }
+            lead(&mut lessor, at(end.min(now + 5_000) - 1))
+        })
+    })
+}
+
+#[test]
+fn a_dead_lease_ends_among_many_live_ones_in_short_terms() {
+    // The first leader delays its deadline to 14 s, and each term uses up one of them.
+    assert_eq!(end_among_live_leases(1_500), Some(at(14 * 1_500 + 1_000)));
+}
+
+#[test]
+fn a_dead_lease_ends_although_its_delayed_deadline_is_beyond_a_long_term() {
+    // Its last checkpoint in the first term is that after 8 s.
+    assert_eq!(end_among_live_leases(14_000), Some(at(2 * 14_000 + 6_000)));
+}
+
 #[test]
 fn a_live_lease_outlasts_any_number_of_leaders() {
     let mut lessor = started(5, 0);
