@@ -23,6 +23,14 @@ pub struct LeaderStatus {
     pub changes: u64,
 }
 
+impl LeaderStatus {
+    /// Whether a member that knew no leader at that time has known one since. A proposal may have
+    /// reached that leader, even if it is lost again.
+    pub(crate) fn has_found_leader_since(&self, then: Instant) -> bool {
+        self.leadership.leader.is_some() || self.elected.is_some_and(|elected| elected >= then)
+    }
+}
+
 /// The newest leader and the newest published state. Any thread can read them, and wait for their
 /// changes.
 pub(crate) struct Latest {
@@ -136,4 +144,26 @@ fn log_change(node: NodeId, former: Option<NodeId>, leadership: Leadership) {
         (None, None) => return,
     };
     info!("logger" = "raft", "raft.node: {node} {change} at term {term}");
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{LeaderStatus, Leadership, Role, Term};
+
+    /// Clients repeat a write that has failed for lack of a leader.
+    #[test]
+    fn a_leader_that_was_elected_and_lost_again_was_found() {
+        let [before, began, after] = {
+            let now = Instant::now();
+            [0, 1, 2].map(|seconds| now + Duration::from_secs(seconds))
+        };
+        let leadership = Leadership { term: Term(2), leader: None, role: Role::Follower };
+        let found = [None, Some(before), Some(after)].map(|elected| {
+            let status = LeaderStatus { leadership, ready: false, elected, changes: 1 };
+            status.has_found_leader_since(began)
+        });
+        assert_eq!(found, [false, false, true]);
+    }
 }

@@ -300,7 +300,7 @@ impl Requests {
     fn timeout_error(&self, began: Instant, leaderless: bool) -> Error {
         let leading = self.latest.leading();
         let leader = leading.leadership.leader;
-        if leaderless && leader.is_none() {
+        if leaderless && !leading.has_found_leader_since(began) {
             return Error::NoLeader;
         }
         let two_timeouts = 2 * self.config.consensus.election_timeout;
