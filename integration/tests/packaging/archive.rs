@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 45] = [
+const CONTENTS: [&str; 47] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -20,6 +20,7 @@ const CONTENTS: [&str; 45] = [
     "benches/KUBERNETES.md",
     "benches/PARTS.md",
     "benches/PROFILE.md",
+    "benches/failover.svg",
     "benches/growth.svg",
     "benches/kubernetes.svg",
     "completions/etcdctl.bash",
@@ -40,6 +41,7 @@ const CONTENTS: [&str; 45] = [
     "docs/diagnostics.md",
     "docs/embedding.md",
     "docs/front-ends.md",
+    "docs/high-availability.md",
     "docs/inspecting.md",
     "docs/install.md",
     "docs/kubernetes.md",
