@@ -219,7 +219,9 @@ impl Model {
             return Ok(Outcome::LeaseRevoke(LeaseRevokeResponse { header: self.header() }));
         }
         if let Some(request) = &command.lease_checkpoint {
-            for one in &request.checkpoints {
+            // A command with an ID was proposed in a closed cluster, and counts only there.
+            let counts = command.id == 0 || self.level >= Level::MIGRATION.0;
+            for one in request.checkpoints.iter().filter(|_| counts) {
                 if let Some(lease) = self.leases.get_mut(&one.id) {
                     lease.checkpoints.push((index, one.remaining_ttl));
                 }
@@ -269,6 +271,11 @@ impl Model {
         }
         (self.is_open, self.level) = (opens, if opens { 0 } else { Level::MIGRATION.0 });
         self.floors.push(index);
+        if opens {
+            for lease in self.leases.values_mut() {
+                lease.checkpoints.push((index, 0));
+            }
+        }
         Ok(Outcome::Done)
     }
 

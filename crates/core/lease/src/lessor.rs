@@ -209,13 +209,17 @@ impl Lessor {
     /// meantime.
     pub fn checkpoint(&mut self, now: Time, id: LeaseId, remaining_s: i64) -> Option<Record> {
         self.under_way.applied(id, remaining_s);
-        let lease = self.leases.get_mut(&id)?;
-        lease.remaining_s = remaining_s;
-        lease.checkpoint = self.config.next_checkpoint(now, lease.left_s());
-        if self.primary && self.config.checkpoint_every.is_some() {
-            self.wake(id);
+        self.set_checkpoint(now, id, remaining_s)
+    }
+
+    /// Removes the checkpoints of all leases. Deadlines stay, and emitted commands still count as
+    /// under way.
+    pub fn remove_checkpoints(&mut self, now: Time) {
+        let checkpointed = self.leases.iter().filter(|(_, lease)| lease.remaining_s != 0);
+        let ids: Vec<LeaseId> = checkpointed.map(|(id, _)| *id).collect();
+        for id in ids {
+            self.set_checkpoint(now, id, 0);
         }
-        self.record(id)
     }
 
     /// This member applies the first entry of a term.
@@ -449,6 +453,16 @@ impl Lessor {
             self.effects.push_back(Effect::Expire(expired));
         }
         self.emit_checkpoints(checkpoints);
+    }
+
+    fn set_checkpoint(&mut self, now: Time, id: LeaseId, remaining_s: i64) -> Option<Record> {
+        let lease = self.leases.get_mut(&id)?;
+        lease.remaining_s = remaining_s;
+        lease.checkpoint = self.config.next_checkpoint(now, lease.left_s());
+        if self.primary && self.config.checkpoint_every.is_some() {
+            self.wake(id);
+        }
+        self.record(id)
     }
 
     fn emit_checkpoints(&mut self, checkpoints: Vec<(LeaseId, i64)>) {

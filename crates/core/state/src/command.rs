@@ -175,7 +175,7 @@ impl Work<'_> {
             return self.grant(request).map(Outcome::LeaseGrant);
         }
         if let Some(request) = &command.lease_checkpoint {
-            self.checkpoint(request);
+            self.checkpoint(command.id, request);
             return Ok(Outcome::Done);
         }
         if let Some(request) = &command.alarm {

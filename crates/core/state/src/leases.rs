@@ -25,6 +25,13 @@ use crate::tables::{LEASES, damaged, each, each_lease_key, lease_key};
 /// The first cluster version in which all members store checkpoints of leases.
 const CHECKPOINTS_STORED: Version = Version { major: 3, minor: 6, patch: 0 };
 
+/// The field `ID` of a command that stores checkpoints and relies on every leader to remove them.
+/// It has no effect if the cluster is opened for etcd before it is applied.
+pub(crate) const CLOSED_ONLY_ID: u64 = b'C' as u64;
+
+/// The most bytes of a stored lease: three numbers with their tags.
+const RECORD_BYTES_MAX: usize = 33;
+
 /// The remaining time of a lease, and its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimeToLive {
@@ -38,11 +45,15 @@ pub struct TimeToLive {
 
 /// Passes the stored leases to the lessor.
 pub(crate) fn restore(lessor: &mut Lessor, view: &dyn View) -> Result<(), Fault> {
+    each_record(view, &mut |record| lessor.restore(record))
+}
+
+fn each_record(view: &dyn View, visit: &mut dyn FnMut(Record)) -> Result<(), Fault> {
     each(view, LEASES, &mut |_, value| {
         let lease =
             leasepb::Lease::decode(value).map_err(|_| damaged(LEASES, "a lease is malformed"))?;
         let (id, ttl_s, remaining_s) = (LeaseId(lease.id), lease.ttl, lease.remaining_ttl);
-        lessor.restore(Record { id, ttl_s, remaining_s });
+        visit(Record { id, ttl_s, remaining_s });
         Ok(())
     })
 }
@@ -108,7 +119,12 @@ impl Work<'_> {
         Ok(Ok(LeaseRevokeResponse { header: header(revision(&self.group)) }))
     }
 
-    pub(crate) fn checkpoint(&mut self, request: &LeaseCheckpointRequest) {
+    /// Stores or removes checkpoints. `command_id` is the field `ID` of the command.
+    pub(crate) fn checkpoint(&mut self, command_id: u64, request: &LeaseCheckpointRequest) {
+        // For its proposer, this command is lost.
+        if command_id == CLOSED_ONLY_ID && self.level < Level::MIGRATION {
+            return;
+        }
         let stored = self.cluster_version.is_some_and(|version| version >= CHECKPOINTS_STORED)
             || self.config.store_checkpoints;
         for LeaseCheckpoint { id, remaining_ttl } in &request.checkpoints {
@@ -119,6 +135,30 @@ impl Work<'_> {
                 store(self.group.tables_mut(), record);
             }
         }
+    }
+
+    /// Removes all checkpoints, because etcd renews a lease without removing its checkpoint. Call
+    /// this before the other changes of `command`, which runs again after a crash.
+    pub(crate) fn remove_checkpoints(&mut self, command: &Command) -> Result<(), Fault> {
+        self.lessor.remove_checkpoints(self.now);
+        // The table decides what is written, because it is equal on all members. Their lessors can
+        // have checkpoints that are not stored.
+        let mut cleared = Vec::new();
+        each_record(self.group.tables(), &mut |record| {
+            if record.remaining_s != 0 {
+                cleared.push(Record { remaining_s: 0, ..record });
+            }
+        })?;
+        let per_piece = self.batch_bytes_max / change_memory(size_of::<i64>(), RECORD_BYTES_MAX);
+        for (number, piece) in cleared.chunks(per_piece.max(1)).enumerate() {
+            if number > 0 {
+                self.write_piece(command)?;
+            }
+            for record in piece {
+                store(self.group.tables_mut(), *record);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -193,7 +233,12 @@ impl Machine {
         let mut commands = Vec::new();
         while let Some(effect) = self.lessor.poll() {
             match effect {
-                Effect::Checkpoint(left) => commands.push(checkpoints(&left)),
+                Effect::Checkpoint(left) => {
+                    let stores = left.iter().any(|(_, remaining_s)| *remaining_s > 0);
+                    let is_closed_only = stores && self.all_remove_checkpoints();
+                    let id = if is_closed_only { CLOSED_ONLY_ID } else { 0 };
+                    commands.push(Command { id, ..checkpoints(&left) });
+                }
                 Effect::Expire(ids) => commands.extend(ids.into_iter().map(revocation)),
             }
         }

@@ -121,7 +121,7 @@ impl Work<'_> {
             return Ok(Some(Err(Refusal::Unsupported)));
         }
         // Both levels have the rules for imported records, so no key is attached to a missing
-        // lease, and the changes fit into one batch.
+        // lease. Apart from checkpoints, the changes fit into one batch.
         match transition {
             ClusterTransition::Finish => {
                 self.store_versions(
@@ -130,6 +130,7 @@ impl Work<'_> {
                 );
             }
             ClusterTransition::Reopen(version) => {
+                self.remove_checkpoints(command)?;
                 self.open_v2()?;
                 if is_first_auth_revision(AUTH, AUTH_REVISION, &self.auth.revision().to_be_bytes())
                 {

@@ -13,13 +13,14 @@ use proto::membershippb::ClusterVersionSetRequest;
 use units::{Entry, EntryKind, LeaseId, Term, Time};
 
 use super::world::{CONFIG, World, all, delete, op, put};
+use crate::leases::CLOSED_ONLY_ID;
 use crate::{Command, Config, Level, Refusal};
 
 fn at(seconds: u64) -> Time {
     Time::ZERO + Duration::from_secs(seconds)
 }
 
-fn checkpoint(id: i64, remaining_ttl: i64) -> Command {
+pub(super) fn checkpoint(id: i64, remaining_ttl: i64) -> Command {
     let checkpoints = vec![LeaseCheckpoint { id, remaining_ttl }];
     let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });
     Command { lease_checkpoint, ..Command::default() }
@@ -189,7 +190,7 @@ fn begin_term(world: &mut World, term: u64, now: Time) {
 #[test]
 fn inherited_leases_are_checkpointed_after_a_short_term_unless_etcd_may_be_a_member() {
     for (level, elected_s, expected) in [
-        (Level::MIGRATION, 5, vec![checkpoint(1, 11)]),
+        (Level::MIGRATION, 5, vec![Command { id: CLOSED_ONLY_ID, ..checkpoint(1, 11) }]),
         (Level::MIGRATION, 60, vec![]),
         (Level::V2, 5, vec![]),
     ] {

@@ -1,13 +1,16 @@
 //! Closing a cluster, and opening it again.
 
 use alloc::sync::Arc;
+use core::num::NonZeroUsize;
 
 use backend::{MemBackend, MemDisk};
 use prost::Message;
 use proto::etcdserverpb::AlarmType;
+use units::LeaseId;
 
 use super::{beside, url, v2_request};
 use crate::open::{ClusterTransition, finish, reopen, seed, transition};
+use crate::tests::leases::checkpoint;
 use crate::tests::users::secured;
 use crate::tests::v2::{remove, set};
 use crate::tests::world::{CONFIG, VERSION, World, member};
@@ -57,6 +60,46 @@ fn opening_a_cluster_ends_the_checkpoints_of_inherited_leases() {
     let command = reopen(&world.published().members, Version::etcd(5));
     assert_eq!(world.run(command), Ok(Outcome::Done));
     assert!(world.machine.handle_timeout(second).is_empty());
+}
+
+/// The time that the member gives a lease if it is elected.
+fn given_s(world: &mut World, id: i64) -> i64 {
+    world.machine.promote(world.now);
+    world.machine.time_to_live(world.now, LeaseId(id)).unwrap().remaining_s
+}
+
+#[test]
+fn opening_a_cluster_removes_all_checkpoints_across_crashes() {
+    // One of these crashes comes between the two pieces of the command.
+    for survivors in 0..12 {
+        let mut world = closed();
+        for id in [1, 2] {
+            world.grant(id, 60).unwrap();
+            world.run(checkpoint(id, 1)).unwrap();
+        }
+        assert_eq!(given_s(&mut world, 1), 1);
+        world.machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
+        assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Outcome::Done));
+        assert_eq!([1, 2].map(|id| given_s(&mut world, id)), [62, 62]);
+        // The second start reads from the engine what the first one has applied.
+        let mut world = world.restart(survivors).restart(usize::MAX);
+        assert_eq!(world.published().open_version(), Some(VERSION));
+        assert_eq!([1, 2].map(|id| given_s(&mut world, id)), [62, 62], "{survivors}");
+    }
+}
+
+#[test]
+fn a_checkpoint_from_before_the_opening_has_no_effect_but_one_of_etcd_has() {
+    let mut world = closed();
+    world.grant(1, 60).unwrap();
+    world.machine.promote(world.now);
+    let due = world.machine.deadline().unwrap();
+    let late = world.machine.handle_timeout(due).remove(0);
+    assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Outcome::Done));
+    assert_eq!(world.run(late), Ok(Outcome::Done));
+    assert_eq!(given_s(&mut world, 1), 62);
+    assert_eq!(world.run(checkpoint(1, 30)), Ok(Outcome::Done));
+    assert_eq!(given_s(&mut world, 1), 30);
 }
 
 #[test]
