@@ -2,7 +2,8 @@
 //!
 //! Each promotion restarts the time of a lease. If leaders change faster than a lease expires, the
 //! lease of a dead client would last forever. So the leader checkpoints such leases in rounds. The
-//! time between rounds doubles, so that a long term writes few checkpoints.
+//! time between rounds doubles, so that a long term writes few checkpoints. The commands of a round
+//! are spread over that time, so that they leave room for the commands of clients.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -17,20 +18,39 @@ use crate::under_way::CHECKPOINTS_MAX;
 /// would not shorten a lease.
 const FIRST_ROUND: Duration = Duration::from_secs(1);
 
+/// The longest time between two commands of a round. It is shorter if the round would otherwise
+/// last until the next one.
+const STEP_MAX: Duration = Duration::from_millis(100);
+
+/// A lease with more time left than this is long. It is etcd's interval of periodic checkpoints.
+const LONG_S: i64 = 300;
+
+/// Long leases take part in one of this many rounds: after 1, 8, 64 … seconds. They are often
+/// idle and many, like those of Kubernetes' events. A term still uses up an eighth of its length.
+const LONG_EVERY: u32 = 3;
+
 /// The inherited leases that need checkpoints.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
     ids: BTreeSet<LeaseId>,
     promoted: Time,
-    /// The time from the promotion to the current or next round.
+    /// The time from the promotion to the current or next round: a power of two, in seconds.
     round: Duration,
-    /// The last lease that the current round has handed out.
-    last: Option<LeaseId>,
+    /// The next command of the current round; `None` between rounds.
+    next: Option<NextCommand>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct NextCommand {
+    at: Time,
+    first: LeaseId,
+    /// The time between the commands of this round.
+    step: Duration,
 }
 
 impl Inherited {
     pub(crate) fn new(promoted: Time, ids: BTreeSet<LeaseId>) -> Self {
-        Self { ids, promoted, round: FIRST_ROUND, last: None }
+        Self { ids, promoted, round: FIRST_ROUND, next: None }
     }
 
     pub(crate) fn remove(&mut self, id: LeaseId) {
@@ -39,23 +59,43 @@ impl Inherited {
 
     /// When the next leases are due.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        (!self.ids.is_empty()).then(|| self.promoted + self.round)
+        (!self.ids.is_empty()).then(|| self.next.map_or(self.promoted + self.round, |next| next.at))
     }
 
-    /// The leases for one checkpoint command, if a round is due.
-    pub(crate) fn due(&mut self, now: Time) -> Vec<LeaseId> {
+    /// The checkpoints for one command, if one is due. `left_s` returns the time of a lease.
+    pub(crate) fn due(
+        &mut self,
+        now: Time,
+        left_s: impl Fn(LeaseId) -> i64,
+    ) -> Vec<(LeaseId, i64)> {
         if self.deadline().is_none_or(|deadline| now < deadline) {
             return Vec::new();
         }
-        let rest = (self.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let due: Vec<LeaseId> = self.ids.range(rest).take(CHECKPOINTS_MAX).copied().collect();
-        self.last = due.get(CHECKPOINTS_MAX - 1).copied();
-        if self.last.is_none() {
+        let (at, from, step) = match self.next {
+            Some(NextCommand { at, first, step }) => (at, Bound::Included(first), step),
+            None => (now, Bound::Unbounded, self.step()),
+        };
+        let takes_long = self.round.as_secs().ilog2().is_multiple_of(LONG_EVERY);
+        let mut rest = self.ids.range((from, Bound::Unbounded)).copied();
+        let due: Vec<(LeaseId, i64)> = rest
+            .by_ref()
+            .take(CHECKPOINTS_MAX)
+            .map(|id| (id, left_s(id)))
+            .filter(|(_, remaining_s)| *remaining_s > 0 && (takes_long || *remaining_s <= LONG_S))
+            .collect();
+        self.next = rest.next().map(|first| NextCommand { at: at + step, first, step });
+        if self.next.is_none() {
             // Rounds that this member has missed are left out.
             let next_s = (now.since(self.promoted).as_secs() + 1).next_power_of_two();
             self.round = Duration::from_secs(next_s);
         }
         due
+    }
+
+    /// The time between the commands of a round that begins. There must be a lease.
+    fn step(&self) -> Duration {
+        let commands = u32::try_from(self.ids.len().div_ceil(CHECKPOINTS_MAX)).unwrap_or(u32::MAX);
+        (self.round / commands).min(STEP_MAX)
     }
 }
 

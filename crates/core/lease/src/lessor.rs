@@ -260,7 +260,8 @@ impl Lessor {
 
     /// Call this directly after a promotion, if every member removes a checkpoint before it renews
     /// the lease. Leases that the previous leader may have had no time to expire are then
-    /// checkpointed after 1, 2, 4, 8 … seconds, until a keep-alive arrives for them.
+    /// checkpointed after 1, 2, 4, 8 … seconds, until a keep-alive arrives for them. Long leases
+    /// get fewer checkpoints.
     pub fn checkpoint_inherited(&mut self, now: Time) {
         assert!(self.primary, "only the leader checkpoints leases");
         // The previous leader did not lead during the election, which can take two timeouts.
@@ -412,13 +413,8 @@ impl Lessor {
         if now >= self.expire_from {
             self.check_scheduled(now);
         }
-        let mut checkpoints = Vec::new();
-        for id in self.inherited.due(now) {
-            let remaining_s = self.leases[&id].rounded_up_s(now);
-            if remaining_s > 0 && self.under_way.admit_checkpoint(id) {
-                checkpoints.push((id, remaining_s));
-            }
-        }
+        let mut checkpoints = self.inherited.due(now, |id| self.leases[&id].rounded_up_s(now));
+        checkpoints.retain(|(id, _)| self.under_way.admit_checkpoint(*id));
         self.emit_checkpoints(checkpoints);
     }
 

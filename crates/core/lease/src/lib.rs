@@ -22,7 +22,7 @@
 //! - A renewal is not answered while the lease has a checkpoint, or can still get one that was
 //!   emitted before (`under_way.rs`).
 //! - A lease without keep-alives ends even if leaders change again and again, as long as they last
-//!   for more than a second (`inherited.rs`).
+//!   for more than a second, or two seconds with many leases (`inherited.rs`).
 //!
 //! # What it does not know
 //!

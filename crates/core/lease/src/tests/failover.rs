@@ -134,6 +134,30 @@ fn the_time_between_checkpoints_doubles() {
 }
 
 #[test]
+fn a_long_lease_is_checkpointed_in_every_third_round() {
+    let mut lessor = started(3_600, 0);
+    elect(&mut lessor, at(0));
+    let expected =
+        [1, 8, 64, 512].map(|s: u16| (at(u64::from(s) * 1_000), 1, 3_602 - i64::from(s)));
+    assert_eq!(checkpoints(&mut lessor, at(3_601_999)), expected);
+}
+
+#[test]
+fn the_commands_of_a_round_are_spread_and_end_before_the_next_round() {
+    for (commands, step_ms) in [(3_u32, 100_u64), (20, 50)] {
+        let mut lessor = Lessor::new(CONFIG);
+        for id in 1..=i64::from(commands) * 1_000 {
+            lessor.restore(Record { id: LeaseId(id), ttl_s: 60, remaining_s: 0 });
+        }
+        elect(&mut lessor, at(0));
+        let times: Vec<Time> = run(&mut lessor, at(2_000)).iter().map(|(time, _)| *time).collect();
+        let first_round = (0..u64::from(commands)).map(|number| at(1_000 + number * step_ms));
+        let expected: Vec<Time> = first_round.chain([at(2_000)]).collect();
+        assert_eq!(times, expected);
+    }
+}
+
+#[test]
 fn one_failover_after_a_long_term_writes_nothing() {
     let mut lessor = started(10, 0);
     lessor.begin_term(at(0));
@@ -231,7 +255,7 @@ fn many_checkpoints_and_removals_share_commands_and_delay_no_expiry() {
     }
     elect(&mut lessor, at(0));
     let (mut expired, mut checkpointed) = (0, 0);
-    for (_, effect) in run(&mut lessor, at(1_000)) {
+    for (_, effect) in run(&mut lessor, at(1_990)) {
         match effect {
             Effect::Checkpoint(left) => {
                 assert!(left.len() <= 1_000);
@@ -242,9 +266,9 @@ fn many_checkpoints_and_removals_share_commands_and_delay_no_expiry() {
     }
     assert_eq!((expired, checkpointed), (100, 99_900));
     for id in (1..=1_500).filter(|id| *id != 1_000) {
-        assert_eq!(lessor.renew(at(1_100), LeaseId(id)), Renewal::NeedsCheckpoint);
+        assert_eq!(lessor.renew(at(1_995), LeaseId(id)), Renewal::NeedsCheckpoint);
     }
-    let removals: Vec<usize> = run(&mut lessor, at(1_100))
+    let removals: Vec<usize> = run(&mut lessor, at(1_995))
         .into_iter()
         .map(|(_, effect)| match effect {
             Effect::Checkpoint(left) => left.len(),
