@@ -205,6 +205,20 @@ fn lost_commands_do_not_block_renewals() {
 }
 
 #[test]
+fn keep_alives_preserve_a_lease_while_a_full_disk_refuses_the_removal() {
+    let mut lessor = started(10, 1);
+    elect(&mut lessor, at(0));
+    for now in (0..60_000).step_by(5_000) {
+        assert_eq!(lessor.renew(at(now), ID), Renewal::NeedsCheckpoint);
+        let effects = run(&mut lessor, at(now + 4_999));
+        assert!(effects.iter().all(|(_, effect)| matches!(effect, Effect::Checkpoint(_))));
+    }
+    assert_eq!(run(&mut lessor, at(60_000)), [emitted(60_000, 0)]);
+    lessor.checkpoint(at(60_000), ID, 0).unwrap();
+    assert_eq!(lessor.renew(at(60_000), ID), Renewal::Renewed { ttl_s: 10 });
+}
+
+#[test]
 fn a_lease_does_not_expire_while_a_timely_keep_alive_waits() {
     let mut lessor = started(10, 1);
     elect(&mut lessor, at(0));

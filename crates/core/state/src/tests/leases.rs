@@ -6,12 +6,14 @@ use core::time::Duration;
 
 use lease::Renewal;
 use mvcc::EventKind;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
-    LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest, PutRequest,
+    AlarmType, LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest, PutRequest,
 };
 use proto::membershippb::ClusterVersionSetRequest;
 use units::{Entry, EntryKind, LeaseId, Term, Time};
 
+use super::alarms::alarm_command;
 use super::world::{CONFIG, World, all, delete, op, put};
 use crate::leases::CLOSED_ONLY_ID;
 use crate::{Command, Config, Level, Refusal};
@@ -179,6 +181,22 @@ fn a_renewal_first_clears_the_checkpoint() {
     assert_eq!(renew(&mut world), Renewal::NeedsCheckpoint);
     world.run(crate::Machine::clear_checkpoint(LeaseId(1))).expect("it is noted");
     assert_eq!(renew(&mut world), Renewal::Renewed { ttl_s: 60 });
+}
+
+#[test]
+fn a_lease_with_a_checkpoint_is_renewed_under_the_alarm_nospace() {
+    let mut world = World::new();
+    world.grant(1, 60).expect("it is new");
+    world.run(checkpoint(1, 30)).expect("it is noted");
+    world.run(alarm_command(AlarmAction::Activate, 1, AlarmType::Nospace)).expect("it is raised");
+    assert_eq!(world.grant(2, 60), Err(Refusal::NoSpace));
+    world.machine.promote(at(0));
+    assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), Renewal::NeedsCheckpoint);
+    let removal = world.machine.handle_timeout(at(1)).remove(0);
+    // A member with little free space proposes only commands without a cost.
+    assert_eq!(crate::quota::cost(&removal), 0);
+    world.run(removal).expect("the alarm allows it");
+    assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), Renewal::Renewed { ttl_s: 60 });
 }
 
 /// Applies the first entry of a term.
