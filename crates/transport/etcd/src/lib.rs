@@ -18,7 +18,7 @@
 //! - While the cluster is closed, nothing is sent or accepted in etcd's protocol.
 //! - A message whose form stops etcd is not sent. Neither is an append from below the floor.
 //! - Only frames of version 1 are sent. A leader's offer to accept proposals of version 2 is
-//!   removed from its messages, so that no follower relies on it.
+//!   removed from received messages, so that no follower relies on it.
 //! - Only a removed member gets the status 403 or 410, because etcd exits when it gets them.
 //! - Every length and count that a peer sends is checked before memory is reserved for it.
 //! - A snapshot that cannot be read to its end never looks complete to its receiver.

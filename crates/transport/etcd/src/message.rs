@@ -66,8 +66,7 @@ pub(crate) fn from_frame(
         return Err("the frame has a version that etcd cannot read");
     }
     let bytes = frame.slice(1..);
-    let mut message = Message::decode(bytes.clone()).map_err(|_| MALFORMED)?;
-    let bytes = if remove_offer(&mut message) { message.encode_to_vec().into() } else { bytes };
+    let message = Message::decode(bytes.clone()).map_err(|_| MALFORMED)?;
     let kind = message.r#type();
     let is_joint = message.entries.iter().any(|one| one.r#type() == EntryType::EntryConfChangeV2);
     match kind {
@@ -89,11 +88,13 @@ pub(crate) fn from_frame(
     }
 }
 
-/// Clears `reject_hint` in an append or a heartbeat, and returns whether it was set. By that field
-/// a leader asks its followers for frames of version 2, which this protocol cannot carry.
-fn remove_offer(message: &mut Message) -> bool {
-    matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat)
-        && message.reject_hint.take_if(|hint| *hint != 0).is_some()
+/// Clears `reject_hint` in a received append or heartbeat. By that field a leader asks its
+/// followers for frames of version 2, which this protocol cannot carry. A sender leaves the field,
+/// because etcd reads it only in the answer to an append.
+fn remove_offer(message: &mut Message) {
+    if matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat) {
+        message.reject_hint.take_if(|hint| *hint != 0);
+    }
 }
 
 fn lane_of(kind: MessageType) -> Option<Lane> {

@@ -58,7 +58,7 @@ fn messages_that_stop_etcd_are_not_sent() {
 }
 
 #[test]
-fn the_offer_of_bound_proposals_is_removed_in_both_directions() {
+fn the_offer_of_bound_proposals_is_sent_unchanged_and_removed_on_receipt() {
     for (kind, kept) in [
         (MessageType::MsgApp, None),
         (MessageType::MsgHeartbeat, None),
@@ -67,7 +67,7 @@ fn the_offer_of_bound_proposals_is_removed_in_both_directions() {
         let hinted = Message { reject: Some(true), reject_hint: Some(1), ..of_kind(kind) };
         let expected = Ok(Message { reject_hint: kept, ..hinted.clone() });
         let frame = Bytes::from([vec![FRAME_VERSION], hinted.encode_to_vec()].concat());
-        assert_eq!(decode(from_frame(&frame, Index(0)).unwrap().1), expected);
+        assert_eq!(from_frame(&frame, Index(0)).unwrap().1, frame.slice(1..));
         assert_eq!(decode(to_frame(hinted).unwrap().1.slice(1..)), expected);
     }
 }
