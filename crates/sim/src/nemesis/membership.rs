@@ -36,6 +36,10 @@ impl World {
             _ => return Ok(false),
         };
         self.propose_change(by, &change)?;
+        // A script does not always wait for one change before it requests the next.
+        if self.nemesis.permille(300) {
+            self.change(kind, by)?;
+        }
         Ok(true)
     }
 
