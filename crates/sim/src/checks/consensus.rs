@@ -1,6 +1,6 @@
 //! Checks leaders, logs and commits against the properties in figure 3 of the Raft paper.
 
-use units::{Entry, Index, NodeId, Position, Term};
+use units::{Entry, EntryKind, Index, NodeId, Position, Term};
 
 use super::{Checks, Violation, ensure};
 
@@ -28,6 +28,11 @@ impl Checks {
         }
         let leader = self.leaders.get(term);
         ensure!(leader == Some(&node), "{node} creates {index} of term {term}, but did not lead");
+        // Otherwise two quorums need not overlap (§4.1 of the dissertation).
+        ensure!(
+            *kind == EntryKind::Normal || !self.has_pending_change(*term),
+            "{node} creates a change at {index} before its previous one is committed"
+        );
         self.entries.insert((*index, *term), ((*kind, data.clone()), None));
         Ok(())
     }
@@ -168,6 +173,12 @@ impl Checks {
     pub(crate) fn last_of(&self, term: Term) -> Option<Position> {
         let (index, _) = self.entries.keys().rfind(|(_, of)| *of == term)?;
         Some(Position { term, index: *index })
+    }
+
+    /// Whether the leader of this term has created a change of members that is not committed.
+    fn has_pending_change(&self, term: Term) -> bool {
+        let mut pending = self.entries.range((self.decided().index.next(), Term(0))..);
+        pending.any(|((_, of), ((kind, _), _))| *of == term && *kind != EntryKind::Normal)
     }
 
     fn decided_term(&self, index: Index) -> Option<Term> {
