@@ -44,8 +44,12 @@ impl Outbox {
         }
     }
 
-    /// Sends the messages that waited for writes up to `durable`.
-    pub(crate) fn release(&mut self, durable: WriteTicket) {
+    /// Sends the messages that waited for writes up to `durable`. Drops acknowledgements from
+    /// before `term`, because a later leader may have replaced their entries.
+    pub(crate) fn release(&mut self, durable: WriteTicket, term: Term) {
+        self.held.retain(|(_, message)| {
+            !matches!(message.body, Body::AppendAccepted { .. }) || message.term >= Some(term)
+        });
         // The tickets are not sorted, because an acknowledgement can wait for a later write than
         // the messages after it.
         let free = self.held.extract_if(.., |(write, _)| *write <= durable);

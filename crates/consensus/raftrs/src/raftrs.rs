@@ -476,7 +476,7 @@ impl Consensus for Raftrs {
             }
             self.raw.on_persist_ready(number);
         }
-        self.outbox.release(self.writes.durable());
+        self.outbox.release(self.writes.durable(), self.term());
         self.campaign_if_alone();
     }
 
