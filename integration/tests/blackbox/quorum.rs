@@ -39,7 +39,8 @@ fn seven_members_tolerate_three() {
     try_size(7);
 }
 
-/// The gRPC status code `UNAVAILABLE`.
+/// Status codes of gRPC.
+const DEADLINE_EXCEEDED: i64 = 4;
 const UNAVAILABLE: i64 = 14;
 
 fn try_size(members: usize) {
@@ -103,6 +104,9 @@ fn writes_stop_and_reads_go_on(cluster: &Cluster, left: &[usize]) {
                 match client.put("refused", "without a majority") {
                     Err(Failure::Refused { code: UNAVAILABLE, message })
                         if message.starts_with("etcdserver: request timed out") => {}
+                    // As in etcd, this is the error if the member knows no leader.
+                    Err(Failure::Refused { code: DEADLINE_EXCEEDED, message })
+                        if message == "context deadline exceeded" => {}
                     other => panic!("{}: a write without a majority: {other:?}", member.name),
                 }
             });
