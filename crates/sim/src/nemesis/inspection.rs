@@ -57,7 +57,11 @@ impl World {
             return Some("repair a member that cannot run");
         }
         if !self.checks.model.corrupt.is_empty() {
-            return Some("clear an alarm");
+            // A learner can be damaged between its check and its promotion. If no majority has the
+            // right data then, the alarm must stay.
+            let voters = &state.conf_state.voters;
+            let wrong = voters.iter().filter(|id| self.is_wrong(**id)).count();
+            return (2 * wrong < voters.len()).then_some("clear an alarm");
         }
         // The other duties need an answer of each member.
         if members().any(|member| member.lost || member.removed) {
@@ -87,13 +91,16 @@ impl World {
 
     /// A suspect that does not run, or whose keyspace is wrong.
     pub(crate) fn wrong_member(&mut self) -> Option<NodeId> {
-        let mut suspects = self.members.values().filter(|member| member.is_suspect);
-        let wrong = suspects.find(|member| {
-            member.running.as_ref().is_none_or(|running| {
+        let ids: Vec<NodeId> = self.members.keys().copied().collect();
+        ids.into_iter().find(|id| self.is_wrong(*id))
+    }
+
+    fn is_wrong(&mut self, id: NodeId) -> bool {
+        let member = &self.members[&id];
+        member.is_suspect
+            && member.running.as_ref().is_none_or(|running| {
                 let state = running.machine.published();
                 self.upkeep_checks.likeness(&self.checks, &state) == Likeness::OtherKeyspace
             })
-        });
-        wrong.map(|member| member.id)
     }
 }
