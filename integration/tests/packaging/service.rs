@@ -108,7 +108,13 @@ impl Service {
     /// Waits until the service reports that it is ready.
     pub(crate) fn wait_until_ready(&self) {
         let mut message = [0; 256];
-        let length = self.notify.socket.recv(&mut message);
+        let length = loop {
+            match self.notify.socket.recv(&mut message) {
+                // A signal interrupts a call that has a timeout, even if it is ignored.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                other => break other,
+            }
+        };
         let length = length.unwrap_or_else(|error| {
             panic!(
                 "the service does not report that it is ready: {error}\n{}",

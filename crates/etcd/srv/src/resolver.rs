@@ -197,7 +197,10 @@ fn over_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<V
     socket.send(query)?;
     let mut answer = vec![0; usize::from(u16::MAX)];
     for _ in 0..DATAGRAMS_MAX {
-        let length = socket.recv(&mut answer)?;
+        let length = match socket.recv(&mut answer) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            other => other?,
+        };
         // A message begins with its id.
         if length >= HEADER_BYTES && answer[..2] == query[..2] {
             answer.truncate(length);
