@@ -66,6 +66,11 @@ impl World {
             Task::Promote(learner) => self.promote(id, task, learner)?,
             Task::Propose { mut command, urgency, by_leader_of } => {
                 let Some(state) = self.published_at(id) else { return Ok(()) };
+                // A leader also compares the revisions that it has after the hashes.
+                let names_itself = command.alarm.as_ref().is_some_and(|it| it.member_id == id.0);
+                if names_itself && self.members[&id].is_suspect {
+                    self.upkeep_checks.suspect_hashed(id);
+                }
                 self.wait_for_node((id, task), |ticket| {
                     command.header.get_or_insert_default().id = ticket.0;
                     let command = state.encode(&command);
