@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, File},
+    mem,
     ops::Range,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -13,6 +14,10 @@ use crate::{
     error::{Error, Problem},
     format::{BRANCH, BUCKET, Element, FIRST_PAGE, Header, KEY_BYTES_MAX, LEAF, Meta, PAGE_BITS},
 };
+
+/// The size of a read while nodes follow each other in the file. It fits into the processor's
+/// cache, and replaces up to 16 system calls.
+const AHEAD_BYTES: usize = 64 << 10;
 
 /// An open file that contains all pages below its high-water mark.
 #[derive(Debug)]
@@ -31,6 +36,15 @@ pub(crate) struct Node {
     bytes: Bytes,
 }
 
+/// The bytes after the last node that a cursor has read.
+#[derive(Debug, Default)]
+pub(crate) struct ReadAhead {
+    /// The page after that node.
+    page: u64,
+    /// The beginning of the file from this page on.
+    bytes: Bytes,
+}
+
 impl Pages {
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let error = |problem| Error::new(path, problem);
@@ -45,16 +59,38 @@ impl Pages {
 
     /// Reads the node at `page`, to which the page `parent` points.
     pub(crate) fn node(&self, parent: u64, page: u64) -> Result<Node, Error> {
-        let (header, mut bytes) = self.first_page(parent, page)?;
-        let room = header.pages() * bytes.len() as u64;
+        self.next_node(parent, page, &mut ReadAhead::default())
+    }
+
+    /// Like [`node`](Self::node), but reads ahead if this node directly follows the previous one.
+    /// The nodes of a fragmented file are read one by one.
+    pub(crate) fn next_node(
+        &self,
+        parent: u64,
+        page: u64,
+        ahead: &mut ReadAhead,
+    ) -> Result<Node, Error> {
+        self.check_pointer(parent, page)?;
+        let page_bytes = self.meta.page_bytes as usize;
+        let (mut bytes, least) = if ahead.page == page {
+            (mem::take(&mut ahead.bytes), AHEAD_BYTES)
+        } else {
+            (Bytes::new(), 0)
+        };
+        self.extend(page, &mut bytes, page_bytes, least)?;
+        let header = self.header(page, &bytes)?;
+        let room = header.pages() * page_bytes as u64;
         // The elements decide how much is read, so that a damaged header cannot exhaust memory.
         let table = Element::offset(header.count.into());
         if table as u64 <= room {
-            self.extend(page, &mut bytes, table)?;
+            self.extend(page, &mut bytes, table, least)?;
         }
-        let used = used_bytes(header, &bytes, room).map_err(|why| self.damaged(page, why))?;
-        self.extend(page, &mut bytes, used)?;
-        self.ordered(Node { header, page, bytes: bytes.into() })
+        let own = |bytes: &Bytes| room.min(bytes.len() as u64) as usize;
+        let used = used_bytes(header, &bytes[..own(&bytes)], room)
+            .map_err(|why| self.damaged(page, why))?;
+        self.extend(page, &mut bytes, used, least)?;
+        *ahead = ReadAhead { page: page + header.pages(), bytes: bytes.split_off(own(&bytes)) };
+        self.ordered(Node { header, page, bytes })
     }
 
     /// Validates the leaf of an inline bucket in `page`.
@@ -72,18 +108,10 @@ impl Pages {
     }
 
     /// Reads `page`, and checks that it and its overflow pages belong to the database.
-    pub(crate) fn first_page(&self, parent: u64, page: u64) -> Result<(Header, Vec<u8>), Error> {
+    pub(crate) fn first_page(&self, parent: u64, page: u64) -> Result<(Header, Bytes), Error> {
         self.check_pointer(parent, page)?;
         let bytes = self.read(page)?;
-        let header = Header::decode(&bytes);
-        if header.page != page {
-            return Err(self.damaged(page, format!("its header has the number {}", header.page)));
-        }
-        if header.pages() > self.meta.pages - page {
-            let why = format!("its {} overflow pages exceed the database", header.overflow);
-            return Err(self.damaged(page, why));
-        }
-        Ok((header, bytes))
+        Ok((self.header(page, &bytes)?, bytes))
     }
 
     pub(crate) fn check_pointer(&self, parent: u64, page: u64) -> Result<(), Error> {
@@ -94,9 +122,9 @@ impl Pages {
         Err(self.damaged(parent, format!("it points to page {page}, outside of {valid:?}")))
     }
 
-    pub(crate) fn read(&self, page: u64) -> Result<Vec<u8>, Error> {
-        let mut bytes = Vec::new();
-        self.extend(page, &mut bytes, self.meta.page_bytes as usize)?;
+    pub(crate) fn read(&self, page: u64) -> Result<Bytes, Error> {
+        let mut bytes = Bytes::new();
+        self.extend(page, &mut bytes, self.meta.page_bytes as usize, 0)?;
         Ok(bytes)
     }
 
@@ -108,16 +136,37 @@ impl Pages {
         Error::new(&self.path, problem)
     }
 
-    /// Reads until `bytes` contains at least `length` bytes from the start of `page`.
-    fn extend(&self, page: u64, bytes: &mut Vec<u8>, length: usize) -> Result<(), Error> {
+    /// Decodes the header of `page`, and checks that its overflow pages belong to the database.
+    fn header(&self, page: u64, bytes: &[u8]) -> Result<Header, Error> {
+        let header = Header::decode(bytes);
+        if header.page != page {
+            return Err(self.damaged(page, format!("its header has the number {}", header.page)));
+        }
+        if header.pages() > self.meta.pages - page {
+            let why = format!("its {} overflow pages exceed the database", header.overflow);
+            return Err(self.damaged(page, why));
+        }
+        Ok(header)
+    }
+
+    /// Reads until `bytes` contains at least `length` bytes from the start of `page`. If a read is
+    /// necessary, it continues up to `least` bytes, or up to the end of the database.
+    fn extend(
+        &self,
+        page: u64,
+        bytes: &mut Bytes,
+        length: usize,
+        least: usize,
+    ) -> Result<(), Error> {
         let known = bytes.len();
         if length > known {
-            let mut longer = vec![0; length];
+            let start = page * u64::from(self.meta.page_bytes);
+            let least = (self.meta.size() - start).min(least as u64) as usize;
+            let mut longer = vec![0; length.max(least)];
             longer[..known].copy_from_slice(bytes);
-            let offset = page * u64::from(self.meta.page_bytes) + known as u64;
-            let read = self.file.read_exact_at(&mut longer[known..], offset);
+            let read = self.file.read_exact_at(&mut longer[known..], start + known as u64);
             read.map_err(|cause| self.error(Problem::Unreadable { page, cause }))?;
-            *bytes = longer;
+            *bytes = longer.into();
         }
         Ok(())
     }

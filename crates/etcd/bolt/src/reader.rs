@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 use crate::{
     error::{Error, Problem},
     format::{BUCKET, BUCKET_BYTES, FREELIST, Header, NO_FREELIST},
-    pages::{Node, Pages},
+    pages::{Node, Pages, ReadAhead},
 };
 
 /// A branch has at least two children, so that no file is large enough for a deeper tree. The
@@ -16,7 +16,7 @@ const DEPTH_MAX: usize = 64;
 
 /// A bbolt file that is open for reading. The file is not locked, and must not change meanwhile.
 ///
-/// Keys and values share the buffer of their node. Copy those that you keep for long.
+/// Keys and values share a buffer with their neighbours. Copy those that you keep for long.
 #[derive(Debug)]
 pub struct Reader {
     pages: Pages,
@@ -144,11 +144,13 @@ struct Cursor<'a> {
     pages: &'a Pages,
     /// The nodes from the root downwards, each with the index of its next element.
     path: Vec<(Node, usize)>,
+    ahead: ReadAhead,
 }
 
 impl<'a> Cursor<'a> {
     fn new(pages: &'a Pages, root: Option<Node>) -> Self {
-        Self { pages, path: root.into_iter().map(|node| (node, 0)).collect() }
+        let path = root.into_iter().map(|node| (node, 0)).collect();
+        Self { pages, path, ahead: ReadAhead::default() }
     }
 
     /// Returns the next item. Calls `leave` for each node whose items have all been returned.
@@ -196,7 +198,7 @@ impl<'a> Cursor<'a> {
         if depth == DEPTH_MAX {
             return Err(self.pages.damaged(node.page, "it belongs to a cycle of branches"));
         }
-        let child = self.pages.node(node.page, element.child)?;
+        let child = self.pages.next_node(node.page, element.child, &mut self.ahead)?;
         let Some(last) = child.len().checked_sub(1) else {
             return Err(self.pages.damaged(child.page, "it has no elements"));
         };
@@ -249,7 +251,7 @@ impl Usage<'_> {
             return Err(pages.damaged(list, "it is not a freelist"));
         }
         self.claim_node(header)?;
-        let mut unread = Bytes::from(first).slice(Header::BYTES..);
+        let mut unread = first.slice(Header::BYTES..);
         let mut overflow = list + 1..list + header.pages();
         // A count that is too large for the header precedes the page numbers.
         let count =
@@ -257,7 +259,7 @@ impl Usage<'_> {
         for _ in 0..count {
             if unread.len() < size_of::<u64>() {
                 let too_many = || pages.damaged(list, format!("it cannot list {count} pages"));
-                unread = pages.read(overflow.next().ok_or_else(too_many)?)?.into();
+                unread = pages.read(overflow.next().ok_or_else(too_many)?)?;
             }
             let free = unread.get_u64_le();
             pages.check_pointer(list, free)?;
