@@ -24,6 +24,7 @@ mod import;
 mod inspect;
 mod layout;
 mod leave;
+mod parallel;
 mod restore;
 mod save;
 pub(crate) mod separate;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use state::database::{self, Bucket, Item, KEY, META, OpenState, STORAGE_VERSION, V2};
 use state::{CommonVersion, Level, Published, Version};
 
+use super::parallel::ParallelReplace;
 use crate::directory::refused;
 use crate::progress::{TOLD_EVERY, Tell};
 use crate::target::{Target, create, remove};
@@ -177,7 +178,9 @@ impl Database {
         let engine = target.member.join(&chosen.names.engine);
         let scratch = target.scratch.join("engine");
         let versions = self.step((Step::Move, None), tell, |file| {
-            fill(file, &*open(&scratch)?, &*open(&engine)?)
+            // With a member's options, the files have their usual size and need fewer syncs.
+            // Replacing the content uses neither the cache nor memtables.
+            fill(file, &*open(&scratch)?, &ParallelReplace(chosen.engine.open(&engine)?))
         })?;
         remove(&scratch)?;
         // The engine is opened again, because only this shows what is on the disk.

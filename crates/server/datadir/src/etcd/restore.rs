@@ -1,9 +1,13 @@
 //! Creates the data directory of a member of a new cluster from a snapshot file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::net::ToSocketAddrs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use backend::Backend;
+use bolt::digest;
 use raftlog::Identity;
 use state::{CommonVersion, Level, Machine, Member, Members, database};
 use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
@@ -11,8 +15,9 @@ use urls::{Url, Urls, ids};
 
 use super::database::{Database, NEWEST};
 use super::inspect::check_digest;
+use super::parallel::in_parallel;
 use crate::convert::{check_keeps, site};
-use crate::directory::log_folder;
+use crate::directory::{log_folder, refused};
 use crate::progress::Tell;
 use crate::target::{Target, make, parent, remove};
 use crate::{ChosenStores, Error, Progress, log, machine};
@@ -76,15 +81,22 @@ impl Restore {
             return Err(Error::DataDir(format!("wal-dir {path:?} exists")));
         }
         let database = Database::open(&self.snapshot)?;
-        if !self.skips_hash_check && !check_digest(&self.snapshot)? {
-            return Err(Error::DataDir(format!(
-                "snapshot missing hash but --skip-hash-check=false ({})",
-                self.snapshot.display()
-            )));
-        }
+        let length = fs::metadata(&self.snapshot)
+            .map_err(|error| refused("stat", &self.snapshot, &error))?
+            .len();
+        self.require_digest(digest::is_present(length))?;
+        let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
+        let new_parents: Vec<_> = self.data_dir.ancestors().skip(1).take_while(is_new).collect();
         let target = Target::begin(&self.data_dir, &[])?;
-        target
-            .undo_on_error(|| self.write(&database, (identity, &members), (chosen, &target), tell))
+        let written = target.undo_on_error(|| {
+            let backend = self.load(&database, (chosen, &target), tell)?;
+            self.write(backend, (identity, &members), (chosen, &target))
+        });
+        if written.is_err() {
+            // A directory stays if another process has put something into it.
+            drop(new_parents.into_iter().try_for_each(fs::remove_dir));
+        }
+        written
     }
 
     /// The ids of the new member and its cluster, and all members of that cluster.
@@ -96,14 +108,36 @@ impl Restore {
         self.membership().map_err(Error::DataDir)
     }
 
-    fn write(
+    /// Creates the target's engine, while another thread checks the file's SHA-256.
+    fn load(
         &self,
         database: &Database,
-        (identity, members): (Identity, &Members),
         (chosen, target): (&ChosenStores, &Target),
         tell: Tell<'_>,
+    ) -> Result<Arc<dyn Backend>, Error> {
+        let check = || self.require_digest(self.skips_hash_check || check_digest(&self.snapshot)?);
+        let (checked, loaded) =
+            in_parallel("sha256", check, || database.load(chosen, target, tell))?;
+        // A wrong digest is reported first, because it explains the other errors.
+        checked.and(loaded)
+    }
+
+    fn require_digest(&self, is_present: bool) -> Result<(), Error> {
+        if is_present || self.skips_hash_check {
+            return Ok(());
+        }
+        Err(Error::DataDir(format!(
+            "snapshot missing hash but --skip-hash-check=false ({})",
+            self.snapshot.display()
+        )))
+    }
+
+    fn write(
+        &self,
+        backend: Arc<dyn Backend>,
+        (identity, members): (Identity, &Members),
+        (chosen, target): (&ChosenStores, &Target),
     ) -> Result<(), Error> {
-        let backend = database.load(chosen, target, tell)?;
         // As in etcd, the log continues as if one entry had added each member.
         let applied = Position { term: Term(1), index: Index(members.current.len() as u64) };
         // With a v2 store, the last of these entries raises the level instead.

@@ -414,3 +414,44 @@ fn the_rest_of_a_conversion_for_etcd_does_not_outlast_the_next_conversion() {
     fixture.adopt(Ok(RUNNING)).unwrap();
     fixture.published().unwrap();
 }
+
+#[test]
+fn a_restore_loads_a_sound_file_and_leaves_nothing_of_a_damaged_one() {
+    let large = plain(|command| {
+        let put = command.put.get_or_insert_default();
+        (put.key, put.value) = ("key".into(), vec![b'v'; 10_000].into());
+    });
+    let fixture = Fixture::new([&vec![large; 100], &[], &[]]);
+    let content = fs::read(snap_folder(&fixture.root).join(DB)).unwrap();
+    let mut hasher = bolt::digest::Hasher::new();
+    hasher.update(&content);
+    let sound = [&content[..], &hasher.finish()[..]].concat();
+    let parent = fixture.folder.path().join("new");
+    let restore = super::Restore {
+        snapshot: fixture.folder.path().join("snapshot"),
+        data_dir: parent.join("nested/data"),
+        wal_dir: None,
+        name: "a".to_owned(),
+        peer_urls: "http://127.0.0.1:1".to_owned(),
+        cluster: "a=http://127.0.0.1:1".to_owned(),
+        token: String::new(),
+        skips_hash_check: false,
+        bump: 0,
+    };
+    let run = |file: &[u8]| {
+        fs::write(&restore.snapshot, file).unwrap();
+        restore.run(&Parts::compiled_in().choose(None, None).unwrap(), &mut |_| {})
+    };
+    // Only the digest finds a changed value. An erased page also ends the loading.
+    let middle = sound.len() / 2;
+    let value = middle + sound[middle..].windows(8).position(|it| it == b"vvvvvvvv").unwrap();
+    for erased in [value..value + 1, middle..middle + (64 << 10)] {
+        let mut damaged = sound.clone();
+        damaged[erased].fill(0);
+        let error = run(&damaged).unwrap_err().to_string();
+        assert!(error.contains("expected sha256") && !parent.exists(), "{error}");
+    }
+    let error = run(&content).unwrap_err().to_string();
+    assert!(error.contains("snapshot missing hash") && !parent.exists(), "{error}");
+    run(&sound).unwrap();
+}
