@@ -1,11 +1,11 @@
 //! The interface between the pipeline and the program that runs it.
 
 use machine::{Snapshot, StateMachine};
-use node::{Marker, SpoolTicket};
+use node::{Marker, SpoolTicket, Ticket};
 use units::Time;
 
 use crate::apply::Applier;
-use crate::effect::Effect;
+use crate::effect::{Answer, Effect};
 use crate::log::LogWriter;
 use crate::order::Orderer;
 use crate::queue::{Owner, Queue};
@@ -56,6 +56,19 @@ pub trait Environment {
     ///
     /// When the member must stop.
     fn perform(&self, effect: Effect<'_>) -> Result<(), Self::StopReason>;
+
+    /// Gives [`Answer::Readable`] to all these requests. An environment can wake their threads
+    /// once for all of them.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn release_reads(&self, tickets: &[Ticket]) -> Result<(), Self::StopReason> {
+        for &ticket in tickets {
+            self.perform(Effect::Answer { ticket, answer: Answer::Readable })?;
+        }
+        Ok(())
+    }
 
     /// Persists that a received snapshot is being installed, and returns its records. The state
     /// machine installs them next, and the log later.

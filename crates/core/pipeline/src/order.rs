@@ -21,6 +21,8 @@ pub struct Orderer<M: StateMachine> {
     /// Work for the log and the state machine, gathered while the node is polled.
     log_work: Vec<log::Work>,
     state_work: Vec<apply::Work<M::Request>>,
+    /// Reads that are done, gathered in the same way.
+    readable: Vec<Ticket>,
     gathering: Gathering,
     /// Snapshots that are ready but not sent yet. The node limits their number.
     snapshots: BTreeMap<NodeId, Snapshot>,
@@ -69,6 +71,7 @@ impl<M: StateMachine> Orderer<M> {
             node,
             log_work,
             state_work,
+            readable: Vec::new(),
             gathering: Gathering::new(None),
             snapshots: BTreeMap::new(),
             held: None,
@@ -107,6 +110,10 @@ impl<M: StateMachine> Orderer<M> {
         loop {
             while let Some(effect) = self.node.poll() {
                 self.carry_out(environment, effect)?;
+            }
+            if !self.readable.is_empty() {
+                environment.release_reads(&self.readable)?;
+                self.readable.clear();
             }
             let has_written = self.write_log(environment, inline)?;
             let has_applied = self.apply(environment, inline)?;
@@ -207,7 +214,10 @@ impl<M: StateMachine> Orderer<M> {
             NodeEffect::DiscardSnapshot { spool } => Effect::DiscardSnapshot { spool },
             NodeEffect::HandingOver { to, lag } => Effect::HandingOver { to, lag },
             NodeEffect::Outdated { leader, index } => Effect::Outdated { leader, index },
-            NodeEffect::ReadDone { ticket } => Effect::Answer { ticket, answer: Answer::Readable },
+            NodeEffect::ReadDone { ticket } => {
+                self.readable.push(ticket);
+                return Ok(());
+            }
             NodeEffect::ReadLog { first, last, bytes_max } => {
                 Effect::ReadLog { first, last, bytes_max }
             }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use node::Ticket;
 use parking_lot::{Mutex, MutexGuard};
 use pipeline::Rejected;
+use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 
 /// How many locks the requests are spread over, so that threads seldom wait for the same one.
@@ -15,6 +16,10 @@ const SHARDS: usize = 16;
 /// Requests that may wait in one member. A machine answers this many in a short time, and their
 /// memory is limited. Further requests are refused.
 const REQUESTS_MAX: usize = 100_000;
+
+/// While more requests wait, they are answered in groups. With fewer, a group seldom has two
+/// answers for one thread.
+const GROUPS_ABOVE: usize = 8;
 
 /// The tickets of requests that wait, each with the channel for its answer.
 ///
@@ -26,7 +31,26 @@ pub struct Waiters<T> {
 }
 
 /// `None` once the member has stopped.
-type Shard<T> = Option<HashMap<Ticket, oneshot::Sender<T>, BuildHasherDefault<TicketHasher>>>;
+type Shard<T> = Option<HashMap<Ticket, Waiter<T>, BuildHasherDefault<TicketHasher>>>;
+
+#[derive(Debug)]
+struct Waiter<T> {
+    answer: oneshot::Sender<T>,
+    /// The runtime in which the request waits, if it may be answered in a group.
+    runtime: Option<Runtime>,
+}
+
+/// Answers for requests of one runtime. They are sent when this is dropped, so a runtime that drops
+/// its tasks loses none.
+struct AnswerGroup<T>(Vec<(oneshot::Sender<T>, T)>);
+
+impl<T> Drop for AnswerGroup<T> {
+    fn drop(&mut self) {
+        for (waiter, answer) in self.0.drain(..) {
+            drop(waiter.send(answer));
+        }
+    }
+}
 
 impl<T> Waiters<T> {
     /// A collection without requests.
@@ -39,12 +63,15 @@ impl<T> Waiters<T> {
     pub fn register(&self, ticket: Ticket) -> Result<oneshot::Receiver<T>, Rejected<()>> {
         // No lock covers this check, so simultaneous requests can exceed the limit by a few. That
         // is harmless.
-        if self.len() >= REQUESTS_MAX {
+        let waiting = self.len();
+        if waiting >= REQUESTS_MAX {
             return Err(Rejected::Full(()));
         }
         let (answer, answered) = oneshot::channel();
+        let runtime = if waiting > GROUPS_ABOVE { Runtime::try_current().ok() } else { None };
+        let waiter = Waiter { answer, runtime };
         let mut shard = self.shard(ticket);
-        let former = shard.as_mut().ok_or(Rejected::Closed(()))?.insert(ticket, answer);
+        let former = shard.as_mut().ok_or(Rejected::Closed(()))?.insert(ticket, waiter);
         assert!(former.is_none(), "two requests wait with {ticket:?}");
         self.count.fetch_add(1, Ordering::Relaxed);
         Ok(answered)
@@ -67,9 +94,7 @@ impl<T> Waiters<T> {
 
     /// Takes a ticket out, if its request still waits.
     pub fn take(&self, ticket: Ticket) -> Option<oneshot::Sender<T>> {
-        let answer = self.shard(ticket).as_mut()?.remove(&ticket)?;
-        self.count.fetch_sub(1, Ordering::Relaxed);
-        Some(answer)
+        self.remove(ticket).map(|waiter| waiter.answer)
     }
 
     /// Answers the request with this ticket, if it still waits.
@@ -79,12 +104,48 @@ impl<T> Waiters<T> {
         }
     }
 
+    /// Answers these requests, if they still wait.
+    ///
+    /// Tokio makes a system call for each task that another thread wakes. So under load each
+    /// runtime gets one task, and that task wakes the requests. Their connections then also find
+    /// all answers ready, and send them with one write.
+    pub fn answer_all(&self, answers: impl IntoIterator<Item = (Ticket, T)>)
+    where
+        T: Send + 'static,
+    {
+        let mut groups: Vec<(Runtime, AnswerGroup<T>)> = Vec::new();
+        for (ticket, answer) in answers {
+            let Some(waiter) = self.remove(ticket) else { continue };
+            let Some(runtime) = waiter.runtime else {
+                drop(waiter.answer.send(answer));
+                continue;
+            };
+            let answer = (waiter.answer, answer);
+            match groups.iter().position(|(known, _)| known.id() == runtime.id()) {
+                Some(place) => groups[place].1.0.push(answer),
+                None => groups.push((runtime, AnswerGroup(vec![answer]))),
+            }
+        }
+        for (runtime, group) in groups {
+            // A single answer is sent here, at the end of the iteration.
+            if group.0.len() > 1 {
+                runtime.spawn(async move { drop(group) });
+            }
+        }
+    }
+
     /// Answers all requests that wait, and refuses all later ones, because the member has stopped.
     pub fn close(&self, answer: impl Fn() -> T) {
         for shard in &self.shards {
             let waiters = shard.lock().take().unwrap_or_default();
-            waiters.into_values().for_each(|waiter| drop(waiter.send(answer())));
+            waiters.into_values().for_each(|waiter| drop(waiter.answer.send(answer())));
         }
+    }
+
+    fn remove(&self, ticket: Ticket) -> Option<Waiter<T>> {
+        let waiter = self.shard(ticket).as_mut()?.remove(&ticket)?;
+        self.count.fetch_sub(1, Ordering::Relaxed);
+        Some(waiter)
     }
 
     fn shard(&self, ticket: Ticket) -> MutexGuard<'_, Shard<T>> {
@@ -135,6 +196,23 @@ mod tests {
         waiters.answer(Ticket(17), "b");
         waiters.answer(Ticket(1), "c");
         assert_eq!(first.try_recv(), Ok("c"));
+    }
+
+    #[test]
+    fn one_task_answers_a_group_even_if_its_runtime_ends() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        let waiters = Waiters::new();
+        let entered = runtime.enter();
+        let register = |ticket| waiters.register(Ticket(ticket)).expect("there is room");
+        let waiting: Vec<_> = (0..100).map(register).collect();
+        drop(entered);
+        waiters.answer_all((0..=100).map(|ticket| (Ticket(ticket), ticket)));
+        assert!(waiters.is_empty());
+        assert_eq!(runtime.metrics().num_alive_tasks(), 1);
+        drop(runtime);
+        for (ticket, mut answered) in (0_u64..).zip(waiting) {
+            assert_eq!(answered.try_recv(), Ok(ticket));
+        }
     }
 
     #[test]

@@ -154,6 +154,11 @@ impl Environment for Effects {
         Ok(())
     }
 
+    fn release_reads(&self, tickets: &[Ticket]) -> Result<(), StopReason> {
+        self.queues.waiters.answer_all(tickets.iter().map(|ticket| (*ticket, Ok(None))));
+        Ok(())
+    }
+
     fn open_snapshot(&self, spool: SpoolTicket, marker: &Marker) -> Result<Snapshot, StopReason> {
         log_lines::applying_snapshot(&self.latest, marker);
         self.metrics.snapshot_installs.set(1);
@@ -185,10 +190,9 @@ impl Context<StopReason> for Effects {
             }
             MachineEffect::Compacted { step, took } => self.note_compaction_step(step, took),
             MachineEffect::Completed(completions) => {
-                for completion in completions {
-                    let outcome = completion.result.map(Some).map_err(Into::into);
-                    self.queues.waiters.answer(Ticket(completion.request), outcome);
-                }
+                self.queues.waiters.answer_all(completions.into_iter().map(|completion| {
+                    (Ticket(completion.request), completion.result.map(Some).map_err(Error::from))
+                }));
             }
             MachineEffect::CompactionScheduled { published, former } => {
                 if self.hashes.hash_compaction(published, former) {
