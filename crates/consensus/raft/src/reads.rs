@@ -5,6 +5,11 @@
 //! returned the number, the leader answers every request that was received before the round. All
 //! requests since the last round share the next one.
 //!
+//! A forwarded request needs no round if the leader and the follower are a quorum together, as with
+//! three voters. The leader is in its term when it answers, and the follower ignores the answer
+//! unless it is still in that term or an earlier one. So neither had voted in a later term when the
+//! read began, and no later leader existed then. The answer's term is checked by every program.
+//!
 //! A weaker method is a lease (§6.4.1). A quorum that has answered a round does not elect another
 //! leader for an election timeout after the round was sent, so the leader need not ask again before
 //! that. This is correct only if no member's clock runs much slower than the others'.
@@ -156,12 +161,12 @@ impl Raft {
             }
             return;
         }
-        let commit = self.state.commit;
+        let (me, commit) = (self.config.id, self.state.commit);
         if commit < leading.opened && !planted!(ReadBeforeOpened) {
             reads.early.push(question);
         } else if planted!(StaleRead)
             || reads.lease_holds(self.now)
-            || quorum::holds(&self.conf, |voter| voter == self.config.id)
+            || quorum::holds(&self.conf, |voter| voter == me || Some(voter) == question.peer)
         {
             self.answer(question, commit);
         } else {
