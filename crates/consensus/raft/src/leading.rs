@@ -135,6 +135,12 @@ impl Raft {
         if leading.uncommitted_bytes > 0 && leading.uncommitted_bytes + bytes > limit {
             return Err(Refused::TooMuchUncommitted);
         }
+        // Followers can commit without the leader's disk, and entries stay in memory until they are
+        // durable here.
+        let memory_max = limit.saturating_add(self.config.limits.cached_bytes_max);
+        if self.writes.persisted() < self.state.commit && self.log.cached_bytes() > memory_max {
+            return Err(Refused::TooMuchUncommitted);
+        }
         for (kind, data) in entries {
             // As in etcd, an empty entry replaces a change that cannot be accepted.
             if kind != EntryKind::Normal && !self.may_change(kind, &data) {

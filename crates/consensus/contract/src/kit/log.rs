@@ -155,6 +155,11 @@ impl Log {
         }
     }
 
+    /// The [`weight`] of all entries in memory.
+    pub fn cached_bytes(&self) -> usize {
+        self.cached_bytes
+    }
+
     /// The index of the first entry in memory, or the index after the last entry if none is.
     pub fn cache_first(&self) -> Index {
         Index(self.last.index.0 + 1 - self.cache.len() as u64)
