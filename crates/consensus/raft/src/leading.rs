@@ -229,6 +229,7 @@ impl Raft {
             leading.heartbeat_at = now + self.config.heartbeat;
             for peer in leading.peers.values_mut() {
                 peer.probed_by_read = false;
+                peer.nudged_by_read = false;
             }
             self.send_heartbeats();
         }

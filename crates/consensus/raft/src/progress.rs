@@ -32,6 +32,8 @@ pub(crate) struct Progress {
     pub(crate) nudged: bool,
     /// Whether a round of reads has repeated a probe since the heartbeat timer last expired.
     pub(crate) probed_by_read: bool,
+    /// Whether a round of reads has caused an empty message since that timer last expired.
+    pub(crate) nudged_by_read: bool,
     /// The first index of a read of the log whose entries are for this peer.
     pub(crate) reading: Option<Index>,
     /// The newest round of reads that the peer has confirmed.
@@ -75,6 +77,7 @@ impl Progress {
             commit_told: Index(0),
             nudged: false,
             probed_by_read: false,
+            nudged_by_read: false,
             reading: None,
             round: 0,
         }
@@ -137,7 +140,15 @@ impl Progress {
             Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } => *waiting = false,
             Feeding::Replicate | Feeding::Snapshot(_) => {}
         }
-        self.nudged = self.matched < last || matches!(self.feeding, Feeding::Probe { .. });
+        // While clients write, some entries are unacknowledged in nearly every round of reads. One
+        // empty message in a heartbeat interval is enough to find out whether they were lost.
+        let is_behind = self.matched < last;
+        let is_repeated =
+            is_behind && round.is_some() && core::mem::replace(&mut self.nudged_by_read, true);
+        if !is_repeated {
+            self.nudged = is_behind;
+        }
+        self.nudged |= matches!(self.feeding, Feeding::Probe { .. });
     }
 
     /// Handles a lost message. The leader must find the end of the peer's log again.
@@ -242,5 +253,22 @@ impl Inflight {
             let (_, bytes) = self.messages.pop_front().expect("the loop has checked the front");
             self.bytes -= bytes;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_of_reads_cause_one_empty_message_and_other_heartbeats_one_each() {
+        let mut peer = Progress::new(Index(2), true);
+        peer.accepted(Index(1), Index(0));
+        peer.sent(1, 100, Index(1));
+        let nudged = [Some(1), Some(2), None].map(|round| {
+            peer.answered_heartbeat(Index(2), round);
+            core::mem::take(&mut peer.nudged)
+        });
+        assert_eq!(nudged, [true, false, true]);
     }
 }
