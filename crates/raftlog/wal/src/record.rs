@@ -75,7 +75,7 @@ impl Encoder {
     /// Writes the records that every segment begins with.
     pub(crate) fn head(&mut self, identity: Identity) {
         self.data.clear();
-        self.frame(RecordType::Checksum);
+        self.frame(RecordType::Checksum, &[]);
         let (node, cluster) = (identity.node.0, identity.cluster.0);
         self.record(
             RecordType::Metadata,
@@ -83,15 +83,23 @@ impl Encoder {
         );
     }
 
+    /// Writes an entry. Its data is the last field, so it is copied only once, into the frame.
     pub(crate) fn entry(&mut self, entry: &Entry) {
-        let data = (!entry.data.is_empty()).then(|| entry.data.clone());
+        const ENTRY_DATA_KEY: u8 = 4 << 3 | 2;
         let message = raftpb::Entry {
             r#type: Some(entry.kind as i32),
             term: Some(entry.term.0),
             index: Some(entry.index.0),
-            data,
+            data: None,
         };
-        self.record(RecordType::Entry, &message);
+        self.encode(&message);
+        if !entry.data.is_empty() {
+            self.data.push(ENTRY_DATA_KEY);
+            encode_varint(entry.data.len() as u64, &mut self.data);
+        }
+        let checksum = crc32c::crc32c_append(self.checksum, &self.data);
+        self.checksum = crc32c::crc32c_append(checksum, &entry.data);
+        self.frame(RecordType::Entry, &entry.data);
     }
 
     pub(crate) fn hard_state(&mut self, hard_state: HardState) {
@@ -123,21 +131,26 @@ impl Encoder {
     }
 
     fn record(&mut self, kind: RecordType, message: &impl Message) {
-        self.data.clear();
-        message.encode(&mut self.data).expect("a Vec grows as needed");
+        self.encode(message);
         self.checksum = crc32c::crc32c_append(self.checksum, &self.data);
-        self.frame(kind);
+        self.frame(kind, &[]);
     }
 
-    /// Writes the frame of a record with the current data and checksum.
-    fn frame(&mut self, kind: RecordType) {
+    fn encode(&mut self, message: &impl Message) {
+        self.data.clear();
+        message.encode(&mut self.data).expect("a Vec grows as needed");
+    }
+
+    /// Writes the frame of a record with the current checksum. `tail` follows the current data.
+    fn frame(&mut self, kind: RecordType, tail: &[u8]) {
         const KIND_KEY: u8 = 1 << 3;
         const CHECKSUM_KEY: u8 = 2 << 3;
         const DATA_KEY: u8 = 3 << 3 | 2;
         let checksum = u64::from(self.checksum);
+        let data_bytes = self.data.len() + tail.len();
         let mut length = 2 + 1 + encoded_len_varint(checksum);
         if kind != RecordType::Checksum {
-            length += 1 + encoded_len_varint(self.data.len() as u64) + self.data.len();
+            length += 1 + encoded_len_varint(data_bytes as u64) + data_bytes;
         }
         self.bytes.extend_from_slice(&length_field(length).to_le_bytes());
         let begin = self.bytes.len();
@@ -145,8 +158,9 @@ impl Encoder {
         encode_varint(checksum, &mut self.bytes);
         if kind != RecordType::Checksum {
             self.bytes.push(DATA_KEY);
-            encode_varint(self.data.len() as u64, &mut self.bytes);
+            encode_varint(data_bytes as u64, &mut self.bytes);
             self.bytes.extend_from_slice(&self.data);
+            self.bytes.extend_from_slice(tail);
         }
         assert_eq!(self.bytes.len() - begin, length, "the length field matches the record");
         // As in etcd, records are aligned to 8 bytes, so that no length field spans two sectors.
