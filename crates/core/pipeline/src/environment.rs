@@ -2,7 +2,7 @@
 
 use machine::{Snapshot, StateMachine};
 use node::{Marker, SpoolTicket, Ticket};
-use units::Time;
+use units::{Entry, Time};
 
 use crate::apply::Applier;
 use crate::effect::{Answer, Effect};
@@ -47,6 +47,13 @@ pub trait Environment {
     /// Whether a client of this member waits for new entries: for an answer, or as a watcher.
     fn awaits_entries(&self) -> bool {
         self.requests_in_flight() > 0
+    }
+
+    /// Whether the state machine applies this entry in microseconds, whatever its state. In a
+    /// cluster with several voters, other entries are never applied inline, because the messages of
+    /// peers would wait for them.
+    fn is_brief(&self, _entry: &Entry) -> bool {
+        true
     }
 
     /// Carries out the effect. Must not block, because that would delay all other work of this

@@ -283,6 +283,16 @@ impl<M: StateMachine> Orderer<M> {
             && apply::Work::is_short(&self.state_work)
     }
 
+    /// Whether the node can wait until all work for the state machine is done.
+    fn may_apply_inline<E: Environment<Machine = M>>(&self, environment: &E) -> bool {
+        let is_brief = |work: &apply::Work<M::Request>| match work {
+            apply::Work::Entries(entries) => entries.iter().all(|one| environment.is_brief(one)),
+            _ => true,
+        };
+        apply::Work::is_short(&self.state_work)
+            && (self.node.conf_state().voters.len() <= 1 || self.state_work.iter().all(is_brief))
+    }
+
     /// Applies entries inline, or adds the work to the queue, as `write_log` does for the log.
     fn apply<E: Environment<Machine = M>>(
         &mut self,
@@ -299,7 +309,7 @@ impl<M: StateMachine> Orderer<M> {
         } else if self.gathering.holds_back(now) {
             return Ok(false);
         }
-        let applier = if inline.apply && apply::Work::is_short(&self.state_work) {
+        let applier = if inline.apply && self.may_apply_inline(environment) {
             environment.applier().take_idle_after(environment.orderer())
         } else {
             None

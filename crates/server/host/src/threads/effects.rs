@@ -21,7 +21,7 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, mpsc};
 use tracing::{info, warn};
 use transport::{Source, UnreadableSnapshot};
-use units::{Entry, Index, NodeId, Revision, Term, Time};
+use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::ReadRequest;
 
@@ -39,6 +39,10 @@ use crate::tokens::Tokens;
 /// A command that the state machine wants proposed. With a term, only this member may propose it,
 /// as the leader of that term.
 pub(crate) type OwnProposal = (Box<Command>, Option<Term>);
+
+/// The key of the field `put`. Fields are encoded in the order of their numbers, so an encoded put
+/// begins with it, and its header follows.
+const PUT_KEY: u8 = 4 << 3 | 2;
 
 /// The pipeline's environment and the state machine's context. It passes each effect to the job
 /// that carries it out.
@@ -110,6 +114,10 @@ impl Environment for Effects {
 
     fn awaits_entries(&self) -> bool {
         !self.queues.waiters.is_empty() || !self.queues.streams.is_empty()
+    }
+
+    fn is_brief(&self, entry: &Entry) -> bool {
+        is_plain_put(entry)
     }
 
     fn perform(&self, effect: Effect<'_>) -> Result<(), StopReason> {
@@ -406,5 +414,28 @@ impl Effects {
                 Err(reason) => shutdown.stop(reason),
             }
         });
+    }
+}
+
+/// Whether the entry writes one key. Other short commands can read or delete millions.
+fn is_plain_put(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Normal && entry.data.first() == Some(&PUT_KEY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Command, Entry, EntryKind, Index, Term, is_plain_put};
+
+    #[test]
+    fn only_a_put_is_applied_while_messages_wait() {
+        let (mut put, mut delete) = (Command::default(), Command::default());
+        put.put.get_or_insert_default();
+        delete.delete_range.get_or_insert_default();
+        let found = [put, delete].map(|mut command| {
+            command.header.get_or_insert_default().id = 7;
+            let data = state::encode(&command);
+            is_plain_put(&Entry { kind: EntryKind::Normal, term: Term(1), index: Index(1), data })
+        });
+        assert_eq!(found, [true, false]);
     }
 }
