@@ -32,6 +32,7 @@ extern crate alloc;
 
 mod gateway;
 mod generated;
+pub mod limits;
 mod method;
 mod migration;
 mod nesting;
