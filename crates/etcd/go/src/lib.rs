@@ -10,6 +10,7 @@
 mod duration;
 mod number;
 mod quote;
+mod size;
 mod system;
 
 #[cfg(test)]
@@ -20,4 +21,5 @@ pub use self::number::{
     Base, NumberError, format_size, hex16, parse_bool, parse_int, parse_uint, parse_uint32,
 };
 pub use self::quote::{quote, quote_each, unquote};
+pub use self::size::parse_size;
 pub use self::system::system_words;
