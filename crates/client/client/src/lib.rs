@@ -57,6 +57,7 @@ mod keeper;
 mod keys;
 mod kv;
 mod lease;
+mod limits;
 mod liveness;
 mod lock;
 mod maintenance;

@@ -3,6 +3,7 @@
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::request_op::Request;
+use proto::limits::LimitAction;
 use proto::{
     MigrationAction, Reason, etcdserverpb as pb, health, inspectpb, repairpb, v3electionpb,
     v3lockpb,
@@ -130,7 +131,8 @@ impl Rules for pb::AlarmRequest {
 impl Rules for pb::DowngradeRequest {
     fn repeat(&self) -> Repeat {
         let only_checks = self.action == i32::from(DowngradeAction::Validate)
-            || MigrationAction::of(self.action).is_some_and(MigrationAction::only_reads);
+            || MigrationAction::of(self.action).is_some_and(MigrationAction::only_reads)
+            || LimitAction::of(self.action).is_some_and(LimitAction::only_reads);
         if only_checks { Repeat::Always } else { Repeat::IfUndone }
     }
 
