@@ -21,6 +21,8 @@ pub struct View {
     pub(super) client: Client,
     name: String,
     revision: i64,
+    /// Whether the caller has asked for the current revision.
+    pub(super) is_current: bool,
 }
 
 /// A position among the keys with a prefix.
@@ -57,7 +59,7 @@ impl View {
         prefix: &Bytes,
         revision: i64,
     ) -> Result<Self, ReadError> {
-        let mut view = Self { client, name, revision };
+        let mut view = Self { client, name, revision, is_current: revision == 0 };
         let header = view.get(Get::new(rest(prefix, prefix)).count_only()).await?.header;
         if revision == 0 {
             view.revision = header.unwrap_or_default().revision;

@@ -2,6 +2,9 @@
 //!
 //! The walk reads the first key of a prefix, has the server measure the prefix, and continues
 //! behind it. So its cost depends on the number of entries that it returns.
+//!
+//! A server knows the exact size of a prefix with a quota, but only at its newest revision. This
+//! size replaces an estimate, even if the keys have changed since the walk began.
 
 use bytes::Bytes;
 use client::{Get, prefix_end};
@@ -94,7 +97,7 @@ pub enum Accuracy {
 pub async fn usage(view: &View, prefix: Bytes, options: UsageOptions) -> Result<Entry, ReadError> {
     let method = if options.is_exact { Method::ReadAll } else { Method::Ask };
     let options = UsageOptions { depth: options.depth.min(DEPTH_MAX), ..options };
-    let mut walk = Walk { view, options, method };
+    let mut walk = Walk { view, options, method, is_outdated: false };
     walk.prefix(prefix, 0).await
 }
 
@@ -128,6 +131,8 @@ struct Walk<'a> {
     view: &'a View,
     options: UsageOptions,
     method: Method,
+    /// Whether the server has a newer revision than the view.
+    is_outdated: bool,
 }
 
 /// How the bytes of a prefix are measured.
@@ -141,12 +146,17 @@ enum Method {
 
 impl Walk<'_> {
     async fn prefix(&mut self, name: Bytes, depth: u64) -> Result<Entry, ReadError> {
-        let (size, entries) = if depth == self.options.depth {
+        let is_last = depth == self.options.depth;
+        let (mut size, entries) = if is_last {
             (self.measure(&name, &name).await?, Vec::new())
         } else {
             let entries = self.entries(&name, depth + 1).await?;
             (entries.iter().map(|entry| entry.size).fold(Size::default(), Size::plus), entries)
         };
+        // On the last level, the same request was just answered, unless the keys have changed.
+        if size.accuracy == Accuracy::Estimated && (!is_last || self.is_outdated) {
+            size = self.counted(&name).await?.unwrap_or(size);
+        }
         Ok(Entry { name, depth, size, content: Content::Prefix(entries) })
     }
 
@@ -173,12 +183,23 @@ impl Walk<'_> {
         Ok(entries)
     }
 
+    /// The size of a prefix, if the server knows it exactly.
+    async fn counted(&self, prefix: &Bytes) -> Result<Option<Size>, ReadError> {
+        let view = self.view;
+        let revision = if view.is_current { 0 } else { view.revision() };
+        let answer = view.client.usage(rest(prefix, prefix), revision).await;
+        let usage = answer.map_err(ReadError::Usage)?;
+        let size = Size { keys: usage.keys, bytes: usage.bytes, accuracy: Accuracy::Exact };
+        Ok((!usage.estimated).then_some(size))
+    }
+
     /// Measures the keys with a prefix, from `start` on.
     async fn measure(&mut self, prefix: &Bytes, start: &Bytes) -> Result<Size, ReadError> {
         let view = self.view;
         if self.method == Method::Ask {
             match view.client.usage(rest(prefix, start), view.revision()).await {
                 Ok(usage) => {
+                    self.is_outdated = usage.header.unwrap_or_default().revision > view.revision();
                     let accuracy =
                         if usage.estimated { Accuracy::Estimated } else { Accuracy::Exact };
                     return Ok(Size { keys: usage.keys, bytes: usage.bytes, accuracy });
