@@ -16,8 +16,9 @@
 //! # Invariants
 //!
 //! - A manifest is written after its data, and deleted before it. Neither is ever replaced.
-//! - A chain contains every revision after its snapshot, and has the same users, roles and data of
-//!   the v2 API throughout. If a backup cannot extend the chain in this way, it begins a new one.
+//! - A chain contains every revision after its snapshot, and has the same users, roles, limits and
+//!   data of the v2 API throughout. If a backup cannot extend the chain in this way, it begins a
+//!   new one.
 //! - Data is compared with the SHA-256 in its manifest before it is used.
 //! - Retention deletes a backup only if the later ones are known to continue its history, or if the
 //!   caller accepts a new cluster.

@@ -14,6 +14,9 @@ const FORMAT: u32 = 1;
 /// backups without the changes of that data.
 const FORMAT_WITH_V2: u32 = 2;
 
+/// The version for a cluster with quotas or limits of users, for the same reason.
+const FORMAT_WITH_LIMITS: u32 = 3;
+
 /// Describes one backup.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Manifest {
@@ -69,6 +72,8 @@ pub enum BackupKind {
     NewHistory,
     /// The data of the v2 API had changed. Only snapshots contain it.
     V2Changed,
+    /// Quotas or limits of users had changed. Only snapshots contain them.
+    LimitsChanged,
 }
 
 /// The chain that ends with a backup. With it, a new backup needs only the newest manifest.
@@ -94,6 +99,9 @@ pub(crate) struct Origin {
     /// The index of the store of the v2 API, if that is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) v2_index: Option<i64>,
+    /// The digest of the quotas and the limits of users, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) limits_sha256: Option<String>,
 }
 
 /// A key that was written recently, and the digest of its record at the revision of the backup. A
@@ -119,8 +127,14 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let has_v2 = self.origin.v2_index.is_some() || self.kind == BackupKind::V2Changed;
-        let format = if has_v2 { FORMAT_WITH_V2 } else { FORMAT };
+        let Self { origin, kind, .. } = self;
+        let format = if origin.limits_sha256.is_some() || *kind == BackupKind::LimitsChanged {
+            FORMAT_WITH_LIMITS
+        } else if origin.v2_index.is_some() || *kind == BackupKind::V2Changed {
+            FORMAT_WITH_V2
+        } else {
+            FORMAT
+        };
         let envelope = Envelope { format, backup: self, sha256: sha256(self.to_json()) };
         serde_json::to_vec(&envelope).expect("a manifest contains no map")
     }
@@ -128,10 +142,11 @@ impl Manifest {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let invalid = |error| format!("not a valid manifest: {error}");
         let any: Value = serde_json::from_slice(bytes).map_err(invalid)?;
-        let known = [FORMAT, FORMAT_WITH_V2].map(u64::from);
+        let known = [FORMAT, FORMAT_WITH_V2, FORMAT_WITH_LIMITS].map(u64::from);
         if let Some(format) = any["format"].as_u64().filter(|format| !known.contains(format)) {
             return Err(format!(
-                "it has format {format}, and this program reads format {FORMAT} or {FORMAT_WITH_V2}"
+                "it has format {format}, and this program reads format {FORMAT} to \
+                 {FORMAT_WITH_LIMITS}"
             ));
         }
         let envelope: Envelope<Self> = serde_json::from_slice(bytes).map_err(invalid)?;
@@ -155,6 +170,7 @@ impl fmt::Display for BackupKind {
             Self::Compacted => "full (the changes are compacted)",
             Self::NewHistory => "full (the cluster was restored or replaced)",
             Self::V2Changed => "full (data of the v2 API has changed)",
+            Self::LimitsChanged => "full (quotas or limits have changed)",
         })
     }
 }

@@ -128,6 +128,8 @@ fn next_kind(
         BackupKind::AuthChanged
     } else if source.origin.v2_index != previous.origin.v2_index {
         BackupKind::V2Changed
+    } else if source.origin.limits_sha256 != previous.origin.limits_sha256 {
+        BackupKind::LimitsChanged
     } else if age(chain.began) >= options.full_every {
         BackupKind::Due
     } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_BYTES_ALLOWED) {

@@ -81,8 +81,13 @@ impl Source {
             Err(error) if error.reason() == Reason::FutureRevision => None,
             Err(error) => return Err(error.into()),
         };
+        let limits_sha256 = match client.limits().await {
+            Ok(limits) => (!limits.is_empty()).then(|| sha256(limits.to_record())),
+            Err(client::Error::Refused { code: Code::Unimplemented, .. }) => None,
+            Err(error) => return Err(error.into()),
+        };
         let (cluster_id, raft_index) = (format!("{:x}", header.cluster_id), status.raft_index);
-        let origin = Origin { cluster_id, raft_index, auth, v2_index };
+        let origin = Origin { cluster_id, raft_index, auth, v2_index, limits_sha256 };
         Ok(Self { client, revision: header.revision, origin })
     }
 
