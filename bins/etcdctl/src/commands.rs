@@ -9,6 +9,7 @@ pub(crate) mod endpoint;
 pub(crate) mod inspect;
 pub(crate) mod kv;
 pub(crate) mod lease;
+pub(crate) mod limits;
 pub(crate) mod maintenance;
 pub(crate) mod member;
 pub(crate) mod migrate;
@@ -19,6 +20,8 @@ pub(crate) mod snapshot;
 pub(crate) mod txn;
 pub(crate) mod user;
 pub(crate) mod watch;
+
+mod report;
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

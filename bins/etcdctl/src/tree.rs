@@ -5,8 +5,8 @@ use cmdline::complete;
 use crate::call::Call;
 use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
-    auth, backup, check, concurrency, downgrade, endpoint, kv, lease, maintenance, member, migrate,
-    mirror, own, role, snapshot, txn, user, watch,
+    auth, backup, check, concurrency, downgrade, endpoint, kv, lease, limits, maintenance, member,
+    migrate, mirror, own, role, snapshot, txn, user, watch,
 };
 use crate::features;
 use crate::global::FLAGS;
@@ -23,12 +23,13 @@ pub(crate) static ROOT: Command = Command::group(
 )
 .shared(&FLAGS);
 
-static GROUPS: [(&str, &[Command]); 6] = [
+static GROUPS: [(&str, &[Command]); 7] = [
     ("Keys and leases:", &KEYS),
     ("Inspecting and copying keys:", &INSPECT),
     ("Cluster and members:", &CLUSTER),
     ("Locks and elections:", &CONCURRENCY),
     ("Users and roles:", &AUTH),
+    ("Limits for tenants:", &TENANTS),
     ("Other commands:", &OWN),
 ];
 
@@ -135,7 +136,8 @@ static INSPECT: [Command; 6] = [
         "du",
         "[prefix]",
         "Shows the keys and bytes below each prefix, sorted by size.\n\n\
-         The numbers of keys are exact. Sizes with ~ are estimated from a sample.",
+         The numbers of keys are exact. Sizes with ~ are estimated from a sample. The size of a\n\
+         prefix with a quota is always exact.",
         if_inspect(usage::du),
     )
     .flags(&usage::DU_FLAGS)
@@ -438,6 +440,22 @@ static USER: [Command; 7] = [
     )
     .flags(&user::PASSWD_FLAGS),
     Command::new("revoke-role", "<user> <role>", "Revokes a role from a user.", user::revoke_role),
+];
+
+static TENANTS: [Command; 2] = [
+    Command::group(
+        "limit",
+        "Limits the requests and the watchers of users.\n\n\
+         These commands need etcdd, and the role root if authentication is enabled.",
+        &[("Commands:", &limits::LIMIT_COMMANDS)],
+    ),
+    Command::group(
+        "quota",
+        "Limits the bytes and the keys below prefixes.\n\n\
+         A prefix at its quota refuses writes that make it grow, and still allows deletes. These\n\
+         commands need etcdd, and the role root if authentication is enabled.",
+        &[("Commands:", &limits::QUOTA_COMMANDS)],
+    ),
 ];
 
 static OWN: [Command; 6] = [

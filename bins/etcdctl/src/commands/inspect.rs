@@ -6,8 +6,6 @@ pub(crate) mod import;
 pub(crate) mod top;
 pub(crate) mod usage;
 
-mod report;
-
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;

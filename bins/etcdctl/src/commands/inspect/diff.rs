@@ -4,9 +4,9 @@ use client::Client;
 use go::format_size;
 use tools::inspect::{Cell, Change, Diff, DiffOptions, View, describe, escape};
 
-use super::report::Report;
 use super::{explained, number, prefix, read};
 use crate::call::Call;
+use crate::commands::report::Report;
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType, Parsed};
 use crate::global::{self, Settings};

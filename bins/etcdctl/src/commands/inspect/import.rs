@@ -9,9 +9,9 @@ use tools::inspect::{
 };
 
 use super::explained;
-use super::report::Report;
 use crate::call::{Call, cause};
 use crate::commands::path;
+use crate::commands::report::Report;
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType};
 

@@ -8,9 +8,9 @@ use go::{format_duration, format_size};
 use proto::inspectpb::{TopRequest, Traffic};
 use tools::inspect::{Cell, Measure, Monitor, Period, TopError, TopOptions, escape};
 
-use super::report::Report;
 use super::{DEPTH_MAX, SEPARATOR, explained, limit, number, separator};
 use crate::call::{Call, cause};
+use crate::commands::report::Report;
 use crate::commands::{endpoint, text};
 use crate::failure::{Failure, write_out};
 use crate::flags::{Flag, FlagType};

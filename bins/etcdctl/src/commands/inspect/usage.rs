@@ -3,9 +3,9 @@
 use go::format_size;
 use tools::inspect::{Accuracy, Cell, Content, Entry, Size, UsageOptions, escape, usage};
 
-use super::report::Report;
 use super::{DEPTH_MAX, SEPARATOR, limit, number, prefix, read, separator, view};
 use crate::call::Call;
+use crate::commands::report::Report;
 use crate::failure::Failure;
 use crate::flags::{Flag, FlagType};
 

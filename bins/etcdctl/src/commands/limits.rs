@@ -1,0 +1,195 @@
+//! The commands of `quota` and `limit`. etcd's `etcdctl` does not have them.
+
+use bytes::Bytes;
+use go::{format_size, parse_size, quote};
+use prost::Message;
+use proto::limits::{LimitChange, LimitList, NAME_BYTES_MAX, PrefixQuota, UserLimit};
+use tools::inspect::Cell;
+
+use super::report::Report;
+use crate::call::Call;
+use crate::failure::{Failure, write_out};
+use crate::flags::{Flag, FlagType};
+use crate::print::Format;
+
+type Command = crate::command::Command<Call>;
+
+pub(crate) static QUOTA_COMMANDS: [Command; 3] = [
+    Command::new("delete", "<prefix>", "Deletes a quota. The keys stay.", delete_quota),
+    Command::new("list", "", "Lists the quotas with their exact usage.", list_quotas),
+    Command::new(
+        "set",
+        "<prefix>",
+        "Sets the quota of all keys that begin with a prefix.\n\n\
+         It replaces an earlier quota of this prefix: without --bytes or --keys, that value has\n\
+         no limit. The bytes are those of the present keys and their values, without history.",
+        set_quota,
+    )
+    .flags(&QUOTA_FLAGS),
+];
+
+pub(crate) static LIMIT_COMMANDS: [Command; 3] = [
+    Command::new("delete", "<user>", "Deletes the limits of a user.", delete_limit),
+    Command::new("list", "", "Lists the limits of users.", list_limits),
+    Command::new(
+        "set",
+        "<user>",
+        "Sets the limits of a user.\n\n\
+         It replaces earlier limits of this user: without --requests-per-second or --watchers,\n\
+         that value has no limit. Each member counts the requests and watchers that it serves.",
+        set_limit,
+    )
+    .flags(&LIMIT_FLAGS),
+];
+
+static QUOTA_FLAGS: [Flag; 2] = [
+    Flag::new("bytes", FlagType::String, "most bytes of keys and values, such as 10MiB or 2GB"),
+    Flag::new("keys", FlagType::Int, "most keys"),
+];
+
+static LIMIT_FLAGS: [Flag; 2] = [
+    Flag::new("requests-per-second", FlagType::Int, "most requests in a second, on each member"),
+    Flag::new("watchers", FlagType::Int, "most watchers, on each member"),
+];
+
+fn set_quota(call: &Call) -> Result<(), Failure> {
+    let prefix = prefix(call, "set")?;
+    let (bytes, keys) = (size(call, "bytes")?, count(call, "keys", 0)?);
+    if bytes.or(keys).is_none() {
+        return Err(Failure::arguments("quota set needs --bytes or --keys"));
+    }
+    let mut list =
+        send(call, &LimitChange::SetQuota(PrefixQuota::new(prefix.clone(), bytes, keys)))?;
+    list.quotas.retain(|quota| quota.prefix == prefix);
+    show_quotas(call, list)
+}
+
+fn list_quotas(call: &Call) -> Result<(), Failure> {
+    call.exactly::<0>("quota list accepts no arguments")?;
+    show_quotas(call, call.answer(call.client()?.limits())?)
+}
+
+fn delete_quota(call: &Call) -> Result<(), Failure> {
+    let prefix = prefix(call, "delete")?;
+    send(call, &LimitChange::DeleteQuota(prefix.clone()))?;
+    show_deleted(call, "Quota", "prefix", &prefix)
+}
+
+fn set_limit(call: &Call) -> Result<(), Failure> {
+    let user = user(call, "set")?;
+    let (rate, watchers) = (count(call, "requests-per-second", 1)?, count(call, "watchers", 0)?);
+    if rate.or(watchers).is_none() {
+        return Err(Failure::arguments("limit set needs --requests-per-second or --watchers"));
+    }
+    let mut list = send(call, &LimitChange::SetUserLimit(UserLimit::new(user, rate, watchers)))?;
+    list.users.retain(|limit| limit.user == user);
+    show_limits(call, list)
+}
+
+fn list_limits(call: &Call) -> Result<(), Failure> {
+    call.exactly::<0>("limit list accepts no arguments")?;
+    show_limits(call, call.answer(call.client()?.limits())?)
+}
+
+fn delete_limit(call: &Call) -> Result<(), Failure> {
+    let user = user(call, "delete")?;
+    send(call, &LimitChange::DeleteUserLimit(user.to_owned()))?;
+    show_deleted(call, "Limits", "user", user.as_bytes())
+}
+
+fn send(call: &Call, change: &LimitChange) -> Result<LimitList, Failure> {
+    call.answer(call.client()?.change_limit(change))
+}
+
+fn prefix(call: &Call, command: &str) -> Result<Bytes, Failure> {
+    let [prefix] = call.exactly::<1>(&format!("quota {command} needs one argument <prefix>"))?;
+    if prefix.len() > NAME_BYTES_MAX {
+        let why = format!("the prefix has {} bytes; the most is {NAME_BYTES_MAX}", prefix.len());
+        return Err(Failure::arguments(why));
+    }
+    Ok(Bytes::copy_from_slice(prefix))
+}
+
+fn user<'a>(call: &'a Call, command: &str) -> Result<&'a str, Failure> {
+    let [name] = call.exactly::<1>(&format!("limit {command} needs one argument <user>"))?;
+    let name = str::from_utf8(name).ok().filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
+    name.ok_or_else(|| {
+        Failure::arguments(format!("the user's name must be 1 to {NAME_BYTES_MAX} bytes of UTF-8"))
+    })
+}
+
+/// The value of a flag with a size, if the flag is given.
+fn size(call: &Call, flag: &str) -> Result<Option<u64>, Failure> {
+    let text = call.flags.string(flag);
+    let invalid = || {
+        let text = quote(text.as_bytes());
+        Failure::arguments(format!("--{flag}: {text} is not a size such as 4096, 10MiB or 2GB"))
+    };
+    call.flags.given(flag).then(|| parse_size(text).ok_or_else(invalid)).transpose()
+}
+
+/// The value of a flag with a number, if the flag is given.
+fn count(call: &Call, flag: &str, least: u64) -> Result<Option<u64>, Failure> {
+    let value = u64::try_from(call.flags.int(flag)).ok().filter(|value| *value >= least);
+    let invalid =
+        || Failure::arguments(format!("--{flag} must be at least {least}; omit it for no limit"));
+    call.flags.given(flag).then(|| value.ok_or_else(invalid)).transpose()
+}
+
+fn show_quotas(call: &Call, mut list: LimitList) -> Result<(), Failure> {
+    if call.printer()?.format == Format::Protobuf {
+        list.users.clear();
+        return write_out(&list.encode_to_vec());
+    }
+    let mut report = Report::new(call, ["prefix", "bytes", "bytes_max", "keys", "keys_max"])?;
+    for PrefixQuota { prefix, bytes, bytes_max, keys, keys_max, .. } in list.quotas {
+        let line = format!(
+            "\"{}\": bytes {} of {}, keys {keys} of {}",
+            report.key(&prefix),
+            format_size(bytes),
+            or_unlimited(bytes_max.map(format_size)),
+            or_unlimited(keys_max)
+        );
+        let [bytes, bytes_max, keys, keys_max] =
+            [Some(bytes), bytes_max, Some(keys), keys_max].map(cell);
+        report.row(&line, [Cell::Bytes(&prefix), bytes, bytes_max, keys, keys_max])?;
+    }
+    report.finish()
+}
+
+fn show_limits(call: &Call, mut list: LimitList) -> Result<(), Failure> {
+    if call.printer()?.format == Format::Protobuf {
+        list.quotas.clear();
+        return write_out(&list.encode_to_vec());
+    }
+    let mut report = Report::new(call, ["user", "requests_per_second", "watchers_max"])?;
+    for UserLimit { user, requests_per_second, watchers_max, .. } in list.users {
+        let line = format!(
+            "{}: requests per second {}, watchers {}",
+            quote(user.as_bytes()),
+            or_unlimited(requests_per_second),
+            or_unlimited(watchers_max)
+        );
+        report.row(&line, [Cell::Text(&user), cell(requests_per_second), cell(watchers_max)])?;
+    }
+    report.finish()
+}
+
+fn show_deleted(call: &Call, what: &str, column: &'static str, name: &[u8]) -> Result<(), Failure> {
+    // The encoding of an empty list has no bytes.
+    if call.printer()?.format == Format::Protobuf {
+        return Ok(());
+    }
+    let mut report = Report::new(call, [column, "deleted"])?;
+    let line = format!("{what} of {column} {} deleted", quote(name));
+    report.row(&line, [Cell::Bytes(name), Cell::Bool(true)])?;
+    report.finish()
+}
+
+fn cell<'a>(number: Option<u64>) -> Cell<'a> {
+    number.map_or(Cell::Absent, Cell::Number)
+}
+
+fn or_unlimited(limit: Option<impl ToString>) -> String {
+    limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string())
+}
