@@ -7,21 +7,24 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::limits::{LimitAction, LimitChange, LimitList};
 use proto::mvccpb::KeyValue;
 use proto::{Reason, etcdserverpb as pb, inspectpb, v3electionpb as elect, v3lockpb};
 use services::{
-    Caller, Election, Inspect, Kv, Lease, Lock, Messages, Services, Status, Watch, async_trait,
-    status,
+    Caller, Election, Inspect, Kv, Lease, Lock, Maintenance, Messages, Services, Status, Watch,
+    async_trait, status,
 };
 
 use crate::keys::{KeyRange, LOWEST};
 
 /// Adds `prefix` to each key of a request, and removes it from each key of an answer. This covers
-/// ranges, transactions, watches, the keys of leases, locks, elections and `Inspect`.
+/// ranges, transactions, watches, the keys of leases, locks, elections, `Inspect`, and the prefixes
+/// of quotas.
 ///
-/// As in etcd, all namespaces share the rest: revisions and compaction, leases, users and roles,
-/// members, and maintenance. So a client that revokes a lease deletes its keys in all namespaces,
-/// permissions name keys with their prefix, and a snapshot contains all keys.
+/// As in etcd, all namespaces share the rest: revisions and compaction, leases, users with their
+/// roles and limits, members, and maintenance. So a client that revokes a lease deletes its keys in
+/// all namespaces, permissions and errors name keys with their prefix, and a snapshot contains all
+/// keys.
 #[must_use]
 pub fn namespace(mut services: Services, prefix: Bytes) -> Services {
     if !prefix.is_empty() {
@@ -32,6 +35,7 @@ pub fn namespace(mut services: Services, prefix: Bytes) -> Services {
         services.lease = layer.clone();
         services.lock = layer.clone();
         services.election = layer.clone();
+        services.maintenance = layer.clone();
         services.inspect = layer;
     }
     services
@@ -352,6 +356,94 @@ impl Election for Namespace {
     ) -> Result<elect::ResignResponse, Status> {
         self.prefix.add_to_leader(request.leader.as_mut())?;
         self.upstream.election.resign(caller, request).await
+    }
+}
+
+#[async_trait]
+impl Maintenance for Namespace {
+    async fn alarm(
+        &self,
+        caller: &Caller,
+        request: pb::AlarmRequest,
+    ) -> Result<pb::AlarmResponse, Status> {
+        self.upstream.maintenance.alarm(caller, request).await
+    }
+
+    async fn status(
+        &self,
+        caller: &Caller,
+        request: pb::StatusRequest,
+    ) -> Result<pb::StatusResponse, Status> {
+        self.upstream.maintenance.status(caller, request).await
+    }
+
+    async fn defragment(
+        &self,
+        caller: &Caller,
+        request: pb::DefragmentRequest,
+    ) -> Result<pb::DefragmentResponse, Status> {
+        self.upstream.maintenance.defragment(caller, request).await
+    }
+
+    async fn hash(
+        &self,
+        caller: &Caller,
+        request: pb::HashRequest,
+    ) -> Result<pb::HashResponse, Status> {
+        self.upstream.maintenance.hash(caller, request).await
+    }
+
+    async fn hash_kv(
+        &self,
+        caller: &Caller,
+        request: pb::HashKvRequest,
+    ) -> Result<pb::HashKvResponse, Status> {
+        self.upstream.maintenance.hash_kv(caller, request).await
+    }
+
+    async fn snapshot(
+        &self,
+        caller: &Caller,
+        request: pb::SnapshotRequest,
+    ) -> Result<Messages<pb::SnapshotResponse>, Status> {
+        self.upstream.maintenance.snapshot(caller, request).await
+    }
+
+    async fn move_leader(
+        &self,
+        caller: &Caller,
+        request: pb::MoveLeaderRequest,
+    ) -> Result<pb::MoveLeaderResponse, Status> {
+        self.upstream.maintenance.move_leader(caller, request).await
+    }
+
+    /// Lists and changes only the quotas within the namespace. The empty prefix stands for all of
+    /// it.
+    async fn downgrade(
+        &self,
+        caller: &Caller,
+        mut request: pb::DowngradeRequest,
+    ) -> Result<pb::DowngradeResponse, Status> {
+        let action = LimitAction::of(request.action);
+        if action == Some(LimitAction::Change) {
+            let mut change = LimitChange::from_argument(&request.version)
+                .ok_or_else(|| Status::invalid_argument("the change of a limit is malformed"))?;
+            match &mut change {
+                LimitChange::SetQuota(quota) => self.prefix.add(&mut quota.prefix),
+                LimitChange::DeleteQuota(prefix) => self.prefix.add(prefix),
+                _ => {}
+            }
+            request = change.request();
+        }
+        let mut response = self.upstream.maintenance.downgrade(caller, request).await?;
+        if action.is_some() {
+            let mut list = LimitList::from_answer(&response.version)
+                .ok_or_else(|| Status::internal("the cluster's list of limits is malformed"))?;
+            list.quotas.retain(|quota| self.prefix.removed(&quota.prefix).is_some());
+            list.quotas.iter_mut().try_for_each(|quota| self.prefix.remove(&mut quota.prefix))?;
+            response.version = list.to_answer();
+        }
+        Ok(response)
     }
 }
 

@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use harness::{MemberSetup, soon};
 use layers::{Counters, cache, cache_counted, merge_keep_alives, merge_watches, namespace};
 use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::limits::{LimitChange, LimitList, PrefixQuota};
 use proto::{Reason, authpb, etcdserverpb as pb, inspectpb, v3electionpb as elect, v3lockpb};
 use server::{Config, Member};
 use services::{Caller, Services, Status, suite};
@@ -112,6 +113,33 @@ async fn locks_and_elections_are_inside_the_namespace() {
         inside.lock.unlock(caller, v3lockpb::UnlockRequest { key }).await.unwrap();
         inside.election.resign(caller, elect::ResignRequest { leader }).await.unwrap();
         assert!(keys(&member).await.is_empty());
+    })
+    .await;
+}
+
+/// Sends a request about limits. Returns the prefixes of the quotas in its answer.
+async fn quotas(services: &Services, request: pb::DowngradeRequest) -> Vec<Bytes> {
+    let answer = services.maintenance.downgrade(&Caller::default(), request).await;
+    let list = LimitList::from_answer(&answer.expect("the request is valid").version);
+    list.expect("the answer is a list").quotas.into_iter().map(|quota| quota.prefix).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quotas_are_inside_the_namespace() {
+    with_member(async |member: Services| {
+        let inside = namespace(member.clone(), "a/".into());
+        let set = |prefix: &'static str| {
+            LimitChange::SetQuota(PrefixQuota::new(prefix, None, Some(5))).request()
+        };
+        // A new cluster refuses quotas until it has raised its level.
+        while member.maintenance.downgrade(&Caller::default(), set("b/")).await.is_err() {
+            put(&member, b"k", 0).await;
+        }
+        assert_eq!(quotas(&inside, set("x/")).await, ["x/"]);
+        assert_eq!(quotas(&inside, set("")).await, ["", "x/"]);
+        let delete = LimitChange::DeleteQuota("x/".into()).request();
+        assert_eq!(quotas(&inside, delete).await, [""]);
+        assert_eq!(quotas(&member, LimitList::request()).await, ["a/", "b/"]);
     })
     .await;
 }
