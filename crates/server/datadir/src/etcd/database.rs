@@ -3,13 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
+use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backend::{Backend, Fault};
 use bolt::{Reader, Writer};
 use bytes::Bytes;
-use state::database::{self, Bucket, Item, KEY, META, OpenState, STORAGE_VERSION, V2};
+use state::database::{self, Bucket, Item, KEY, LIMITS, META, OpenState, STORAGE_VERSION, V2};
 use state::{CommonVersion, Level, Published, Version};
 
 use super::parallel::ParallelReplace;
@@ -36,7 +37,8 @@ type Visit<'a> = &'a mut dyn FnMut(Item<'_>) -> io::Result<()>;
 pub(crate) struct Database {
     path: PathBuf,
     pub(crate) reader: Reader,
-    /// The records that are read instead of the bucket of the v2 store.
+    /// The records that are read instead of the bucket of the v2 store. If they are present, the
+    /// file is one of etcd, and the bucket of the limits is ignored.
     v2: Option<Vec<(Bytes, Bytes)>>,
 }
 
@@ -69,9 +71,9 @@ impl Database {
         Ok(Self { path: path.to_owned(), reader, v2: None })
     }
 
-    /// The database of a member of etcd. If that was restored from a snapshot of etcdd, it has a
-    /// bucket with the v2 store, which etcd has never served.
-    pub(super) fn without_v2(self) -> Self {
+    /// The database of a member of etcd. If that was restored from a snapshot of etcdd, it may have
+    /// buckets with the v2 store and with limits, which etcd has never used.
+    pub(super) fn without_own_buckets(self) -> Self {
         Self { v2: Some(Vec::new()), ..self }
     }
 
@@ -102,6 +104,9 @@ impl Database {
         let bucket = move |name: &str| -> Result<Bucket<'a>, Fault> {
             if let Some(records) = self.v2.as_ref().filter(|_| name == V2) {
                 return Ok(Box::new(records.iter().cloned().map(Ok::<_, Fault>)));
+            }
+            if self.v2.is_some() && name == LIMITS {
+                return Ok(Box::new(iter::empty()));
             }
             let records = self.reader.records(name.as_bytes()).map_err(fault)?;
             let records = records.map(move |record| record.map_err(fault));
@@ -180,7 +185,10 @@ impl Database {
         let versions = self.step((Step::Move, None), tell, |file| {
             // With a member's options, the files have their usual size and need fewer syncs.
             // Replacing the content uses neither the cache nor memtables.
-            fill(file, &*open(&scratch)?, &ParallelReplace(chosen.engine.open(&engine)?))
+            let into = ParallelReplace(chosen.engine.open(&engine)?);
+            fill(file, &*open(&scratch)?, &into)?;
+            // Limits are written after the keys, in an ordinary batch.
+            into.sync()
         })?;
         remove(&scratch)?;
         // The engine is opened again, because only this shows what is on the disk.

@@ -243,7 +243,7 @@ fn open_log(source: &Source, copy: PathBuf, tell: Tell<'_>) -> Result<Opened, Er
 /// Opens the database that belongs to the log. Also returns the last index whose effect it has.
 fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Database, Index), Error> {
     let open = |path: &Path| -> Result<_, Error> {
-        let database = Database::open(path)?.without_v2();
+        let database = Database::open(path)?.without_own_buckets();
         let parse = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
         let index = database.file().value(META, CONSISTENT_INDEX, parse)?;
         Ok((database, Index(index.unwrap_or(0))))

@@ -10,7 +10,7 @@ use backend::Backend;
 use prost::Message;
 use proto::raftpb::{ConfChange, ConfChangeType};
 use raftlog::Opened;
-use state::{Machine, Published};
+use state::{Level, Machine, Published};
 use units::{Entry, EntryKind, Index, Time};
 
 use super::handover::Handover;
@@ -147,6 +147,7 @@ impl<'a> Departure<'a> {
         }
         if published.open_version().is_none() {
             check_no_v2(&opened, &published, &stopped.root)?;
+            check_no_limits(&opened, &published, &stopped.root)?;
         }
         let departure = Self { stopped, source, opened, published, _backend: backend };
         if departure.published.open_version().is_some() {
@@ -266,6 +267,26 @@ fn check_no_v2(opened: &Opened, published: &Published, root: &Path) -> Result<()
         "{} cannot be converted: it has keys, directories, users or roles of the v2 API; delete \
          them, or move without them by etcdutl snapshot save --data-dir and etcd's own etcdutl \
          snapshot restore",
+        root.display()
+    )))
+}
+
+/// Fails if the state has quotas or limits of users, or if an entry after it changes them. etcd
+/// would drop them silently.
+fn check_no_limits(opened: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
+    let mut has_limits = !published.limits().is_empty();
+    log::each_entry(opened, published.applied.index, &mut |entry| {
+        has_limits |= entry.kind == EntryKind::Normal
+            && state::decode(entry.data).is_ok_and(|it| state::needed_by(&it) == Level::LIMITS);
+        Ok(())
+    })?;
+    if !has_limits {
+        return Ok(());
+    }
+    Err(Error::DataDir(format!(
+        "{} cannot be converted: it has quotas or limits of users, which etcd does not know; \
+         remove them with etcdctl quota delete and etcdctl limit delete, or move without them by \
+         etcdutl snapshot save --data-dir and etcd's own etcdutl snapshot restore",
         root.display()
     )))
 }

@@ -140,17 +140,17 @@ impl Restore {
     ) -> Result<(), Error> {
         // As in etcd, the log continues as if one entry had added each member.
         let applied = Position { term: Term(1), index: Index(members.current.len() as u64) };
-        // With a v2 store, the last of these entries raises the level instead.
-        let has_v2 = v2store::Store::open(&*backend.view())?.summary().is_used;
-        let index = Index(applied.index.0 - u64::from(has_v2));
+        // With a v2 store or limits, the last of these entries raises the level instead.
+        let level = Some(database::needed_level(&*backend.view())?).filter(|it| *it > Level::FIRST);
+        let index = Index(applied.index.0 - u64::from(level.is_some()));
         database::set_members(&*backend, members, Position { index, ..applied })?;
         if self.bump > 0 && database::bump(&*backend, self.bump)?.is_none() {
             let text = format!("--bump-revision={}: the revision would be too large", self.bump);
             return Err(Error::DataDir(text));
         }
         let mut machine = machine::open(&backend, 0)?;
-        if has_v2 {
-            raise_to_v2(&mut machine, applied)?;
+        if let Some(level) = level {
+            raise(&mut machine, level, applied)?;
         }
         machine::compact(&mut machine)?;
         backend.sync()?;
@@ -203,9 +203,13 @@ impl Restore {
     }
 }
 
-/// Applies an entry that raises the level, so that programs without the v2 API refuse the member.
-fn raise_to_v2(machine: &mut Machine, Position { term, index }: Position) -> Result<(), Error> {
-    let data = state::encode(&CommonVersion { version: NEWEST, level: Level::V2 }.command());
+/// Applies an entry that raises the level, so that programs that lack it refuse the member.
+fn raise(
+    machine: &mut Machine,
+    level: Level,
+    Position { term, index }: Position,
+) -> Result<(), Error> {
+    let data = state::encode(&CommonVersion { version: NEWEST, level }.command());
     machine.apply(Time::default(), &[Entry { kind: EntryKind::Normal, term, index, data }])?;
     Ok(())
 }
