@@ -1,19 +1,16 @@
 //! The queues between a member's threads and its clients: work goes in, and answers come out.
 
-use std::collections::HashMap;
+pub(crate) mod streams;
 
 use hosting::{BlockingQueue, Clock, Waiters};
 use machine_etcd::{Answer, EtcdMachine, Request};
 use node::Event;
-use parking_lot::Mutex;
 use pipeline::{Applier, LogWriter, OrderWork, Orderer, StateWork};
 use state::Outcome;
-use tokio::sync::mpsc;
 use upkeep::{Upkeep, question};
-use watch::{LazyResponse, StreamId};
 
+use self::streams::Streams;
 use crate::error::{Error, StopReason};
-use crate::monitoring::Metrics;
 
 /// The answer to a proposal or a read: the outcome of a command, or `None` when the published state
 /// can be read.
@@ -86,45 +83,6 @@ impl Queues {
         self.waiters.close(|| Err(Error::Stopped));
         self.inquiries.close(|| Err(Error::Stopped));
         self.statuses.close(|| Err(Error::Stopped));
-        self.streams.0.lock().clear();
+        self.streams.clear();
     }
-}
-
-/// The channel for the responses of each stream. The channels are unbounded, because the hub limits
-/// the responses in flight of each stream.
-#[derive(Default)]
-pub(crate) struct Streams(Mutex<HashMap<StreamId, mpsc::UnboundedSender<LazyResponse>>>);
-
-impl Streams {
-    /// Adds a stream, and returns the receiver of its responses.
-    pub(crate) fn open(&self, stream: StreamId) -> mpsc::UnboundedReceiver<LazyResponse> {
-        let (sender, responses) = mpsc::unbounded_channel();
-        self.0.lock().insert(stream, sender);
-        responses
-    }
-
-    pub(crate) fn remove(&self, stream: StreamId) {
-        self.0.lock().remove(&stream);
-    }
-
-    /// Sends a response to a stream, unless its client has closed it.
-    pub(crate) fn deliver(&self, stream: StreamId, response: LazyResponse, metrics: &Metrics) {
-        if let Some(responses) = self.0.lock().get(&stream) {
-            // They are counted first, because the client may take the response at once.
-            let events = signed(response.events());
-            metrics.events_pending.add(events);
-            if responses.send(response).is_err() {
-                metrics.events_pending.add(-events);
-            }
-        }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
-    }
-}
-
-/// The number of events, for a gauge.
-pub(crate) fn signed(events: usize) -> i64 {
-    i64::try_from(events).unwrap_or(i64::MAX)
 }

@@ -391,6 +391,7 @@ impl Effects {
         let (reads, queues) = (Arc::clone(&self.reads), Arc::clone(&self.queues));
         self.runtime.spawn(async move {
             let token = request.token;
+            let _grant = queues.streams.charge(request.bytes_max + request.revision_bytes_max);
             let read = reads.read_changes(move |published| request.read(&published.snapshot));
             if let Ok(outcome) = read.await {
                 queues.post_request(Request::Watch(watch::Event::ReadDone { token, outcome }));
