@@ -9,6 +9,7 @@ use backend::{Backend, Fault};
 use lease::Lessor;
 use mvcc::{Changes, Group, Store};
 use proto::etcdserverpb::{AlarmType, CompactionResponse};
+use proto::limits::LimitChange;
 use proto::membershippb::Attributes;
 use units::{ConfState, Position, Revision, Time};
 
@@ -18,10 +19,11 @@ use crate::answer::Answering;
 use crate::attached::Attached;
 use crate::doubt::Doubt;
 use crate::downgrade;
-use crate::envelope::Envelope;
+use crate::envelope::{Envelope, limit_change};
 use crate::keys::{check_put, revision};
 use crate::level::Version;
 use crate::level::{CommonVersion, Level, known_from, raised_by};
+use crate::limits::{ChangeError, KeyChange, Limits};
 use crate::machine::{Config, Halt};
 use crate::management::{AuthCommandReport, TokenChange, is_about_users, reads_users};
 use crate::members::{Members, apply_attributes};
@@ -49,6 +51,7 @@ pub(crate) struct Work<'a> {
     pub(crate) conf_state: Arc<ConfState>,
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) auth: Arc<Auth>,
+    pub(crate) limits: Arc<Limits>,
     pub(crate) writers: &'a mut Writers,
     /// See [`Applied`](crate::Applied::tokens).
     pub(crate) tokens: Vec<TokenChange>,
@@ -96,7 +99,12 @@ impl Work<'_> {
         } else {
             self.chain(command)?
         };
-        self.tally.count(CommandKind::of(command), result.is_ok(), before, self.group.operations());
+        self.tally.count(
+            CommandKind::of(command),
+            has_succeeded(&result),
+            before,
+            self.group.operations(),
+        );
         match self.answering {
             Answering::Collected(bytes) => self.answered_bytes += bytes,
             Answering::TooLarge => return Ok(result.map(|_| Outcome::Done)),
@@ -114,6 +122,9 @@ impl Work<'_> {
         if let Err(refusal) = gate(&self.alarms, command) {
             return Ok(Err(refusal));
         }
+        if let Some(change) = limit_change(command) {
+            return self.change_limits(command, change);
+        }
         if self.auth.is_enabled()
             && let Err(refusal) =
                 permit::command(&self.auth, self.level, command, self.group.tables(), self.writers)?
@@ -129,7 +140,7 @@ impl Work<'_> {
         let result = self.run(command)?;
         // This also ends a refused command. It has changed nothing, so it makes no revision.
         self.events.extend(self.group.end());
-        if result.is_ok() && !fits {
+        if !fits && has_succeeded(&result) {
             self.exceeded = true;
             return Ok(Err(Refusal::NoSpace));
         }
@@ -138,13 +149,19 @@ impl Work<'_> {
 
     pub(crate) fn run(&mut self, command: &Command) -> Result<Result<Outcome, Refusal>, Fault> {
         if let Some(request) = &command.put {
-            return match check_put(&self.group.reader(), self.lessor, request)? {
-                Ok(()) => Ok(Ok(Outcome::Put(self.put(request)?))),
-                Err(refusal) => Ok(Err(refusal)),
-            };
+            if let Err(refusal) = check_put(&self.group.reader(), self.lessor, request)? {
+                return Ok(Err(refusal));
+            }
+            if self.limits.covers(&request.key)
+                && let Some(quota) =
+                    self.limits.exceeded_by(&self.group.reader(), &[KeyChange::Put(request)])?
+            {
+                return Ok(Ok(Outcome::over_quota(&quota)));
+            }
+            return Ok(Ok(Outcome::Put(self.put(request)?)));
         }
         if let Some(request) = &command.txn {
-            return Ok(self.txn(request)?.map(Outcome::Txn));
+            return self.txn(request);
         }
         if let Some(request) = &command.delete_range {
             let response = self.delete_range(request, &|| command.clone())?;
@@ -207,6 +224,26 @@ impl Work<'_> {
         Err(Refusal::Unsupported)
     }
 
+    /// Applies [`change_limits`](crate::change_limits).
+    fn change_limits(
+        &mut self,
+        command: &Command,
+        change: &[u8],
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
+        // The cluster may have been opened for etcd since the command was proposed.
+        let change = LimitChange::from_bytes(change).filter(|_| self.level >= Level::LIMITS);
+        let Some(change) = change else { return Ok(Err(Refusal::Unsupported)) };
+        let user = command.header.as_ref().map_or("", |header| &header.username);
+        if let Err(refusal) = self.auth.check_root(user) {
+            return Ok(Err(refusal.into()));
+        }
+        Ok(match Arc::make_mut(&mut self.limits).change(change, &mut self.group)? {
+            Ok(()) => Ok(Outcome::Done),
+            Err(ChangeError::Missing) => Err(Refusal::KeyNotFound),
+            Err(ChangeError::OutOfBounds) => Err(Refusal::KeyLength),
+        })
+    }
+
     fn compact(&mut self, to: Revision) -> Result<CompactionResponse, Refusal> {
         let Store { compacted: before, finished, .. } = *self.group.store();
         self.group.compact(to)?;
@@ -216,10 +253,14 @@ impl Work<'_> {
     }
 
     /// Sets the cluster's version. Raises the level, but never lowers it. A raised level closes
-    /// the cluster.
+    /// the cluster, unless an entry has opened it.
     fn set_cluster_version(&mut self, text: &str) -> Result<Outcome, Refusal> {
         let CommonVersion { version, level } =
             CommonVersion::read(text).ok_or(Refusal::Unsupported)?;
+        // A cluster can be opened at `Level::MIGRATION` while its leader proposes a higher level.
+        if level > Level::MIGRATION && self.open_version.is_some() && self.floor.is_some() {
+            return Err(Refusal::Unsupported);
+        }
         // A member that replays old versions must not report them: a leader that runs etcd 3.5
         // would lower the cluster's version.
         let open_version = self.open_version.filter(|_| level <= self.level);
@@ -243,6 +284,11 @@ impl Work<'_> {
         (self.cluster_version, self.level) = (Some(common.version), common.level);
         self.open_version = open_version;
     }
+}
+
+/// Whether a command was refused neither as usual nor by the quota of a prefix.
+fn has_succeeded(result: &Result<Outcome, Refusal>) -> bool {
+    result.as_ref().is_ok_and(|outcome| outcome.exceeded_quota().is_none())
 }
 
 /// Checks whether an alarm forbids the command.

@@ -10,6 +10,7 @@
 //! If the store of the v2 API is used, it is in a further bucket, which etcd ignores. The storage
 //! version is then followed by a level: `3.6.0+6`. etcd ignores that, too. Versions of this program
 //! that would drop the bucket cannot parse it, and refuse the file.
+//! The same holds for the bucket of the limits for tenants, with the version `3.6.0+8`.
 //!
 //! Members of an open cluster exchange files that keep their versions: see `database/open.rs`.
 
@@ -20,14 +21,16 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-use backend::{Direction, Fault, Projection, Step, Table};
+use backend::{Direction, Fault, Projection, Step, Table, View};
 use mvcc::RevisionKey;
+use proto::limits::RECORD_KEY;
 use serde_json::json;
 use units::{NodeId, Revision};
 
-pub use self::load::{Bucket, Compactions, File, bump, load, set_members};
+pub use self::load::{Bucket, Compactions, File, bump, load, load_limits, set_members};
 pub use self::open::{OpenState, dump_open, stream_open};
 use crate::level::{CommonVersion, Level, Version};
+use crate::limits::Limits;
 use crate::published::Published;
 use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES, is_first_auth_revision};
 pub use mvcc::Stored;
@@ -36,6 +39,8 @@ pub use mvcc::Stored;
 pub const CLUSTER: &str = "cluster";
 /// The bucket of all versions of all keys.
 pub const KEY: &str = "key";
+/// The bucket of the quotas of prefixes and the limits of users.
+pub const LIMITS: &str = proto::limits::BUCKET;
 /// The bucket of the applied index, the compactions and the storage version.
 pub const META: &str = "meta";
 /// The bucket of the v2 store. The keys of its table can be too long for a bucket, so the records
@@ -66,6 +71,8 @@ enum Origin {
     Versions,
     /// The table of the v2 store. A dump has no such bucket if the table is empty.
     V2,
+    /// The limits for tenants. A dump has no such bucket if there are none.
+    Limits,
     /// A few records that describe the cluster and the file.
     Computed(fn(&Published) -> Pairs),
 }
@@ -73,12 +80,13 @@ enum Origin {
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// All buckets, sorted by name.
-const BUCKETS: [(&str, Origin); 11] = [
+const BUCKETS: [(&str, Origin); 12] = [
     ("alarm", Origin::Table(ALARMS)),
     (AUTH_BUCKET, Origin::Table(AUTH)),
     ("authRoles", Origin::Table(AUTH_ROLES)),
     ("authUsers", Origin::Table(AUTH_USERS)),
     (CLUSTER, Origin::Computed(|_| Vec::new())),
+    (LIMITS, Origin::Limits),
     (V2, Origin::V2),
     (KEY, Origin::Versions),
     ("lease", Origin::Table(LEASES)),
@@ -106,7 +114,12 @@ pub fn dump<E>(
     visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
 ) -> Result<Result<(), E>, Fault> {
     for (name, origin) in BUCKETS {
-        if matches!(origin, Origin::V2) && !published.v2.is_used {
+        let is_unused = match origin {
+            Origin::Limits => published.limits.is_empty(),
+            Origin::V2 => !published.v2.is_used,
+            Origin::Table(_) | Origin::Versions | Origin::Computed(_) => false,
+        };
+        if is_unused {
             continue;
         }
         let mut result = visit(Item::Bucket(name));
@@ -120,8 +133,8 @@ pub fn dump<E>(
     Ok(Ok(()))
 }
 
-/// Compares the keys, leases, users, roles, alarms and the v2 store of a state with those of a
-/// file, record by record. Returns the number of records.
+/// Compares the keys, leases, users, roles, alarms, limits and the v2 store of a state with those
+/// of a file, record by record. Returns the number of records.
 ///
 /// # Errors
 ///
@@ -137,7 +150,7 @@ pub fn compare(published: &Published, file: &File<'_>) -> Result<u64, Fault> {
             Origin::Table(table) => is_first_auth_revision(table, key, value),
             // The keyspace does not store the empty record of `--bump-revision`.
             Origin::Versions => value.is_empty(),
-            Origin::V2 | Origin::Computed(_) => false,
+            Origin::Limits | Origin::V2 | Origin::Computed(_) => false,
         };
         let mut theirs = (file.bucket)(name)?
             .filter(|record| !matches!(record, Ok((key, value)) if is_optional(key, value)));
@@ -156,6 +169,26 @@ pub fn compare(published: &Published, file: &File<'_>) -> Result<u64, Fault> {
         }
     }
     Ok(count)
+}
+
+/// The level to which a cluster must be raised after its state was [loaded](load()), so that older
+/// versions of this program refuse its members; [the first](Level::FIRST) if it needs none.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn needed_level(view: &dyn View) -> Result<Level, Fault> {
+    Ok(level_of(&Limits::open(view)?, v2store::Store::open(view)?.summary()))
+}
+
+fn level_of(limits: &Limits, v2: v2store::Summary) -> Level {
+    if !limits.is_empty() {
+        Level::LIMITS
+    } else if v2.is_used {
+        Level::V2
+    } else {
+        Level::FIRST
+    }
 }
 
 type Visitor<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), E>;
@@ -181,6 +214,8 @@ impl Origin {
                     step(&number.to_be_bytes(), &[&length.to_be_bytes()[..], key, value].concat())
                 })?;
             }
+            Self::Limits if published.limits.is_empty() => {}
+            Self::Limits => _ = step(RECORD_KEY, &published.limits.list().to_record()),
             Self::Versions => published.snapshot.each_stored(&mut step)?,
             Self::Computed(compute) => {
                 let mut pairs = compute(published);
@@ -213,7 +248,7 @@ fn meta(published: &Published) -> Pairs {
         "learners": numbers(&published.conf_state.learners),
         "auto_leave": false,
     });
-    let level = if published.v2.is_used { Level::V2 } else { Level::FIRST };
+    let level = level_of(&published.limits, published.v2);
     let version = CommonVersion { version: Version { major: 3, minor: 6, patch: 0 }, level };
     let mut pairs = alloc::vec![
         (CONF_STATE.to_vec(), format!("{conf_state}").into_bytes()),

@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 };
 
 use crate::Command;
-use crate::envelope::Envelope;
+use crate::envelope::{Envelope, limit_change};
 use crate::open::{ClusterTransition, transition};
 
 /// Longer keys are cut, because requests wait while a line is logged. A byte of a key takes up to
@@ -38,6 +38,8 @@ pub fn command(command: &Command) -> String {
         format!("delete_range:{{{}}}", delete_range(request))
     } else if let Some(envelope) = Envelope::of(command) {
         format!("v2:{{size:{}}}", envelope.bytes())
+    } else if let Some(change) = limit_change(command) {
+        format!("change_limits:{{size:{}}}", change.len())
     } else if let Some(request) = &command.range {
         format!("range:{{{}}}", range(request))
     } else if let Some(request) = &command.lease_grant {

@@ -1,4 +1,4 @@
-//! How a [`Command`] carries a request of the v2 API.
+//! How a [`Command`] carries a request of the v2 API, or a change of the limits for tenants.
 //!
 //! `Command` is released and gets no field. The request is therefore in a range with an empty key,
 //! which no client can send, and which changes nothing in a program that does not know it.
@@ -8,12 +8,18 @@
 //!   limit          the bytes that it stores, for the quota; 0 if it removes
 //!   serializable   whether it comes from the log of etcd
 //! ```
+//!
+//! A change of limits is the key of a range with a sort target that no client can send.
 
 use prost::Message;
 use proto::etcdserverpb::RangeRequest;
+use proto::limits::LimitChange;
 use v2store::Request;
 
 use crate::Command;
+
+/// The sort target of a range that carries a change of limits.
+const LIMITS_TARGET: i32 = b'L' as i32;
 
 /// A request of the v2 API that is not decoded yet.
 #[derive(Clone, Copy)]
@@ -59,4 +65,22 @@ pub fn command(request: &Request) -> Command {
 #[must_use]
 pub fn request(command: &Command) -> Option<Request> {
     Envelope::of(command)?.open()
+}
+
+/// The command that changes the [`Limits`](crate::Limits). It needs the role `root`.
+///
+/// It is refused with [`KeyNotFound`](crate::Refusal::KeyNotFound) if the limit to delete does not
+/// exist, and with [`KeyLength`](crate::Refusal::KeyLength) if the change is not valid or there
+/// would be too many limits.
+#[must_use]
+pub fn change_limits(change: &LimitChange) -> Command {
+    let key = change.to_bytes().into();
+    let range = RangeRequest { key, sort_target: LIMITS_TARGET, ..RangeRequest::default() };
+    Command { range: Some(range), ..Command::default() }
+}
+
+/// The encoded change of limits in a command, if it has one.
+pub(crate) fn limit_change(command: &Command) -> Option<&[u8]> {
+    let range = command.range.as_ref()?;
+    (range.sort_target == LIMITS_TARGET).then_some(&range.key[..])
 }

@@ -1,5 +1,6 @@
 //! Writing keys, and updating the keys that are attached to leases.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use backend::{Fault, View};
@@ -12,6 +13,7 @@ use units::{LeaseId, Revision, planted};
 
 use crate::Command;
 use crate::command::Work;
+use crate::limits::Used;
 use crate::outcome::{Refusal, header};
 use crate::range::wire;
 use crate::tables::{LEASE_KEYS, lease_exists, lease_key_key};
@@ -78,6 +80,10 @@ impl Work<'_> {
             let kept = reader.get(&request.key, reader.newest())?;
             value = kept.as_ref().map(Record::value).unwrap_or_default();
         }
+        if self.limits.covers(&request.key) {
+            let before = Used::stored(&reader, &request.key)?;
+            self.count_change(&request.key, before, Used::of(&request.key, &value));
+        }
         let former = self.group.put(&request.key, &value, lease)?;
         let before = former.as_ref().map_or(LeaseId::NONE, |former| former.lease);
         attach(self.group.tables_mut(), &request.key, before, lease);
@@ -108,6 +114,11 @@ impl Work<'_> {
             deleted += gone.len() as u64;
             for former in &gone {
                 attach(self.group.tables_mut(), &former.key, former.lease, LeaseId::NONE);
+                if self.limits.covers(&former.key) {
+                    let before =
+                        Used::of(&former.key, &self.group.reader().record(former)?.value());
+                    self.count_change(&former.key, before, Used::default());
+                }
                 if request.prev_kv {
                     prev_kvs.extend(self.answering.previous(&self.group.reader(), former)?);
                 }
@@ -115,6 +126,13 @@ impl Work<'_> {
         }
         let header = header(revision(&self.group));
         Ok(DeleteRangeResponse { header, deleted: wire(deleted), prev_kvs })
+    }
+
+    /// Counts the change of a key for the quotas of its prefixes.
+    fn count_change(&mut self, key: &[u8], before: Used, after: Used) {
+        if before != after {
+            Arc::make_mut(&mut self.limits).count(key, before, after, self.group.tables_mut());
+        }
     }
 }
 

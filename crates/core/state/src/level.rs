@@ -17,6 +17,7 @@
 //!       empty key, and for keys that name a missing lease (`imported.rs`)
 //!   6   the v2 API
 //!   7   the commands that close a cluster for etcd, and open it again
+//!   8   quotas of prefixes, and limits of users (`limits.rs`)
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -35,7 +36,7 @@ use proto::etcdserverpb::{PutRequest, TxnRequest};
 use units::planted;
 
 use crate::Command;
-use crate::envelope::Envelope;
+use crate::envelope::{Envelope, limit_change};
 use crate::management::is_about_users;
 use crate::published::Published;
 
@@ -68,7 +69,7 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(7);
+    pub const NEWEST: Self = Self(8);
 
     /// The level from which data directories have a file that makes etcd refuse them. Programs
     /// that do not know this level would take such a directory for etcd's.
@@ -79,6 +80,9 @@ impl Level {
 
     /// The level that a cluster has when it is closed for etcd, and needs to be opened again.
     pub const MIGRATION: Self = Self(7);
+
+    /// The level from which prefixes can have quotas, and users can have limits.
+    pub const LIMITS: Self = Self(8);
 }
 
 impl fmt::Display for Level {
@@ -185,6 +189,8 @@ pub(crate) fn known_from(command: &Command) -> Level {
         Level(3)
     } else if Envelope::of(command).is_some_and(|envelope| !envelope.is_imported()) {
         Level::V2
+    } else if limit_change(command).is_some() {
+        Level::LIMITS
     } else {
         Level::FIRST
     }

@@ -11,8 +11,8 @@
 //!
 //! The input is the log's entries in order. Every member applies the same entries and gets the same
 //! state. Keys are in `mvcc`, deadlines in `lease`, users in `auth`, and the data of the v2 API in
-//! `v2store`. This crate defines what a command does to them, and stores members, alarms and
-//! versions itself. It also decides when the leader compacts history.
+//! `v2store`. This crate defines what a command does to them, and stores members, alarms,
+//! versions and [`Limits`] itself. It also decides when the leader compacts history.
 //!
 //! # Invariants
 //!
@@ -61,6 +61,7 @@ mod imported;
 mod keys;
 mod leases;
 mod level;
+mod limits;
 mod machine;
 mod management;
 mod members;
@@ -83,9 +84,11 @@ pub use alarm::Alarms;
 pub use answer::ANSWER_BYTES_MAX;
 pub use backend::Fault;
 pub use downgrade::downgrade_to;
+pub use envelope::change_limits;
 pub use export::{Export, TABLES};
 pub use leases::TimeToLive;
 pub use level::{CommonVersion, Level, Version, decode, encode, needed_by};
+pub use limits::Limits;
 pub use machine::{Applied, Compacted, Config, Halt, Machine};
 pub use management::{AuthCommandReport, TokenChange};
 pub use members::{Member, MemberChange, Members, bootstrap, foresee};

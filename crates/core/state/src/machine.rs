@@ -26,6 +26,7 @@ use crate::downgrade;
 use crate::etcd_v2::{V2Effect, V2Request};
 use crate::leases;
 use crate::level::{CommonVersion, Level, Version, decode, raised_by};
+use crate::limits::Limits;
 use crate::management::{self, AuthCommandReport, TokenChange};
 use crate::members::{MemberChange, Members, apply_change, learner_limit};
 use crate::outcome::{Completion, Outcome, Refusal};
@@ -179,6 +180,7 @@ impl Machine {
             members: Arc::new(Members::open(&*view)?),
             alarms: Arc::new(Alarms::open(&*view)?),
             auth: Arc::new(management::open(&*view)?),
+            limits: Arc::new(Limits::open(&*view)?),
             cluster_version: common.map(|common| common.version),
             downgrade: downgrade::open(&*view)?,
             level,
@@ -278,7 +280,7 @@ impl Machine {
         let results = run(&mut work)?;
         let proposals = work.proposals();
         work.mark_applied(&[]);
-        let Work { group, members, conf_state, alarms, auth, tokens, managed, .. } = work;
+        let Work { group, members, conf_state, alarms, auth, limits, tokens, managed, .. } = work;
         let (cluster_version, downgrade, level) =
             (work.cluster_version, work.downgrade, work.level);
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
@@ -301,6 +303,7 @@ impl Machine {
                 members,
                 alarms,
                 auth,
+                limits,
                 cluster_version,
                 downgrade,
                 level,
@@ -414,6 +417,7 @@ impl<'a> Work<'a> {
             conf_state: former.conf_state.clone(),
             alarms: former.alarms.clone(),
             auth: former.auth.clone(),
+            limits: former.limits.clone(),
             writers,
             tokens: Vec::new(),
             managed: Vec::new(),

@@ -2,10 +2,12 @@
 
 use alloc::sync::Arc;
 
+use prost::Message;
 use proto::etcdserverpb::{
     AlarmResponse, AuthenticateResponse, CompactionResponse, LeaseGrantResponse,
     LeaseRevokeResponse, ResponseHeader,
 };
+use proto::limits::PrefixQuota;
 use proto::spliced::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 use units::{Index, Revision};
 
@@ -34,7 +36,8 @@ pub enum Outcome {
     /// The response to a compaction. The compaction is scheduled at this point. It has finished
     /// when the published store's `finished` has reached its revision.
     Compact(CompactionResponse),
-    /// The response to a deletion.
+    /// The response to a deletion. For a put or a transaction, this is a refusal: see
+    /// [`exceeded_quota`](Self::exceeded_quota).
     DeleteRange(DeleteRangeResponse),
     /// The command has succeeded and has no response, or one that exceeds
     /// [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX).
@@ -51,6 +54,26 @@ pub enum Outcome {
     Range(RangeResponse),
     /// The response to a transaction.
     Txn(TxnResponse),
+}
+
+impl Outcome {
+    /// The quota of a prefix that a put or a transaction would have exceeded, with the usage that
+    /// it would have had. Such a command has changed nothing. [`Refusal`] is released and cannot
+    /// name a prefix, so a deletion without a header carries this refusal.
+    #[must_use]
+    #[inline]
+    pub fn exceeded_quota(&self) -> Option<PrefixQuota> {
+        let Self::DeleteRange(DeleteRangeResponse { header: None, prev_kvs, .. }) = self else {
+            return None;
+        };
+        PrefixQuota::decode(&prev_kvs.first()?[..]).ok()
+    }
+
+    /// The outcome of a command that would exceed this quota.
+    pub(crate) fn over_quota(quota: &PrefixQuota) -> Self {
+        let prev_kvs = alloc::vec![quota.encode_to_vec().into()];
+        Self::DeleteRange(DeleteRangeResponse { header: None, deleted: 0, prev_kvs })
+    }
 }
 
 /// Why a valid command was refused. Every member refuses it for the same reason, except for

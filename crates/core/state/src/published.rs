@@ -13,6 +13,7 @@ use v2store::Summary;
 use crate::alarm::Alarms;
 use crate::attached::Attached;
 use crate::level::{Level, Version};
+use crate::limits::Limits;
 use crate::members::Members;
 use crate::quota;
 
@@ -42,6 +43,7 @@ pub struct Published {
     pub leases: usize,
     /// When leases have last got a key.
     pub(crate) attached: Arc<Attached>,
+    pub(crate) limits: Arc<Limits>,
     pub(crate) v2: Summary,
     pub(crate) open_version: Option<Version>,
     pub(crate) floor: Option<Position>,
@@ -60,6 +62,13 @@ impl Published {
     #[must_use]
     pub fn floor(&self) -> Option<Position> {
         self.floor
+    }
+
+    /// The quotas of prefixes with their usage, and the limits of users. This does not read the
+    /// engine.
+    #[must_use]
+    pub fn limits(&self) -> &Limits {
+        &self.limits
     }
 
     /// The same state, read through another view of the engine.

@@ -12,6 +12,8 @@
 //!                    "open"         → the version that is reported to etcd, as text
 //!                    "floor"        → term u64 BE · index u64 BE
 //!                    "v2Index"      → u64 BE, the index of etcd's v2 store, while open
+//!                    "quota/" · prefix → proto::limits::PrefixQuota, with its usage
+//!                    "user/" · name → proto::limits::UserLimit
 //!   members          id, 16 hexadecimal digits → JSON, as in etcd's file
 //!   members-removed  id, 16 hexadecimal digits → "removed", as in etcd's file
 //!   auth             "authEnabled" → one byte, "authRevision" → u64 BE, as in etcd's file
@@ -67,6 +69,8 @@ pub(crate) const DOWNGRADE: &[u8] = b"downgrade";
 pub(crate) const OPEN: &[u8] = b"open";
 pub(crate) const FLOOR: &[u8] = b"floor";
 pub(crate) const V2_INDEX: &[u8] = b"v2Index";
+pub(crate) const QUOTA: &[u8] = b"quota/";
+pub(crate) const USER_LIMIT: &[u8] = b"user/";
 
 /// Whether a record has the revision of users and roles before their first change. etcd stores it,
 /// and this program does not. An open state lacks it, so that it is equal after a snapshot of etcd.

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use mvcc::Operations;
 
 use crate::Command;
-use crate::envelope::Envelope;
+use crate::envelope::{Envelope, limit_change};
 
 /// Defines the kinds of commands, each with the field of [`Command`] that holds it. Frequent kinds
 /// come first, because that is the order in which the fields are checked.
@@ -18,7 +18,7 @@ macro_rules! kinds {
                 #[doc = concat!("A command with the field `", stringify!($field), "`.")]
                 $kind,
             )*
-            /// A request of the v2 API, or a command without a known field.
+            /// A request of the v2 API, a change of limits, or a command without a known field.
             Unknown,
         }
 
@@ -31,9 +31,9 @@ macro_rules! kinds {
             pub fn of(command: &Command) -> Self {
                 $(
                     if command.$field.is_some() {
-                        let is_v2 =
-                            matches!(Self::$kind, Self::Range) && Envelope::of(command).is_some();
-                        return if is_v2 { Self::Unknown } else { Self::$kind };
+                        let is_carrier = matches!(Self::$kind, Self::Range)
+                            && (Envelope::of(command).is_some() || limit_change(command).is_some());
+                        return if is_carrier { Self::Unknown } else { Self::$kind };
                     }
                 )*
                 Self::Unknown

@@ -9,6 +9,7 @@ mod keys;
 mod large;
 mod leases;
 mod levels;
+mod limits;
 mod members;
 mod open;
 mod ranges;

@@ -6,7 +6,7 @@ use core::mem;
 
 use backend::{Fault, View};
 use lease::Lessor;
-use mvcc::Reader;
+use mvcc::{Interval, Reader};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
 use proto::spliced::{RangeResponse, Response, ResponseOp, TxnResponse};
@@ -17,7 +17,8 @@ use crate::answer::{ANSWER_BYTES_MAX, Answering, PREVIOUS_FACTOR, PREVIOUS_OVERH
 use crate::command::Work;
 use crate::compare::all_hold;
 use crate::keys::{check_put, check_put_in_view, revision};
-use crate::outcome::{Refusal, header};
+use crate::limits::KeyChange;
+use crate::outcome::{Outcome, Refusal, header};
 use crate::range::Query;
 
 /// A range with a limit up to this one counts as small when the size of an answer is estimated.
@@ -41,18 +42,20 @@ pub fn is_serializable(txn: &TxnRequest) -> bool {
 
 impl Work<'_> {
     /// Executes a transaction that may write.
-    pub(crate) fn txn(
-        &mut self,
-        request: &TxnRequest,
-    ) -> Result<Result<TxnResponse, Refusal>, Fault> {
+    pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<Result<Outcome, Refusal>, Fault> {
         let reader = self.group.reader();
         let plan = Plan::choose(&reader, request)?;
         if let Err(refusal) = plan.check(&reader, Some(self.lessor))? {
             return Ok(Err(refusal));
         }
+        if self.limits.has_quotas()
+            && let Some(quota) = self.limits.exceeded_by(&reader, &plan.key_changes())?
+        {
+            return Ok(Ok(Outcome::over_quota(&quota)));
+        }
         let mut response = plan.run(self, &plan, &mut 0)?;
         response.header = header(revision(&self.group));
-        Ok(Ok(response))
+        Ok(Ok(Outcome::Txn(response)))
     }
 
     /// Executes the [rest](Plan::rest) of a transaction. It is not checked again, because the
@@ -237,6 +240,18 @@ impl<'a> Plan<'a> {
             }
         }
         flat
+    }
+
+    /// The puts and deletions among the [operations](Self::flat).
+    fn key_changes(&self) -> Vec<KeyChange<'a>> {
+        let change = |op: &'a RequestOp| match op.request.as_ref()? {
+            Request::RequestPut(put) => Some(KeyChange::Put(put)),
+            Request::RequestDeleteRange(delete) => {
+                Some(KeyChange::Delete(Interval::new(delete.key.clone(), delete.range_end.clone())))
+            }
+            Request::RequestRange(_) | Request::RequestTxn(_) => None,
+        };
+        self.flat().into_iter().filter_map(change).collect()
     }
 
     /// A command that makes the changes after so many [operations](Self::flat).

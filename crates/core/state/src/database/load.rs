@@ -19,13 +19,15 @@ use core::{fmt, mem};
 use backend::{Backend, Fault, Records, Table};
 use bytes::Bytes;
 use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
+use proto::limits::{LimitChange, LimitList, RECORD_KEY};
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
-    BUCKETS, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, MEMBERS, MEMBERS_REMOVED, META,
-    Origin, SCHEDULED, V2,
+    BUCKETS, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, LIMITS, MEMBERS, MEMBERS_REMOVED,
+    META, Origin, SCHEDULED, V2,
 };
 use crate::keys::attach;
+use crate::limits::Limits;
 use crate::{CommonVersion, Export, Level, Member, Members, Version, tables};
 
 /// Limit of the records in one batch of the scratch engine, in bytes.
@@ -166,9 +168,9 @@ impl File<'_> {
     }
 }
 
-/// Replaces the content of `into` with the keys, leases, users, roles, alarms and the v2 store of a
-/// file. The new state has no members until [`set_members`] is called. `scratch` must be empty, and
-/// can be removed afterwards.
+/// Replaces the content of `into` with the keys, leases, users, roles, alarms, limits and the v2
+/// store of a file. The new state has no members until [`set_members`] is called. `scratch` must be
+/// empty, and can be removed afterwards.
 ///
 /// # Errors
 ///
@@ -182,7 +184,27 @@ pub fn load(file: &File<'_>, scratch: &dyn Backend, into: &dyn Backend) -> Resul
         loading.group.tables_mut().put(v2store::TABLE, key.to_vec(), value.to_vec());
         loading.count(record.len())?;
     }
-    into.replace(&mut loading)
+    into.replace(&mut loading)?;
+    load_limits(file, into)
+}
+
+/// Adds the limits of a file to an engine that has its keys, and counts the usage of the quotas.
+/// [`load()`] does this, too.
+///
+/// # Errors
+///
+/// A fault of the engine, or limits that cannot be used.
+pub fn load_limits(file: &File<'_>, into: &dyn Backend) -> Result<(), Fault> {
+    let Some(list) = file.value(LIMITS, RECORD_KEY, LimitList::from_record)? else { return Ok(()) };
+    let mut group = Group::new(&Snapshot::open(into.view())?, Heads::new());
+    let mut limits = Limits::default();
+    let quotas = list.quotas.into_iter().map(LimitChange::SetQuota);
+    for change in quotas.chain(list.users.into_iter().map(LimitChange::SetUserLimit)) {
+        if limits.change(change, &mut group)?.is_err() {
+            return Err(file.damaged(LIMITS, RECORD_KEY, "it has too many or too long names"));
+        }
+    }
+    into.write(group.finish().0)
 }
 
 /// The key and the value in a record of the bucket [`V2`].

@@ -13,7 +13,7 @@ use mvcc::Overlay;
 use units::Position;
 
 use super::load::{File, Loading, Purpose};
-use super::{AUTH_BUCKET, CLUSTER, CLUSTER_VERSION, Item, META, STORAGE_VERSION, V2, dump};
+use super::{AUTH_BUCKET, CLUSTER, CLUSTER_VERSION, Item, LIMITS, META, STORAGE_VERSION, V2, dump};
 use crate::alarm::Alarms;
 use crate::export::Export;
 use crate::level::Version;
@@ -64,7 +64,7 @@ pub fn dump_open<E>(
             bucket = name;
         }
         match item {
-            _ if bucket == V2 => Ok(()),
+            _ if bucket == V2 || bucket == LIMITS => Ok(()),
             Item::Record(key, _) if bucket == AUTH_BUCKET && key == AUTH_REVISION => Ok(()),
             Item::Bucket(CLUSTER) => {
                 visit(item)?;

@@ -53,6 +53,9 @@ pub enum Forbidden {
     /// The request belongs to the v2 API.
     #[error("the v2 API is not available, because etcd would not apply its writes; {}", REMEDY)]
     V2Api,
+    /// The request changes a quota of a prefix, or the limits of a user.
+    #[error("quotas and limits cannot be set, because etcd does not enforce them; {}", REMEDY)]
+    Limits,
 }
 
 impl Published {
@@ -65,6 +68,8 @@ impl Published {
         let is_oldest = open_version == oldest || self.cluster_version == Some(oldest);
         if Envelope::of(command).is_some() {
             expiry_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
+        } else if envelope::limit_change(command).is_some() {
+            Some(Forbidden::Limits)
         } else if command.downgrade_info_set.is_some() || command.downgrade_version_test.is_some() {
             Some(Forbidden::Downgrade)
         } else if command.cluster_version_set.is_some() {

@@ -26,6 +26,7 @@ use crate::Command;
 use crate::alarm::Alarms;
 use crate::command::Work;
 use crate::level::{CommonVersion, Level, Version};
+use crate::limits::Limits;
 use crate::members::{Members, learner_limit};
 use crate::outcome::{Outcome, Refusal};
 use crate::permit::Writers;
@@ -102,6 +103,7 @@ impl Published {
             members: &self.members,
             alarms: &self.alarms,
             auth: &self.auth,
+            limits: &self.limits,
             downgrade: self.downgrade,
             level: self.level,
             open_version: self.open_version,
@@ -155,6 +157,7 @@ impl Work<'_> {
             members: &self.members,
             alarms: &self.alarms,
             auth: &self.auth,
+            limits: &self.limits,
             downgrade: self.downgrade,
             level: self.level,
             open_version: self.open_version,
@@ -183,6 +186,7 @@ struct Cluster<'a> {
     members: &'a Members,
     alarms: &'a Alarms,
     auth: &'a Auth,
+    limits: &'a Limits,
     downgrade: Option<Version>,
     level: Level,
     open_version: Option<Version>,
@@ -207,6 +211,7 @@ impl Cluster<'_> {
             ));
         }
         obstacles.extend(v2::obstacle(self.view, version)?.map(String::from));
+        obstacles.extend(self.limits.obstacle().map(String::from));
         for member in self.members.current.values() {
             for url in member.peer_urls.iter().filter(|url| !suits_etcd(url, version)) {
                 let id = member.id;

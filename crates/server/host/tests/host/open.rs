@@ -111,7 +111,7 @@ async fn an_open_cluster_logs_only_what_etcd_knows_until_it_is_closed() {
     world.start(id);
     world.leader().await;
     migrate(world.member(id), ClusterTransition::Finish).await;
-    assert_eq!(world.member(id).published().level, Level::MIGRATION);
+    assert!(world.member(id).published().level >= Level::MIGRATION);
     let standing = world.programs.standings.lock()[&id];
     assert!(standing.open_at.is_none() && standing.can_reopen && standing.floor > floor);
 }

@@ -140,6 +140,15 @@ fn a_change_of_members_since_the_survey_refuses_both_commands() {
 }
 
 #[test]
+fn a_level_that_was_proposed_before_the_opening_does_not_close_the_cluster() {
+    let mut world = closed();
+    world.run(reopen(&world.published().members, VERSION)).unwrap();
+    let late = crate::CommonVersion { version: VERSION, level: Level::NEWEST }.command();
+    assert_eq!(world.run(late), Err(Refusal::Unsupported));
+    assert_eq!(world.published().open_version(), Some(VERSION));
+}
+
+#[test]
 fn each_obstacle_prevents_opening() {
     assert_prevented(&mut closed(), 3, "from 3.4 to 3.7");
     assert_prevented(&mut closed(), 8, "from 3.4 to 3.7");

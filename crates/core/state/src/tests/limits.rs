@@ -1,0 +1,261 @@
+//! Quotas of prefixes, and limits of users.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::num::NonZeroUsize;
+
+use backend::{Backend, MemBackend, MemDisk};
+use bytes::Bytes;
+use fastrand::Rng;
+use mvcc::{Interval, change_memory};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{PutRequest, RequestOp};
+use proto::limits::{LIMITS_MAX, LimitChange, NAME_BYTES_MAX, PrefixQuota, UserLimit};
+
+use super::database::{dumped, file, loaded};
+use super::world::{CONFIG, VERSION, World, all, bytes, delete, op, put, range};
+use crate::database::{LIMITS, META, STORAGE_VERSION, compare, needed_level};
+use crate::open::{Forbidden, reopen};
+use crate::{Command, Config, Export, Level, Machine, Outcome, Refusal, change_limits};
+
+/// Nested prefixes, and siblings that sort between a prefix and its keys.
+const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
+
+/// Live keys with the lengths of their values.
+type Model = BTreeMap<Bytes, usize>;
+
+fn world() -> World {
+    let mut world = World::new();
+    world.raise(Level::LIMITS);
+    world
+}
+
+fn set_quota(prefix: &str, bytes_max: Option<u64>, keys_max: Option<u64>) -> Command {
+    change_limits(&LimitChange::SetQuota(PrefixQuota::new(bytes(prefix), bytes_max, keys_max)))
+}
+
+fn delete_quota(prefix: &str) -> Command {
+    change_limits(&LimitChange::DeleteQuota(bytes(prefix)))
+}
+
+fn limit_user(name: &str) -> Command {
+    change_limits(&LimitChange::SetUserLimit(UserLimit::new(name, Some(5), None)))
+}
+
+/// Runs a put, or a transaction with several operations. Returns the prefix that refuses it.
+fn write(world: &mut World, ops: &[RequestOp]) -> Result<Option<Bytes>, Refusal> {
+    let command = match ops {
+        [RequestOp { request: Some(Request::RequestPut(put)) }] => {
+            Command { put: Some(put.clone()), ..Command::default() }
+        }
+        _ => Command { txn: Some(all([op(all(ops.to_vec()))])), ..Command::default() },
+    };
+    Ok(world.run(command)?.exceeded_quota().map(|quota| quota.prefix))
+}
+
+fn live(world: &World) -> Model {
+    let kvs = world.range(&range("\0", "\0")).expect("the newest can be read").kvs;
+    kvs.into_iter().map(|kv| (kv.key, kv.value.len())).collect()
+}
+
+/// The keys and the bytes of a prefix.
+fn recount(model: &Model, prefix: &[u8]) -> (u64, u64) {
+    let below = model.iter().filter(|(key, _)| key.starts_with(prefix));
+    below.fold((0, 0), |(keys, bytes), (key, value)| (keys + 1, bytes + (key.len() + value) as u64))
+}
+
+#[test]
+fn a_full_prefix_refuses_only_its_own_growth() {
+    let mut world = world();
+    world.put("a/1", "12345");
+    world.run(set_quota("a/", Some(12), Some(2))).unwrap();
+    assert_eq!(write(&mut world, &[op(put("a/2", "1"))]), Ok(None));
+    let (revision, refused) = (world.revision(), Ok(Some(bytes("a/"))));
+    assert_eq!(write(&mut world, &[op(put("a/2", "12"))]), refused);
+    assert_eq!(write(&mut world, &[op(put("b", "")), op(put("a/3", ""))]), refused);
+    assert_eq!((world.revision(), world.get("b")), (revision, None));
+    assert_eq!(write(&mut world, &[op(put("b", "any length"))]), Ok(None));
+    assert_eq!(write(&mut world, &[op(put("a/3", "1")), op(delete("a/2", ""))]), Ok(None));
+    // A prefix that is above its quota can still shrink.
+    world.run(set_quota("a/", Some(1), Some(1))).unwrap();
+    assert_eq!(write(&mut world, &[op(put("a/1", "1234"))]), Ok(None));
+    let usage = |end| world.published().limits().usage(&Interval::new(bytes("a/"), bytes(end)));
+    assert_eq!(usage("a0").map(|usage| (usage.keys, usage.bytes)), Some((2, 11)));
+    assert_eq!(usage("a/2"), None);
+}
+
+#[test]
+fn a_refused_write_raises_no_alarm_and_counts_as_refused() {
+    let mut world = World::with(Config { quota_bytes: Some(1), ..CONFIG });
+    world.raise(Level::LIMITS);
+    world.run(set_quota("a", None, Some(0))).unwrap();
+    let applied = world.apply(Command { put: Some(put("a", "")), ..Command::default() });
+    assert!(applied.completions[0].result.as_ref().unwrap().exceeded_quota().is_some());
+    assert!(applied.proposals.is_empty() && applied.events.is_empty());
+    assert_eq!(applied.tally.commands[crate::CommandKind::Put as usize], [1, 0]);
+}
+
+#[test]
+fn limits_need_their_level_and_keep_the_cluster_closed() {
+    let mut world = World::new();
+    world.raise(Level::MIGRATION);
+    assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
+    world.raise(Level::LIMITS);
+    assert_eq!(world.run(limit_user("ann")), Ok(Outcome::Done));
+    let open = reopen(&world.published().members, VERSION);
+    assert!(world.published().obstacles_to_reopen(VERSION).unwrap()[0].contains("limit delete"));
+    assert_eq!(world.run(open.clone()), Err(Refusal::Unsupported));
+    world.run(change_limits(&LimitChange::DeleteUserLimit("ann".into()))).unwrap();
+    assert_eq!(world.run(open), Ok(Outcome::Done));
+    assert_eq!(world.published().forbids(&limit_user("ann")), Some(Forbidden::Limits));
+    assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
+}
+
+#[test]
+fn the_number_and_the_names_of_limits_are_bounded() {
+    let mut world = world();
+    assert_eq!(world.run(delete_quota("a")), Err(Refusal::KeyNotFound));
+    assert_eq!(world.run(limit_user("")), Err(Refusal::KeyLength));
+    let long = "a".repeat(NAME_BYTES_MAX + 1);
+    assert_eq!(world.run(set_quota(&long, None, None)), Err(Refusal::KeyLength));
+    for number in 0..LIMITS_MAX {
+        world.run(limit_user(&format!("{number}"))).unwrap();
+    }
+    assert_eq!(world.run(limit_user("ann")), Err(Refusal::KeyLength));
+    assert_eq!(world.run(limit_user("0")), Ok(Outcome::Done));
+}
+
+#[test]
+fn a_file_has_the_limits_and_their_level_only_if_there_are_any() {
+    let mut world = world();
+    assert!(!dumped(&world).contains_key(LIMITS));
+    world.put("a", "1");
+    world.run(set_quota("a", Some(9), None)).unwrap();
+    world.run(limit_user("ann")).unwrap();
+    let mut buckets = dumped(&world);
+    assert!(buckets[META].contains(&(Bytes::from_static(STORAGE_VERSION), bytes("3.6.0+8"))));
+    let copy = loaded(&buckets).unwrap();
+    assert_eq!(copy.published().limits().list(), world.published().limits().list());
+    assert_eq!(needed_level(&**copy.published().snapshot.view()), Ok(Level::LIMITS));
+    compare(copy.published(), &file(&buckets)).unwrap();
+    buckets.get_mut(LIMITS).unwrap()[0].1.truncate(3);
+    assert!(loaded(&buckets).is_err());
+}
+
+fn random_key(random: &mut Rng) -> alloc::string::String {
+    (0..random.usize(1..=3)).map(|_| random.char('a'..='c')).collect()
+}
+
+fn random_op(random: &mut Rng) -> RequestOp {
+    let key = random_key(random);
+    match random.u8(..10) {
+        0 => op(delete(&key, "")),
+        1 => op(delete(&key, &random_key(random))),
+        2 => op(PutRequest { ignore_value: true, ..put(&key, "") }),
+        _ => {
+            // Long values are stored apart from their heads.
+            let longest = if random.u8(..8) == 0 { 2000 } else { 20 };
+            let value = "v".repeat(random.usize(..longest));
+            op(PutRequest { lease: random.i64(0..2), ..put(&key, &value) })
+        }
+    }
+}
+
+/// The prefix that must refuse these operations.
+fn refusing(world: &World, ops: &[RequestOp]) -> Option<Bytes> {
+    let before = live(world);
+    let mut after = before.clone();
+    for op in ops {
+        match &op.request {
+            Some(Request::RequestPut(put)) if put.ignore_value => {
+                after.entry(put.key.clone()).or_default();
+            }
+            Some(Request::RequestPut(put)) => _ = after.insert(put.key.clone(), put.value.len()),
+            Some(Request::RequestDeleteRange(delete)) => {
+                let keys = Interval::new(delete.key.clone(), delete.range_end.clone());
+                after.retain(|key, _| !keys.contains(key));
+            }
+            other => unreachable!("{other:?}"),
+        }
+    }
+    let exceeds = |max: Option<u64>, from: u64, to: u64| to > from && max.is_some_and(|m| to > m);
+    let found = world.published().limits().list().quotas.into_iter().rfind(|quota| {
+        let (from, to) = (recount(&before, &quota.prefix), recount(&after, &quota.prefix));
+        exceeds(quota.keys_max, from.0, to.0) || exceeds(quota.bytes_max, from.1, to.1)
+    });
+    found.map(|quota| quota.prefix)
+}
+
+/// A member that has received the state as a snapshot.
+fn installed(world: World) -> World {
+    let disk = MemDisk::new();
+    let backend = MemBackend::open(&disk).unwrap();
+    backend.replace(&mut Export::new(world.published())).unwrap();
+    backend.sync().unwrap();
+    World { disk, machine: Machine::open(Arc::new(backend), CONFIG).unwrap(), ..world }
+}
+
+/// Makes one random change, or replaces the machine by one that must have the same limits.
+fn step(mut world: World, random: &mut Rng, refusals: &mut usize) -> World {
+    let (prefix, list) = (PREFIXES[random.usize(..6)], world.published().limits().list());
+    match random.u8(..20) {
+        0..=2 => {
+            let bytes_max = random.bool().then(|| random.u64(..3000));
+            let keys_max = random.bool().then(|| random.u64(..12));
+            world.run(set_quota(prefix, bytes_max, keys_max)).unwrap();
+        }
+        3 => _ = world.run(delete_quota(prefix)),
+        4 => {
+            world.revoke(1).unwrap();
+            world.grant(1, 60).unwrap();
+        }
+        5 => _ = world.delete(delete(&random_key(random), "\0")).unwrap(),
+        6 => {
+            // The crash may come between the pieces of a command.
+            world = world.restart(random.usize(..40));
+            assert_eq!(world.published().limits().list(), list);
+        }
+        7 => {
+            world = installed(world);
+            assert_eq!(world.published().limits().list(), list);
+        }
+        8 => assert_eq!(loaded(&dumped(&world)).unwrap().published().limits().list(), list),
+        _ => {
+            let ops: Vec<_> = (0..random.usize(1..6)).map(|_| random_op(random)).collect();
+            let (expected, before) = (refusing(&world, &ops), live(&world));
+            match write(&mut world, &ops) {
+                Ok(refused) => assert_eq!(refused, expected, "{ops:?}"),
+                Err(refusal) => assert_eq!(refusal, Refusal::KeyNotFound),
+            }
+            if expected.is_some() {
+                assert_eq!(live(&world), before);
+                *refusals += 1;
+            }
+        }
+    }
+    world
+}
+
+#[test]
+fn usage_equals_a_recount_after_any_history() {
+    let mut refusals = 0;
+    for seed in 0..30 {
+        let (mut random, mut world) = (Rng::with_seed(seed), world());
+        world.grant(1, 60).unwrap();
+        for number in 0..150 {
+            if seed % 2 == 0 {
+                let cramped = NonZeroUsize::new(2 * change_memory(3, 0)).unwrap();
+                world.machine = world.machine.with_batch_bytes_max(cramped);
+            }
+            world = step(world, &mut random, &mut refusals);
+            let model = live(&world);
+            for quota in world.published().limits().list().quotas {
+                let counted = recount(&model, &quota.prefix);
+                assert_eq!((quota.keys, quota.bytes), counted, "seed {seed}, step {number}");
+            }
+        }
+    }
+    assert!(refusals > 50, "only {refusals} writes were refused");
+}
