@@ -98,6 +98,9 @@ others! {
     deadline_exceeded => DeadlineExceeded "context deadline exceeded",
     leader_transfer_timed_out =>
         Unknown "etcdserver: request timed out, leader transfer took too long",
+    limits_need_upgrade =>
+        FailedPrecondition "etcdd: quotas and limits need command level 8: upgrade all members, \
+                            and start or remove those that are down",
     no_password =>
         Unknown "auth: authentication failed, password was given for no password user",
     not_primary_lessor => Unknown "not a primary lessor",
@@ -109,6 +112,7 @@ others! {
                  range has an invalid revision or lacks a permission, or the answer is too large",
     wrong_etcd_version => InvalidArgument "etcdd: the version of etcd must look like 3.6",
     wrong_hash_argument => InvalidArgument "etcdd: expected the id of a member and a revision",
+    wrong_limit_argument => InvalidArgument "etcdd: expected an encoded change of limits",
 }
 
 /// The status for a peer URL that the members' transport cannot connect to. It adds the schemes

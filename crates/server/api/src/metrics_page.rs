@@ -71,6 +71,7 @@ pub(crate) async fn metrics(State(service): State<Service>, headers: HeaderMap) 
     }
     service.more_metrics.iter().for_each(|show| show(&mut page));
     service.monitor.show(&mut page);
+    service.tenants.show(&service.handle.published().limits().list(), &mut page);
     service.facts.show(&mut page);
     add_process(&mut page);
     drop(scrape);

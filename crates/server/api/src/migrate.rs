@@ -2,6 +2,7 @@
 
 use proto::MigrationAction;
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use proto::limits::LimitAction;
 use serde_json::{Value, json};
 use services::Caller;
 use state::open::ClusterTransition;
@@ -33,7 +34,10 @@ impl Service {
         request: DowngradeRequest,
     ) -> Result<DowngradeResponse, Status> {
         let version = match MigrationAction::of(request.action) {
-            None => return self.downgrade(caller, request).await,
+            None => match LimitAction::of(request.action) {
+                Some(action) => self.limit_action(caller, action, &request.version).await?,
+                None => return self.downgrade(caller, request).await,
+            },
             Some(MigrationAction::Status) => self.migration_status().await.to_string(),
             Some(MigrationAction::Hash) => self.member_hash(&request.version).await?.to_string(),
             Some(MigrationAction::Finish) => {

@@ -1,0 +1,192 @@
+//! What this member counts for the limits of tenants: the calls and the watchers of users, and the
+//! refusals.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use metrics::Page;
+use parking_lot::Mutex;
+use proto::limits::{LimitList, PrefixQuota};
+use state::Outcome;
+use tokio::time::Instant;
+use tonic::Status;
+
+/// A user that has been idle can make the calls of this span at once.
+const BURST: Duration = Duration::from_secs(1);
+
+/// The counts of this member. Those of a limit that was deleted are dropped by
+/// [`retain`](Self::retain).
+#[derive(Default)]
+pub(crate) struct Tenants {
+    users: Mutex<HashMap<String, UserCounts>>,
+    /// The watchers of each user that has any. They are counted without a limit, too, so that a new
+    /// limit includes them.
+    watchers: Arc<Watchers>,
+    /// The refused writes of each prefix.
+    refusals: Mutex<BTreeMap<Bytes, u64>>,
+}
+
+/// Counts as a watcher of a user until it is dropped. The default counts for no user.
+#[derive(Debug, Default)]
+pub(crate) struct WatcherPlace(Option<(Arc<Watchers>, String)>);
+
+type Watchers = Mutex<HashMap<String, u64>>;
+
+#[derive(Default)]
+struct UserCounts {
+    /// When the admitted calls would have ended if they had come evenly at the allowed rate. This
+    /// is the generic cell rate algorithm.
+    busy_until: Option<Instant>,
+    refused_requests: u64,
+    refused_watchers: u64,
+}
+
+impl Tenants {
+    /// Turns the outcome of a write that would exceed a quota into its status.
+    #[inline]
+    pub(crate) fn check_outcome(&self, outcome: Outcome) -> Result<Outcome, Status> {
+        match outcome.exceeded_quota() {
+            None => Ok(outcome),
+            Some(quota) => Err(self.refuse_write(&quota)),
+        }
+    }
+
+    /// Admits a call of a user that may make so many in a second.
+    pub(crate) fn admit(&self, user: &str, per_second: u64, now: Instant) -> Result<(), Status> {
+        let cost = BURST.checked_div(u32::try_from(per_second).unwrap_or(u32::MAX));
+        let is_admitted = self.with_counts(user, |counts| {
+            let from = counts.busy_until.map_or(now, |until| until.max(now));
+            let until = cost.map(|cost| from + cost).filter(|until| *until <= now + BURST);
+            counts.busy_until = until.or(counts.busy_until);
+            counts.refused_requests += u64::from(until.is_none());
+            until.is_some()
+        });
+        if is_admitted { Ok(()) } else { Err(over_limit(user, per_second, "requests per second")) }
+    }
+
+    /// Counts a new watcher of a user that may have so many.
+    pub(crate) fn add_watcher(&self, user: &str, max: Option<u64>) -> Result<WatcherPlace, Status> {
+        let mut watchers = self.watchers.lock();
+        let count = watchers.get(user).copied().unwrap_or(0);
+        if let Some(max) = max.filter(|max| count >= *max) {
+            drop(watchers);
+            self.with_counts(user, |counts| counts.refused_watchers += 1);
+            return Err(over_limit(user, max, "watchers"));
+        }
+        watchers.insert(user.to_owned(), count + 1);
+        Ok(WatcherPlace(Some((Arc::clone(&self.watchers), user.to_owned()))))
+    }
+
+    /// Drops the counts of all limits but these.
+    pub(crate) fn retain(&self, limits: &LimitList) {
+        let LimitList { quotas, users, .. } = limits;
+        self.users
+            .lock()
+            .retain(|name, _| users.binary_search_by(|one| one.user.cmp(name)).is_ok());
+        let exists = |prefix: &Bytes| quotas.binary_search_by(|one| one.prefix.cmp(prefix)).is_ok();
+        self.refusals.lock().retain(|prefix, _| exists(prefix));
+    }
+
+    /// Adds the usage and the refusals of these limits to the page of metrics.
+    pub(crate) fn show(&self, limits: &LimitList, page: &mut Page) {
+        self.retain(limits);
+        for quota in &limits.quotas {
+            let prefix = quota.prefix.escape_ascii().to_string();
+            let labels = [("prefix", &*prefix)];
+            let refusals = self.refusals.lock().get(&quota.prefix).copied().unwrap_or(0);
+            for (name, figure) in [
+                ("etcdd_quota_limit_bytes", quota.bytes_max),
+                ("etcdd_quota_limit_keys", quota.keys_max),
+                ("etcdd_quota_refusals_total", Some(refusals)),
+                ("etcdd_quota_used_bytes", Some(quota.bytes)),
+                ("etcdd_quota_used_keys", Some(quota.keys)),
+            ] {
+                if let Some(figure) = figure {
+                    page.add(name, &labels, figure);
+                }
+            }
+        }
+        for user in limits.users.iter().map(|limit| limit.user.as_str()) {
+            let refusals = self.with_counts(user, |counts| {
+                [("requests", counts.refused_requests), ("watchers", counts.refused_watchers)]
+            });
+            for (limit, count) in refusals {
+                page.add("etcdd_user_refusals_total", &[("limit", limit), ("user", user)], count);
+            }
+            let watchers = self.watchers.lock().get(user).copied().unwrap_or(0);
+            page.add("etcdd_user_watchers", &[("user", user)], watchers);
+        }
+    }
+
+    #[cold]
+    fn refuse_write(&self, quota: &PrefixQuota) -> Status {
+        *self.refusals.lock().entry(quota.prefix.clone()).or_default() += 1;
+        let numbers =
+            [(quota.bytes, quota.bytes_max, "bytes"), (quota.keys, quota.keys_max, "keys")];
+        let excesses = numbers.into_iter().filter_map(|(used, max, unit)| {
+            max.filter(|max| used > *max).map(|max| format!("{used} of {max} {unit}"))
+        });
+        Status::resource_exhausted(format!(
+            "etcdserver: quota of prefix \"{}\" exceeded: it would have {}",
+            quota.prefix.escape_ascii(),
+            excesses.collect::<Vec<_>>().join(" and ")
+        ))
+    }
+
+    fn with_counts<T>(&self, user: &str, change: impl FnOnce(&mut UserCounts) -> T) -> T {
+        let mut users = self.users.lock();
+        match users.get_mut(user) {
+            Some(counts) => change(counts),
+            None => change(users.entry(user.to_owned()).or_default()),
+        }
+    }
+}
+
+impl Drop for WatcherPlace {
+    fn drop(&mut self) {
+        let Some((watchers, user)) = &self.0 else { return };
+        let mut watchers = watchers.lock();
+        match watchers.get_mut(user) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = watchers.remove(user),
+        }
+    }
+}
+
+fn over_limit(user: &str, max: u64, what: &str) -> Status {
+    Status::resource_exhausted(format!("etcdserver: user {user:?} is at its limit of {max} {what}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_gets_a_burst_and_then_its_rate() {
+        let (tenants, start) = (Tenants::default(), Instant::now());
+        let admitted = |user, per_second, ms| {
+            let now = start + Duration::from_millis(ms);
+            (0..100).filter(|_| tenants.admit(user, per_second, now).is_ok()).count()
+        };
+        assert_eq!(admitted("ann", 10, 0), 10);
+        assert_eq!(admitted("bob", 10, 0), 10);
+        assert_eq!(admitted("ann", 10, 350), 3);
+        assert_eq!(admitted("ann", 10, 60_000), 10);
+        assert_eq!(admitted("eve", 0, 0), 0);
+        assert_eq!(admitted("max", u64::MAX, 0), 100);
+    }
+
+    #[test]
+    fn a_watcher_counts_until_it_is_dropped() {
+        let tenants = Tenants::default();
+        let early = tenants.add_watcher("ann", None).unwrap();
+        let second = tenants.add_watcher("ann", Some(2)).unwrap();
+        let refused = tenants.add_watcher("ann", Some(2)).unwrap_err();
+        assert_eq!(refused.message(), "etcdserver: user \"ann\" is at its limit of 2 watchers");
+        drop(early);
+        drop((second, tenants.add_watcher("ann", Some(2)).unwrap()));
+        assert!(tenants.watchers.lock().is_empty());
+    }
+}
