@@ -53,6 +53,12 @@ pub enum Event {
         /// The options of the watcher.
         create: Create,
     },
+    /// Sets how much memory the responses of all streams may take. Above it, each stream has only
+    /// a short queue, and its watchers fall behind sooner. At first there is no limit.
+    Limit {
+        /// The sum of the responses' [costs](crate::Response::cost).
+        bytes: usize,
+    },
     /// A client has opened a stream.
     Open {
         /// The id of the stream.
@@ -69,6 +75,12 @@ pub enum Event {
         token: u64,
         /// The result.
         outcome: ReadOutcome,
+    },
+    /// Asks for a [receipt](LazyResponse::is_receipt), which shows that the stream's earlier
+    /// requests are handled. Some of them have no other answer.
+    Receipt {
+        /// The stream.
+        stream: StreamId,
     },
     /// The store was replaced by a snapshot. The changes in between are only in the engine, if they
     /// are not compacted.

@@ -15,16 +15,16 @@ use crate::matching::Matching;
 use crate::ring::Ring;
 use crate::scans::{Scans, Turn};
 use crate::stored::KeptSnapshots;
-use crate::stream::Stream;
+use crate::stream::{QueuedBytes, Stream};
 use crate::watcher::{Phase, Watcher, WatcherKey};
 use crate::{
     Body, Create, Effect, Event, LazyResponse, ReadOutcome, Refusal, Response, RevisionEvents,
     Span, StoredEvents, StreamId, WatchId,
 };
 
-/// Bytes of events after which a catch-up response ends, at the end of a revision. This is large
-/// enough to be efficient, and small enough that several responses fit into a stream's queue.
-pub(crate) const CATCH_UP_BYTES_MAX: usize = 1 << 20;
+/// Watchers and streams that one step passes over, or adds to the queue for the engine. Each takes
+/// some lookups, so the step stays well below a millisecond.
+const STEP_VISITS_MAX: usize = 1_024;
 
 /// The watcher id of responses that belong to no watcher, or to all watchers of a stream.
 const NO_WATCHER: WatchId = WatchId(-1);
@@ -57,9 +57,10 @@ pub struct Hub {
     watchers: BTreeMap<WatcherKey, Watcher>,
     /// The watchers that have not ended, by the keys that they watch.
     matching: Matching,
-    /// Watchers that are behind and whose stream has room. Some of them may have been canceled or
-    /// have caught up since they were added.
-    behind: VecDeque<WatcherKey>,
+    /// Streams with watchers that are behind, in the order of their next steps. Some of them may
+    /// have been closed or have run out of room since they were added.
+    turns: VecDeque<StreamId>,
+    queued: QueuedBytes,
     scans: Scans,
     kept: KeptSnapshots,
     /// Streams by the time of their next progress responses.
@@ -92,7 +93,8 @@ impl Hub {
             streams: BTreeMap::new(),
             watchers: BTreeMap::new(),
             matching: Matching::default(),
-            behind: VecDeque::new(),
+            turns: VecDeque::new(),
+            queued: QueuedBytes { total: 0, limit: usize::MAX },
             scans: Scans::default(),
             kept: KeptSnapshots::default(),
             ticks: BTreeSet::new(),
@@ -123,12 +125,14 @@ impl Hub {
             Event::Close { stream } => self.close(stream),
             Event::Compacted { revision } => self.compacted = self.compacted.max(revision),
             Event::Create { stream, create } => self.create(now, stream, create),
+            Event::Limit { bytes } => self.queued.limit = bytes,
             Event::Open { stream } => {
                 let former = self.streams.insert(stream, Stream::default());
                 assert!(former.is_none(), "a stream id must not be reused");
             }
             Event::Progress { stream } => self.progress(stream),
             Event::ReadDone { token, outcome } => self.read_done(token, outcome),
+            Event::Receipt { stream } => self.receipt(stream),
             Event::Restored { revision, compacted } => self.restored(revision, compacted),
             Event::Taken { stream, cost } => self.taken(stream, cost),
             Event::Unlisted { unlisted, snapshot } => self.unlisted(now, &unlisted, snapshot),
@@ -207,9 +211,13 @@ impl Hub {
         self.matching.insert(&interval, (id, name));
         let phase = match create.start {
             Revision(0) => Phase::Live { from: self.revision.next() },
-            start if start > self.revision => Phase::Live { from: start },
+            start if start > self.revision => {
+                stream.future_starts.insert((start, name));
+                Phase::Live { from: start }
+            }
             start => Phase::Behind { next: start },
         };
+        stream.not_live += usize::from(!phase.is_live());
         let watcher = Watcher {
             interval,
             filters: create.filters,
@@ -226,8 +234,8 @@ impl Hub {
         if create.progress {
             self.arm(now, id);
         }
-        if matches!(phase, Phase::Behind { .. }) {
-            self.behind.push_back((id, name));
+        if let Phase::Behind { next } = phase {
+            self.fall_behind((id, name), next);
         }
     }
 
@@ -238,8 +246,9 @@ impl Hub {
         if !stream.watchers.remove(&name) {
             return;
         }
-        stream.waiting.remove(&name);
         let watcher = self.watchers.remove(&(id, name)).expect("a name in use has a watcher");
+        stream.not_live -= usize::from(!watcher.phase.is_live());
+        stream.future_starts.remove(&(watcher.start, name));
         self.matching.remove(&watcher.interval, (id, name));
         self.deliver(id, name, Body::Canceled);
     }
@@ -248,6 +257,7 @@ impl Hub {
         let Some(stream) = self.streams.remove(&id) else {
             return;
         };
+        self.queued.total -= stream.bytes();
         if let Some(at) = stream.progress_at {
             self.ticks.remove(&(at, id));
         }
@@ -262,11 +272,46 @@ impl Hub {
             return;
         };
         stream.taken(cost);
-        if stream.has_room() {
-            // There may be room for only some of the watchers. `catch_up` checks that again for
-            // each.
-            let waiting = mem::take(&mut stream.waiting);
-            self.behind.extend(waiting.into_iter().map(|name| (id, name)));
+        self.queued.total -= cost;
+        self.offer_turn(id);
+    }
+
+    fn receipt(&mut self, id: StreamId) {
+        if self.streams.contains_key(&id) {
+            let response = Response { id: NO_WATCHER, revision: Revision(0), body: Body::Progress };
+            self.enqueue(id, LazyResponse { response, stored: None, is_receipt: true });
+        }
+    }
+
+    /// Queues a watcher for a step of catching up that begins with the revision `next`.
+    fn fall_behind(&mut self, key: WatcherKey, next: Revision) {
+        self.set(key, Phase::Behind { next });
+        self.streams.get_mut(&key.0).expect("a watcher's stream is open").behind.push_back(key.1);
+        self.offer_turn(key.0);
+    }
+
+    /// Gives a stream a turn after all others, if it needs one and has room.
+    fn offer_turn(&mut self, id: StreamId) {
+        let stream = self.streams.get_mut(&id).expect("turns are for open streams");
+        if !stream.has_turn && !stream.behind.is_empty() && stream.has_room_for_events(self.queued)
+        {
+            stream.has_turn = true;
+            self.turns.push_back(id);
+        }
+    }
+
+    /// Uses the turn of a stream. Returns its next watcher that is behind, if the stream has room.
+    fn use_turn(&mut self, id: StreamId) -> Option<(WatcherKey, Revision)> {
+        let stream = self.streams.get_mut(&id)?;
+        stream.has_turn = false;
+        if !stream.has_room_for_events(self.queued) {
+            return None;
+        }
+        let key = (id, stream.behind.pop_front()?);
+        self.offer_turn(id);
+        match self.watchers.get(&key)?.phase {
+            Phase::Behind { next } => Some((key, next)),
+            Phase::Ended | Phase::Live { .. } | Phase::Reading { .. } => None,
         }
     }
 
@@ -312,47 +357,45 @@ impl Hub {
         self.revision = *revision;
         self.ring.clear();
         let snapshot = self.kept.keep(now, snapshot);
+        let mut concerned = Vec::new();
         for (key, Watcher { interval, phase, kept, .. }) in &mut self.watchers {
             let overlaps =
                 interval.contains(lowest) || (lowest..=highest).contains(&interval.start());
             if overlaps && matches!(*phase, Phase::Live { from } if from <= *revision) {
-                *phase = Phase::Behind { next: *revision };
-                self.behind.push_back(*key);
+                concerned.push(*key);
             } else if kept.is_empty() {
                 continue;
             }
             kept.retain(|former| former.strong_count() > 0);
             kept.push(snapshot.clone());
         }
+        for key in concerned {
+            self.fall_behind(key, *revision);
+        }
     }
 
     /// Lets the next watcher that is behind catch up by one step. Those that need the engine join
     /// its queue on the way. Returns `false` if no other watcher can continue.
     fn step_behind(&mut self) -> bool {
-        while let Some(key) = self.behind.pop_front() {
-            let Some(Watcher { phase: Phase::Behind { next }, .. }) = self.watchers.get(&key)
-            else {
-                continue;
-            };
-            let next = *next;
-            if !self.has_room_or_waits(key, next) {
-                continue;
-            }
+        for _ in 0..STEP_VISITS_MAX {
+            let Some(id) = self.turns.pop_front() else { return false };
+            let Some((key, next)) = self.use_turn(id) else { continue };
             if next > self.revision {
                 self.set(key, Phase::Live { from: next });
             } else if self.is_compacted_for(key, next) {
                 self.end(key);
             } else if self.ring.reaches(next) {
-                let (picked, stopped) = self.watchers[&key].pick_step(self.ring.from(next));
+                let (changes, bytes_max) = (self.ring.from(next), self.queued.step_max());
+                let (picked, stopped) = self.watchers[&key].pick_step(changes, bytes_max);
                 self.caught_up(key, picked, stopped.unwrap_or(self.revision));
             } else {
                 let token = self.scans.push(key, next);
                 self.set(key, Phase::Reading { token });
                 continue;
             }
-            return true;
+            break;
         }
-        false
+        true
     }
 
     /// Lets the next watcher of the last read catch up by one step. Returns `false` if there is
@@ -376,7 +419,8 @@ impl Hub {
         }
         let first = scanned.changes.partition_point(|changes| changes.revision < next);
         let through = scanned.through;
-        match self.watchers[&key].pick_step(scanned.changes[first..].iter()) {
+        match self.watchers[&key].pick_step(scanned.changes[first..].iter(), self.queued.step_max())
+        {
             (picked, None) => self.caught_up(key, picked, through),
             (picked, Some(stopped)) => {
                 scanned.turns.push_back(Turn { next: stopped.next(), ..turn });
@@ -407,13 +451,11 @@ impl Hub {
     /// Whether the stream of a watcher has room. If not, the watcher waits for it, and then
     /// continues with the revision `next`.
     fn has_room_or_waits(&mut self, key: WatcherKey, next: Revision) -> bool {
-        let stream = self.streams.get_mut(&key.0).expect("a watcher's stream is open");
-        if stream.has_room() {
-            return true;
+        let has_room = self.streams[&key.0].has_room_for_events(self.queued);
+        if !has_room {
+            self.fall_behind(key, next);
         }
-        stream.waiting.insert(key.1);
-        self.set(key, Phase::Behind { next });
-        false
+        has_room
     }
 
     fn read_done(&mut self, token: u64, outcome: ReadOutcome) {
@@ -430,8 +472,7 @@ impl Hub {
             if self.is_compacted_for(turn.key, turn.next) {
                 self.end(turn.key);
             } else {
-                self.set(turn.key, Phase::Behind { next: turn.next });
-                self.behind.push_back(turn.key);
+                self.fall_behind(turn.key, turn.next);
             }
         }
     }
@@ -445,8 +486,7 @@ impl Hub {
             self.set(key, Phase::Live { from });
         } else {
             // The step was limited, or new revisions have come during the read.
-            self.set(key, Phase::Behind { next: through.next() });
-            self.behind.push_back(key);
+            self.fall_behind(key, through.next());
         }
     }
 
@@ -470,15 +510,12 @@ impl Hub {
         (self.revision, self.compacted) = (revision, self.compacted.max(compacted));
         self.ring.clear();
         self.kept = KeptSnapshots::default();
-        for (key, watcher) in &mut self.watchers {
-            let Phase::Live { from } = watcher.phase else {
-                continue;
-            };
-            let next = from.max(next);
-            if next <= revision {
-                watcher.phase = Phase::Behind { next };
-                self.behind.push_back(*key);
-            }
+        let missed = self.watchers.iter().filter_map(|(key, watcher)| match watcher.phase {
+            Phase::Live { from } if from.max(next) <= revision => Some((*key, from.max(next))),
+            _ => None,
+        });
+        for (key, next) in missed.collect::<Vec<_>>() {
+            self.fall_behind(key, next);
         }
     }
 
@@ -488,8 +525,7 @@ impl Hub {
         let Some(stream) = self.streams.get(&id) else {
             return;
         };
-        let synced = |name: &WatchId| self.watchers[&(id, *name)].is_synced(self.revision);
-        if stream.has_room() && !stream.watchers.is_empty() && stream.watchers.iter().all(synced) {
+        if stream.has_room() && stream.is_synced(self.revision) {
             self.deliver(id, NO_WATCHER, Body::Progress);
         }
     }
@@ -522,6 +558,9 @@ impl Hub {
 
     fn set(&mut self, key: WatcherKey, phase: Phase) {
         let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
+        let stream = self.streams.get_mut(&key.0).expect("a watcher's stream is open");
+        stream.not_live += usize::from(!phase.is_live());
+        stream.not_live -= usize::from(!watcher.phase.is_live());
         watcher.phase = phase;
         if matches!(phase, Phase::Ended | Phase::Live { .. }) {
             watcher.kept = Vec::new();
@@ -546,7 +585,7 @@ impl Hub {
         watcher.quiet = false;
         let body = Body::Events(watcher.delivery(picked));
         let response = Response { id: key.1, revision: self.revision, body };
-        self.enqueue(key.0, LazyResponse { response, stored });
+        self.enqueue(key.0, LazyResponse { response, stored, is_receipt: false });
     }
 
     fn deliver(&mut self, id: StreamId, name: WatchId, body: Body) {
@@ -560,7 +599,9 @@ impl Hub {
 
     fn enqueue(&mut self, id: StreamId, lazy: LazyResponse) {
         let stream = self.streams.get_mut(&id).expect("responses are for open streams");
-        stream.delivered(lazy.response.cost());
+        let cost = lazy.response.cost();
+        stream.delivered(cost);
+        self.queued.total += cost;
         self.effects.push_back(Effect::Deliver { stream: id, response: lazy });
     }
 }

@@ -24,6 +24,7 @@
 //! - The responses that wait for a stream are bounded. A stream whose client does not read gets no
 //!   more responses, and its watchers fall behind without using more memory.
 //! - Reporting a change never waits for a client.
+//! - Streams take turns to catch up, however many watchers each has. A step is bounded.
 //!
 //! # What it does not know
 //!

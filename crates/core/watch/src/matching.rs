@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::mem;
 use core::ops::Bound;
 
 use bytes::Bytes;
@@ -10,13 +11,18 @@ use mvcc::Interval;
 use crate::watcher::WatcherKey;
 
 /// Watchers by the keys that they watch. Watchers of a single key are found in a map. Ranges are in
-/// an interval tree. When the set of ranges changes, the next lookup rebuilds the tree; this is
-/// cheap enough because ranges change far less often than keys.
+/// interval trees, each at most half as large as the one before. A lookup first builds a tree of
+/// the new ranges, together with the trees that would break this rule. So a client that creates and
+/// cancels watchers all the time seldom makes a change wait for a large tree.
 #[derive(Debug, Default)]
 pub(crate) struct Matching {
     keys: BTreeMap<Bytes, BTreeSet<WatcherKey>>,
+    /// Each of these ranges is either in one tree or in `fresh`.
     ranges: BTreeMap<Range, BTreeSet<WatcherKey>>,
-    tree: Option<Vec<Branch>>,
+    /// The number of ranges without a watcher. They are removed when they are the majority.
+    unused: usize,
+    trees: Vec<Vec<Branch>>,
+    fresh: Vec<Range>,
 }
 
 /// The first key of a range, and the first key after it; `None` if the range has no upper bound.
@@ -37,11 +43,12 @@ impl Matching {
             self.keys.entry(key.clone()).or_default().insert(watcher);
             return;
         }
-        let watchers = self.ranges.entry(range(interval)).or_insert_with(|| {
-            // Another watcher of a known range does not change the tree.
-            self.tree = None;
+        let watchers = self.ranges.entry(range(interval)).or_insert_with_key(|range| {
+            self.fresh.push(range.clone());
+            self.unused += 1;
             BTreeSet::new()
         });
+        self.unused -= usize::from(watchers.is_empty());
         watchers.insert(watcher);
     }
 
@@ -55,13 +62,16 @@ impl Matching {
             }
             return;
         }
-        let range = range(interval);
-        if let Some(watchers) = self.ranges.get_mut(&range) {
-            watchers.remove(&watcher);
-            if watchers.is_empty() {
-                self.ranges.remove(&range);
-                self.tree = None;
-            }
+        if let Some(watchers) = self.ranges.get_mut(&range(interval))
+            && watchers.remove(&watcher)
+        {
+            self.unused += usize::from(watchers.is_empty());
+        }
+        if 2 * self.unused > self.ranges.len() {
+            self.ranges.retain(|_, watchers| !watchers.is_empty());
+            self.fresh = self.ranges.keys().cloned().collect();
+            self.trees.clear();
+            self.unused = 0;
         }
     }
 
@@ -70,19 +80,24 @@ impl Matching {
         if let Some(watchers) = self.keys.get(key) {
             watchers.iter().copied().for_each(&mut *visit);
         }
-        if self.ranges.is_empty() {
-            return;
+        if !self.fresh.is_empty() {
+            self.build_tree();
         }
-        let ranges = &self.ranges;
-        let tree = self.tree.get_or_insert_with(|| {
-            let mut tree: Vec<Branch> =
-                ranges.keys().map(|range| Branch { range: range.clone(), reach: None }).collect();
-            compute_reach(&mut tree);
-            tree
-        });
-        stab(tree, key, &mut |range| {
-            ranges[range].iter().copied().for_each(&mut *visit);
-        });
+        for tree in &self.trees {
+            stab(tree, key, &mut |range| self.ranges[range].iter().copied().for_each(&mut *visit));
+        }
+    }
+
+    fn build_tree(&mut self) {
+        let fresh = mem::take(&mut self.fresh).into_iter();
+        let mut tree: Vec<Branch> = fresh.map(|range| Branch { range, reach: None }).collect();
+        while let Some(mut last) = self.trees.pop_if(|last| last.len() < 2 * tree.len()) {
+            tree.append(&mut last);
+        }
+        // The stable sort merges the parts that are sorted already.
+        tree.sort_by(|one, other| one.range.0.cmp(&other.range.0));
+        compute_reach(&mut tree);
+        self.trees.push(tree);
     }
 }
 
@@ -132,5 +147,59 @@ fn stab(tree: &[Branch], key: &[u8], visit: &mut dyn FnMut(&Range)) {
             visit(&branch.range);
         }
         stab(&tree[middle + 1..], key, visit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use fastrand::Rng;
+
+    use super::*;
+    use crate::{StreamId, WatchId};
+
+    fn watchers_of(matching: &mut Matching, key: &[u8]) -> Vec<WatcherKey> {
+        let mut found = Vec::new();
+        matching.visit(key, &mut |watcher| found.push(watcher));
+        found.sort_unstable();
+        found
+    }
+
+    fn between(start: usize, end: usize) -> Interval {
+        Interval::new(Bytes::from(format!("{start:04}")), Bytes::from(format!("{end:04}")))
+    }
+
+    #[test]
+    fn ranges_that_come_and_go_are_found_exactly_once() {
+        let (mut random, mut matching) = (Rng::with_seed(1), Matching::default());
+        let mut model = BTreeMap::new();
+        for _ in 0..5_000 {
+            let watcher = (StreamId(0), WatchId(random.i64(0..60)));
+            if let Some(interval) = model.remove(&watcher) {
+                matching.remove(&interval, watcher);
+            } else {
+                let start = random.usize(..20);
+                let interval = between(start, start + random.usize(1..6));
+                matching.insert(&interval, watcher);
+                model.insert(watcher, interval);
+            }
+            let key = format!("{:04}", random.usize(..26));
+            let concerned = model.iter().filter(|(_, one)| one.contains(key.as_bytes()));
+            let expected: Vec<_> = concerned.map(|(watcher, _)| *watcher).collect();
+            assert_eq!(watchers_of(&mut matching, key.as_bytes()), expected);
+        }
+    }
+
+    #[test]
+    fn a_new_range_leaves_a_large_tree_as_it_is() {
+        let (mut matching, watcher) = (Matching::default(), (StreamId(0), WatchId(0)));
+        for start in 0..1_001 {
+            matching.insert(&between(start, start + 1), watcher);
+            if start >= 999 {
+                assert_eq!(watchers_of(&mut matching, b"0005"), [watcher]);
+            }
+        }
+        assert_eq!(matching.trees.iter().map(Vec::len).collect::<Vec<_>>(), [1_000, 1]);
     }
 }

@@ -3,7 +3,8 @@
 //! Watchers wait in one queue. A read begins at the next revision of the first one, and keeps the
 //! changes that any of them needs. All watchers whose next revision it has passed are served from
 //! its result, and the others keep their places. Watchers with similar revisions therefore come to
-//! advance together.
+//! advance together. Every second read begins with a watcher of the next stream instead, so that a
+//! stream with many watchers does not make the others wait for all of them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -12,13 +13,17 @@ use alloc::vec::Vec;
 use mvcc::{Changes, Fault, RevisionKey, Selection, Snapshot, Step};
 use units::Revision;
 
-use crate::hub::CATCH_UP_BYTES_MAX;
 use crate::matching::Matching;
+use crate::stream::CATCH_UP_BYTES_MAX;
 use crate::watcher::{Watcher, WatcherKey};
 use crate::{ReadOutcome, ReadRequest, Span, StreamId, WantedChanges, WatchId};
 
 /// Watchers that share a read. This bounds the time for which the hub prepares it.
 const SHARING_MAX: usize = 4_096;
+
+/// Watchers among which the next stream is searched. Comparing their ids takes a fraction of a
+/// millisecond.
+const ROTATION_MAX: usize = 128 << 10;
 
 /// Bytes of changes that one read examines, whether they match or not. This bounds the time for
 /// which other watchers wait.
@@ -45,6 +50,10 @@ pub(crate) struct Scans {
     queue: VecDeque<Turn>,
     stage: Stage,
     next_token: u64,
+    /// Whether the next read is for the stream after `favoured`, and not for the first watcher.
+    is_rotating: bool,
+    /// The stream that was moved to the front last.
+    favoured: Option<StreamId>,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +99,10 @@ impl Scans {
         while waiting(self.queue.front()?).is_none() {
             self.queue.pop_front();
         }
+        if self.is_rotating {
+            self.favour_next_stream(&|turn| waiting(turn).is_some());
+        }
+        self.is_rotating = !self.is_rotating;
         let (from, sharing) = (self.queue.front()?.next, self.queue.len().min(SHARING_MAX));
         let turns = self.queue.iter().take(sharing).filter(|turn| turn.next >= from);
         let wanted = turns.filter_map(|turn| {
@@ -137,6 +150,23 @@ impl Scans {
         match &mut self.stage {
             Stage::Serving(scanned) => Some(scanned),
             Stage::Idle | Stage::Reading { .. } => None,
+        }
+    }
+
+    /// Moves the first watcher of the next stream, in the circle of their ids, to the front.
+    fn favour_next_stream(&mut self, is_waiting: &dyn Fn(&Turn) -> bool) {
+        let favoured = self.favoured;
+        let rank = |turn: &Turn| (Some(turn.key.0) <= favoured, turn.key.0);
+        let mut best: Option<(usize, Turn)> = None;
+        for (at, turn) in self.queue.iter().enumerate().take(ROTATION_MAX) {
+            if best.is_none_or(|(_, best)| rank(turn) < rank(&best)) && is_waiting(turn) {
+                best = Some((at, *turn));
+            }
+        }
+        if let Some((at, turn)) = best {
+            self.queue.remove(at);
+            self.queue.push_front(turn);
+            self.favoured = Some(turn.key.0);
         }
     }
 

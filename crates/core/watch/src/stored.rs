@@ -32,11 +32,13 @@ pub struct LazyResponse {
     pub response: Response,
     /// The events of a large revision.
     pub stored: Option<Arc<StoredEvents>>,
+    /// Whether this answers [`Receipt`](crate::Event::Receipt). It is then not for the client.
+    pub is_receipt: bool,
 }
 
 impl From<Response> for LazyResponse {
     fn from(response: Response) -> Self {
-        Self { response, stored: None }
+        Self { response, stored: None, is_receipt: false }
     }
 }
 

@@ -1,26 +1,56 @@
 //! A client's stream: the ids of its watchers, and the room in its queue.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 
-use units::Time;
+use units::{Revision, Time, planted};
 
 use crate::WatchId;
+
+/// Bytes of events after which a catch-up response ends, at the end of a revision. This is large
+/// enough to be efficient, and small enough that several responses fit into a stream's queue.
+pub(crate) const CATCH_UP_BYTES_MAX: usize = 1 << 20;
 
 /// Responses that may wait in a stream's queue, as in etcd.
 const RESPONSES_MAX: usize = 128;
 
 /// Bytes of responses that may wait in a stream's queue; a single response may exceed it. This
 /// bounds the memory for a client that does not read. It is enough for a few catch-up responses of
-/// [`CATCH_UP_BYTES_MAX`](crate::hub::CATCH_UP_BYTES_MAX).
+/// [`CATCH_UP_BYTES_MAX`].
 const BYTES_MAX: usize = 4 << 20;
+
+/// Replaces [`BYTES_MAX`] and [`CATCH_UP_BYTES_MAX`] while memory is short. It is above 0, so that
+/// clients that do not read cannot stop those that do. A thousand streams then take about 64 MiB.
+const SHORT_BYTES_MAX: usize = 32 << 10;
+
+/// The bytes in the queues of all streams.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QueuedBytes {
+    pub(crate) total: usize,
+    /// From this total on, memory is short.
+    pub(crate) limit: usize,
+}
+
+impl QueuedBytes {
+    /// The bytes of events after which a catch-up response ends.
+    pub(crate) fn step_max(self) -> usize {
+        if self.total < self.limit { CATCH_UP_BYTES_MAX } else { SHORT_BYTES_MAX }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
     /// All watchers, including those that ended because of a compaction: their ids stay in use
     /// until the client cancels them.
     pub(crate) watchers: BTreeSet<WatchId>,
-    /// Watchers that are behind and wait for room.
-    pub(crate) waiting: BTreeSet<WatchId>,
+    /// The number of watchers that are not live.
+    pub(crate) not_live: usize,
+    /// The watchers that were created for a future revision, by that revision.
+    pub(crate) future_starts: BTreeSet<(Revision, WatchId)>,
+    /// Watchers that are behind, in the order of their next steps. Some of them may have been
+    /// canceled or have caught up since they were added.
+    pub(crate) behind: VecDeque<WatchId>,
+    /// Whether the stream is among those that take turns to catch up.
+    pub(crate) has_turn: bool,
     /// The time of the next progress responses; `None` if no watcher has asked for them.
     pub(crate) progress_at: Option<Time>,
     /// The responses in the queue, and their cost.
@@ -33,6 +63,25 @@ pub(crate) struct Stream {
 impl Stream {
     pub(crate) fn has_room(&self) -> bool {
         self.responses < RESPONSES_MAX && self.bytes < BYTES_MAX
+    }
+
+    /// Whether there is room for events. Without it, a response is in the queue, so the hub will
+    /// learn when to check again.
+    pub(crate) fn has_room_for_events(&self, all: QueuedBytes) -> bool {
+        self.has_room() && (all.total < all.limit || self.bytes < SHORT_BYTES_MAX)
+    }
+
+    /// The cost of the responses in the queue.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether there are watchers, and all have started and received all events up to the newest
+    /// revision. The answer takes no longer with many watchers.
+    pub(crate) fn is_synced(&self, newest: Revision) -> bool {
+        let are_live = self.not_live == 0 || planted!(ProgressTooEarly);
+        let have_started = self.future_starts.last().is_none_or(|(start, _)| *start <= newest);
+        !self.watchers.is_empty() && are_live && have_started
     }
 
     pub(crate) fn delivered(&mut self, cost: usize) {

@@ -664,3 +664,82 @@ fn a_read_from_before_a_reset_does_not_compact_the_new_history() {
     world.catch_up();
     assert_eq!(world.said(), ["1 created (3)", "1 put a@3 (3)"]);
 }
+
+#[test]
+fn streams_take_turns_to_catch_up() {
+    let (mut world, other) = (World::new(), StreamId(8));
+    world.put("a");
+    for _ in 0..50 {
+        world.create(create("a", "", 2));
+    }
+    world.handle(Event::Open { stream: other });
+    world.handle(Event::Create { stream: other, create: create("a", "", 2) });
+    world.said();
+    world.catch_up();
+    assert_eq!(world.said.len(), 51);
+    assert_eq!(world.said[1], (other, "0 put a@2 (2)".into()));
+}
+
+#[test]
+fn streams_take_turns_to_read_the_engine() {
+    let (mut world, other) = (World::with_ring(0), StreamId(8));
+    world.put_each(repeat_n("a", 60));
+    // No read serves a watcher that starts before it.
+    for start in (10..60).rev() {
+        world.create(create("b", "", start));
+    }
+    world.handle(Event::Open { stream: other });
+    world.hub.catch_up();
+    world.handle(Event::Create { stream: other, create: create("b", "", 1) });
+    let mut starts = Vec::new();
+    while starts.len() < 4 {
+        world.hub.catch_up();
+        world.drain();
+        starts.extend(world.reads.iter().map(|read| read.from.0));
+        world.answer();
+    }
+    assert!(starts.contains(&1), "{starts:?}");
+}
+
+#[test]
+fn above_the_limit_queues_are_short_and_no_event_is_lost() {
+    let key: &'static str = "k".repeat(8 << 10).leak();
+    let mut world = World::with_ring(0);
+    world.handle(Event::Limit { bytes: 1 });
+    world.create(create(key, "", 0));
+    world.put_each(repeat_n(key, 100));
+    let mut heard = 0;
+    while !world.costs.is_empty() {
+        let queued: usize = world.costs.iter().map(|(_, cost)| cost).sum();
+        assert!(queued < 256 << 10, "{queued} bytes wait");
+        heard += world.said().iter().map(|words| words.matches("put").count()).sum::<usize>();
+        world.take();
+        world.catch_up();
+    }
+    assert_eq!(heard, 100);
+}
+
+#[test]
+fn progress_is_answered_again_after_the_watchers_that_prevented_it_are_canceled() {
+    let mut world = World::new();
+    world.put("a");
+    for start in [0, 2, 9] {
+        world.create(create("a", "", start));
+    }
+    world.said();
+    for id in [1, 2] {
+        world.handle(Event::Progress { stream: STREAM });
+        world.cancel(id);
+    }
+    world.handle(Event::Progress { stream: STREAM });
+    assert_eq!(world.said(), ["1 canceled (2)", "2 canceled (2)", "-1 progress (2)"]);
+}
+
+#[test]
+fn a_receipt_follows_requests_without_an_answer() {
+    let mut world = World::new();
+    world.cancel(5);
+    world.hub.handle(Time::ZERO, Event::Receipt { stream: STREAM });
+    let Some(Effect::Deliver { response, .. }) = world.hub.poll() else { panic!("no receipt") };
+    assert!(response.is_receipt && world.said().is_empty());
+}

@@ -6,16 +6,15 @@ use alloc::vec::Vec;
 use mvcc::{Changes, Interval, Snapshot};
 use units::{Revision, planted};
 
-use crate::hub::CATCH_UP_BYTES_MAX;
 use crate::stored::contains;
 use crate::{Delivery, Filters, RevisionEvents, Span, StoredEvents, StreamId, WatchId};
 
 /// Revisions in one catch-up response, as in etcd.
 const CATCH_UP_REVISIONS_MAX: usize = 1_000;
 
-/// Revisions that one step of catching up reads, whether they concern the watcher or not. This
-/// bounds the time for which a step can delay the next change.
-const STEP_REVISIONS_MAX: usize = 4_096;
+/// Events that one step of catching up examines, whether they concern the watcher or not. The step
+/// ends with the revision that reaches it. This bounds the delay of the next change.
+const STEP_EVENTS_MAX: usize = 4_096;
 
 /// Identifies a watcher among those of all streams.
 pub(crate) type WatcherKey = (StreamId, WatchId);
@@ -60,6 +59,12 @@ pub(crate) enum Phase {
     },
 }
 
+impl Phase {
+    pub(crate) fn is_live(self) -> bool {
+        matches!(self, Self::Live { .. })
+    }
+}
+
 impl Watcher {
     /// Selects the events of a revision that concern the watcher. Returns `None` if there are none.
     pub(crate) fn pick(&self, changes: &Arc<Changes>) -> Option<RevisionEvents> {
@@ -90,13 +95,15 @@ impl Watcher {
     pub(crate) fn pick_step<'a>(
         &self,
         all: impl Iterator<Item = &'a Arc<Changes>>,
+        bytes_max: usize,
     ) -> (Vec<RevisionEvents>, Option<Revision>) {
-        let (mut picked, mut bytes) = (Vec::new(), 0);
-        for (read, changes) in all.enumerate() {
-            let is_full = picked.len() == CATCH_UP_REVISIONS_MAX || bytes >= CATCH_UP_BYTES_MAX;
-            if is_full || read == STEP_REVISIONS_MAX {
+        let (mut picked, mut bytes, mut examined) = (Vec::new(), 0, 0);
+        for changes in all {
+            let is_full = picked.len() == CATCH_UP_REVISIONS_MAX || bytes >= bytes_max;
+            if is_full || examined >= STEP_EVENTS_MAX {
                 return (picked, Some(Revision(changes.revision.0 - 1)));
             }
+            examined += changes.events.len().max(1);
             if let Some(one) = self.pick(changes) {
                 bytes += one.events().map(|event| event.encoded.len()).sum::<usize>();
                 picked.push(one);
@@ -108,7 +115,7 @@ impl Watcher {
     /// Whether the watcher has received all events up to the revision, and its start is not above
     /// it.
     pub(crate) fn is_synced(&self, revision: Revision) -> bool {
-        let is_live = matches!(self.phase, Phase::Live { .. }) || planted!(ProgressTooEarly);
+        let is_live = self.phase.is_live() || planted!(ProgressTooEarly);
         is_live && self.start <= revision
     }
 

@@ -1,6 +1,7 @@
 //! `etcdserverpb.Watch`: streams of changes.
 
 mod encode;
+mod places;
 
 use std::time::{Duration, Instant};
 
@@ -19,10 +20,12 @@ use units::Revision;
 use watch::{Create, Filters, WatchId};
 
 use self::encode::{Encoding, Limits};
+use self::places::Places;
 use crate::activity::{Watchers, received};
 use crate::attributes::Described;
 use crate::ends::StreamEnd;
 use crate::error;
+use crate::identify::Identity;
 use crate::monitor::{Sent, note_broken};
 use crate::service::Service;
 
@@ -33,10 +36,17 @@ const READS_INLINE_MAX: usize = 32;
 /// keeps one. Nearly all responses for watchers that catch up fit into a single one.
 const PIECE_BYTES: usize = 2 << 20;
 
-/// Watchers that a stream may have asked for before they are created. A client that reconnects asks
-/// for all of its watchers at once, and all streams share one queue of 16,384 requests to the
-/// thread that creates them. Further requests wait in the client's flow control.
-const CREATING_MAX: usize = 1_024;
+/// A stream asks the hub for a receipt after so many requests.
+const REQUESTS_PER_RECEIPT: usize = 32;
+
+/// Requests of a stream that the hub has not confirmed. Further ones wait in the client's flow
+/// control. Committed entries wait behind these requests, so there are few. Their answers fill half
+/// of the stream's queue at most, so no progress request is dropped because of the others.
+const UNCONFIRMED_MAX: usize = 2 * REQUESTS_PER_RECEIPT;
+
+/// After so many bytes, a stream lets the other tasks of its thread run. Encoding and sending them
+/// takes some tenths of a millisecond.
+const TURN_BYTES: usize = 256 << 10;
 
 impl Service {
     pub(crate) async fn watch(
@@ -51,6 +61,9 @@ impl Service {
             requests: Some(requests),
             changes: self.handle.watch().map_err(error::of_host)?,
             watchers: Watchers::new(&self.activity, &caller.connection),
+            places: Places::default(),
+            unconfirmed: 0,
+            turn_bytes: 0,
             denied: None,
             encoding: None,
             unsent: None,
@@ -64,22 +77,23 @@ impl Service {
     }
 
     /// Checks that the caller can read the keys that it wants to watch. As in etcd, a watcher
-    /// remains when the permission is revoked later.
+    /// remains when the permission is revoked later. Returns the caller's identity.
     async fn permit_watcher(
         &self,
         caller: &Caller,
         request: &WatchCreateRequest,
-    ) -> Result<(), Status> {
+    ) -> Result<Identity, Status> {
         // Such a request is refused in any case, with another reason.
         if request.start_revision < 0 || !self.handle.published().auth.is_enabled() {
-            return Ok(());
+            return Ok(Identity::default());
         }
         let identity = self.identify(caller).await?;
         // An empty key stands for the lowest one.
         let key = if request.key.is_empty() { &[0][..] } else { &request.key };
         let auth = &self.handle.published().auth;
         let permitted = auth.check(identity.caller(), Access::Read, key, &request.range_end);
-        permitted.map_err(|refusal| error::of_refusal(refusal.into()))
+        permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;
+        Ok(identity)
     }
 }
 
@@ -92,6 +106,11 @@ struct Watching {
     changes: WatchStream,
     end: StreamEnd,
     watchers: Watchers,
+    places: Places,
+    /// The requests that were passed to the hub, and for which no receipt has arrived.
+    unconfirmed: usize,
+    /// The bytes that were encoded since the task last yielded.
+    turn_bytes: usize,
     /// The refusal of a watcher, until all earlier watchers are answered. Clients match the answers
     /// to their requests by their order.
     denied: Option<WatchResponse>,
@@ -108,6 +127,10 @@ impl Watching {
     async fn next(&mut self, limits: Limits) -> Result<WatchPiece, Status> {
         // The client has room for the next piece, so it has received most of the former one.
         self.unsent = None;
+        if self.turn_bytes >= TURN_BYTES {
+            self.turn_bytes = 0;
+            tokio::task::yield_now().await;
+        }
         loop {
             if self.encoding.is_none()
                 && let Some(denied) = self.denied.take_if(|_| self.watchers.creating() == 0)
@@ -117,7 +140,7 @@ impl Watching {
             if let Some(encoding) = self.encoding.take() {
                 return self.encode(encoding, limits).await;
             }
-            let accepts = self.watchers.creating() < CREATING_MAX && self.denied.is_none();
+            let accepts = self.unconfirmed < UNCONFIRMED_MAX && self.denied.is_none();
             // `select!` drops the branches that lose. No message is lost, because each branch takes
             // its message only when it completes.
             tokio::select! {
@@ -130,6 +153,11 @@ impl Watching {
                 }
                 response = self.changes.next_lazy() => {
                     let lazy = response.ok_or_else(error::stopped)?;
+                    if lazy.is_receipt {
+                        self.unconfirmed -= REQUESTS_PER_RECEIPT;
+                        continue;
+                    }
+                    self.places.answered(lazy.response.id, &lazy.response.body);
                     self.watchers.answered(lazy.response.id, &lazy.response.body);
                     let sent = Sent::of(&lazy);
                     let header = self.service.header_without_revision();
@@ -142,12 +170,25 @@ impl Watching {
 
     async fn take(&mut self, request: WatchRequest) -> Result<(), Status> {
         if let Some(RequestUnion::CreateRequest(request)) = &request.request_union
-            && let Err(status) = self.service.permit_watcher(&self.caller, request).await
+            && let Err(status) = self.admit(request).await
         {
             self.denied = Some(encode::denied(&status, self.service.header()));
             return Ok(());
         }
-        self.pass_on(request).map_err(error::of_host)
+        self.pass_on(request).map_err(error::of_host)?;
+        self.unconfirmed += 1;
+        if self.unconfirmed.is_multiple_of(REQUESTS_PER_RECEIPT) {
+            self.changes.request_receipt().map_err(error::of_host)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the permission for a watcher, and takes a place for it.
+    async fn admit(&mut self, request: &WatchCreateRequest) -> Result<(), Status> {
+        let identity = self.service.permit_watcher(&self.caller, request).await?;
+        let of_user = self.service.count_watcher(identity.user())?;
+        let key_bytes = request.key.len() + request.range_end.len();
+        self.places.request(self.service.handle.memory(), key_bytes, of_user)
     }
 
     fn pass_on(&mut self, request: WatchRequest) -> Result<(), host::Error> {
@@ -205,6 +246,7 @@ impl Watching {
         })?;
         let (bytes, took) = (piece.fields.encoded_len(), took + began.elapsed());
         self.watchers.count_sent(id, bytes);
+        self.turn_bytes += bytes;
         self.unsent = Unsent::new(connection, PayloadKind::Changes, bytes);
         match rest {
             Some(rest) => self.encoding = Some((rest, sent, took)),

@@ -17,6 +17,7 @@ use super::rights::permitted;
 use crate::ends::StreamEnd;
 use crate::error;
 use crate::service::Service;
+use crate::tenants::WatcherPlace;
 
 /// A watch that is at most this many events behind reads them on the connection's thread. That is
 /// cheaper than a long read, and one write wakes all watches.
@@ -45,6 +46,8 @@ struct Waiting {
     /// The event that the client gets next.
     found: Option<Event>,
     end: StreamEnd,
+    /// Counts the watch for the limit of its user.
+    _place: WatcherPlace,
 }
 
 impl Watchers {
@@ -83,6 +86,7 @@ impl Watchers {
         wait_index: u64,
     ) -> Result<(Events, u64), Failure> {
         let index = self.service.handle.peek(Published::v2_summary).index;
+        let place = self.service.count_watcher(v3_user)?;
         self.open.add(1);
         let mut waiting = Waiting {
             all: self.clone(),
@@ -90,6 +94,7 @@ impl Watchers {
             position: Watch::new(query.path.clone(), query.scope, wait_index, index),
             found: None,
             end: self.service.ends.of(caller),
+            _place: place,
         };
         // An index before the history is reported in the status of the answer.
         waiting.examine().await?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use budget::{Grant, Memory};
 use machine_etcd::Request;
 use tokio::sync::mpsc;
 use watch::{Create, Event, LazyResponse, Response, StreamId, WatchId};
@@ -10,7 +11,8 @@ use super::Requests;
 use crate::disks::Reads;
 use crate::error::Error;
 use crate::monitoring::Metrics;
-use crate::queues::{Queues, signed};
+use crate::queues::Queues;
+use crate::queues::streams::{QueuedResponse, signed};
 
 /// Work that may wait for the state machine when a client's request about watchers arrives. Beyond
 /// it, the request is refused.
@@ -23,24 +25,32 @@ pub struct WatchStream {
     metrics: Arc<Metrics>,
     reads: Arc<Reads>,
     id: StreamId,
-    responses: mpsc::UnboundedReceiver<LazyResponse>,
+    responses: mpsc::UnboundedReceiver<QueuedResponse>,
+    /// The memory of the response that the caller is sending.
+    sending: Option<Arc<Grant>>,
     /// The response whose events `next` reads. It stays here in case the caller drops the future.
     loading: Option<LazyResponse>,
 }
 
 impl WatchStream {
     /// Opens a stream without watchers.
-    pub(crate) fn open(requests: &Requests, reads: Arc<Reads>) -> Result<Self, Error> {
+    pub(crate) fn open(
+        requests: &Requests,
+        reads: Arc<Reads>,
+        memory: &Memory,
+    ) -> Result<Self, Error> {
         let (queues, metrics) = (Arc::clone(&requests.queues), Arc::clone(&requests.metrics));
         let id = StreamId(requests.ids.draw());
-        let responses = queues.streams.open(id);
+        let responses = queues.streams.open(id, memory);
         if let Err(error) =
             queues.offer_request(Request::Watch(Event::Open { stream: id }), WORK_MAX)
         {
             queues.streams.remove(id);
             return Err(error);
         }
-        Ok(Self { queues, metrics, reads, id, responses, loading: None })
+        let stream = Self { queues, metrics, reads, id, responses, sending: None, loading: None };
+        stream.update_limit();
+        Ok(stream)
     }
 
     /// Creates a watcher. The answer is a response.
@@ -71,6 +81,16 @@ impl WatchStream {
         self.event(Event::Progress { stream: self.id })
     }
 
+    /// Asks for a [receipt](LazyResponse::is_receipt) of all earlier requests. A caller that waits
+    /// for receipts cannot fill the queue that all streams share with the committed entries.
+    ///
+    /// # Errors
+    ///
+    /// As [`create`](Self::create).
+    pub fn request_receipt(&self) -> Result<(), Error> {
+        self.event(Event::Receipt { stream: self.id })
+    }
+
     /// The next response, with all its events in memory. Returns `None` when the member has
     /// stopped, or when the events of a large revision were compacted before this call.
     pub async fn next(&mut self) -> Option<Response> {
@@ -91,13 +111,22 @@ impl WatchStream {
         if self.loading.is_some() {
             return self.loading.take();
         }
-        let lazy = self.responses.recv().await?;
+        drop(self.sending.take());
+        let QueuedResponse { lazy, grant } = self.responses.recv().await?;
+        self.sending = grant;
+        self.update_limit();
         self.note_taken(&lazy);
         let taken = Event::Taken { stream: self.id, cost: lazy.response.cost() };
         // `post` has no limit, unlike `offer`. If this event were refused, the hub would count the
         // response as unread for ever.
         self.queues.post_request(Request::Watch(taken));
         Some(lazy)
+    }
+
+    /// Tells the hub when memory becomes short, and when that ends.
+    fn update_limit(&self) {
+        let tell = |bytes| self.queues.post_request(Request::Watch(Event::Limit { bytes }));
+        self.queues.streams.update_limit(tell);
     }
 
     fn note_taken(&self, response: &LazyResponse) {
@@ -117,8 +146,8 @@ impl Drop for WatchStream {
     fn drop(&mut self) {
         self.queues.streams.remove(self.id);
         // Nothing is sent to this stream any more, so these are all events that wait.
-        while let Ok(response) = self.responses.try_recv() {
-            self.metrics.events_pending.add(-signed(response.events()));
+        while let Ok(queued) = self.responses.try_recv() {
+            self.metrics.events_pending.add(-signed(queued.lazy.events()));
         }
         self.queues.post_request(Request::Watch(Event::Close { stream: self.id }));
     }

@@ -1,0 +1,116 @@
+//! What the watchers of a stream take from the member's memory and from their user's limit.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use budget::{Grant, Memory, Purpose};
+use tonic::Status;
+use watch::{Body, WatchId};
+
+use crate::tenants::WatcherPlace;
+
+/// The memory of a watcher besides its keys: its entries in the hub's maps and in those of its
+/// stream.
+const WATCHER_BYTES: usize = 768;
+
+/// New watchers are refused if watches would take more than the memory for work divided by this.
+/// A watcher stays as long as its client wants, so the rest must remain for requests.
+const WORK_DIVISOR: usize = 2;
+
+/// The places of a stream's watchers. `P` counts a watcher for its user until it is dropped.
+pub(super) struct Places<P = WatcherPlace> {
+    /// Those of watchers that are neither created nor refused. The hub answers in order.
+    requested: VecDeque<Place<P>>,
+    created: BTreeMap<WatchId, Place<P>>,
+}
+
+struct Place<P> {
+    _memory: Grant,
+    /// `None` after the watcher has ended.
+    of_user: Option<P>,
+}
+
+impl<P> Default for Places<P> {
+    fn default() -> Self {
+        Self { requested: VecDeque::new(), created: BTreeMap::new() }
+    }
+}
+
+impl<P> Places<P> {
+    /// Takes a place for a watcher that the hub is asked for next.
+    pub(super) fn request(
+        &mut self,
+        memory: &Memory,
+        key_bytes: usize,
+        of_user: P,
+    ) -> Result<(), Status> {
+        // The index of ranges has a copy of the keys.
+        let bytes = WATCHER_BYTES + 2 * key_bytes;
+        let bytes_max = memory.shares().work / WORK_DIVISOR;
+        if memory.used(Purpose::Watch) + bytes > bytes_max {
+            return Err(Status::resource_exhausted(format!(
+                "etcdserver: watchers would take more than {bytes_max} bytes, their share of \
+                 --memory-limit"
+            )));
+        }
+        // Clients do not retry a refused watcher, so a burst of other work must not refuse one.
+        let grant = memory.charge(Purpose::Watch, bytes);
+        self.requested.push_back(Place { _memory: grant, of_user: Some(of_user) });
+        Ok(())
+    }
+
+    /// Notes a response of the hub.
+    pub(super) fn answered(&mut self, id: WatchId, body: &Body) {
+        match body {
+            Body::Created => {
+                let place = self.requested.pop_front().expect("the hub answers each request once");
+                self.created.insert(id, place);
+            }
+            Body::Refused(_) => _ = self.requested.pop_front(),
+            Body::Canceled => _ = self.created.remove(&id),
+            // The hub keeps such a watcher until the client cancels it.
+            Body::Compacted { .. } => {
+                if let Some(place) = self.created.get_mut(&id) {
+                    drop(place.of_user.take());
+                }
+            }
+            Body::Events(_) | Body::Progress => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tonic::Code;
+    use units::Revision;
+    use watch::Refusal;
+
+    use super::*;
+
+    #[test]
+    fn a_watcher_counts_until_it_ends() {
+        let (memory, user) = (Memory::new(512 << 20), Arc::new(()));
+        let mut places = Places::default();
+        for _ in 0..4 {
+            places.request(&memory, 0, Arc::clone(&user)).unwrap();
+        }
+        places.answered(WatchId(-1), &Body::Refused(Refusal::EmptyRange));
+        for id in 0..3 {
+            places.answered(WatchId(id), &Body::Created);
+        }
+        places.answered(WatchId(0), &Body::Canceled);
+        places.answered(WatchId(1), &Body::Compacted { revision: Revision(5) });
+        assert_eq!((Arc::strong_count(&user), memory.used(Purpose::Watch)), (2, 2 * WATCHER_BYTES));
+        drop(places);
+        assert_eq!((Arc::strong_count(&user), memory.used(Purpose::Watch)), (1, 0));
+    }
+
+    #[test]
+    fn watchers_leave_memory_for_requests() {
+        let (memory, mut places) = (Memory::new(512 << 20), Places::default());
+        let refusal = (0..512).find_map(|_| places.request(&memory, 1 << 20, ()).err()).unwrap();
+        assert_eq!(refusal.code(), Code::ResourceExhausted);
+        assert!(memory.try_take(Purpose::Request, 1 << 20).is_ok());
+    }
+}

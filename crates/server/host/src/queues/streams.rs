@@ -1,0 +1,126 @@
+//! The responses that wait for watch streams, and the memory that they take.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use budget::{Grant, Memory, Purpose};
+use mvcc::Changes;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use watch::{Body, LazyResponse, Response, StreamId};
+
+use crate::monitoring::Metrics;
+
+/// The queues of all streams may fill the memory for work divided by this. Watchers can read their
+/// events again later, so most of the memory is left to requests.
+const WORK_DIVISOR: usize = 4;
+
+/// The channel for the responses of each stream. The channels are unbounded, because the hub limits
+/// the responses in flight of each stream.
+#[derive(Default)]
+pub(crate) struct Streams {
+    channels: Mutex<Channels>,
+    /// The member's budget, from the first stream on.
+    memory: OnceLock<Memory>,
+    /// The limit that the hub was given last. It is 0 before the first one.
+    limit: AtomicUsize,
+    /// Held while the limit changes, so that the hub receives the changes in order.
+    limiting: Mutex<()>,
+}
+
+/// A response in the channel of a stream.
+pub(crate) struct QueuedResponse {
+    pub(crate) lazy: LazyResponse,
+    /// The memory of its events, if it has some.
+    pub(crate) grant: Option<Arc<Grant>>,
+}
+
+#[derive(Default)]
+struct Channels {
+    senders: HashMap<StreamId, mpsc::UnboundedSender<QueuedResponse>>,
+    /// The revision that was charged last, and its grant. Live watchers receive a revision one
+    /// after the other and share its events, so they share the grant too.
+    last: (Weak<Changes>, Weak<Grant>),
+}
+
+impl Streams {
+    /// Adds a stream, and returns the receiver of its responses.
+    pub(crate) fn open(
+        &self,
+        stream: StreamId,
+        memory: &Memory,
+    ) -> mpsc::UnboundedReceiver<QueuedResponse> {
+        self.memory.get_or_init(|| memory.clone());
+        let (sender, responses) = mpsc::unbounded_channel();
+        self.channels.lock().senders.insert(stream, sender);
+        responses
+    }
+
+    pub(crate) fn remove(&self, stream: StreamId) {
+        self.channels.lock().senders.remove(&stream);
+    }
+
+    /// Ends all streams.
+    pub(crate) fn clear(&self) {
+        self.channels.lock().senders.clear();
+    }
+
+    /// Sends a response to a stream, unless its client has closed it.
+    pub(crate) fn deliver(&self, stream: StreamId, lazy: LazyResponse, metrics: &Metrics) {
+        let mut channels = self.channels.lock();
+        let Channels { senders, last } = &mut *channels;
+        let Some(responses) = senders.get(&stream) else { return };
+        // They are counted first, because the client may take the response at once.
+        let events = signed(lazy.events());
+        metrics.events_pending.add(events);
+        let grant = self.charge_events(&lazy.response, last);
+        if responses.send(QueuedResponse { lazy, grant }).is_err() {
+            metrics.events_pending.add(-events);
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.channels.lock().senders.is_empty()
+    }
+
+    /// Counts memory that watchers use. It never waits, because a compaction could overtake them.
+    pub(crate) fn charge(&self, bytes: usize) -> Grant {
+        self.memory.get().map_or_else(Grant::default, |memory| memory.charge(Purpose::Watch, bytes))
+    }
+
+    /// Calls `tell` with the bytes that may wait for all streams, if that number has changed.
+    pub(crate) fn update_limit(&self, tell: impl FnOnce(usize)) {
+        let Some(memory) = self.memory.get() else { return };
+        let limit = if memory.is_tight() { 1 } else { memory.shares().work / WORK_DIVISOR };
+        if self.limit.load(Ordering::Relaxed) != limit {
+            let _in_order = self.limiting.lock();
+            self.limit.store(limit, Ordering::Relaxed);
+            tell(limit);
+        }
+    }
+
+    fn charge_events(
+        &self,
+        response: &Response,
+        last: &mut (Weak<Changes>, Weak<Grant>),
+    ) -> Option<Arc<Grant>> {
+        let Body::Events(delivery) = &response.body else { return None };
+        let [only] = &delivery.picked[..] else {
+            return Some(Arc::new(self.charge(response.cost())));
+        };
+        if std::ptr::eq(last.0.as_ptr(), Arc::as_ptr(&only.changes))
+            && let Some(shared) = last.1.upgrade()
+        {
+            return Some(shared);
+        }
+        let grant = Arc::new(self.charge(response.cost()));
+        *last = (Arc::downgrade(&only.changes), Arc::downgrade(&grant));
+        Some(grant)
+    }
+}
+
+/// The number of events, for a gauge.
+pub(crate) fn signed(events: usize) -> i64 {
+    i64::try_from(events).unwrap_or(i64::MAX)
+}
