@@ -81,10 +81,14 @@ pub const PLAIN_KEY_BYTES_MAX: usize =
 /// the engine became cheaper, this limit could be lower.
 pub(crate) const HEAD_BYTES_MAX: usize = 512;
 
-/// From this many keys on, new heads are short, so the copies take at most 64 MiB. That is the size
-/// of the default engine's cache. In a larger store, they would double the disk space and the work
-/// of merges. Small in tests, so that both kinds of heads are common there.
-const WHOLE_HEADS_MAX: u64 = if cfg!(test) { 12 } else { 128 << 10 };
+/// A new head is whole only if copies of its size for all living keys fit into this many bytes.
+/// That holds for about 500,000 keys with values of 256 bytes, and for more keys with smaller ones.
+///
+/// Copies in a store of any size would need more disk space than etcd: 837 MiB against 725 for a
+/// million such keys. With short heads only, the data directory is over 200 MiB smaller than
+/// etcd's, and the copies with their overhead in the engine fit into that difference. Small in
+/// tests, so that both kinds of heads are common there.
+const COPIES_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 144 << 20 };
 
 const WHOLE: u8 = 0;
 const DEAD: u8 = 2;
@@ -273,7 +277,8 @@ pub(crate) fn write_head(
     record: &KeyValue<'_>,
     keys: u64,
 ) -> (Bytes, Bytes) {
-    if record.len() > HEAD_BYTES_MAX || keys >= WHOLE_HEADS_MAX {
+    if record.len() > HEAD_BYTES_MAX || keys.saturating_mul(record.len() as u64) > COPIES_BYTES_MAX
+    {
         let numbers = [
             record.modified.0.cast_unsigned(),
             record.create.0.cast_unsigned(),

@@ -169,3 +169,19 @@ fn no_more_is_read_ahead_than_is_wanted() {
     snapshot.reader().scan(&every, Revision(41), walk, &mut visit).expect("no faults");
     assert_eq!((all, counting.taken()), (40, (40, 0)), "a scan of keys reads no versions");
 }
+
+#[test]
+fn a_store_that_is_too_large_for_copies_of_some_values_still_copies_smaller_ones() {
+    let mut world = World::new();
+    for key in ["a", "b", "c", "d"] {
+        world.run(&[put(key, "1")]);
+    }
+    world.run(&[put("a", &"v".repeat(100))]);
+    world.run(&[put("b", "2")]);
+    let (counting, snapshot) = Counting::of(&world);
+    let reader = snapshot.reader();
+    for (key, versions) in [(b"a", 1), (b"b", 0)] {
+        assert!(reader.get(key, reader.newest()).expect("no faults").is_some());
+        assert_eq!(counting.taken(), (1, versions));
+    }
+}
