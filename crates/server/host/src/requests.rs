@@ -19,6 +19,7 @@ use machine_etcd::{Answer, Request};
 use node::{Event, Ticket, Urgency};
 use pipeline::OrderWork as Work;
 use prost::Message;
+use scheduler::Signal;
 use state::{
     Command, CommandKind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
 };
@@ -102,7 +103,9 @@ impl Requests {
             let (ticket, event) = proposal?;
             let began = Instant::now();
             let outcome = self.outcome(ticket, event, began).await;
-            self.metrics.requests.took(kind, outcome.is_ok(), began.elapsed());
+            let took = began.elapsed();
+            self.metrics.requests.took(kind, outcome.is_ok(), took);
+            self.effects.stores.pace.report(Signal::Proposal, began, took);
             outcome
         }
     }
@@ -186,8 +189,12 @@ impl Requests {
     /// Waits until the published state contains every write that was completed before this call.
     pub(crate) async fn linearize(&self, span: Duration) -> Result<(), Error> {
         let ticket = Ticket(self.ids.draw());
+        let began = Instant::now();
         match self.request(ticket, Event::Read { ticket }, span).await {
-            Some(Ok(_)) => Ok(()),
+            Some(Ok(_)) => {
+                self.effects.stores.pace.report(Signal::Read, began, began.elapsed());
+                Ok(())
+            }
             Some(Err(error)) => {
                 self.metrics.reads_failed.add(u64::from(error != Error::Stopped));
                 Err(error)

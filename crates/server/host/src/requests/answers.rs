@@ -98,7 +98,9 @@ impl Answers {
             return Ok(Hashed { newest: self.latest.published().snapshot.revision().0, ..kept });
         }
         let began = Instant::now();
-        let hashed = self.reads.read(move |published| hash_kv(published, revision)).await??;
+        let pace = Arc::clone(&self.hashes.pace);
+        let hashed = self.reads.read(move |state| hash_kv(&pace.awaited_state(state), revision));
+        let hashed = hashed.await??;
         self.metrics.hash_kv.took(began.elapsed());
         Ok(hashed.into())
     }

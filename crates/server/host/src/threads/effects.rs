@@ -351,6 +351,7 @@ impl Effects {
     }
 
     fn send_snapshot(&self, to: NodeId, header: Bytes, records: Snapshot) {
+        let records = self.stores.pace.awaited_records(records);
         // The peer receives the copy of a repair. The node tries again later.
         if self.peers.is_sending_snapshot(to) {
             return self.queues.post(Event::SnapshotSent { to, arrived: false });
@@ -383,7 +384,9 @@ impl Effects {
         }
         let closed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
         let route = (self.latest.identity.node, to);
-        snapshot_for_etcd(route, &header, state.ok_or_else(closed)?, &self.shutdown)
+        let state = state.ok_or_else(closed)?;
+        let state = Arc::new(self.stores.pace.awaited_state(&state));
+        snapshot_for_etcd(route, &header, state, &self.shutdown)
     }
 
     /// Reads old changes for watchers that are behind, on another thread.
