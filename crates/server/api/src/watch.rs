@@ -12,9 +12,11 @@ use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::spliced::WatchResponse;
+use scheduler::fair::Flow;
 use services::{Caller, Messages, PayloadKind, Unsent, WatchPiece};
 use state::Published;
 use state::auth::Access;
+use tokio::task::JoinSet;
 use tonic::Status;
 use units::Revision;
 use watch::{Create, Filters, WatchId};
@@ -57,6 +59,7 @@ impl Service {
         let watching = Watching {
             service: self.clone(),
             caller: caller.clone(),
+            flow: self.queues.flow(caller, ""),
             end: self.ends.of(caller),
             requests: Some(requests),
             changes: self.handle.watch().map_err(error::of_host)?,
@@ -101,6 +104,8 @@ impl Service {
 struct Watching {
     service: Service,
     caller: Caller,
+    /// The origin of its long reads. The user is known from the first watcher on.
+    flow: Flow,
     /// `None` when the client sends no more, which does not end the stream.
     requests: Option<Messages<WatchRequest>>,
     changes: WatchStream,
@@ -186,6 +191,7 @@ impl Watching {
     /// Checks the permission for a watcher, and takes a place for it.
     async fn admit(&mut self, request: &WatchCreateRequest) -> Result<(), Status> {
         let identity = self.service.permit_watcher(&self.caller, request).await?;
+        self.flow = self.service.queues.flow(&self.caller, identity.user());
         let of_user = self.service.count_watcher(identity.user())?;
         let key_bytes = request.key.len() + request.range_end.len();
         self.places.request(self.service.handle.memory(), key_bytes, of_user)
@@ -235,11 +241,17 @@ impl Watching {
         let encoded = if is_long {
             // Other streams must not find the same room meanwhile.
             let _reserved = Unsent::new(connection, PayloadKind::Changes, PIECE_BYTES);
-            handle.read(read).await
+            // A client that stops reading must not keep a turn, so the read has its own task.
+            // Dropping the set ends that task.
+            let (service, flow, mut task) = (self.service.clone(), self.flow, JoinSet::new());
+            task.spawn(
+                async move { service.read_for(flow, move |state| read(state).map(Ok)).await },
+            );
+            task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?
         } else {
-            handle.glance(read)
+            handle.glance(read).map_err(error::of_host)
         };
-        let (piece, rest) = encoded.map_err(error::of_host)?.ok_or_else(|| {
+        let (piece, rest) = encoded?.ok_or_else(|| {
             Status::unavailable(
                 "etcdserver: events or previous values were compacted while they were sent",
             )
