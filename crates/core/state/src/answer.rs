@@ -39,6 +39,11 @@ pub(crate) enum Answering {
 }
 
 impl Answering {
+    /// Collects at most this many bytes. The others up to the limit count as used.
+    pub(crate) fn within(bytes_max: usize) -> Self {
+        Self::Collected(ANSWER_BYTES_MAX.saturating_sub(bytes_max))
+    }
+
     /// Answers a range. The result is empty if records are not read.
     pub(crate) fn range(
         &mut self,

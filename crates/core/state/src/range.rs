@@ -15,6 +15,34 @@ use units::Revision;
 
 use crate::outcome::{Refusal, header};
 
+/// A sorted range with a limit drops the records beyond it when it has twice as many, but not fewer
+/// than these, so that it seldom sorts.
+const UNSORTED_RECORDS_MIN: usize = if cfg!(test) { 8 } else { 1024 };
+
+/// What one attempt to read may take. If that is not enough, the read returns no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Allowance {
+    /// The most keys that a short read visits; `None` for a read that may take long.
+    pub keys: Option<u64>,
+    /// The most bytes of records in memory. One record can exceed them.
+    pub bytes: usize,
+}
+
+impl Allowance {
+    /// An allowance of so many keys and bytes.
+    #[must_use]
+    pub fn new(keys: Option<u64>, bytes: usize) -> Self {
+        Self { keys, bytes }
+    }
+
+    /// Whether a range visits few enough keys. Deleted keys are not counted.
+    pub(crate) fn covers(self, reader: &Reader<'_>, request: &RangeRequest) -> Result<bool, Fault> {
+        let Some(keys_max) = self.keys else { return Ok(true) };
+        Ok(Query::new(request).visited_keys(reader, keys_max)? <= keys_max)
+    }
+}
+
 /// Answers a range from one state of the keyspace. The answer contains the records as they are
 /// stored.
 pub(crate) fn range(
@@ -35,6 +63,23 @@ pub(crate) fn range_within(
     let query = Query { sorted_bytes_max: bytes_max, ..Query::new(request) };
     let answer = query.answer(reader, at, bytes_max)?;
     Ok(answer.and_then(|(response, rest)| rest.is_none().then_some(response)))
+}
+
+/// Like [`range`]. Returns `None` if the range needs more than the allowance.
+pub(crate) fn whole(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    allowance: Allowance,
+) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
+    let at = match reader.resolve(Revision(request.revision)) {
+        Ok(at) => at,
+        Err(refused) => return Ok(Err(refused.into())),
+    };
+    if !allowance.covers(reader, request)? {
+        return Ok(Ok(None));
+    }
+    let answer = Query::within(request, allowance).answer(reader, at, allowance.bytes)?;
+    Ok(Ok(answer.and_then(|(response, rest)| rest.is_none().then_some(response))))
 }
 
 /// The request for the records that an answer lacks because of its size.
@@ -65,21 +110,26 @@ pub(crate) struct Sorted {
     pub(crate) count: u64,
 }
 
-/// Reads a range that is sorted by another field than the key.
+/// Reads a range that is sorted by another field than the key. Returns `None` if that needs more
+/// than the allowance.
 pub(crate) fn sorted(
     reader: &Reader<'_>,
     request: &RangeRequest,
-) -> Result<Result<Sorted, Refusal>, Fault> {
+    allowance: Allowance,
+) -> Result<Result<Option<Sorted>, Refusal>, Fault> {
     let at = match reader.resolve(Revision(request.revision)) {
         Ok(at) => at,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    let query = Query::new(request);
+    if !allowance.covers(reader, request)? {
+        return Ok(Ok(None));
+    }
+    let query = Query::within(request, allowance);
     let by = query.target.unwrap_or(SortTarget::Key);
-    let (records, more, seen) = query.sorted(reader, at, by)?.expect("sorting has no limit");
+    let Some((records, more, seen)) = query.sorted(reader, at, by)? else { return Ok(Ok(None)) };
     let count = seen.map_or_else(|| reader.count(&query.keys, at), Ok)?;
     let records = records.iter().map(|record| query.shown(record)).collect::<Vec<_>>().into_iter();
-    Ok(Ok(Sorted { records, more, count }))
+    Ok(Ok(Some(Sorted { records, more, count })))
 }
 
 /// A parsed range request.
@@ -97,6 +147,8 @@ pub(crate) struct Query<'a> {
     projection: Projection,
     /// The most memory for records that are sorted by another field than the key.
     sorted_bytes_max: usize,
+    /// The most bytes of such records that are read, including those that the limit drops.
+    scanned_bytes_max: usize,
 }
 
 /// Sorted records, whether the limit left out some, and the number of keys in the interval if all
@@ -140,7 +192,27 @@ impl<'a> Query<'a> {
             first_are_wanted: by_key || order == SortOrder::None && !has_filters(request),
             projection: if whole { Projection::Records } else { Projection::Keys },
             sorted_bytes_max: usize::MAX,
+            scanned_bytes_max: usize::MAX,
         }
+    }
+
+    fn within(request: &'a RangeRequest, allowance: Allowance) -> Self {
+        let scanned_bytes_max = allowance.keys.map_or(usize::MAX, |_| allowance.bytes);
+        Self { sorted_bytes_max: allowance.bytes, scanned_bytes_max, ..Self::new(request) }
+    }
+
+    /// About how many keys the query visits. They are counted only if the request does not show
+    /// that they are at most `few`.
+    pub(crate) fn visited_keys(&self, reader: &Reader<'_>, few: u64) -> Result<u64, Fault> {
+        if self.keys.as_single().is_some() || self.request.count_only && self.request.revision <= 0
+        {
+            return Ok(1);
+        }
+        let limit = self.limit as u64;
+        if self.first_are_wanted && !has_filters(self.request) && limit <= few {
+            return Ok(limit);
+        }
+        reader.count(&self.keys, reader.newest())
     }
 
     /// See [`beginning`].
@@ -295,6 +367,7 @@ impl<'a> Query<'a> {
         let mut arena = Arena::new();
         let mut records: Vec<Record> = Vec::new();
         let (mut seen, mut bytes, mut cut, mut fits) = (0, 0, false, true);
+        let (mut scanned, many) = (0, self.ahead().saturating_mul(2).max(UNSORTED_RECORDS_MIN));
         let ahead = if self.first_are_wanted { self.ahead() } else { usize::MAX };
         let walk = Walk { order: Direction::Ascending, projection: self.projection, ahead };
         reader.scan(&self.keys, at, walk, &mut |found| {
@@ -302,25 +375,32 @@ impl<'a> Query<'a> {
             if self.wants(&found.meta) {
                 let record = found.record(&mut arena);
                 bytes += memory(&record);
+                scanned += memory(&record);
                 records.push(record);
             }
-            if bytes > self.sorted_bytes_max {
-                // Records beyond the limit cannot be part of the answer. The scan continues only
-                // if dropping them frees half of the memory, so that it seldom sorts.
+            let is_full = bytes > self.sorted_bytes_max;
+            if scanned > self.scanned_bytes_max || is_full && records.len() <= self.ahead() {
+                fits = false;
+            } else if is_full || records.len() >= many {
+                // Records beyond the limit cannot be part of the answer. If the memory is full, the
+                // scan continues only if dropping them frees half of it, so that it seldom sorts.
                 sort(&mut records);
                 records.truncate(self.ahead());
                 bytes = records.iter().map(memory).sum();
-                fits = bytes <= self.sorted_bytes_max / 2;
+                fits = !is_full || bytes <= self.sorted_bytes_max / 2;
                 // A record would otherwise keep the dropped ones of its page in memory.
                 records.iter_mut().for_each(|record| record.bytes = arena.keep(&record.bytes));
             }
             cut = self.first_are_wanted && records.len() > self.limit;
             if cut || !fits { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
+        if !fits {
+            return Ok(None);
+        }
         sort(&mut records);
         let more = records.len() > self.limit;
         records.truncate(self.limit);
-        Ok(fits.then_some((records, more, (!cut).then_some(seen))))
+        Ok(Some((records, more, (!cut).then_some(seen))))
     }
 
     fn wants(&self, meta: &Meta) -> bool {

@@ -5,8 +5,9 @@ use core::mem;
 
 use backend::{Fault, Step};
 use bytes::Bytes;
-use mvcc::{Crc32c, HashScope, Interval, Usage};
+use mvcc::{Crc32c, HashScope, Interval, Reader, Usage};
 use proto::V2_PROBE_REVISION;
+use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{HashKvResponse, RangeRequest, TxnRequest};
 use proto::inspectpb::{UsageRequest, UsageResponse};
 use proto::spliced::{RangeResponse, TxnResponse};
@@ -15,6 +16,8 @@ use units::{LeaseId, Revision};
 use crate::answer::ANSWER_BYTES_MAX;
 use crate::outcome::{Refusal, header};
 use crate::published::Published;
+pub use crate::range::Allowance;
+use crate::range::Query;
 use crate::tables::{
     self, APPLIED, CLUSTER, FLOOR, LATER_TABLES, META, OPEN, STATE_TABLES, V2_INDEX,
 };
@@ -43,7 +46,10 @@ pub fn usage(
     let reader = published.snapshot.reader();
     let interval = Interval::new(request.key.clone(), request.range_end.clone());
     let Usage { keys, bytes, estimated } = match reader.resolve(Revision(request.revision)) {
-        Ok(at) => reader.usage(&interval, at)?,
+        Ok(at) => match published.limits().usage(&interval).filter(|_| at == reader.newest()) {
+            Some(usage) => usage,
+            None => reader.usage(&interval, at)?,
+        },
         Err(refused) => return Ok(Err(refused.into())),
     };
     Ok(Ok(UsageResponse { header: header(reader.newest()), keys, bytes, estimated }))
@@ -59,14 +65,75 @@ pub fn txn(
     published: &Published,
     request: &TxnRequest,
 ) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
-    crate::txn::read(&published.snapshot.reader(), request)
+    txn_within(published, request, Allowance::new(None, ANSWER_BYTES_MAX))
+}
+
+/// Like [`txn`]. Also returns `None` if the transaction needs more than the allowance.
+///
+/// # Errors
+///
+/// A fault of the engine. The inner error is a revision that cannot be read.
+pub fn txn_within(
+    published: &Published,
+    request: &TxnRequest,
+    allowance: Allowance,
+) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
+    let reader = published.snapshot.reader();
+    if !covers(allowance, &reader, request)? {
+        return Ok(Ok(None));
+    }
+    crate::txn::read(&reader, request, allowance.bytes)
+}
+
+/// An upper bound for the bytes with which the operations on many keys answer. This reads nothing.
+#[must_use]
+pub fn answer_bytes_max(published: &Published, request: &TxnRequest) -> u64 {
+    published.snapshot.size().saturating_mul(crate::txn::answer_factor(request))
+}
+
+/// About how many bytes of records the answer to a transaction that writes would have in this
+/// state. This reads no values, and ends at the first deletion, or above [`ANSWER_BYTES_MAX`].
+/// Returns `None` if the transaction visits more keys than the allowance.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn answer_bytes(
+    published: &Published,
+    request: &TxnRequest,
+    allowance: Allowance,
+) -> Result<Option<usize>, Fault> {
+    let reader = published.snapshot.reader();
+    let is_covered = covers(allowance, &reader, request)?;
+    is_covered.then(|| crate::txn::answer_bytes(&reader, request)).transpose()
+}
+
+fn covers(allowance: Allowance, reader: &Reader<'_>, txn: &TxnRequest) -> Result<bool, Fault> {
+    allowance.keys.map_or(Ok(true), |few| Ok(visited_keys(reader, txn, few)? <= few))
+}
+
+/// About how many keys the comparisons and all branches of a transaction visit.
+fn visited_keys(reader: &Reader<'_>, txn: &TxnRequest, few: u64) -> Result<u64, Fault> {
+    let all = |key: &Bytes, range_end: &Bytes| {
+        if range_end.is_empty() {
+            return Ok(1);
+        }
+        reader.count(&Interval::new(key.clone(), range_end.clone()), reader.newest())
+    };
+    let compared = txn.compare.iter().map(|compare| all(&compare.key, &compare.range_end));
+    let read = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
+        Some(Request::RequestDeleteRange(delete)) => all(&delete.key, &delete.range_end),
+        Some(Request::RequestRange(range)) => Query::new(range).visited_keys(reader, few),
+        Some(Request::RequestTxn(txn)) => visited_keys(reader, txn, few),
+        Some(Request::RequestPut(_)) | None => Ok(1),
+    });
+    compared.chain(read).sum()
 }
 
 /// Whether [`is_answer_too_large`] can be true for these operations. This reads nothing.
 #[must_use]
 pub fn may_answer_much(published: &Published, request: &TxnRequest) -> bool {
-    let bytes_max = published.snapshot.size().saturating_mul(crate::txn::answer_factor(request));
-    bytes_max > ANSWER_BYTES_MAX as u64
+    answer_bytes_max(published, request) > ANSWER_BYTES_MAX as u64
 }
 
 /// Whether the answer to a transaction that writes would exceed [`ANSWER_BYTES_MAX`] in this state.
@@ -77,7 +144,7 @@ pub fn may_answer_much(published: &Published, request: &TxnRequest) -> bool {
 ///
 /// A fault of the engine.
 pub fn is_answer_too_large(published: &Published, request: &TxnRequest) -> Result<bool, Fault> {
-    crate::txn::is_answer_too_large(&published.snapshot.reader(), request)
+    Ok(crate::txn::answer_bytes(&published.snapshot.reader(), request)? > ANSWER_BYTES_MAX)
 }
 
 /// Hashes the keyspace up to a revision, for comparing members. Reads the whole keyspace.

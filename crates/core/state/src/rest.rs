@@ -17,7 +17,7 @@ use units::Revision;
 
 use crate::outcome::Refusal;
 use crate::published::Published;
-use crate::range::{Page, Query, Rest, beginning};
+use crate::range::{Allowance, Page, Query, Rest, beginning, whole};
 
 /// A range with so many keys is read in two halves at once. Fewer keys take less than two
 /// milliseconds. With more, the first half alone would fill the beginning of the answer.
@@ -61,7 +61,7 @@ impl RangeRest {
         };
         let (RangeResponse { header, kvs, count, .. }, request) = match begun {
             Ok((response, Some(rest))) => (response, *rest),
-            whole => return Ok(whole.map(|(response, _)| (response, None))),
+            all => return Ok(all.map(|(response, _)| (response, None))),
         };
         let (records, bytes, more) =
             Query::new(&request).measure(&reader, Revision(request.revision))?;
@@ -69,6 +69,25 @@ impl RangeRest {
         let (snapshot, bytes) = (published.snapshot.clone(), bytes + end.encoded_len());
         let rest = Box::new(Self { snapshot, request, end, records, bytes });
         Ok(Ok((RangeResponse { header, kvs, ..RangeResponse::default() }, Some(rest))))
+    }
+
+    /// Like [`begin`](Self::begin). Returns `None` if a short read, or a range that is not sorted
+    /// by key, needs more than the allowance.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is a revision that cannot be read.
+    pub fn begin_within(
+        published: &Published,
+        request: &RangeRequest,
+        allowance: Allowance,
+        join_parallel: JoinParallel,
+    ) -> Result<Result<Option<RangePiece>, Refusal>, Fault> {
+        if allowance.keys.is_none() && request.sort_target == i32::from(SortTarget::Key) {
+            return Ok(Self::begin(published, request, allowance.bytes, join_parallel)?.map(Some));
+        }
+        let answer = whole(&published.snapshot.reader(), request, allowance)?;
+        Ok(answer.map(|answer| answer.map(|response| (response, None))))
     }
 
     /// The number of remaining records.

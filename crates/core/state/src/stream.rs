@@ -13,7 +13,7 @@ use units::Revision;
 
 use crate::outcome::{Refusal, header};
 use crate::published::Published;
-use crate::range::{Sorted, has_filters, range, sorted, wire};
+use crate::range::{Allowance, Sorted, beginning, has_filters, range, sorted, wire};
 
 /// Keys in the first chunk, as in etcd. Later chunks are adapted to the size of the records.
 const FIRST_KEYS: usize = 10;
@@ -67,6 +67,29 @@ impl RangeStream {
         Ok(Self { request, chunk_keys, chunk_bytes, began, sorted, sent: 0, ended: false })
     }
 
+    /// A copy of a new stream with a sort target, which has read and sorted its records. Returns
+    /// `None` if that needs more than the allowance.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is a revision that cannot be read.
+    pub fn sorted_within(
+        &self,
+        published: &Published,
+        allowance: Allowance,
+    ) -> Result<Result<Option<Self>, Refusal>, Fault> {
+        let (reader, request) = (published.snapshot.reader(), self.request.clone());
+        let (all, began) = (sorted(&reader, &request, allowance)?, Some(reader.newest()));
+        Ok(all.map(|all| all.map(|all| Self { request, began, sorted: Some(all), ..*self })))
+    }
+
+    /// The memory of the records that are sorted and not sent.
+    #[must_use]
+    pub fn sorted_bytes(&self) -> usize {
+        let records = self.sorted.iter().flat_map(|sorted| sorted.records.as_slice());
+        records.map(|record| size_of::<Bytes>() + record.len()).sum()
+    }
+
     /// The next chunk, read from the state that is published at the time of the call; `None` after
     /// the last one. Only the last chunk has a header, a count and `more`.
     ///
@@ -78,6 +101,21 @@ impl RangeStream {
         &mut self,
         published: &Published,
     ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
+        self.next_within(published, usize::MAX)
+    }
+
+    /// Like [`next`](Self::next), but the chunk gets no further record once it has `bytes_max`
+    /// bytes.
+    ///
+    /// # Errors
+    ///
+    /// Like [`next`](Self::next).
+    pub fn next_within(
+        &mut self,
+        published: &Published,
+        bytes_max: usize,
+    ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
+        let bytes_max = bytes_max.max(1);
         // Each call ends the stream, unless `resize` is called because more chunks follow.
         if mem::replace(&mut self.ended, true) {
             return Ok(Ok(None));
@@ -88,7 +126,7 @@ impl RangeStream {
         }
         let began = *self.began.get_or_insert_with(|| reader.newest());
         if self.request.sort_target != i32::from(SortTarget::Key) {
-            return self.next_sorted(&reader, began);
+            return self.next_sorted(&reader, began, bytes_max);
         }
         // Each chunk is read from the newest state, but all of them must show the same revision.
         if self.request.revision <= 0 {
@@ -97,8 +135,8 @@ impl RangeStream {
         let limit = usize::try_from(self.request.limit).ok().filter(|limit| *limit > 0);
         let keys = limit.map_or(self.chunk_keys, |limit| limit.min(self.chunk_keys));
         let asked = RangeRequest { limit: wire(keys as u64), ..self.request.clone() };
-        let mut chunk = match range(&reader, &asked)? {
-            Ok(chunk) => chunk,
+        let mut chunk = match beginning(&reader, &asked, bytes_max)? {
+            Ok((chunk, rest)) => RangeResponse { more: chunk.more || rest.is_some(), ..chunk },
             Err(refusal) => return Ok(Err(refusal)),
         };
         // The request starts after the keys that were sent, so its count does not include them.
@@ -120,17 +158,21 @@ impl RangeStream {
         &mut self,
         reader: &Reader<'_>,
         began: Revision,
+        bytes_max: usize,
     ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
         let mut rest = match self.sorted.take() {
             Some(rest) => rest,
-            None => match sorted(reader, &self.request)? {
-                Ok(all) => all,
+            None => match sorted(reader, &self.request, Allowance::new(None, usize::MAX))? {
+                Ok(all) => all.expect("sorting has no limit"),
                 Err(refusal) => return Ok(Err(refusal)),
             },
         };
         let mut chunk = RangeResponse::default();
         for record in rest.records.by_ref().take(self.chunk_keys) {
             chunk.kvs.push_shared(record);
+            if chunk.kvs.encoded_len() >= bytes_max {
+                break;
+            }
         }
         if rest.records.len() == 0 {
             chunk.header = header(began);
@@ -157,7 +199,7 @@ impl RangeStream {
     /// Adapts the number of keys in a chunk to the size of the last one. More chunks follow.
     fn resize(&mut self, chunk: &RangeResponse) {
         let bytes = chunk.encoded_len();
-        if bytes < self.chunk_bytes / 2 {
+        if bytes < self.chunk_bytes / 2 && chunk.kvs.len() == self.chunk_keys {
             self.chunk_keys *= 2;
         } else if bytes > self.chunk_bytes * 2 {
             self.chunk_keys = (self.chunk_keys / 2).max(1);

@@ -67,18 +67,37 @@ impl<'a> Store<'a> {
     ///
     /// A fault of the engine. The inner error is a missing node, or a listing that is too large.
     pub fn get(&self, path: &Path, scope: Scope) -> Result<Result<Listing, Rejection>, Fault> {
-        let index = self.header.index;
-        let mut listing = match table::locate(self.view, path)?.existing(index) {
+        Ok(self.get_within(path, scope, usize::MAX)?.unwrap_or_else(|| Err(self.too_large())))
+    }
+
+    /// Like [`get`](Self::get). Returns `None` if the listing needs more than about `bytes_max`
+    /// bytes of memory, and a larger number can help.
+    ///
+    /// # Errors
+    ///
+    /// Like [`get`](Self::get).
+    pub fn get_within(
+        &self,
+        path: &Path,
+        scope: Scope,
+        bytes_max: usize,
+    ) -> Result<Option<Result<Listing, Rejection>>, Fault> {
+        let mut listing = match table::locate(self.view, path)?.existing(self.header.index) {
             Ok(node) => Listing { node, children: Vec::new() },
-            Err(rejection) => return Ok(Err(rejection)),
+            Err(rejection) => return Ok(Some(Err(rejection))),
         };
-        let mut bytes = 0;
+        // The bytes that are not allowed count as used.
+        let mut bytes = LISTING_BYTES_MAX.saturating_sub(bytes_max);
         self.list(&mut listing, scope, &mut bytes)?;
         if bytes > LISTING_BYTES_MAX {
-            let cause = b"the listing is too large; read its directories separately";
-            return Ok(Err(Rejection::new(Code::Internal, cause, index)));
+            return Ok((bytes_max >= LISTING_BYTES_MAX).then(|| Err(self.too_large())));
         }
-        Ok(Ok(listing))
+        Ok(Some(Ok(listing)))
+    }
+
+    fn too_large(&self) -> Rejection {
+        let cause = b"the listing is too large; read its directories separately";
+        Rejection::new(Code::Internal, cause, self.header.index)
     }
 
     /// Reads a node without listing it.

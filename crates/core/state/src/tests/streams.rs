@@ -5,10 +5,12 @@ use alloc::vec::Vec;
 
 use prost::Message;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use proto::etcdserverpb::{RangeRequest, RangeResponse};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest};
 
 use super::ranges::sorted;
 use super::world::{World, delete, range, unspliced};
+use crate::read::{self, Allowance};
 use crate::{RangeRest, RangeStream, Refusal, StreamRefusal};
 
 fn world() -> World {
@@ -184,5 +186,49 @@ fn a_range_that_is_read_in_halves_is_the_same() {
             }
             assert_eq!(bytes, world.range(&request).expect("it can be read").encode_to_vec());
         }
+    }
+}
+
+#[test]
+fn a_read_gives_up_beyond_its_allowance() {
+    let world = world();
+    let all = range("00", "\0");
+    let (sort_target, sort_order) = (SortTarget::Mod.into(), SortOrder::Descend.into());
+    let newest = RangeRequest { sort_target, sort_order, ..all.clone() };
+    let few_newest = RangeRequest { limit: 3, ..newest.clone() };
+    for (request, keys, bytes, is_answered) in [
+        (&all, Some(100), 1 << 20, true),
+        (&all, Some(99), 1 << 20, false),
+        (&all, Some(100), 500, false),
+        (&RangeRequest { limit: 5, ..all.clone() }, Some(5), 500, true),
+        (&newest, None, 1 << 20, true),
+        (&newest, None, 2_000, false),
+        (&few_newest, None, 2_000, true),
+        (&few_newest, Some(99), 1 << 20, false),
+    ] {
+        let (state, allowance) = (world.published(), Allowance::new(keys, bytes));
+        let answer = RangeRest::begin_within(state, request, allowance, in_turn).unwrap().unwrap();
+        let expected = is_answered.then(|| world.range(request).unwrap());
+        assert_eq!(answer.map(|(whole, _)| unspliced(&whole)), expected, "{allowance:?}");
+        let success = [RequestOp { request: Some(Request::RequestRange(request.clone())) }].into();
+        let txn = TxnRequest { success, ..TxnRequest::default() };
+        let answer = read::txn_within(state, &txn, allowance).unwrap().unwrap();
+        assert_eq!(answer.is_some(), is_answered, "{allowance:?}");
+    }
+    let keys = world.range(&few_newest).unwrap().kvs.into_iter().map(|record| record.key);
+    assert_eq!(keys.collect::<Vec<_>>(), ["99", "98", "97"]);
+}
+
+#[test]
+fn chunks_end_at_their_limit_of_bytes() {
+    let world = world();
+    for sort_target in [SortTarget::Key, SortTarget::Mod].map(i32::from) {
+        let request = RangeRequest { sort_target, ..range("00", "\0") };
+        let mut stream = RangeStream::new(request, 1 << 20).unwrap();
+        let mut lengths = Vec::new();
+        while let Some(chunk) = stream.next_within(world.published(), 1).unwrap().unwrap() {
+            lengths.push(chunk.kvs.len());
+        }
+        assert_eq!(lengths, [1; 100]);
     }
 }
