@@ -53,6 +53,21 @@ impl Table {
             Origin::Locks => Ok(()),
         }
     }
+
+    /// Whether a call counts toward the rate of its user. A user at its limit keeps its leases, and
+    /// an administrator can change the limits, which are actions of `Downgrade`.
+    fn is_counted(&self, method: Method) -> bool {
+        let is_exempt = matches!(
+            method,
+            Method::AuthAuthenticate
+                | Method::HealthCheck
+                | Method::HealthList
+                | Method::HealthWatch
+                | Method::LeaseLeaseKeepAlive
+                | Method::MaintenanceDowngrade
+        );
+        !is_exempt && self.origin == Origin::Client && self.service.has_user_limits()
+    }
 }
 
 /// Defines `needed` from the permission of each method. It is exported only for these tests:
@@ -121,6 +136,10 @@ macro_rules! calls {
                     {
                         $(self.service.$check(&request)?;)?
                         self.gate(Method::$method, caller)?;
+                        if self.is_counted(Method::$method) {
+                            // Boxed, so that the futures of all calls stay small.
+                            Box::pin(self.service.count_call(caller)).await?;
+                        }
                         self.service.admit(Method::$method, caller).await?;
                         self.service.$handler(caller, request).await
                     }

@@ -90,6 +90,16 @@ impl Service {
         found
     }
 
+    /// Counts a call toward the rate of its user. Wrong credentials are left to the call's handler,
+    /// so that errors keep etcd's order.
+    pub(crate) async fn count_call(&self, caller: &Caller) -> Result<(), Status> {
+        if !self.handle.peek(|state| state.auth.is_enabled()) {
+            return Ok(());
+        }
+        let user = self.identify_user(caller).await.ok().and_then(|identity| identity.user);
+        user.map_or(Ok(()), |user| self.check_rate(&user))
+    }
+
     async fn identify_user(&self, caller: &Caller) -> Result<Identity, Status> {
         let user = match (&caller.token, &self.logins.tokens) {
             (Some(token), AuthToken::Simple) => {

@@ -3,19 +3,24 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use budget::{Grant, Purpose};
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use proto::NESTING_MAX;
+use proto::etcdserverpb::range_request::SortTarget;
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
-    TxnRequest,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
-use proto::spliced::{DeleteRangeResponse, PutResponse, RangeStreamResponse, TxnResponse};
+use proto::spliced::{
+    DeleteRangeResponse, PutResponse, RangeResponse, RangeStreamResponse, TxnResponse,
+};
+use scheduler::fair::Flow;
 use services::{Caller, Messages, PayloadKind, Unsent};
+use state::read::Allowance;
 use state::{
-    Command, Level, Outcome, Published, RangePiece, RangeRest, RangeStream, Refusal, StreamRefusal,
-    Version, check, permit, read,
+    ANSWER_BYTES_MAX, Command, Level, Outcome, Published, RangePiece, RangeRest, RangeStream,
+    Refusal, StreamRefusal, Version, check, permit, read,
 };
 use tonic::Status;
 use units::Revision;
@@ -26,14 +31,24 @@ use crate::error;
 use crate::identify::Identity;
 use crate::service::{Service, expect_outcome};
 use crate::slow::Reading;
+use crate::turns::{Collected, SMALL_BYTES};
+
+/// A range whose chunks are not all read yet.
+struct Chunks {
+    range: RangeStream,
+    flow: Flow,
+    /// The caller and its request, until the first chunk is read.
+    unchecked: Option<(Identity, RangeRequest)>,
+    /// The memory of the records that are sorted and not sent.
+    sorting: Grant,
+}
 
 impl Service {
-    /// Reads a range, or its beginning if its records have more than `bytes_max` bytes.
+    /// Reads a range, or its beginning if it is long.
     pub(crate) async fn begin_range(
         &self,
         caller: &Caller,
         request: &RangeRequest,
-        bytes_max: usize,
     ) -> Result<RangePiece, Status> {
         // The gate admits learners to every range, because it has not read the request.
         if !request.serializable {
@@ -42,7 +57,7 @@ impl Service {
         check::range(request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("range", || request.attributes());
         let reading = Reading::begin(self.handle.metrics(), self.options.slow_read);
-        let answer = self.read_range(caller, request, bytes_max).await;
+        let answer = self.read_range(caller, request).await;
         reading.end_range(request, &answer);
         let (mut response, rest) = answer?;
         self.complete(&mut response.header);
@@ -75,15 +90,17 @@ impl Service {
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
         // The first chunk fixes the revision of all chunks, and the client can delay it. So its
         // read checks the permission again.
-        let mut unchecked = Some((identity, request));
-        let chunks = stream::try_unfold((Some(range), None), move |(range, unsent)| {
-            let (unchecked, key) = (unchecked.take(), key.clone());
-            let (service, connection) = (service.clone(), Arc::clone(&connection));
+        let flow = self.queues.flow(caller, identity.user());
+        let (unchecked, sorting) = (Some((identity, request)), Grant::default());
+        let chunks = Some(Chunks { range, flow, unchecked, sorting });
+        let chunks = stream::try_unfold((chunks, None), move |(chunks, unsent)| {
+            let (service, connection, key) =
+                (service.clone(), Arc::clone(&connection), key.clone());
             async move {
                 // The former chunk counts until the client has room for the next one.
                 drop(unsent);
                 let _place = connection.budget.for_a_long_answer().await;
-                let Some((chunk, rest)) = service.chunk(range, unchecked).await? else {
+                let Some((chunk, rest)) = service.chunk(chunks).await? else {
                     return Ok(None);
                 };
                 service.activity.count_key(&key, || sent(chunk.encoded_len()));
@@ -102,8 +119,15 @@ impl Service {
         check::put(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("put", || request.attributes());
         let kept = self.activity.keep(&request);
+        let _grant = if request.prev_kv && self.handle.memory().is_tight() {
+            let put = Operation::RequestPut(request.clone());
+            Box::pin(self.reserve_previous(caller, put)).await?
+        } else {
+            None
+        };
         let header = self.identify(caller).await?.header();
-        let proposed = self.propose(Command { header, put: Some(request), ..Command::default() });
+        let proposed =
+            self.propose_for(caller, Command { header, put: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Put);
         self.complete(&mut response.header);
         if let Some(request) = kept {
@@ -120,15 +144,15 @@ impl Service {
         check::delete_range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("delete_range", || request.attributes());
         let kept = self.activity.keep(&request);
-        if request.prev_kv && !request.range_end.is_empty() {
-            let request = Some(Operation::RequestDeleteRange(request.clone()));
-            let txn = TxnRequest { success: vec![RequestOp { request }], ..TxnRequest::default() };
-            if self.may_answer_much(&txn) {
-                Box::pin(self.refuse_large_answer(caller, &txn)).await?;
-            }
-        }
+        let _grant = if request.prev_kv {
+            let delete = Operation::RequestDeleteRange(request.clone());
+            Box::pin(self.reserve_previous(caller, delete)).await?
+        } else {
+            None
+        };
         let (header, delete_range) = (self.identify(caller).await?.header(), Some(request));
-        let proposed = self.propose(Command { header, delete_range, ..Command::default() });
+        let proposed =
+            self.propose_for(caller, Command { header, delete_range, ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, DeleteRange);
         self.complete(&mut response.header);
         if let Some(request) = kept {
@@ -155,12 +179,14 @@ impl Service {
             reading.end_txn(&request, &answer);
             answer?
         } else {
-            if self.may_answer_much(&request) {
-                Box::pin(self.refuse_large_answer(caller, &request)).await?;
-            }
+            let _grant = if self.may_answer_much(&request) {
+                Some(Box::pin(self.reserve_answer(caller, &request)).await?)
+            } else {
+                None
+            };
             let header = self.identify(caller).await?.header();
-            let proposed =
-                self.propose(Command { header, txn: Some(request), ..Command::default() });
+            let proposed = self
+                .propose_for(caller, Command { header, txn: Some(request), ..Command::default() });
             match proposed.await? {
                 Outcome::Done if self.ignores_failed_ranges() => {
                     return Err(error::unanswered_ranges());
@@ -182,7 +208,8 @@ impl Service {
     ) -> Result<CompactionResponse, Status> {
         let _step = caller.traces.step("compact", || request.attributes());
         let (revision, physical) = (Revision(request.revision), request.physical);
-        let proposed = self.propose(Command { compaction: Some(request), ..Command::default() });
+        let proposed =
+            self.propose_for(caller, Command { compaction: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Compact);
         if physical {
             self.wait_for_compaction(revision).await?;
@@ -199,31 +226,77 @@ impl Service {
         &self,
         caller: &Caller,
         request: &RangeRequest,
-        bytes_max: usize,
     ) -> Result<RangePiece, Status> {
         if !request.serializable {
             self.linearize().await?;
         }
         let identity = self.identify(caller).await?;
-        let read = move |state: &Published, request: &RangeRequest, identity: &Identity| {
-            match permit_range(state, identity, request) {
-                Ok(()) => RangeRest::begin(state, request, bytes_max, host::join_parallel),
-                Err(refusal) => Ok(Err(refusal)),
-            }
-        };
         let budget = &caller.connection.budget;
+        // The other reads are boxed, because they would enlarge the future of every call.
         let (began, answer) = if request.range_end.is_empty() {
             budget.to_send(PayloadKind::Answer).await;
-            (Instant::now(), self.glance(|state| read(state, request, &identity)))
+            let began = Instant::now();
+            let bytes = match self.read_key(request, &identity) {
+                Ok(response) if !self.has_room_for(&response) => response.kvs.encoded_len(),
+                answer => return self.timed(began, answer.map(|response| (response, None))),
+            };
+            let answer = Box::pin(self.read_key_later(request, &identity, bytes)).await;
+            (began, answer.map(|response| (response, None)))
         } else {
             let _place = budget.for_a_long_answer().await;
-            let (began, request) = (Instant::now(), request.clone());
-            // Boxed, because it would enlarge the future of every call.
-            let read = Box::pin(self.read(move |state| read(state, &request, &identity)));
-            (began, read.await)
+            (Instant::now(), Box::pin(self.read_keys(caller, request.clone(), identity)).await)
         };
+        self.timed(began, answer)
+    }
+
+    fn timed<T>(&self, began: Instant, answer: Result<T, Status>) -> Result<T, Status> {
         self.handle.metrics().ranges[usize::from(answer.is_ok())].took(began.elapsed());
         answer
+    }
+
+    fn read_key(
+        &self,
+        request: &RangeRequest,
+        identity: &Identity,
+    ) -> Result<RangeResponse, Status> {
+        self.glance(|state| match permit_range(state, identity, request) {
+            Ok(()) => read::range(state, request),
+            Err(refusal) => Ok(Err(refusal)),
+        })
+    }
+
+    /// Whether the budget has room for an answer. The connection is charged for it later.
+    fn has_room_for(&self, response: &RangeResponse) -> bool {
+        let bytes = response.kvs.encoded_len();
+        bytes <= SMALL_BYTES || self.handle.memory().try_take(Purpose::Answer, bytes).is_ok()
+    }
+
+    /// Reads a key when the budget has room for so many bytes.
+    async fn read_key_later(
+        &self,
+        request: &RangeRequest,
+        identity: &Identity,
+        bytes: usize,
+    ) -> Result<RangeResponse, Status> {
+        let _grant = self.take(Purpose::Answer, bytes).await?;
+        self.read_key(request, identity)
+    }
+
+    async fn read_keys(
+        &self,
+        caller: &Caller,
+        request: RangeRequest,
+        identity: Identity,
+    ) -> Result<RangePiece, Status> {
+        let flow = self.queues.flow(caller, identity.user());
+        let collected = if is_sorted(&request) { Collected::SORTED } else { Collected::RANGE };
+        let read = move |state: &Published, allowance: Allowance| match permit_range(
+            state, &identity, &request,
+        ) {
+            Ok(()) => RangeRest::begin_within(state, &request, allowance, host::join_parallel),
+            Err(refusal) => Ok(Err(refusal)),
+        };
+        Ok(self.collect(flow, collected, read).await?.0)
     }
 
     async fn read_txn(&self, caller: &Caller, request: &TxnRequest) -> Result<TxnResponse, Status> {
@@ -232,48 +305,28 @@ impl Service {
         }
         let (identity, request) = (self.identify(caller).await?, request.clone());
         let _place = caller.connection.budget.for_a_long_answer().await;
-        let read = move |state: &Published| match permit::txn(state, identity.caller(), &request)?
-            .and(identity.check_read(state))
-        {
-            Ok(()) => read::txn(state, &request),
-            Err(refusal) => Ok(Err(refusal)),
+        let flow = self.queues.flow(caller, identity.user());
+        let read = move |state: &Published, allowance: Allowance| {
+            let permitted = permit::txn(state, identity.caller(), &request)?;
+            if let Err(refusal) = permitted.and(identity.check_read(state)) {
+                return Ok(Err(refusal));
+            }
+            // More memory does not help an answer that exceeds the limit of all answers.
+            let is_final = allowance.bytes >= ANSWER_BYTES_MAX;
+            let answer = read::txn_within(state, &request, allowance)?;
+            Ok(answer.map(|answer| (is_final || answer.is_some()).then_some(answer)))
         };
-        self.read(read).await?.ok_or_else(error::answer_too_large)
+        let (answer, _) = self.collect(flow, Collected::TRANSACTION, read).await?;
+        answer.ok_or_else(error::answer_too_large)
     }
 
     fn ignores_failed_ranges(&self) -> bool {
         self.handle.peek(|state| writes_despite_ranges(state.level, state.cluster_version))
     }
 
-    fn may_answer_much(&self, request: &TxnRequest) -> bool {
-        self.handle.peek(|state| read::may_answer_much(state, request))
-    }
-
-    /// Refuses a transaction before it is proposed, if its answer would be too large.
-    async fn refuse_large_answer(
-        &self,
-        caller: &Caller,
-        request: &TxnRequest,
-    ) -> Result<(), Status> {
-        let is_too_large = async || {
-            let (identity, request) = (self.identify(caller).await?, request.clone());
-            // A caller without permission must not learn sizes. The state machine refuses it.
-            let measure = move |state: &Published| {
-                let is_permitted = permit::txn(state, identity.caller(), &request)?.is_ok();
-                Ok(Ok(is_permitted && read::is_answer_too_large(state, &request)?))
-            };
-            self.read(measure).await
-        };
-        if !is_too_large().await? {
-            return Ok(());
-        }
-        // This member may have been behind.
-        self.linearize().await?;
-        if is_too_large().await? { Err(error::answer_too_large()) } else { Ok(()) }
-    }
-
     /// Waits until this member has removed the versions that were compacted.
     async fn wait_for_compaction(&self, revision: Revision) -> Result<(), Status> {
+        let _awaited = self.handle.pace().await_compaction();
         let mut published = self.handle.watch_published();
         let done = published.wait_for(|state| state.snapshot.store().finished >= revision);
         tokio::select! {
@@ -285,26 +338,39 @@ impl Service {
     /// The next chunk of a range, and the rest of the range. Only the last chunk has a header.
     async fn chunk(
         &self,
-        range: Option<RangeStream>,
-        unchecked: Option<(Identity, RangeRequest)>,
-    ) -> Result<Option<(RangeStreamResponse, Option<RangeStream>)>, Status> {
-        let Some(mut range) = range else { return Ok(None) };
-        let read = self.read(move |state| {
+        chunks: Option<Chunks>,
+    ) -> Result<Option<(RangeStreamResponse, Option<Chunks>)>, Status> {
+        let Some(Chunks { mut range, flow, mut unchecked, mut sorting }) = chunks else {
+            return Ok(None);
+        };
+        if let Some((identity, request)) = unchecked.take_if(|(_, request)| is_sorted(request)) {
+            let unsorted = range;
+            let sort = move |state: &Published, allowance: Allowance| match permit_range(
+                state, &identity, &request,
+            ) {
+                Ok(()) => unsorted.sorted_within(state, allowance),
+                Err(refusal) => Ok(Err(refusal)),
+            };
+            (range, sorting) = self.collect(flow, Collected::SORTED, sort).await?;
+            sorting.resize(range.sorted_bytes());
+        }
+        let read = self.read_short(flow, move |state, bytes_max| {
             if let Some((identity, request)) = &unchecked
                 && let Err(refusal) = permit_range(state, identity, request)
             {
                 return Ok(Err(refusal));
             }
-            Ok(range.next(state)?.map(|chunk| (chunk, range)))
+            Ok(range.next_within(state, bytes_max)?.map(|chunk| (chunk, range)))
         });
-        let (chunk, range) = read.await?;
+        let ((chunk, range), _) = read.await?;
         let Some(mut chunk) = chunk else { return Ok(None) };
         let is_last = chunk.header.is_some();
         if is_last {
             self.complete(&mut chunk.header);
         }
         let answer = RangeStreamResponse { range_response: Some(chunk) };
-        Ok(Some((answer, (!is_last).then_some(range))))
+        let rest = Chunks { range, flow, unchecked: None, sorting };
+        Ok(Some((answer, (!is_last).then_some(rest))))
     }
 }
 
@@ -314,6 +380,11 @@ fn is_nested_deeper(txn: &TxnRequest, levels: usize) -> bool {
         Some(Operation::RequestTxn(inner)) => levels == 0 || is_nested_deeper(inner, levels - 1),
         _ => false,
     })
+}
+
+/// Whether a range answers with records that are sorted by another field than the key.
+fn is_sorted(request: &RangeRequest) -> bool {
+    request.sort_target != i32::from(SortTarget::Key) && !request.count_only
 }
 
 fn permit_range(

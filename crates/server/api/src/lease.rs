@@ -44,7 +44,7 @@ impl Service {
         }
         let _step = caller.traces.step("lease_grant", || request.attributes());
         let command = Command { lease_grant: Some(request), ..Command::default() };
-        let mut response = expect_outcome!(self.propose(command).await?, LeaseGrant);
+        let mut response = expect_outcome!(self.propose_for(caller, command).await?, LeaseGrant);
         self.complete(&mut response.header);
         Ok(response)
     }
@@ -57,7 +57,12 @@ impl Service {
         let _step = caller.traces.step("lease_revoke", || LeaseId(request.id).attributes());
         let header = self.identify(caller).await?.header();
         let command = Command { header, lease_revoke: Some(request), ..Command::default() };
-        let mut response = expect_outcome!(self.propose(command).await?, LeaseRevoke);
+        let outcome = if self.handle.config().urgent_revocations {
+            self.propose(command).await?
+        } else {
+            self.propose_for(caller, command).await?
+        };
+        let mut response = expect_outcome!(outcome, LeaseRevoke);
         self.complete(&mut response.header);
         Ok(response)
     }
@@ -124,6 +129,7 @@ impl Service {
         let mut ids = self.handle.leases().await.map_err(error::of_host)?;
         // Only administrators can access the keys of all leases without a look at them.
         if self.handle.published().auth.check_root(identity.user()).is_err() {
+            let flow = self.queues.flow(caller, identity.user());
             let permitted = move |state: &Published| {
                 for id in &ids {
                     let checked = permit::lease(state, identity.caller(), Access::Read, *id)?;
@@ -133,7 +139,7 @@ impl Service {
                 }
                 Ok(Ok(ids))
             };
-            ids = self.read(permitted).await?;
+            ids = self.read_for(flow, permitted).await?;
         }
         let leases = ids.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
         Ok(LeaseLeasesResponse { header: Some(self.header()), leases })

@@ -19,6 +19,8 @@
 //!   records run on the connection's thread.
 //! - Answers and changes take room in the budget of the caller's connection. A client that does not
 //!   read only delays itself.
+//! - Reads, proposals and logins of clients wait for their turn, and reads take their memory from
+//!   the member's budget before they collect records (`turns.rs`).
 //!
 //! # What it does not know
 //!
@@ -42,6 +44,7 @@ mod identify;
 mod inspect;
 mod kv;
 mod lease;
+mod limits;
 mod locks;
 mod long_range;
 mod maintenance;
@@ -50,15 +53,19 @@ mod metrics_page;
 mod migrate;
 mod monitor;
 mod peer_pages;
+mod queues;
 mod raft_status;
 mod repair;
 pub mod secrets;
 mod service;
 mod slow;
 mod snapshot;
+mod tenants;
+mod turns;
 mod users;
 mod v2;
 mod watch;
+mod write_answers;
 
 pub use calls::{Permission, needed};
 pub use identify::Logins;

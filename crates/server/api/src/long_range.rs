@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use budget::Purpose;
 use bytes::{Buf, BytesMut};
 use futures_util::{StreamExt, stream};
 use proto::etcdserverpb::RangeRequest;
+use scheduler::fair::Flow;
 use services::{Caller, Connection, Data, Messages, PayloadKind, SplicedRange, Unsent};
 use state::RangeRest;
 use tokio::sync::mpsc;
@@ -17,9 +19,8 @@ use tracing::warn;
 use crate::error;
 use crate::service::Service;
 
-/// The most bytes of records that are collected before an answer begins. The heads of further keys
-/// are read twice. A connection may have as many unsent bytes.
-const COLLECTED_BYTES_MAX: usize = 32 << 20;
+/// What a view is charged. It keeps indexes of files in memory that the engine has replaced.
+const VIEW_BYTES: usize = 256 << 10;
 
 /// The size of later pieces. Each begins with a search, and may read 1 MiB beyond its end.
 const PIECE_BYTES: usize = 4 << 20;
@@ -46,14 +47,18 @@ impl Service {
         caller: &Caller,
         request: RangeRequest,
     ) -> Result<SplicedRange, Status> {
-        let (first, rest) = self.begin_range(caller, &request, COLLECTED_BYTES_MAX).await?;
+        let (first, rest) = self.begin_range(caller, &request).await?;
         let Some(rest) = rest else { return Ok(first.into()) };
+        let flow = Box::pin(self.flow_of(caller)).await;
+        let view = self.handle.memory().charge(Purpose::View, VIEW_BYTES);
         let (sender, pieces) = mpsc::channel(1);
         let bytes = rest.bytes();
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
         // A body is not polled while its client does not read. The view must be released then too.
         let task = tokio::spawn(async move {
-            let sent = service.handle.with_view(service.send_rest(rest, &sender, &connection));
+            let _view = view;
+            let sent =
+                service.handle.with_view(service.send_rest(flow, rest, &sender, &connection));
             sent.await.unwrap_or_else(|| Err(error::stopped())).inspect_err(|status| {
                 warn!("error" = status.message(), "failed to send range to client");
             })
@@ -61,8 +66,14 @@ impl Service {
         Ok(SplicedRange::begun(first, bytes, sent_by(task, pieces)))
     }
 
+    /// The flow of a caller whose permission was checked. Its token may have expired since.
+    async fn flow_of(&self, caller: &Caller) -> Flow {
+        self.queues.flow(caller, self.identify(caller).await.unwrap_or_default().user())
+    }
+
     async fn send_rest(
         &self,
+        flow: Flow,
         rest: Box<RangeRest>,
         sender: &mpsc::Sender<Data>,
         connection: &Arc<Connection>,
@@ -73,8 +84,13 @@ impl Service {
                 .await
                 .map_err(|_| Status::deadline_exceeded("the client has stopped reading the range"))?
                 .map_err(|_| Status::cancelled("context canceled"))?;
+            let turn = self.long_turn(flow).await?;
+            let _grant = self.take(Purpose::Answer, PIECE_BYTES.min(rest.bytes())).await?;
             let piece;
-            let read = self.handle.read_on(move || rest.read(PIECE_BYTES));
+            let read = self.handle.read_on(move || {
+                let _turn = turn;
+                rest.read(PIECE_BYTES)
+            });
             (piece, next) = read.await.map_err(error::of_read)?;
             let mut data = Data::from(piece.into_pieces(BytesMut::new()));
             data.count(Unsent::new(connection, PayloadKind::Answer, data.remaining()));

@@ -23,7 +23,9 @@ use crate::identify::Logins;
 use crate::lease::Renewable;
 use crate::metrics_page::ProgramInfo;
 use crate::monitor::Monitor;
+use crate::queues::Queues;
 use crate::snapshot::DOWNLOADS_MAX;
+use crate::tenants::Tenants;
 use crate::{error, gate};
 
 /// The limits and timeouts of the API.
@@ -67,6 +69,8 @@ pub(crate) struct Service {
     pub(crate) locks: Arc<Services>,
     /// Permits for downloads of snapshots.
     pub(crate) downloads: Arc<Semaphore>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) tenants: Arc<Tenants>,
     pub(crate) renewable: Renewable,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) activity: Arc<Activity>,
@@ -88,7 +92,8 @@ impl Service {
         let ends = Ends::new(handle.clone(), options.election_timeout, stopping);
         let (logins, monitor) = (Arc::new(logins), Arc::new(Monitor::new()));
         let downloads = Arc::new(Semaphore::new(DOWNLOADS_MAX));
-        let (locks, renewable, activity, facts, more_metrics) = Default::default();
+        let queues = Arc::new(Queues::new(handle.config().reads_max));
+        let (locks, tenants, renewable, activity, facts, more_metrics) = Default::default();
         Self {
             handle,
             options,
@@ -96,6 +101,8 @@ impl Service {
             logins,
             locks,
             downloads,
+            queues,
+            tenants,
             renewable,
             monitor,
             activity,
@@ -163,7 +170,8 @@ impl Service {
         *header = Some(ResponseHeader { revision, ..self.header_without_revision() });
     }
 
-    /// Proposes a command, and waits until it is applied.
+    /// Proposes a command, and waits until it is applied. It waits in no queue; the commands of
+    /// clients use [`propose_for`](Self::propose_for).
     pub(crate) fn propose(
         &self,
         command: Command,
@@ -178,7 +186,9 @@ impl Service {
         };
         async move {
             match proposed {
-                Ok(Some(proposed)) => return proposed.await.map_err(error::of_proposal),
+                Ok(Some(proposed)) => {
+                    return self.tenants.check_outcome(proposed.await.map_err(error::of_proposal)?);
+                }
                 Ok(None) => {}
                 Err(forbidden) => return Err(forbidden),
             }
@@ -207,7 +217,8 @@ impl Service {
         self.handle.linearize().await.map_err(error::of_read)
     }
 
-    /// Runs a read that may wait for the disk, on a thread for blocking calls.
+    /// Runs a read that may wait for the disk, on a thread for blocking calls. It waits in no fair
+    /// queue; the reads of clients use [`read_for`](Self::read_for) or [`collect`](Self::collect).
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,

@@ -94,7 +94,7 @@ impl Service {
     /// Logs a user in.
     pub(crate) async fn authenticate(
         &self,
-        _: &Caller,
+        caller: &Caller,
         request: AuthenticateRequest,
     ) -> Result<AuthenticateResponse, Status> {
         // The password may have been changed on another member just before.
@@ -103,7 +103,7 @@ impl Service {
         let password = Password::new(password);
         loop {
             let revision = self.handle.published().auth.revision();
-            if let Err(status) = self.check_password(&name, &password).await {
+            if let Err(status) = self.check_password(caller, &name, &password).await {
                 if self.handle.published().auth.is_enabled() {
                     // etcd logs the error before it gets the prefix for clients.
                     let error = status.message().replace("etcdserver: ", "auth: ");
@@ -111,7 +111,7 @@ impl Service {
                 }
                 return Err(status);
             }
-            let token = self.token(&name, revision).await?;
+            let token = self.token(caller, &name, revision).await?;
             if self.handle.published().auth.revision() == revision {
                 return Ok(AuthenticateResponse { header: Some(self.header()), token });
             }
@@ -126,7 +126,7 @@ impl Service {
         mut request: AuthUserAddRequest,
     ) -> Result<AuthUserAddResponse, Status> {
         if !request.options.unwrap_or_default().no_password {
-            request.hashed_password = self.hashed(&mut request.password).await?;
+            request.hashed_password = self.hashed(caller, &mut request.password).await?;
         }
         request.password.clear();
         let auth_user_add = Some(request);
@@ -140,7 +140,7 @@ impl Service {
         mut request: AuthUserChangePasswordRequest,
     ) -> Result<AuthUserChangePasswordResponse, Status> {
         if !request.password.is_empty() {
-            request.hashed_password = self.hashed(&mut request.password).await?;
+            request.hashed_password = self.hashed(caller, &mut request.password).await?;
         }
         let auth_user_change_password = Some(request);
         self.manage(caller, Command { auth_user_change_password, ..Command::default() }).await?;
@@ -238,7 +238,7 @@ impl Service {
     /// Proposes a command about users or roles. The state machine checks the caller's permission.
     async fn manage(&self, caller: &Caller, command: Command) -> Result<(), Status> {
         let header = self.identify(caller).await?.header();
-        match self.propose(Command { header, ..command }).await? {
+        match self.propose_for(caller, Command { header, ..command }).await? {
             Outcome::Done => Ok(()),
             outcome => panic!("asked for a change of users or roles, got {outcome:?}"),
         }
@@ -257,17 +257,20 @@ impl Service {
     }
 
     /// The hash of a password, as base64. Members exchange it in this form, as in etcd.
-    async fn hashed(&self, password: &mut String) -> Result<String, Status> {
+    async fn hashed(&self, caller: &Caller, password: &mut String) -> Result<String, Status> {
         let password = Password::new(mem::take(password));
+        let _turn = self.login_turn(caller).await?;
         let hash = self.logins.passwords.hash(&password).await.map_err(identify::failed)?;
         Ok(STANDARD.encode(hash))
     }
 
     pub(crate) async fn check_password(
         &self,
+        caller: &Caller,
         name: &str,
         password: &Password,
     ) -> Result<(), Status> {
+        let _turn = self.login_turn(caller).await?;
         let hash = self.handle.published().auth.password(name).cloned();
         let passwords = &self.logins.passwords;
         let matches = match hash {
@@ -291,7 +294,12 @@ impl Service {
     }
 
     /// Creates a token for a user whose password was checked at this revision.
-    pub(crate) async fn token(&self, name: &str, revision: u64) -> Result<String, Status> {
+    pub(crate) async fn token(
+        &self,
+        caller: &Caller,
+        name: &str,
+        revision: u64,
+    ) -> Result<String, Status> {
         match &self.logins.tokens {
             AuthToken::Simple => {
                 let authenticate = Some(InternalAuthenticateRequest {
@@ -300,7 +308,7 @@ impl Service {
                     ..InternalAuthenticateRequest::default()
                 });
                 let command = Command { authenticate, ..Command::default() };
-                Ok(expect_outcome!(self.propose(command).await?, Authenticate).token)
+                Ok(expect_outcome!(self.propose_for(caller, command).await?, Authenticate).token)
             }
             AuthToken::Jwt(jwt) => {
                 jwt.sign(name, revision, SystemTime::now()).map_err(identify::failed)

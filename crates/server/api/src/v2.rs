@@ -17,6 +17,7 @@ use services::v2::{
 };
 use services::{Caller, async_trait};
 use state::open::Forbidden;
+use state::read::Allowance;
 use state::{Command, Published};
 use tokio::time::timeout;
 use units::NodeId;
@@ -24,6 +25,7 @@ use units::NodeId;
 use self::rights::{Access, Rights, permitted};
 use self::waiting::Watchers;
 use crate::service::Service;
+use crate::turns::Collected;
 use crate::{cluster, error, identify};
 
 /// The v2 store of a member. Cheap to clone.
@@ -91,7 +93,7 @@ impl Session for MemberSession {
         query.scope = if request.is_recursive { Scope::Tree } else { Scope::Node };
         self.rights.check(Access::Write, &query)?;
         let command = Command { header: self.rights.header(), ..state::v2::command(request) };
-        let outcome = self.shared.service.propose(command).await?;
+        let outcome = self.shared.service.propose_for(&self.caller, command).await?;
         Ok(state::v2::answer(&outcome).ok_or_else(error::answer_dropped)??)
     }
 
@@ -113,13 +115,15 @@ impl Session for MemberSession {
         let (found, index) = match short {
             Some(answer) => answer,
             None => {
+                let flow = service.queues.flow(&self.caller, user);
                 let (user, path) = (user.to_owned(), path.clone());
-                let list = move |state: &Published| {
+                let list = move |state: &Published, allowance: Allowance| {
                     permitted(state, &user, |store| {
-                        Ok((store.get(&path, scope)?, store.summary().index))
+                        let found = store.get_within(&path, scope, allowance.bytes)?;
+                        Ok(found.map(|found| (found, store.summary().index)))
                     })
                 };
-                service.read(list).await?
+                service.collect(flow, Collected::LISTING, list).await?.0
             }
         };
         let counter = if found.is_ok() { gets_succeeded } else { gets_failed };
@@ -180,6 +184,7 @@ impl Session for MemberSession {
         self.rights.check_root()?;
         let (passwords, password) =
             (&self.shared.service.logins.passwords, Password::new(password));
+        let _turn = self.shared.service.login_turn(&self.caller).await?;
         Ok(passwords.hash(&password).await.map_err(identify::failed)?)
     }
 

@@ -48,6 +48,9 @@ impl Rights {
         basic: Option<&Basic>,
     ) -> Result<Self, Failure> {
         if let Some(name) = v3_root(service, caller, basic).await? {
+            if service.has_user_limits() {
+                service.check_rate(&name)?;
+            }
             return Ok(Self::V3Root { name, has_password: basic.is_some() });
         }
         if !service.glance(|state| permitted(state, "", |store| store.is_auth_enabled()))? {
@@ -107,7 +110,7 @@ impl Rights {
         let mut caller = caller.clone();
         match self {
             Self::V3Root { name, has_password: true } => {
-                caller.token = Some(service.token(name, revision).await?.into());
+                caller.token = Some(service.token(&caller, name, revision).await?.into());
             }
             Self::V3Root { .. } => {}
             Self::V2Root if !is_enabled => {}
@@ -139,7 +142,7 @@ async fn v3_root(
         return Ok(None);
     }
     let name = if let Some(Basic { name, password }) = basic {
-        match service.check_password(name, &Password::new(password.as_slice())).await {
+        match service.check_password(caller, name, &Password::new(password.as_slice())).await {
             Ok(()) => name.clone(),
             Err(status) if status.code() == Code::Unavailable => return Err(status),
             // The credentials may be those of a user of the v2 API.
@@ -171,6 +174,7 @@ async fn role_names(
     };
     let (passwords, password) = (&service.logins.passwords, Password::new(password.as_slice()));
     let user = user(service, name)?;
+    let _turn = service.login_turn(caller).await?;
     let matches = match &user {
         Some(user) => passwords.matches(&password, user.password.as_bytes()).await,
         None => passwords.match_unknown_user(&password).await.map(|()| false),

@@ -16,7 +16,7 @@ use bytes::{Buf, Bytes};
 use gateway::Gateway;
 use grpc::Grpc;
 use host::testing::ELECTION_TIMEOUT;
-use host::{Config, Handle, Inbox, Parts, Space, found, start};
+use host::{Config, Handle, Inbox, Parts, Resources, Space, found, start_with};
 use http_body_util::BodyExt;
 use identity::{AuthToken, Passwords};
 use port::{Access, MetricsLevel, Port};
@@ -82,15 +82,27 @@ impl World {
 
     /// A member for which each peer has last run this program.
     pub(crate) async fn beside(program: Option<PeerProgram>) -> Self {
-        Self::start(Network::default(), MEMBER, program).await
+        Self::start(Network::default(), MEMBER, program, Resources::default()).await
+    }
+
+    /// A member with this limit for its memory.
+    pub(crate) async fn with_memory(limit: u64) -> Self {
+        let mut resources = Resources::default();
+        resources.memory = budget::Memory::new(limit);
+        Self::start(Network::default(), MEMBER, None, resources).await
     }
 
     /// Starts a member that was added to this one's cluster.
     pub(crate) async fn joined_by(&self, id: NodeId) -> Self {
-        Self::start(self.network.clone(), id, None).await
+        Self::start(self.network.clone(), id, None, Resources::default()).await
     }
 
-    async fn start(network: Network, id: NodeId, program: Option<PeerProgram>) -> Self {
+    async fn start(
+        network: Network,
+        id: NodeId,
+        program: Option<PeerProgram>,
+        resources: Resources,
+    ) -> Self {
         let folder = TempDir::new().expect("there is room for a folder");
         let log = Disk::new();
         let mut opened = log.create(Identity { node: id, cluster: CLUSTER }).expect("it is new");
@@ -118,7 +130,7 @@ impl World {
             runtime: Runtime::current(),
         };
         let config = config(id, folder.path().join("snapshots"));
-        let handle = start(parts, config, peers).expect("it can start");
+        let handle = start_with(parts, config, peers, resources).expect("it can start");
         within("the member", handle.ready()).await.expect("it does not stop");
         let stopping = watch::Sender::new(false);
         let options = Options {
