@@ -2,6 +2,7 @@
 
 pub(crate) mod distortion;
 pub(crate) mod facts;
+pub(crate) mod pacer;
 mod queue;
 mod recording;
 pub(crate) mod running;

@@ -230,6 +230,10 @@ impl Model {
         }
         if let Some(request) = &command.cluster_version_set {
             let level = request.ver.split_once('+').map_or(0, |(_, level)| number(level));
+            // The leader has proposed this level before the cluster was opened.
+            if level > Level::MIGRATION.0 && self.is_open && !self.floors.is_empty() {
+                return Err(Refusal::Unsupported);
+            }
             self.level = self.level.max(level);
             self.is_open &= self.level == 0;
             return Ok(Outcome::Done);

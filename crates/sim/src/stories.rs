@@ -9,6 +9,7 @@ mod leases;
 mod members;
 mod migration;
 mod repairs;
+mod scheduling;
 mod snapshots;
 mod versions;
 

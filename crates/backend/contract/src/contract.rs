@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use bytes::Bytes;
+use scheduler::Pacer;
 
 use crate::{Batch, Fault, Table};
 
@@ -75,6 +76,12 @@ pub trait Backend: Send + Sync {
     ///
     /// The default does nothing, so closing waits for the whole defragmentation.
     fn close_soon(&self) {}
+
+    /// Gives the engine the scheduler of its member, which then decides when flushes and merges
+    /// run. A member calls this once, when it starts.
+    ///
+    /// The default is for engines that have no background work, or cannot pause it.
+    fn set_pacer(&self, _pacer: Arc<dyn Pacer>) {}
 
     /// Returns the engine's sizes, for metrics and quotas. An engine may have to look at all its
     /// files, so callers must not call this for each write.

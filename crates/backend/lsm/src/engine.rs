@@ -9,6 +9,7 @@ use backend::{Backend, Batch, Fault, Records, Stats, View};
 use home::{Home, HomeKind};
 use lsm_tree::Cache;
 use parking_lot::{Condvar, Mutex};
+use scheduler::{Pacer, Priority};
 
 use crate::fault;
 use crate::file::Folder;
@@ -272,6 +273,11 @@ impl Backend for LsmBackend {
         self.shared.merging.stop.stop();
     }
 
+    fn set_pacer(&self, pacer: Arc<dyn Pacer>) {
+        home::pace_freeing(&pacer);
+        self.shared.merging.throttle.set_pacer(pacer);
+    }
+
     fn stats(&self) -> Stats {
         let tree = self.shared.tree();
         let state = tree.state();
@@ -470,9 +476,8 @@ impl Shared {
     }
 
     fn update_throttle(&self, work: &Work) {
-        self.merging
-            .throttle
-            .set_background(work.is_background(self.tree().state().runs.len() as u64));
+        let runs = self.tree().state().runs.len() as u64;
+        self.merging.throttle.set_priority(work.priority(runs));
     }
 
     fn flush_forever(&self) {
@@ -526,10 +531,16 @@ impl Work {
         self.no_room[FLUSHER] || self.merges_lack_room() && runs >= RUNS_SLOW
     }
 
-    /// Whether flushes and merges may take their time: there is little to merge, no call waits
-    /// for a merge, and no thread lacks the disk space that merges free.
-    fn is_background(&self, runs: u64) -> bool {
-        runs <= BACKGROUND_RUNS_MAX && !self.is_awaited && !self.no_room.contains(&true)
+    /// Flushes and merges may take their time if there is little to merge, no call waits for a
+    /// merge, and no thread lacks the disk space that merges free.
+    fn priority(&self, runs: u64) -> Priority {
+        if runs > BACKGROUND_RUNS_MAX || self.no_room.contains(&true) {
+            Priority::Urgent
+        } else if self.is_awaited {
+            Priority::Awaited
+        } else {
+            Priority::Background
+        }
     }
 
     /// The backlog and the number of runs that the writer may have to wait for. A thread

@@ -45,7 +45,7 @@
 //! - A view moves to a newer state only if that state contains everything that the view sees. This
 //!   is the case as long as no batch is written. So an idle member holds only the files of its
 //!   newest state.
-//! - Threads that write files work in stretches shorter than a request and rest after each one.
+//! - Threads that write files work in stretches, and rest as the member's scheduler decides.
 //! - Superseded records are merged away even if no more batches are written. `plan.rs` limits their
 //!   share, and the number of files that a read must search.
 //! - `engine` names a tree that is complete and durable.

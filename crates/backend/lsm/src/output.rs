@@ -42,6 +42,8 @@ pub(crate) struct Output<'a> {
     done: Vec<File>,
     /// Whether there is time to sync in small pieces.
     pub(crate) has_time: bool,
+    /// Whether the disk serves no requests, so that only the end of a file needs a sync.
+    pub(crate) is_alone: bool,
 }
 
 /// The file that is being written.
@@ -66,6 +68,7 @@ impl<'a> Output<'a> {
             open: None,
             done,
             has_time: false,
+            is_alone: false,
         }
     }
 
@@ -119,7 +122,11 @@ impl<'a> Output<'a> {
         let bytes = open.file.metadata()?.len();
         let unsynced = if self.has_time { UNSYNCED_BYTES_MIN } else { UNSYNCED_BYTES_MAX };
         if bytes >= open.synced_bytes + unsynced {
-            open.file.sync_data()?;
+            if self.is_alone {
+                begin_writeback(&open.file, open.synced_bytes);
+            } else {
+                open.file.sync_data()?;
+            }
             open.synced_bytes = bytes;
         }
         Ok(bytes)
@@ -128,6 +135,17 @@ impl<'a> Output<'a> {
     fn fault(&self, error: &lsm_tree::Error) -> Fault {
         fault::of_files("writing", &self.folder.files(), &[], error)
     }
+}
+
+/// Lets the disk write the file from this offset on, without waiting for it.
+fn begin_writeback(file: &fs::File, from: u64) {
+    #[cfg(target_os = "linux")]
+    {
+        // A file system may refuse this advice. The sync at the end reports failed writes.
+        let _ = rustix::fs::fadvise(file, from, None, rustix::fs::Advice::DontNeed);
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = (file, from);
 }
 
 impl Open {

@@ -256,6 +256,7 @@ impl Tree {
     pub(crate) fn fill(&self, records: &mut dyn backend::Records) -> Result<(), Fault> {
         assert!(self.state().runs.is_empty(), "only an empty tree can be filled");
         let mut output = Output::new(&self.folder, self.file_bytes, &[]);
+        output.is_alone = !self.throttle.has_pacer();
         let mut records = FLAT.ascending(records);
         while let Some((key, value)) = records.next()? {
             output.push(InternalValue::from_components(key, &*value, FILLED, ValueType::Value))?;

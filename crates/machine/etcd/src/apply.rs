@@ -12,15 +12,16 @@ use bytes::Bytes;
 use machine::{Snapshot, StateMachine, Verdicts};
 use mvcc::Budget;
 use node::{Marker, Ticket, Verdict};
+use scheduler::{Pacer, Priority, Turn};
 use state::{Applied, Export, Halt, Machine, Published, Renewal, TokenChange};
 use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, planted};
 use upkeep::{Mark, Output, TaskError};
 use watch::Hub;
 
 use crate::context::{Context, Effect};
-use crate::pace::{Growth, Pace, StepRest};
 use crate::reported::ClusterFacts;
 use crate::request::{Answer, Request};
+use crate::step_size::StepSize;
 
 /// If applying a group takes at least this long, leases get more time, because clients could not
 /// renew them. This is half of the shortest TTL that clients can get.
@@ -39,8 +40,11 @@ pub struct EtcdMachine<S> {
     /// The limit for one step of a compaction.
     compaction_budget: Budget,
     /// `None` if all steps have that limit.
-    compaction_growth: Option<Growth>,
-    compaction_pace: Pace,
+    compaction_growth: Option<StepSize>,
+    /// When the next step may begin.
+    compaction_due: Time,
+    /// Without it, steps follow each other at once.
+    pacer: Option<Arc<dyn Pacer>>,
     compaction_rest: Option<Duration>,
     /// Whether watchers have to catch up.
     is_behind: bool,
@@ -58,7 +62,6 @@ pub struct Unpublished {
 struct AppliedEntries {
     applied: Applied,
     began: Time,
-    ended: Time,
     /// The facts before the entries.
     former: ClusterFacts,
     /// The mark in the last entry.
@@ -76,7 +79,8 @@ impl<S> EtcdMachine<S> {
             held: Vec::new(),
             compaction_budget,
             compaction_growth: None,
-            compaction_pace: Pace::new(),
+            compaction_due: Time::ZERO,
+            pacer: None,
             compaction_rest: None,
             is_behind: true,
             awaited: None,
@@ -84,16 +88,22 @@ impl<S> EtcdMachine<S> {
         }
     }
 
-    /// Sets the rest between two steps of a compaction. With `None`, it follows from their length.
+    /// Lets the member's scheduler decide when the steps of a compaction run.
+    #[must_use]
+    pub fn with_pacer(self, pacer: Arc<dyn Pacer>) -> Self {
+        Self { pacer: Some(pacer), ..self }
+    }
+
+    /// Sets the rest between two steps of a compaction. With `None`, the scheduler decides it.
     #[must_use]
     pub fn with_compaction_rest(self, compaction_rest: Option<Duration>) -> Self {
         Self { compaction_rest, ..self }
     }
 
-    /// Lets the steps of a compaction exceed their budget under a heavy load, and without writes.
+    /// Lets the steps of a compaction exceed their budget under a heavy load, and if they are fast.
     #[must_use]
     pub fn with_growing_steps(self) -> Self {
-        Self { compaction_growth: Some(Growth::new()), ..self }
+        Self { compaction_growth: Some(StepSize::new()), ..self }
     }
 
     /// Whether watchers have to catch up.
@@ -145,7 +155,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         }
         verdicts.extend(applied.changes.iter().map(|&(at, accepted)| (at, verdict(accepted))));
         let mark = entries.last().and_then(Mark::of);
-        Ok(Unpublished { entries: Some(AppliedEntries { applied, began, ended, former, mark }) })
+        Ok(Unpublished { entries: Some(AppliedEntries { applied, began, former, mark }) })
     }
 
     fn publish(&mut self, context: &Self::Context, group: Unpublished) -> Result<(), S> {
@@ -233,7 +243,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         if self.is_behind {
             return Some(Time::ZERO);
         }
-        let compaction = self.machine.has_compaction().then(|| self.compaction_pace.due());
+        let compaction = self.machine.has_compaction().then_some(self.compaction_due);
         let deadlines = [self.machine.deadline(), self.hub.deadline(), compaction];
         deadlines.into_iter().flatten().min()
     }
@@ -251,32 +261,42 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         if self.hub.deadline().is_some_and(|deadline| deadline <= now) {
             self.hub.handle_timeout(now);
         }
-        let began = context.time();
-        if began >= self.compaction_pace.due()
-            && let (budget, step_rest) = self.next_step(began)
-            && let Some(compacted) = self.machine.compaction_step(budget)?
-        {
-            let took = context.time().since(began);
-            context.carry_out(Effect::Compacted { step: &compacted, took })?;
-            context.carry_out(Effect::Publish(&compacted.published))?;
-            if compacted.finished.is_some() {
-                context.carry_out(Effect::MergeSoon)?;
-            }
-            self.compaction_pace.stepped(began, context.time(), step_rest);
-            if let (Some(rest), None) = (self.compaction_rest, compacted.finished) {
-                self.compaction_pace.rest_until(context.time() + rest);
-            }
+        if context.time() >= self.compaction_due {
+            self.compact(context)?;
         }
         self.end_batch(context)
     }
 }
 
 impl<S> EtcdMachine<S> {
-    fn next_step(&mut self, now: Time) -> (Budget, StepRest) {
-        let least = self.compaction_budget;
-        self.compaction_growth
-            .as_mut()
-            .map_or((least, StepRest::Normal), |growth| growth.next(now, least))
+    /// Does one step of a compaction, if one is running, and decides when the next step is due.
+    fn compact(&mut self, context: &dyn Context<S>) -> Result<(), S>
+    where
+        S: From<Fault>,
+    {
+        let (began, least) = (context.time(), self.compaction_budget);
+        let (budget, priority) = match &mut self.compaction_growth {
+            Some(growth) => growth.next(least),
+            None => (least, Priority::Background),
+        };
+        let Some(compacted) = self.machine.compaction_step(budget)? else { return Ok(()) };
+        let took = context.time().since(began);
+        context.carry_out(Effect::Compacted { step: &compacted, took })?;
+        context.carry_out(Effect::Publish(&compacted.published))?;
+        if compacted.finished.is_some() {
+            context.carry_out(Effect::MergeSoon)?;
+        }
+        let ended = context.time();
+        let worked = ended.since(began);
+        let turn = self.pacer.as_ref().map_or(Turn::FREE, |pacer| {
+            pacer.turn(priority.max(pacer.compaction_priority()), worked)
+        });
+        if let Some(growth) = &mut self.compaction_growth {
+            growth.stepped(worked, turn.stretch);
+        }
+        let configured = self.compaction_rest.filter(|_| compacted.finished.is_none());
+        self.compaction_due = ended + configured.unwrap_or(turn.rest);
+        Ok(())
     }
 
     fn publish_entries(
@@ -284,7 +304,7 @@ impl<S> EtcdMachine<S> {
         context: &dyn Context<S>,
         entries: AppliedEntries,
     ) -> Result<(), S> {
-        let AppliedEntries { applied, began, ended, former, mark } = entries;
+        let AppliedEntries { applied, began, former, mark } = entries;
         let Applied {
             completions,
             changes: _,
@@ -301,8 +321,7 @@ impl<S> EtcdMachine<S> {
         } = applied;
         if let Some(growth) = &mut self.compaction_growth {
             let versions = events.iter().filter(|_| published.is_compacting());
-            growth
-                .applied(ended, versions.flat_map(|all| &all.events).map(|one| one.encoded.len()));
+            growth.applied(versions.flat_map(|all| &all.events).map(|one| one.encoded.len()));
         }
         if !events.is_empty() {
             self.hub.handle(began, watch::Event::Changed { changes: events });

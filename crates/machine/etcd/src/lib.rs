@@ -29,9 +29,9 @@ extern crate alloc;
 
 mod apply;
 mod context;
-mod pace;
 mod reported;
 mod request;
+mod step_size;
 mod upkeeper;
 
 pub use apply::{EtcdMachine, Unpublished, marker};

@@ -1,7 +1,9 @@
 //! `Maintenance.Snapshot`: streams the state as a database file of etcd, followed by its SHA-256.
 
+use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use host::{SnapshotChunk, send_snapshot_file};
 use proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use services::{Caller, Messages};
@@ -16,8 +18,14 @@ use crate::service::Service;
 /// Downloads that run at once; others wait. Each occupies one of the threads for long reads.
 pub(crate) const DOWNLOADS_MAX: usize = 4;
 
-/// Messages in each of the two queues of a download. They bridge the time to wake a thread.
+/// Bytes of the file in one message, as in etcd.
+const MESSAGE_BYTES: usize = 32 << 10;
+
+/// Messages that wait for the client. They bridge the time to wake a thread.
 const QUEUED_MAX: usize = 16;
+
+/// Chunks that wait to be cut into messages. With two, reading and sending overlap.
+const CHUNKS_MAX: usize = 2;
 
 impl Service {
     pub(crate) async fn snapshot(
@@ -46,22 +54,27 @@ impl Service {
     /// Sends the file. Dropping the future ends the read.
     async fn download(&self, to_client: &mpsc::Sender<SnapshotResponse>) -> Result<(), Status> {
         let _turn = self.downloads.acquire().await.map_err(|_| error::stopped())?;
-        let (sender, mut messages) = mpsc::channel(QUEUED_MAX);
-        let states = self.handle.watch_published();
-        let send = move |state: &_| send_snapshot_file(state, &sender, states);
+        let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
+        let pace = Arc::clone(self.handle.pace());
+        let send = move |state: &_| send_snapshot_file(state, &sender, &pace);
         let read = async {
             let sent = self.handle.read(send).await;
             sent.map_err(error::of_read)?.map_err(|error| Status::unknown(error.to_string()))
         };
         let forward = async {
             while let Some(SnapshotChunk { bytes, remaining_bytes, version, .. }) =
-                messages.recv().await
+                chunks.recv().await
             {
-                let message =
-                    SnapshotResponse { header: None, remaining_bytes, blob: bytes.into(), version };
-                to_client.send_timeout(message, STALL_MAX).await.map_err(|_| {
-                    Status::deadline_exceeded("the client has stopped reading the snapshot")
-                })?;
+                let mut bytes = Bytes::from(bytes);
+                while !bytes.is_empty() {
+                    let blob = bytes.split_to(bytes.len().min(MESSAGE_BYTES));
+                    let remaining_bytes = remaining_bytes + bytes.len() as u64;
+                    let version = version.clone();
+                    let message = SnapshotResponse { header: None, remaining_bytes, blob, version };
+                    to_client.send_timeout(message, STALL_MAX).await.map_err(|_| {
+                        Status::deadline_exceeded("the client has stopped reading the snapshot")
+                    })?;
+                }
             }
             Ok(())
         };

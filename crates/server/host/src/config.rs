@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use budget::Memory;
 use node::TrimPolicy;
 use pipeline::Inline;
 use state::Version;
@@ -37,7 +38,7 @@ pub struct Config {
     pub slow_apply: Duration,
     /// The most versions in one step of a compaction; `None` for the default.
     pub compaction_versions_max: Option<usize>,
-    /// The rest between two such steps; `None` if it follows from their length.
+    /// The rest between two such steps; `None` if the scheduler decides it.
     pub compaction_rest: Option<Duration>,
     /// Whether a member that starts shortens its first election timeout once it is connected to a
     /// majority of the voters.
@@ -72,4 +73,21 @@ pub struct Config {
     pub scratch: Option<Scratch>,
     /// Whether the member repairs itself when the alarm CORRUPT names it.
     pub auto_repair: bool,
+}
+
+/// How a member shares its memory and its time.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Resources {
+    /// The budget from which requests, answers and buffers draw. By default, it has no limit.
+    pub memory: Memory,
+    /// How many times slower requests may become while background work runs. 1 is the gentlest
+    /// value. With 0, background work never waits.
+    pub upkeep_slowdown: u32,
+}
+
+impl Default for Resources {
+    fn default() -> Self {
+        Self { memory: Memory::unlimited(), upkeep_slowdown: scheduler::DEFAULT_SLOWDOWN }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use budget::Memory;
 use metrics::Page;
 use node::Urgency;
 use proto::ApplyRule;
@@ -13,7 +14,7 @@ use units::{LeaseId, NodeId, Revision};
 use upkeep::{RepairError, is_published};
 
 use crate::config::Config;
-use crate::disks::{Defragmented, KeyspaceHash};
+use crate::disks::{Defragmented, KeyspaceHash, Pace};
 use crate::error::{Ending, Error, StopReason, Unrepaired};
 use crate::latest::LeaderStatus;
 use crate::monitoring::Metrics;
@@ -37,6 +38,18 @@ impl Handle {
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.0.config
+    }
+
+    /// The member's memory budget.
+    #[must_use]
+    pub fn memory(&self) -> &Memory {
+        &self.0.memory
+    }
+
+    /// The scheduler of the member's background work.
+    #[must_use]
+    pub fn pace(&self) -> &Arc<Pace> {
+        &self.0.stores.pace
     }
 
     /// The current leader, as far as this member knows.
@@ -238,6 +251,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`], when the read met a fault of the engine.
     pub fn glance<T>(&self, read: impl FnOnce(&Published) -> Result<T, Fault>) -> Result<T, Error> {
+        self.pace().note_request();
         read(&self.published()).map_err(|fault| self.fault(fault))
     }
 
@@ -260,7 +274,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`], or [`Error::TooManyRequests`].
     pub fn watch(&self) -> Result<WatchStream, Error> {
-        WatchStream::open(&self.0.requests, Arc::clone(&self.0.reads))
+        WatchStream::open(&self.0.requests, Arc::clone(&self.0.reads), &self.0.memory)
     }
 
     /// Renews a lease, if necessary through the leader. Returns its TTL in seconds, or `None` if

@@ -76,11 +76,11 @@ mod threads;
 mod tokens;
 mod upkeep_tasks;
 
-pub use config::Config;
+pub use config::{Config, Resources};
 pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
 pub use disks::{
-    Defragmented, KeyspaceHash, OpenEngine, Pace, Scratch, SnapshotChunk, join_parallel,
-    send_snapshot_file,
+    AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, Pace, Scratch, SnapshotChunk,
+    join_parallel, send_snapshot_file,
 };
 pub use error::{Ending, Error, StopReason, TimeoutCause, Unrepaired};
 pub use handle::Handle;
@@ -90,7 +90,7 @@ pub use monitoring::{DurationsByKind, Metrics};
 pub use pipeline::{Inline, fit_log, foreign_history};
 pub use requests::{LeaseKeys, WatchStream};
 pub use rescue::Rescue;
-pub use start::{MakeConsensus, Parts, bootstrap, start};
+pub use start::{MakeConsensus, Parts, bootstrap, start, start_with};
 pub use upkeep::{Checks, RepairError};
 
 // The names under which these items were released.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use budget::Memory;
 use hosting::Ids;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Mutex;
@@ -28,6 +29,7 @@ pub(crate) struct Running {
     pub(crate) config: Arc<Config>,
     pub(crate) ids: Arc<Ids>,
     pub(crate) latest: Arc<Latest>,
+    pub(crate) memory: Memory,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) shutdown: Arc<Shutdown>,

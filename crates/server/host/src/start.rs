@@ -24,9 +24,9 @@ use watch::Hub;
 
 use self::recovery::force_new_cluster;
 use self::wiring::Foundation;
-use crate::config::Config;
+use crate::config::{Config, Resources};
 use crate::disks::space::{Space, SpaceLevel};
-use crate::disks::{MeteredEngine, MeteredLog, Stores};
+use crate::disks::{MeteredEngine, MeteredLog, Pace, Stores};
 use crate::error::{Ending, StopReason};
 use crate::handle::Handle;
 use crate::inbox::Inbox;
@@ -34,7 +34,7 @@ use crate::latest::Latest;
 use crate::monitoring::{Metrics, of_disk};
 use crate::queues::{HostedMachine, Queues};
 
-/// The limits of one step of a compaction on a calm member. A step takes about as long as a sync of
+/// The limits of the smallest step of a compaction. Such a step takes about as long as a sync of
 /// the log, so requests hardly notice it.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 64, bytes_max: 128 << 10 };
 
@@ -77,10 +77,26 @@ pub type MakeConsensus =
 ///
 /// When the log and the engine do not match or cannot be trusted, when the member was removed from
 /// the cluster, or when the program or its parts cannot serve the cluster.
-pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handle, Ending> {
+pub fn start(parts: Parts, config: Config, peers: Vec<Peer>) -> Result<Handle, Ending> {
+    start_with(parts, config, peers, Resources::default())
+}
+
+/// Like [`start()`], with a memory budget and a balance between requests and background work.
+///
+/// # Errors
+///
+/// Those of [`start()`].
+pub fn start_with(
+    parts: Parts,
+    mut config: Config,
+    peers: Vec<Peer>,
+    resources: Resources,
+) -> Result<Handle, Ending> {
     let Parts { log: mut opened, backend, consensus, transport, inbox, mut space, runtime } = parts;
     let metrics = Arc::new(Metrics::default());
     let backend: Arc<dyn Backend> = Arc::new(MeteredEngine::new(backend, Arc::clone(&metrics)));
+    let pace = Arc::new(Pace::new(resources.upkeep_slowdown));
+    backend.set_pacer(pace.clone());
     let identity = opened.identity;
     (config.consensus.id, config.consensus.seed) = (identity.node, entropy());
     (config.state.node, config.watch.seed) = (identity.node, entropy());
@@ -110,10 +126,11 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
     }
     let snapshot = &published.snapshot;
     let hub = Hub::new(config.watch, snapshot.revision(), snapshot.compacted());
-    let stores = Stores::new(backend, opened.log.reader());
+    let stores = Stores::new(backend, opened.log.reader(), Arc::clone(&pace));
     let orderer = Orderer::new(node).gathering_after(GATHERING_AFTER);
-    let log_writer = LogWriter::new(Box::new(MeteredLog::new(opened.log, Arc::clone(&metrics))));
-    let applier = applier(machine, hub, &config);
+    let metered_log = MeteredLog::new(opened.log, Arc::clone(&metrics), Arc::clone(&pace));
+    let log_writer = LogWriter::new(Box::new(metered_log));
+    let applier = applier(machine, hub, &config, pace);
     let upkeep = upkeep(clock, &config, &published, &*transport);
     let foundation = Foundation {
         queues: Arc::new(Queues::new(orderer, log_writer, applier, upkeep, clock)),
@@ -123,6 +140,7 @@ pub fn start(parts: Parts, mut config: Config, peers: Vec<Peer>) -> Result<Handl
         spool: Arc::new(spool.measured(of_disk())),
         stores: Arc::new(stores),
         free_space: space.free_space(),
+        memory: resources.memory,
         clock,
         metrics,
         runtime,
@@ -207,14 +225,14 @@ pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog:
     pipeline::bootstrap(opened, &state::bootstrap(members))
 }
 
-fn applier(machine: Machine, hub: Hub, config: &Config) -> Applier<HostedMachine> {
+fn applier(machine: Machine, hub: Hub, config: &Config, pace: Arc<Pace>) -> Applier<HostedMachine> {
     let configured = |versions_max| Budget { versions_max, bytes_max: CONFIGURED_STEP_BYTES_MAX };
     let rested = config.compaction_rest.map(|_| RESTED_STEP_VERSIONS);
     let machine = match config.compaction_versions_max.or(rested) {
         Some(versions_max) => EtcdMachine::new(machine, hub, configured(versions_max)),
         None => EtcdMachine::new(machine, hub, COMPACTION_BUDGET).with_growing_steps(),
     };
-    Applier::new(machine.with_compaction_rest(config.compaction_rest))
+    Applier::new(machine.with_pacer(pace).with_compaction_rest(config.compaction_rest))
 }
 
 fn upkeep(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hosting::Clock;
 use parking_lot::Mutex;
+use scheduler::Priority;
 use state::Refusal;
 use state::read::hash_kv;
 use tokio::sync::{mpsc, oneshot};
@@ -15,7 +16,7 @@ use upkeep::{Digest, Effect, Event, Output, RepairError, Task, TaskError};
 
 use crate::config::Config;
 use crate::disks::space::FreeSpace;
-use crate::disks::{CompactionHashes, Reads, SecondEngine, Stores, paced};
+use crate::disks::{CompactionHashes, Reads, SecondEngine, Stores};
 use crate::error::Error;
 use crate::latest::Latest;
 use crate::peers::Peers;
@@ -111,6 +112,7 @@ impl UpkeepTasks {
                 return Output::of_call(self.peers.call(to, question).await?);
             }
             Task::Digest(state) => {
+                let state = self.stores.pace.awaited_state(&state);
                 return Ok(Output::Digest(self.reads.read(move |_| Digest::of(&state)).await?));
             }
             Task::DiscardCopy => self.second_engine.discard().await?,
@@ -134,6 +136,7 @@ impl UpkeepTasks {
                 self.second_engine.replay(self.clock, stores, to).await?;
             }
             Task::SendCopy { to, header, state } => {
+                let state = self.stores.pace.awaited_state(&state);
                 self.peers.send_copy(to, header, &state).await?
             }
             Task::StoreChunk(chunk) => self.second_engine.store(chunk).await?,
@@ -157,9 +160,11 @@ impl UpkeepTasks {
     }
 
     async fn hash(&self, revision: Revision) -> Result<Hashed, Error> {
-        let shutdown = Arc::clone(&self.shutdown);
+        let (pace, shutdown) = (Arc::clone(&self.stores.pace), Arc::clone(&self.shutdown));
+        // The leader that compares the hashes waits for them only as long as for a request.
+        let priority = move || (!shutdown.has_stopped()).then_some(Priority::Awaited);
         let hashed = self.reads.read(move |state| {
-            hash_kv(&paced(state, shutdown), revision.min(state.snapshot.revision()))
+            hash_kv(&pace.paced_state(state, priority), revision.min(state.snapshot.revision()))
         });
         let hashed = hashed.await??;
         // If the member has stopped, the scan may have ended early, and the hash is wrong.

@@ -25,6 +25,7 @@ use watch::Hub;
 
 use super::distortion::Distorter;
 use super::facts::{Applied, Fact, Facts, Moment};
+use super::pacer::SimulatedPacer;
 use super::queue::ThreadQueue;
 use super::recording::{RecordingConsensus, RecordingLog};
 use super::upkeep::RunningUpkeep;
@@ -54,6 +55,7 @@ pub(crate) struct Running {
     applier: ThreadQueue<Applier<SimulatedMachine>>,
     pub(crate) upkeep: Option<RunningUpkeep>,
     pub(crate) distorter: Distorter,
+    pub(crate) pacer: Arc<SimulatedPacer>,
     /// The log's owner during a sync, and the events that it reports after the sync.
     syncing: Option<(LogWriter, Vec<Event>)>,
     reader: Arc<dyn LogReader>,
@@ -166,17 +168,16 @@ impl Running {
         let upkeep = parameters.upkeep.as_ref().map(|upkeep| {
             RunningUpkeep::new(now, (id, options.program, seed), upkeep, state.published())
         });
+        let pacer = Arc::new(SimulatedPacer::new(now));
+        let applied_to = EtcdMachine::new(state, hub, COMPACTION_BUDGET).with_pacer(pacer.clone());
         Self {
             machine,
             upkeep,
+            pacer,
             distorter: Distorter::default(),
             orderer: ThreadQueue::new(Orderer::new(node).gathering_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
-            applier: ThreadQueue::new(Applier::new(EtcdMachine::new(
-                state,
-                hub,
-                COMPACTION_BUDGET,
-            ))),
+            applier: ThreadQueue::new(Applier::new(applied_to)),
             syncing: None,
             reader,
             inline: parameters.inline,
@@ -211,6 +212,7 @@ impl Running {
         act: impl FnOnce(&mut Self) -> Result<(), MemberStop>,
     ) -> MemberOutput {
         self.outside().now = now;
+        self.pacer.0.lock().now = now;
         let done = act(self);
         if done.is_ok() {
             self.wake_threads();
@@ -308,6 +310,7 @@ impl Running {
                 let events = writer.write(work)?;
                 if writer.needs_sync() {
                     self.syncing = Some((writer, events));
+                    self.pacer.0.lock().begin_sync();
                     // A sync takes simulated time, so that the member can crash before it ends.
                     self.request(MemberEffect::Sync);
                 } else {
@@ -333,6 +336,7 @@ impl Running {
     /// Finishes the sync of the log.
     pub(crate) fn synced(&mut self) -> Result<(), MemberStop> {
         let (mut writer, mut events) = self.syncing.take().expect("a sync has begun");
+        self.pacer.0.lock().end_sync();
         events.extend(fault(writer.sync())?);
         report_written(self, events)?;
         self.log_writer.put_back(writer);

@@ -77,7 +77,7 @@ fn a_reopened_cluster_stays_open_until_it_is_finished() {
     story.passes(Duration::from_secs(10));
     assert!(is_open(&story.0));
     assert_eq!(story.migrates(follower, FINISH), "migration done");
-    assert!(is_closed(&story.0));
+    story.until("the level is the newest", is_closed);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_joiner_gets_a_snapshot_instead_of_entries_below_the_floor() {
         story.catches_up(id.0);
         assert!(story.count("snapshot installed") > snapshots);
         assert_eq!(story.migrates(id.0, FINISH), "migration done");
-        assert!(is_closed(&story.0));
+        story.until("the level is the newest", is_closed);
     }
 }
 

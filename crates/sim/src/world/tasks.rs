@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use machine_etcd::Context;
 use node::{Event, Ticket};
+use scheduler::{Pacer, Priority};
 use state::read::hash_kv;
 use state::{MemberChange, Refusal};
 use units::{NodeId, Revision};
@@ -214,7 +215,12 @@ impl World {
     }
 
     pub(super) fn finish_after_work(&mut self, id: NodeId, task: TaskId, result: TaskResult) {
-        self.soon(id, self.upkeep().work.clone(), MemberEvent::Finished(task, Box::new(result)));
+        let rest = self.members[&id].running.as_ref().map_or(Duration::ZERO, |running| {
+            running.pacer.turn(Priority::Awaited, Duration::ZERO).rest
+        });
+        let (least, most) = self.upkeep().work.clone().into_inner();
+        let finished = MemberEvent::Finished(task, Box::new(result));
+        self.soon(id, least + rest..=most + rest, finished);
     }
 
     /// Adds an event to the queue of a member's upkeep, if the member runs.

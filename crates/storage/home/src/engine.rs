@@ -316,6 +316,10 @@ impl<C: Content> Backend for Engine<C> {
         self.tidier.ask();
     }
 
+    fn set_pacer(&self, pacer: Arc<dyn scheduler::Pacer>) {
+        crate::freeing::pace_freeing(&pacer);
+    }
+
     fn stats(&self) -> Stats {
         self.shared.content().stats()
     }

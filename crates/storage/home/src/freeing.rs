@@ -6,15 +6,17 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use scheduler::{Pacer, Priority};
 
 /// The bytes of one step. A disk discards them in about the time of a sync.
 const STEP_BYTES: u64 = 128 << 10;
-/// The rest after each step. Some 50 MB are freed in a second.
-const REST: Duration = Duration::from_millis(2);
+/// How long a step counts as work. The disk discards its blocks only later, during the next sync.
+const STEP_COST: Duration = Duration::from_micros(250);
 /// The most files that wait. Each takes a descriptor.
 const WAITING_MAX: usize = 32;
 /// The most bytes that wait. Further files are freed at once.
@@ -25,6 +27,9 @@ const FREE_BYTES_MIN: u64 = 2 << 30;
 
 /// The files that wait, with their lengths. `None` if no thread works on them.
 static WAITING: Mutex<Option<VecDeque<(File, u64)>>> = Mutex::new(None);
+
+/// The schedulers of the members in this process. One thread frees the files of all of them.
+static PACERS: Mutex<Vec<Weak<dyn Pacer>>> = Mutex::new(Vec::new());
 
 /// Shows that a file had exactly one name when its owner was about to remove it.
 ///
@@ -62,14 +67,31 @@ pub fn free_gradually(file: &File, _: LastName) {
     }
 }
 
+/// Lets the freeing of all files in this process yield to the requests of a member, for as long as
+/// its scheduler exists.
+pub fn pace_freeing(pacer: &Arc<dyn Pacer>) {
+    let mut pacers = PACERS.lock();
+    pacers.retain(|pacer| pacer.strong_count() > 0);
+    pacers.push(Arc::downgrade(pacer));
+}
+
 fn free_all() {
     while let Some((file, bytes)) = next() {
         for step in (0..bytes.div_ceil(STEP_BYTES)).rev() {
             if !has_room(&file) || file.set_len(step * STEP_BYTES).is_err() {
                 break;
             }
-            thread::sleep(REST);
+            rest();
         }
+    }
+}
+
+/// Waits after a step: for the disk's work, and for the longest rest that a member asks for.
+fn rest() {
+    let pacers: Vec<_> = PACERS.lock().iter().filter_map(Weak::upgrade).collect();
+    let rests = pacers.iter().map(|pacer| pacer.turn(Priority::Background, STEP_COST).rest);
+    if let Some(longest) = rests.max().filter(|longest| !longest.is_zero()) {
+        thread::sleep(STEP_COST + longest);
     }
 }
 

@@ -55,7 +55,7 @@ pub use books::BatchCounter;
 pub use directories::{ContentDir, sync_below, sync_directory, sync_names};
 pub use engine::{Content, Engine};
 pub use fault::{Fault, catch_damage, is_damage};
-pub use freeing::{LastName, free_gradually};
+pub use freeing::{LastName, free_gradually, pace_freeing};
 pub use home::{Home, HomeKind};
 pub use lock::{Access, Lockable};
 pub use watermark::Watermark;

@@ -42,17 +42,22 @@ fn merges_take_their_time_unless_they_are_waited_for() {
         delay: Duration::ZERO,
         broken: None,
     };
-    assert!(work.is_background(0) && work.is_background(BACKGROUND_RUNS_MAX));
-    assert!(
-        !work.is_background(BACKGROUND_RUNS_MAX + 1),
+    assert_eq!(work.priority(BACKGROUND_RUNS_MAX), Priority::Background);
+    assert_eq!(
+        work.priority(BACKGROUND_RUNS_MAX + 1),
+        Priority::Urgent,
         "reads have to search more and more files"
     );
-    assert!(!work.is_background(RUNS_SLOW), "merges speed up before writes are delayed");
+    assert_eq!(
+        work.priority(RUNS_SLOW),
+        Priority::Urgent,
+        "merges speed up before writes are delayed"
+    );
     work.is_awaited = true;
-    assert!(!work.is_background(0), "a call of defragment waits for them");
+    assert_eq!(work.priority(0), Priority::Awaited, "a call of defragment waits for them");
     work.is_awaited = false;
     work.no_room[FLUSHER] = true;
-    assert!(!work.is_background(0), "merges free disk space");
+    assert_eq!(work.priority(0), Priority::Urgent, "merges free disk space");
 }
 
 #[test]

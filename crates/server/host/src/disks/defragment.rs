@@ -38,10 +38,12 @@ impl Defragmenter {
         let mut published = self.latest.watch_published();
         let turn = Arc::clone(&self.turn).lock_owned().await;
         self.hashes.hurry();
+        let awaited = self.stores.pace.await_compaction();
         let compacted = async { published.wait_for(|state| !state.is_compacting()).await.is_ok() };
         if self.shutdown.unless_stopped(compacted).await != Some(true) {
             return Err(Error::Stopped);
         }
+        drop(awaited);
         // The hash of the compaction reads the former files, so the engine could not remove them.
         self.hashes.idle().await;
         let stores = Arc::clone(&self.stores);

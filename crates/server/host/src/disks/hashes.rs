@@ -7,11 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
-use bytes::Bytes;
 use parking_lot::Mutex;
+use scheduler::Priority;
 use state::{Published, read};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Semaphore, watch};
@@ -19,13 +18,9 @@ use units::Revision;
 use upkeep::COMPACTION_HASHES_MAX;
 use upkeep::question::Hashed;
 
-use super::Pace;
+use super::pace::Pace;
 use crate::error::StopReason;
 use crate::shutdown::{Shutdown, catch_panic};
-
-/// While no call waits for the hash of a compaction, it rests this many times as long as other
-/// hashes, because the compaction needs a processor at the same time.
-const UNAWAITED_SLOWNESS: u32 = 3;
 
 /// A hash of a member's keyspace. Equal members have equal hashes for the same revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +47,9 @@ pub(crate) struct CompactionHashes {
     kept: Mutex<BTreeMap<Revision, PendingHash>>,
     /// Held while a hash is computed. A stop waits for it.
     hashing: Arc<Semaphore>,
-    /// How many times longer that computation rests.
-    slowness: Arc<AtomicU32>,
+    /// Whether a call waits for that computation.
+    is_awaited: Arc<AtomicBool>,
+    pub(crate) pace: Arc<Pace>,
     shutdown: Arc<Shutdown>,
     runtime: Runtime,
 }
@@ -61,14 +57,14 @@ pub(crate) struct CompactionHashes {
 type PendingHash = watch::Receiver<Option<Hashed>>;
 
 impl CompactionHashes {
-    pub(crate) fn new(shutdown: Arc<Shutdown>, runtime: Runtime) -> Self {
-        let (hashing, slowness) = (Arc::new(Semaphore::new(1)), Arc::new(AtomicU32::new(1)));
-        Self { kept: Mutex::default(), hashing, slowness, shutdown, runtime }
+    pub(crate) fn new(pace: Arc<Pace>, shutdown: Arc<Shutdown>, runtime: Runtime) -> Self {
+        let (hashing, is_awaited) = (Arc::new(Semaphore::new(1)), Arc::default());
+        Self { kept: Mutex::default(), hashing, is_awaited, pace, shutdown, runtime }
     }
 
-    /// Lets the running computation go on at the pace of other hashes.
+    /// Lets the running computation come before work that nothing waits for.
     pub(crate) fn hurry(&self) {
-        self.slowness.store(1, Ordering::Relaxed);
+        self.is_awaited.store(true, Ordering::Relaxed);
     }
 
     fn keep(&self, at: Revision, hash: PendingHash) {
@@ -130,14 +126,19 @@ impl CompactionHashes {
             // compactions. Members then compare other revisions.
             return false;
         };
-        let slowness = Arc::clone(&self.slowness);
-        slowness.store(UNAWAITED_SLOWNESS, Ordering::Relaxed);
+        let is_awaited = Arc::clone(&self.is_awaited);
+        is_awaited.store(false, Ordering::Relaxed);
         let (hash, pending) = watch::channel(None);
         // This entry exists before the compaction drops versions. A question for its revision then
         // waits for the hash, and does not read the changed keyspace.
         self.keep(published.snapshot.compacted(), pending);
         let shutdown = Arc::clone(&self.shutdown);
-        let published = slowed(published, Arc::clone(&shutdown), slowness);
+        let stopping = Arc::clone(&shutdown);
+        let published = self.pace.paced_state(published, move || {
+            let is_awaited = is_awaited.load(Ordering::Relaxed);
+            let priority = if is_awaited { Priority::Awaited } else { Priority::Background };
+            (!stopping.has_stopped()).then_some(priority)
+        });
         self.runtime.spawn_blocking(move || {
             let hashed = catch_panic(|| {
                 read::hash_compaction(&published, former).map_err(StopReason::Engine)
@@ -159,47 +160,5 @@ impl CompactionHashes {
             drop(permit);
         });
         true
-    }
-}
-
-/// The same state, read through a [`PacedView`] view.
-pub(crate) fn paced(published: &Published, shutdown: Arc<Shutdown>) -> Published {
-    slowed(published, shutdown, Arc::new(AtomicU32::new(1)))
-}
-
-fn slowed(published: &Published, shutdown: Arc<Shutdown>, slowness: Arc<AtomicU32>) -> Published {
-    let view = Arc::clone(published.snapshot.view());
-    published.with_view(Arc::new(PacedView { view, shutdown, slowness }))
-}
-
-/// A view whose scans rest between short stretches of work, and stop when the member has ended.
-struct PacedView {
-    view: Arc<dyn View>,
-    shutdown: Arc<Shutdown>,
-    slowness: Arc<AtomicU32>,
-}
-
-impl View for PacedView {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.view.get(table, key)
-    }
-
-    fn scan(
-        &self,
-        table: Table,
-        bounds: Bounds<'_>,
-        direction: Direction,
-        projection: Projection,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
-    ) -> Result<(), Fault> {
-        let (mut pace, mut is_running) = (Pace::begin(), true);
-        self.view.scan(table, bounds, direction, projection, &mut |key, value| {
-            pace.slow_down(self.slowness.load(Ordering::Relaxed));
-            pace.worked(key.len() + value.len(), || {
-                is_running = !self.shutdown.has_stopped();
-                is_running
-            });
-            if is_running { visit(key, value) } else { Step::Stop }
-        })
     }
 }

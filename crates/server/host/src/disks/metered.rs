@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 use backend::{Backend, Batch, Fault, Records, Stats, View};
 use parking_lot::Mutex;
 use raftlog::{LogReader, Marker, RaftLog, WriteCost};
+use scheduler::{Pacer, Signal};
 use units::{Entry, HardState};
 
+use super::pace::Pace;
 use crate::monitoring::Metrics;
 
 /// How long cached sizes are used.
@@ -93,6 +95,10 @@ impl Backend for MeteredEngine {
         self.engine.close_soon();
     }
 
+    fn set_pacer(&self, pacer: Arc<dyn Pacer>) {
+        self.engine.set_pacer(pacer);
+    }
+
     fn stats(&self) -> Stats {
         let mut cached = self.cached.lock();
         let Some(former) = &mut *cached else {
@@ -119,15 +125,16 @@ impl Backend for MeteredEngine {
     }
 }
 
-/// A raft log whose writes are counted.
+/// A raft log whose writes are counted, and whose syncs the scheduler protects.
 pub(crate) struct MeteredLog {
     log: Box<dyn RaftLog>,
     metrics: Arc<Metrics>,
+    pace: Arc<Pace>,
 }
 
 impl MeteredLog {
-    pub(crate) fn new(log: Box<dyn RaftLog>, metrics: Arc<Metrics>) -> Self {
-        Self { log, metrics }
+    pub(crate) fn new(log: Box<dyn RaftLog>, metrics: Arc<Metrics>, pace: Arc<Pace>) -> Self {
+        Self { log, metrics, pace }
     }
 
     /// Counts the write that an operation has caused, if it has caused one.
@@ -150,7 +157,9 @@ impl RaftLog for MeteredLog {
     }
 
     fn sync(&mut self) -> Result<(), raftlog::Fault> {
+        let began = Instant::now();
         let done = self.log.sync();
+        self.pace.report(Signal::Sync, began, began.elapsed());
         self.counted(done)
     }
 

@@ -1,63 +1,204 @@
-//! The pace of reads that go through all data: hashes and snapshots.
+//! The scheduler for background work, as the threads of a member share it.
 
-use std::thread;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use std::{mem, thread};
 
-/// How long a read works before it rests: less than a request takes.
-const STRETCH: Duration = Duration::from_micros(100);
+use backend::{Bounds, Direction, Fault, Projection, Records, Step, Table, View};
+use bytes::Bytes;
+use machine::Snapshot;
+use parking_lot::Mutex;
+use scheduler::{Pacer, Priority, Scheduler, Signal, Stretch, Turn};
+use state::Published;
+use units::Time;
 
-/// A rest is this many times as long as the work before it. The work takes longer if the processor
-/// or the disk is busy, and the rest does so too.
-const REST_TO_STRETCH: u32 = 7;
+/// The least time between two delays of one kind that the scheduler receives, in microseconds.
+/// Under a heavy load, most requests then take no lock.
+const SAMPLE_GAP_US: u64 = 500;
 
-/// The longest rest, so that a read also ends on an overloaded machine.
-const REST_MAX: Duration = Duration::from_millis(3);
-
-/// The bytes between two looks at the clock: some ten microseconds of work.
-const LOOK_BYTES: usize = 8 << 10;
-
-/// Lets a long read rest often, so that requests find a free processor and a free disk.
+/// Decides when the background work of a member runs, so that requests are not slowed much.
 #[derive(Debug)]
 pub struct Pace {
-    rest_times: u32,
-    /// How many times longer all rests are, because the result is not needed soon.
-    slowness: u32,
-    began: Instant,
-    bytes: usize,
+    scheduler: Mutex<Scheduler>,
+    origin: Instant,
+    /// For each signal, the microsecond from which the scheduler receives a delay again.
+    sample_at_us: [AtomicU64; Signal::COUNT],
+    /// Whether a request without a measured delay was served since the last turn.
+    has_requests: AtomicBool,
+    /// How many callers wait for the end of a compaction.
+    compaction_waiters: AtomicUsize,
+}
+
+/// While this value exists, compactions come before work that nothing waits for.
+#[derive(Debug)]
+#[must_use]
+pub struct AwaitedCompaction<'a>(&'a AtomicUsize);
+
+impl Drop for AwaitedCompaction<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Pace {
-    /// Begins the first stretch.
-    #[must_use]
-    pub fn begin() -> Self {
-        Self { rest_times: REST_TO_STRETCH, slowness: 1, began: Instant::now(), bytes: 0 }
-    }
-
-    /// Begins a read whose records are sent. It rests twice as long, because other threads
-    /// then work too, and the receiver may write to the member's disk.
-    #[must_use]
-    pub fn begin_sending() -> Self {
-        Self { rest_times: 2 * REST_TO_STRETCH, ..Self::begin() }
-    }
-
-    /// Makes the following rests, and their limit, this many times as long.
-    pub(crate) fn slow_down(&mut self, times: u32) {
-        self.slowness = times;
-    }
-
-    /// Counts a record of this size. At the end of a stretch, rests if `should_rest` says so.
-    pub fn worked(&mut self, bytes: usize, should_rest: impl FnOnce() -> bool) {
-        self.bytes += bytes;
-        if self.bytes < LOOK_BYTES {
-            return;
+    pub(crate) fn new(slowdown: u32) -> Self {
+        Self {
+            scheduler: Mutex::new(Scheduler::new(slowdown)),
+            origin: Instant::now(),
+            sample_at_us: Default::default(),
+            has_requests: AtomicBool::new(false),
+            compaction_waiters: AtomicUsize::new(0),
         }
-        self.bytes = 0;
-        let worked = self.began.elapsed();
-        if worked >= STRETCH {
-            if should_rest() {
-                thread::sleep((worked * self.rest_times).min(REST_MAX) * self.slowness);
-            }
-            self.began = Instant::now();
+    }
+
+    /// Records that a caller waits for the end of a compaction.
+    pub fn await_compaction(&self) -> AwaitedCompaction<'_> {
+        self.compaction_waiters.fetch_add(1, Ordering::Relaxed);
+        AwaitedCompaction(&self.compaction_waiters)
+    }
+
+    /// Records the delay of a request.
+    pub(crate) fn report(&self, signal: Signal, began: Instant, delay: Duration) {
+        let now = Time(began.saturating_duration_since(self.origin)) + delay;
+        let now_us = now.0.as_secs() * 1_000_000 + u64::from(now.0.subsec_micros());
+        let sample_at_us = &self.sample_at_us[signal as usize];
+        // A request does not wait for the lock, because its holder may have a low priority.
+        if now_us >= sample_at_us.load(Ordering::Relaxed)
+            && let Some(mut scheduler) = self.scheduler.try_lock()
+        {
+            sample_at_us.store(now_us + SAMPLE_GAP_US, Ordering::Relaxed);
+            scheduler.note_delay(now, signal, delay);
         }
+    }
+
+    /// Records a request whose delay is not measured.
+    pub(crate) fn note_request(&self) {
+        // Most calls only load, so the processors share the cache line.
+        if !self.has_requests.load(Ordering::Relaxed) {
+            self.has_requests.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// The same state, for a thread that reads all of it. Its scans rest between stretches.
+    /// `priority` is called after each stretch. If it returns `None`, the scan ends early.
+    pub(crate) fn paced_state(
+        self: &Arc<Self>,
+        published: &Published,
+        priority: impl Fn() -> Option<Priority> + Send + Sync + 'static,
+    ) -> Published {
+        let (view, pace) = (Arc::clone(published.snapshot.view()), Arc::clone(self));
+        published.with_view(Arc::new(PacedView { view, pace, priority, stretch: Mutex::default() }))
+    }
+
+    /// The same state, for a long read that a client or a peer waits for.
+    pub(crate) fn awaited_state(self: &Arc<Self>, published: &Published) -> Published {
+        self.paced_state(published, || Some(Priority::Awaited))
+    }
+
+    /// The same records, for a thread that sends them to a peer.
+    pub(crate) fn awaited_records(self: &Arc<Self>, records: Snapshot) -> Snapshot {
+        Box::new(PacedRecords { records, pace: Arc::clone(self), stretch: Stretch::default() })
+    }
+}
+
+impl Pacer for Pace {
+    fn now(&self) -> Time {
+        Time(self.origin.elapsed())
+    }
+
+    fn turn(&self, priority: Priority, worked: Duration) -> Turn {
+        let now = self.now();
+        let mut scheduler = self.scheduler.lock();
+        if self.has_requests.swap(false, Ordering::Relaxed) {
+            scheduler.note_request(now);
+        }
+        scheduler.turn(now, priority, worked)
+    }
+
+    fn rest(&self, span: Duration) {
+        thread::sleep(span);
+    }
+
+    fn compaction_priority(&self) -> Priority {
+        match self.compaction_waiters.load(Ordering::Relaxed) {
+            0 => Priority::Background,
+            _ => Priority::Awaited,
+        }
+    }
+}
+
+struct PacedView<P> {
+    view: Arc<dyn View>,
+    pace: Arc<Pace>,
+    priority: P,
+    /// A stretch continues in the next scan, because a read may consist of many short ones.
+    stretch: Mutex<Stretch>,
+}
+
+impl<P: Fn() -> Option<Priority> + Send + Sync> View for PacedView<P> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.view.get(table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        projection: Projection,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
+    ) -> Result<(), Fault> {
+        let mut stretch = mem::take(&mut *self.stretch.lock());
+        let mut is_wanted = true;
+        let scanned = self.view.scan(table, bounds, direction, projection, &mut |key, value| {
+            stretch.worked(&*self.pace, key.len() + value.len(), || {
+                let priority = (self.priority)();
+                is_wanted = priority.is_some();
+                priority.unwrap_or(Priority::Urgent)
+            });
+            if is_wanted { visit(key, value) } else { Step::Stop }
+        });
+        *self.stretch.lock() = stretch;
+        scanned
+    }
+}
+
+struct PacedRecords {
+    records: Snapshot,
+    pace: Arc<Pace>,
+    stretch: Stretch,
+}
+
+impl Records for PacedRecords {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        let record = self.records.next()?;
+        if let Some((_, key, value)) = &record {
+            self.stretch.worked(&*self.pace, key.len() + value.len(), || Priority::Awaited);
+        }
+        Ok(record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_is_awaited_while_any_caller_waits() {
+        let pace = Pace::new(3);
+        let (first, second) = (pace.await_compaction(), pace.await_compaction());
+        drop(first);
+        assert_eq!(pace.compaction_priority(), Priority::Awaited);
+        drop(second);
+        assert_eq!(pace.compaction_priority(), Priority::Background);
+    }
+
+    #[test]
+    fn work_rests_only_after_a_request() {
+        let (pace, worked) = (Pace::new(3), Duration::from_millis(1));
+        assert_eq!(pace.turn(Priority::Background, worked), Turn::FREE);
+        pace.note_request();
+        assert_ne!(pace.turn(Priority::Background, worked), Turn::FREE);
     }
 }

@@ -6,20 +6,20 @@
 
 use std::io::{self, Write};
 use std::mem;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bolt::digest::Hasher;
 use bolt::{Head, Writer};
+use scheduler::{Priority, Stretch};
 use state::database::{Item, dump};
 use state::{Fault, Published};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tracing::info;
 
-use super::Pace;
+use super::pace::Pace;
 
-/// Bytes of the file in one chunk, as in etcd.
-const CHUNK_BYTES: usize = 32 << 10;
+/// Bytes of the file in one chunk. Each chunk may cost the wake-up of two threads.
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// The next bytes of a snapshot file. The last chunk is the file's SHA-256.
 #[derive(Debug)]
@@ -33,9 +33,8 @@ pub struct SnapshotChunk {
     pub version: String,
 }
 
-/// Sends the file of a state in chunks, on a thread that may block. `states` shows whether clients
-/// write meanwhile. The inner error says why the file is incomplete, for example because the
-/// receiver was dropped.
+/// Sends the file of a state in chunks, on a thread that may block. The inner error says why the
+/// file is incomplete, for example because the receiver was dropped.
 ///
 /// # Errors
 ///
@@ -43,22 +42,22 @@ pub struct SnapshotChunk {
 pub fn send_snapshot_file(
     published: &Published,
     sender: &mpsc::Sender<SnapshotChunk>,
-    states: watch::Receiver<Arc<Published>>,
+    pace: &Pace,
 ) -> Result<io::Result<()>, Fault> {
-    let (began, mut writes) = (Instant::now(), ClientWrites { states, quiet: 0 });
-    let mut pass = |out: &mut dyn Write, mut pace: Pace| -> Result<io::Result<Head>, Fault> {
+    let (began, mut stretch) = (Instant::now(), Stretch::default());
+    let mut pass = |out: &mut dyn Write| -> Result<io::Result<Head>, Fault> {
         let mut writer = Writer::new(out);
         let dumped = dump(published, &mut |item| match item {
             _ if sender.is_closed() => Err(io::ErrorKind::BrokenPipe.into()),
             Item::Bucket(name) => writer.bucket(name.as_bytes()),
             Item::Record(key, value) => {
-                pace.worked(key.len() + value.len(), || writes.are_recent());
+                stretch.worked(pace, key.len() + value.len(), || Priority::Awaited);
                 writer.put(key, value)
             }
         })?;
         Ok(dumped.and_then(|()| writer.finish()).map(|(_, head)| head))
     };
-    let head = match pass(&mut io::sink(), Pace::begin())? {
+    let head = match pass(&mut io::sink())? {
         Ok(head) => head,
         Err(error) => return Ok(Err(error)),
     };
@@ -75,7 +74,7 @@ pub fn send_snapshot_file(
     announce("sending database snapshot to client", None);
     let (blob, remaining) = (head.pages(), head.size());
     let mut out = Chunker { sender, version: &version, blob, remaining, hasher: Hasher::new() };
-    Ok(pass(&mut out, Pace::begin_sending())?.and_then(|again| {
+    Ok(pass(&mut out)?.and_then(|again| {
         assert_eq!(head, again, "a view does not change");
         info!(
             "total-bytes" = head.size(),
@@ -134,23 +133,5 @@ impl Write for Chunker<'_> {
         self.hasher.update(&blob);
         self.remaining -= blob.len() as u64;
         self.send(blob)
-    }
-}
-
-/// After so many stretches of work without a new entry, the member counts as idle.
-const IDLE_AFTER: u32 = 200;
-
-/// Notices whether clients write. A download from an idle member does not rest.
-struct ClientWrites {
-    states: watch::Receiver<Arc<Published>>,
-    /// The stretches since the last new state.
-    quiet: u32,
-}
-
-impl ClientWrites {
-    fn are_recent(&mut self) -> bool {
-        let has_changed = self.states.borrow_and_update().has_changed();
-        self.quiet = if has_changed { 0 } else { self.quiet.saturating_add(1) };
-        self.quiet < IDLE_AFTER
     }
 }

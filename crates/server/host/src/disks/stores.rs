@@ -7,6 +7,8 @@ use parking_lot::{Mutex, RwLock};
 use raftlog::LogReader;
 use state::{Halt, Machine};
 
+use super::pace::Pace;
+
 /// The engine and the log's reader, while they are open.
 pub(crate) struct OpenStores {
     pub(crate) backend: Arc<dyn Backend>,
@@ -16,15 +18,21 @@ pub(crate) struct OpenStores {
 /// The engine and the log's reader until the member stops. Then they can be opened again, even if
 /// handles of the member are left.
 pub(crate) struct Stores {
+    /// Decides when background work on them runs.
+    pub(crate) pace: Arc<Pace>,
     open: RwLock<Option<OpenStores>>,
     /// Held while the engine is made durable or replaced, which exclude each other.
     engine: Mutex<()>,
 }
 
 impl Stores {
-    pub(crate) fn new(backend: Arc<dyn Backend>, reader: Arc<dyn LogReader>) -> Self {
+    pub(crate) fn new(
+        backend: Arc<dyn Backend>,
+        reader: Arc<dyn LogReader>,
+        pace: Arc<Pace>,
+    ) -> Self {
         let open = OpenStores { backend, reader };
-        Self { open: RwLock::new(Some(open)), engine: Mutex::new(()) }
+        Self { pace, open: RwLock::new(Some(open)), engine: Mutex::new(()) }
     }
 
     /// Uses engine or log unless the member has stopped. Stopping waits until this returns.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use budget::Memory;
 use hosting::{Clock, Ids, Spool};
 use node::Event;
 use tokio::runtime::Handle as Runtime;
@@ -44,6 +45,7 @@ pub(super) struct Foundation {
     pub(super) clock: Clock,
     pub(super) ids: Arc<Ids>,
     pub(super) latest: Arc<Latest>,
+    pub(super) memory: Memory,
     pub(super) metrics: Arc<Metrics>,
     pub(super) queues: Arc<Queues>,
     pub(super) free_space: Arc<FreeSpace>,
@@ -106,12 +108,12 @@ impl Foundation {
             turn: Arc::default()
         });
         let page = wire!(MetricsPage {
-            self: [config, latest, metrics, spool, stores, runtime],
+            self: [config, latest, memory, metrics, spool, stores, runtime],
             effects: [peers, reads],
             upkeep: [requests]
         });
         wire!(Running {
-            self: [config, ids, latest, metrics, stores],
+            self: [config, ids, latest, memory, metrics, stores],
             effects: [peers, reads, shutdown, tokens],
             answers: [leases],
             upkeep: [handover, members, requests];
@@ -134,7 +136,8 @@ impl Foundation {
         let peers = Arc::new(Peers::new(latest.clone(), ids.clone()));
         let shutdown = Arc::new(Shutdown::new(queues.clone(), peers.clone(), runtime.clone()));
         let reads = Reads::new(config.reads_max, latest.clone(), shutdown.clone(), runtime.clone());
-        let hashes = Arc::new(CompactionHashes::new(shutdown.clone(), runtime.clone()));
+        let pace = Arc::clone(&self.stores.pace);
+        let hashes = Arc::new(CompactionHashes::new(pace, shutdown.clone(), runtime.clone()));
         let engine_sync = Arc::new(wire!(EngineSync {
             self: [latest, queues, stores];
             shutdown: Arc::clone(&shutdown),

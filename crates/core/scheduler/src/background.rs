@@ -1,0 +1,204 @@
+//! Decides how long background work runs and rests.
+//!
+//! A thread that works without a pause delays requests, however low its priority is. On some
+//! virtual machines, a busy processor handles disk interrupts only at its next clock tick. A sync
+//! of the log then takes two ticks, 8 ms, instead of 0.1 ms. If the thread rests even for a moment,
+//! the processor handles them at once. While there are clients, all work therefore runs in short
+//! stretches, with at least a tiny rest after each one.
+
+use core::time::Duration;
+
+use units::Time;
+
+use crate::gauge::Gauge;
+
+/// How many times slower requests may become for background work, unless that is configured.
+pub const DEFAULT_SLOWDOWN: u32 = 3;
+
+/// A member is idle after this time without requests. Clients with fewer requests hardly meet a
+/// stretch of work.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+/// Delays are judged in windows of this length, so that one stall counts once.
+const WINDOW: Duration = Duration::from_millis(20);
+
+/// The rests shrink by a step after so many windows without slowed requests. At 500 requests a
+/// second, about one request in a hundred is then late.
+const GOOD_WINDOWS: u32 = 6;
+
+/// For each step of backing off, the rest in eighths of the stretch before it. The last step is the
+/// floor: work keeps a ninth of the time.
+const REST_EIGHTHS: [u32; 6] = [0, 4, 8, 16, 32, 64];
+
+/// The last step of backing off.
+const STEP_MAX: usize = REST_EIGHTHS.len() - 1;
+
+/// Awaited work rests this many times less, so it keeps a third of the time.
+const AWAITED_TIMES: u32 = 4;
+
+/// The shortest rest. Any rest lets the processor handle interrupts.
+const REST_MIN: Duration = Duration::from_micros(50);
+
+/// The longest rest. A stretch can be long only because the machine is busy, and a rest does not
+/// end early if a caller begins to wait.
+const REST_MAX: Duration = Duration::from_millis(6);
+
+/// Work counts as running for this time after it has asked for a turn: longer than any rest.
+const RUNNING_FOR: Duration = Duration::from_millis(20);
+
+/// The stretch on an idle member. The first request waits at most this long for a processor.
+const STRETCH_IDLE: Duration = Duration::from_millis(2);
+
+/// The stretch while rests are shorter than the work. Each rest costs a context switch.
+const STRETCH_LONG: Duration = Duration::from_micros(500);
+
+/// The stretch while rests are long: less than a request takes.
+const STRETCH_SHORT: Duration = Duration::from_micros(100);
+
+/// What a delay was measured on. Each signal has its own calm delay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// A proposal, until it was applied.
+    Proposal,
+    /// The wait of a linearizable read for its index.
+    Read,
+    /// A sync of the log. This is what a follower adds to the requests of other members.
+    Sync,
+}
+
+impl Signal {
+    /// The number of signals. `signal as usize` is below it.
+    pub const COUNT: usize = 3;
+}
+
+/// How soon the result of some work is needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Priority {
+    /// Nothing waits for the work. It yields to requests, and to work of a higher priority.
+    Background,
+    /// A client or a peer waits for the work.
+    Awaited,
+    /// The work falls behind the writes, so longer rests would stall them. It takes only the
+    /// shortest rests.
+    Urgent,
+}
+
+/// When work may go on, and for how long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Turn {
+    /// How long the work rests now. Zero if there are no requests to protect.
+    pub rest: Duration,
+    /// How long it may run afterwards, before it asks again.
+    pub stretch: Duration,
+}
+
+impl Turn {
+    /// The turn of work that disturbs no request.
+    pub const FREE: Self = Self { rest: Duration::ZERO, stretch: STRETCH_IDLE };
+}
+
+/// Gives background work the time that the requests of one member do not need.
+#[derive(Clone, Debug)]
+pub struct Scheduler {
+    slowdown: u32,
+    gauges: [Gauge; Signal::COUNT],
+    /// How far the work has backed off: a place in [`REST_EIGHTHS`].
+    step: usize,
+    window_began: Time,
+    /// The windows without slowed requests since `step` has changed.
+    good_windows: u32,
+    requested_at: Option<Time>,
+    worked_at: Option<Time>,
+    /// When work above [`Priority::Background`] has last asked for a turn.
+    awaited_at: Option<Time>,
+}
+
+impl Scheduler {
+    /// A scheduler that lets requests become `slowdown` times slower. With 0, work never rests.
+    #[must_use]
+    pub fn new(slowdown: u32) -> Self {
+        Self {
+            slowdown,
+            gauges: [Gauge::default(); Signal::COUNT],
+            step: 0,
+            window_began: Time::ZERO,
+            good_windows: 0,
+            requested_at: None,
+            worked_at: None,
+            awaited_at: None,
+        }
+    }
+
+    /// Records that a client is present, although the delay of its request is unknown.
+    pub fn note_request(&mut self, now: Time) {
+        if !is_within(self.requested_at, now, IDLE_AFTER) {
+            (self.step, self.good_windows) = (0, 0);
+        }
+        self.requested_at = Some(now);
+        // A clock that was set back also ends the window.
+        if now.since(self.window_began).max(self.window_began.since(now)) >= WINDOW {
+            self.window_began = now;
+            self.end_window();
+        }
+    }
+
+    /// Records a request that has ended now, after this delay.
+    pub fn note_delay(&mut self, now: Time, signal: Signal, delay: Duration) {
+        let gauge = &mut self.gauges[signal as usize];
+        if is_within(self.worked_at, now - delay, RUNNING_FOR) {
+            gauge.compare(delay, self.slowdown);
+        } else {
+            gauge.learn(delay);
+        }
+        self.note_request(now);
+    }
+
+    /// The next turn of work that has run for `worked` since its last rest.
+    pub fn turn(&mut self, now: Time, priority: Priority, worked: Duration) -> Turn {
+        self.worked_at = Some(now);
+        if priority > Priority::Background {
+            self.awaited_at = Some(now);
+        }
+        if self.slowdown == 0 || !is_within(self.requested_at, now, IDLE_AFTER) {
+            return Turn::FREE;
+        }
+        let eighths = match priority {
+            Priority::Background if is_within(self.awaited_at, now, RUNNING_FOR) => {
+                REST_EIGHTHS[STEP_MAX]
+            }
+            Priority::Background => REST_EIGHTHS[self.step],
+            Priority::Awaited => REST_EIGHTHS[self.step] / AWAITED_TIMES,
+            Priority::Urgent => 0,
+        };
+        Turn {
+            rest: (worked.saturating_mul(eighths) / 8).clamp(REST_MIN.min(worked), REST_MAX),
+            stretch: if eighths < 8 { STRETCH_LONG } else { STRETCH_SHORT },
+        }
+    }
+
+    fn end_window(&mut self) {
+        let mut is_slowed = false;
+        for gauge in &mut self.gauges {
+            if gauge.end_window() {
+                is_slowed = true;
+                if self.step == STEP_MAX {
+                    gauge.concede();
+                }
+            }
+        }
+        self.good_windows += 1;
+        if is_slowed {
+            (self.step, self.good_windows) = (STEP_MAX.min(self.step + 1), 0);
+        } else if self.good_windows == GOOD_WINDOWS {
+            (self.step, self.good_windows) = (self.step.saturating_sub(1), 0);
+        }
+    }
+}
+
+fn is_within(event: Option<Time>, now: Time, span: Duration) -> bool {
+    event.is_some_and(|at| now.since(at) < span)
+}
+
+#[cfg(test)]
+mod tests;

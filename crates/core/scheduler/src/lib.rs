@@ -1,0 +1,38 @@
+//! Shares a member's time between its clients and its background work.
+//!
+//! ```text
+//!   delays of proposals, reads and syncs ──┐
+//!                                          ├─► Scheduler ─► Turn: a rest, and the next stretch
+//!   "this work has run for so long" ───────┘
+//! ```
+//!
+//! Snapshots, hashes, compactions, flushes, merges, repairs and the freeing of files work in
+//! stretches, and ask for a [`Turn`] after each one. The [`Scheduler`] learns how long requests
+//! take without such work. It gives the work nearly all time while requests stay within a factor of
+//! that delay, and lengthens the rests when they do not. [`fair`] orders the requests of clients.
+//!
+//! # Invariants
+//!
+//! - Work on a member without clients never rests.
+//! - All work ends: no rest is longer than eight times the stretch before it.
+//! - Work never rests longer than work of a lower [`Priority`] after an equal stretch.
+//!
+//! # What it does not know
+//!
+//! Threads, clocks, and what the work does.
+//!
+//! # Where to start
+//!
+//! [`Scheduler`] has the rules. Work reaches it through a [`Pacer`], and threads use a [`Stretch`].
+
+#![no_std]
+
+extern crate alloc;
+
+mod background;
+pub mod fair;
+mod gauge;
+mod pacer;
+
+pub use background::{DEFAULT_SLOWDOWN, Priority, Scheduler, Signal, Turn};
+pub use pacer::{Pacer, Stretch};

@@ -1,0 +1,58 @@
+//! The scheduler of a simulated member's background work.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use scheduler::{DEFAULT_SLOWDOWN, Pacer, Priority, Scheduler, Signal, Turn};
+use units::Time;
+
+/// The scheduler that ships. It protects the syncs of the log.
+pub(crate) struct SimulatedPacer(pub(crate) Mutex<Pacing>);
+
+/// The state of a [`SimulatedPacer`].
+pub(crate) struct Pacing {
+    scheduler: Scheduler,
+    /// The time of the member's own clock.
+    pub(super) now: Time,
+    sync_began: Time,
+    /// How long each piece of work counts as having run, because the clock stands still meanwhile.
+    pub(crate) cost: Duration,
+    /// The newest turn.
+    pub(crate) last: Turn,
+}
+
+impl SimulatedPacer {
+    pub(super) fn new(now: Time) -> Self {
+        let (scheduler, cost) = (Scheduler::new(DEFAULT_SLOWDOWN), Duration::ZERO);
+        Self(Mutex::new(Pacing { scheduler, now, sync_began: now, cost, last: Turn::FREE }))
+    }
+}
+
+impl Pacing {
+    pub(super) fn begin_sync(&mut self) {
+        self.sync_began = self.now;
+    }
+
+    pub(super) fn end_sync(&mut self) {
+        self.scheduler.note_delay(self.now, Signal::Sync, self.now.since(self.sync_began));
+    }
+
+    fn turn(&mut self, priority: Priority, worked: Duration) -> Turn {
+        self.last = self.scheduler.turn(self.now, priority, worked + self.cost);
+        self.last
+    }
+}
+
+impl Pacer for SimulatedPacer {
+    fn now(&self) -> Time {
+        self.0.lock().now
+    }
+
+    fn turn(&self, priority: Priority, worked: Duration) -> Turn {
+        self.0.lock().turn(priority, worked)
+    }
+
+    fn rest(&self, _: Duration) {
+        unreachable!("simulated work has no thread of its own");
+    }
+}
