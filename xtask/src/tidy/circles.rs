@@ -28,7 +28,7 @@ const RECORDED: &[(&str, usize)] = &[
     ("crates/core/mvcc", 7),
     ("crates/core/pipeline", 3),
     ("crates/core/state", 18),
-    ("crates/core/watch", 7),
+    ("crates/core/watch", 3),
     ("crates/etcd/bolt", 2),
     ("crates/etcd/locks", 2),
     ("crates/etcd/tls", 4),

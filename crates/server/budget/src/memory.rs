@@ -1,0 +1,398 @@
+//! Counts the memory that is granted, and queues the tasks that wait for some.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Duration;
+use std::{fmt, mem};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::purpose::{Exhausted, Purpose};
+use crate::shares::Shares;
+
+/// Grants up to this size may use the reserve. Nearly all requests and answers are smaller.
+pub const SMALL_BYTES_MAX: usize = 64 << 10;
+
+/// How long a task waits for memory. Stalled connections are closed within this time, and the
+/// refusal arrives before the timeout of `etcdctl`, which is five seconds.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// Small grants and queued requests each have this fraction of the memory for work reserved.
+const RESERVE_DIVISOR: usize = 8;
+
+/// The memory budget of a member. Clones share it.
+#[derive(Clone)]
+pub struct Memory(Arc<Ledger>);
+
+/// Bytes of the budget. They are returned when this is dropped. The default has none, belongs to no
+/// budget, and takes the budget of the first grant that is merged into it.
+#[derive(Debug, Default)]
+pub struct Grant {
+    memory: Option<Memory>,
+    bytes: usize,
+    purpose: Purpose,
+    pool: Pool,
+}
+
+struct Ledger {
+    limit: u64,
+    shares: Shares,
+    /// The granted bytes of each [`Pool`].
+    pools: [AtomicUsize; 3],
+    /// The granted bytes of each [`Purpose`].
+    purposes: [AtomicUsize; Purpose::ALL.len()],
+    refusals: [AtomicU64; Purpose::ALL.len()],
+    /// The smallest grant is served first, so no task waits behind a greedier one.
+    waiters: Mutex<BTreeMap<Place, Waiter>>,
+    /// The length of `waiters`. A grant that is returned reads it instead of taking the lock.
+    waiting: AtomicUsize,
+    /// How many tasks have waited so far.
+    waits: AtomicU64,
+    /// Whether a grant has failed since [`Memory::was_short`] was called.
+    was_short: AtomicBool,
+}
+
+/// The part of the budget in which a grant is counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Pool {
+    Small,
+    /// The beginnings of requests that wait for a grant. If they were counted with the large
+    /// grants, they could occupy the memory that they wait for.
+    Queued,
+    #[default]
+    Large,
+}
+
+/// The pool, the bytes, and the number of a wait.
+type Place = (Pool, usize, u64);
+
+struct Waiter {
+    purpose: Purpose,
+    granted: oneshot::Sender<Grant>,
+}
+
+/// Removes a waiter when its task stops waiting.
+struct Waiting<'a>(&'a Ledger, Place);
+
+impl Memory {
+    /// A budget for a process that may have this many bytes resident.
+    #[must_use]
+    pub fn new(limit: u64) -> Self {
+        Self(Arc::new(Ledger {
+            limit,
+            shares: Shares::of(limit),
+            pools: Default::default(),
+            purposes: Default::default(),
+            refusals: Default::default(),
+            waiters: Mutex::default(),
+            waiting: AtomicUsize::new(0),
+            waits: AtomicU64::new(0),
+            was_short: AtomicBool::new(false),
+        }))
+    }
+
+    /// A budget that only counts.
+    #[must_use]
+    pub fn unlimited() -> Self {
+        Self::new(u64::MAX)
+    }
+
+    /// The limit, in bytes.
+    #[must_use]
+    pub fn limit(&self) -> u64 {
+        self.0.limit
+    }
+
+    /// How the limit is divided.
+    #[must_use]
+    pub fn shares(&self) -> Shares {
+        self.0.shares
+    }
+
+    /// Takes memory if there is room.
+    ///
+    /// # Errors
+    ///
+    /// When there is none at the moment.
+    pub fn try_take(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
+        self.try_take_from(Pool::of(bytes), purpose, bytes)
+    }
+
+    /// Takes memory, and waits for some seconds if there is no room.
+    ///
+    /// # Errors
+    ///
+    /// When there is no room after that time, or at once if there can never be enough.
+    pub async fn take(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
+        self.take_from(Pool::of(bytes), purpose, bytes).await
+    }
+
+    /// Like [`take`](Self::take), but leaves the reserve alone, for a client that already has much.
+    ///
+    /// # Errors
+    ///
+    /// As [`take`](Self::take).
+    pub async fn take_unreserved(
+        &self,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<Grant, Exhausted> {
+        self.take_from(Pool::Large, purpose, bytes).await
+    }
+
+    /// Like [`try_take`](Self::try_take), but leaves the reserve alone.
+    ///
+    /// # Errors
+    ///
+    /// As [`try_take`](Self::try_take).
+    pub fn try_take_unreserved(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
+        self.try_take_from(Pool::Large, purpose, bytes)
+    }
+
+    /// Takes memory for the bytes that a client can send while its request waits for a grant.
+    ///
+    /// # Errors
+    ///
+    /// When too many requests wait. The request must then be refused.
+    pub fn take_for_queued(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
+        self.try_take_from(Pool::Queued, purpose, bytes).map_err(|_| self.refuse(purpose, bytes))
+    }
+
+    /// Counts memory that exists already, even beyond the limit. It does not use the reserve.
+    #[must_use]
+    pub fn charge(&self, purpose: Purpose, bytes: usize) -> Grant {
+        self.0.pools[Pool::Large as usize].fetch_add(bytes, SeqCst);
+        self.grant(Pool::Large, purpose, bytes)
+    }
+
+    /// Counts a refusal, and returns its error.
+    #[must_use]
+    pub fn refuse(&self, purpose: Purpose, bytes: usize) -> Exhausted {
+        self.0.refusals[purpose as usize].fetch_add(1, Relaxed);
+        Exhausted { purpose, bytes, limit: self.0.limit }
+    }
+
+    /// Whether tasks wait for memory, or little is left. Work that can be postponed should be.
+    #[must_use]
+    pub fn is_tight(&self) -> bool {
+        let large = self.0.pools[Pool::Large as usize].load(Relaxed);
+        self.waiting() > 0 || !self.0.fits(Pool::Large, large + self.0.reserve())
+    }
+
+    /// The bytes that are granted for a purpose.
+    #[must_use]
+    pub fn used(&self, purpose: Purpose) -> usize {
+        self.0.purposes[purpose as usize].load(Relaxed)
+    }
+
+    /// The size above which a grant can never fit.
+    #[must_use]
+    pub fn largest_grant(&self) -> usize {
+        self.0.shares.work - 2 * self.0.reserve()
+    }
+
+    /// How many tasks wait for memory.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.0.waiting.load(Relaxed)
+    }
+
+    /// How many requests have been refused for a purpose.
+    #[must_use]
+    pub fn refusals(&self, purpose: Purpose) -> u64 {
+        self.0.refusals[purpose as usize].load(Relaxed)
+    }
+
+    /// Whether a grant has found no room since the last call.
+    pub(crate) fn was_short(&self) -> bool {
+        self.0.was_short.swap(false, Relaxed)
+    }
+
+    fn try_take_from(
+        &self,
+        pool: Pool,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<Grant, Exhausted> {
+        if bytes <= self.largest_grant() {
+            if self.0.try_add(pool, bytes) {
+                return Ok(self.grant(pool, purpose, bytes));
+            }
+            self.0.was_short.store(true, Relaxed);
+        }
+        Err(Exhausted { purpose, bytes, limit: self.0.limit })
+    }
+
+    async fn take_from(
+        &self,
+        pool: Pool,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<Grant, Exhausted> {
+        if let Ok(grant) = self.try_take_from(pool, purpose, bytes) {
+            return Ok(grant);
+        }
+        if bytes > self.largest_grant() {
+            return Err(self.refuse(purpose, bytes));
+        }
+        // Boxed, because it happens seldom and would enlarge the future of every request.
+        Box::pin(self.wait(pool, purpose, bytes)).await
+    }
+
+    async fn wait(&self, pool: Pool, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
+        let (granted, grant) = oneshot::channel();
+        let place = (pool, bytes, self.0.waits.fetch_add(1, Relaxed));
+        {
+            let mut waiters = self.0.waiters.lock();
+            waiters.insert(place, Waiter { purpose, granted });
+            self.0.waiting.store(waiters.len(), SeqCst);
+        }
+        let _waiting = Waiting(&self.0, place);
+        // Memory may have been returned before this task was in the queue.
+        self.serve_waiters();
+        match timeout(WAIT_MAX, grant).await {
+            Ok(Ok(grant)) => Ok(grant),
+            _ => Err(self.refuse(purpose, bytes)),
+        }
+    }
+
+    /// A grant for bytes that have been added to their pool.
+    fn grant(&self, pool: Pool, purpose: Purpose, bytes: usize) -> Grant {
+        self.0.purposes[purpose as usize].fetch_add(bytes, Relaxed);
+        Grant { memory: Some(self.clone()), bytes, purpose, pool }
+    }
+
+    fn serve_waiters(&self) {
+        if self.0.waiting.load(SeqCst) == 0 {
+            return;
+        }
+        let mut served = Vec::new();
+        let mut waiters = self.0.waiters.lock();
+        while let Some(first) = waiters.first_entry() {
+            let (pool, bytes, _) = *first.key();
+            if !self.0.try_add(pool, bytes) {
+                break;
+            }
+            let Waiter { purpose, granted } = first.remove();
+            served.push((granted, self.grant(pool, purpose, bytes)));
+        }
+        self.0.waiting.store(waiters.len(), SeqCst);
+        drop(waiters);
+        // If a task has stopped waiting, its grant is dropped here, and that takes the lock.
+        for (granted, grant) in served {
+            drop(granted.send(grant));
+        }
+    }
+}
+
+/// The same as [`Memory::unlimited`].
+impl Default for Memory {
+    fn default() -> Self {
+        Self::unlimited()
+    }
+}
+
+impl fmt::Debug for Memory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Memory").field("limit", &self.0.limit).finish_non_exhaustive()
+    }
+}
+
+impl Grant {
+    /// The size of the grant.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns all bytes beyond this size.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        if bytes < self.bytes {
+            self.resize(bytes);
+        }
+    }
+
+    /// Changes the size. Like [`Memory::charge`], this never fails. It has no effect on a grant
+    /// that belongs to no budget.
+    pub fn resize(&mut self, bytes: usize) {
+        let Some(memory) = self.memory.as_ref().filter(|_| bytes != self.bytes) else { return };
+        let Ledger { pools, purposes, .. } = &*memory.0;
+        let before = mem::replace(&mut self.bytes, bytes);
+        if bytes < before {
+            purposes[self.purpose as usize].fetch_sub(before - bytes, Relaxed);
+            pools[self.pool as usize].fetch_sub(before - bytes, SeqCst);
+            memory.serve_waiters();
+            return;
+        }
+        purposes[self.purpose as usize].fetch_add(bytes - before, Relaxed);
+        if self.pool == Pool::Small && bytes > SMALL_BYTES_MAX {
+            self.pool = Pool::Large;
+            pools[Pool::Large as usize].fetch_add(bytes, SeqCst);
+            pools[Pool::Small as usize].fetch_sub(before, SeqCst);
+            memory.serve_waiters();
+        } else {
+            pools[self.pool as usize].fetch_add(bytes - before, SeqCst);
+        }
+    }
+
+    /// Adds the bytes of another grant of the same budget. They take this grant's purpose.
+    pub fn merge(&mut self, other: Self) {
+        if self.memory.is_none() {
+            *self = other;
+        } else {
+            self.resize(self.bytes + other.bytes);
+        }
+    }
+}
+
+impl Drop for Grant {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl Ledger {
+    fn reserve(&self) -> usize {
+        self.shares.work / RESERVE_DIVISOR
+    }
+
+    fn try_add(&self, pool: Pool, bytes: usize) -> bool {
+        let add = |used: usize| Some(used + bytes).filter(|used| self.fits(pool, *used));
+        self.pools[pool as usize].fetch_update(SeqCst, SeqCst, add).is_ok()
+    }
+
+    /// Whether a pool may grow to this size. Threads that take from different pools at the same
+    /// moment can exceed the budget by one grant each.
+    fn fits(&self, pool: Pool, bytes: usize) -> bool {
+        let (reserve, work) = (self.reserve(), self.shares.work);
+        if pool != Pool::Large && bytes <= reserve {
+            return true;
+        }
+        let size = |of: Pool| if of == pool { bytes } else { self.pools[of as usize].load(SeqCst) };
+        let (small, queued) = (size(Pool::Small).max(reserve), size(Pool::Queued).max(reserve));
+        // Queued requests leave room for the requests that they wait for.
+        queued <= work / 2 && small + queued + size(Pool::Large) <= work
+    }
+}
+
+impl Pool {
+    fn of(bytes: usize) -> Self {
+        if bytes <= SMALL_BYTES_MAX { Self::Small } else { Self::Large }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let Self(ledger, place) = *self;
+        let mut waiters = ledger.waiters.lock();
+        waiters.remove(&place);
+        ledger.waiting.store(waiters.len(), SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests;
