@@ -8,20 +8,26 @@
 //! Changes for watchers are counted apart from answers. So a program that reads its changes slowly
 //! still gets answers to the calls that it makes meanwhile. `crates/core/watch/src/stream.rs`
 //! limits the changes that wait before they are encoded.
+//!
+//! The connections of a member also draw from its memory budget; see [`ConnectionBudget::within`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use budget::{Grant, Holder, Purpose};
 use proto::Reason;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tonic::Status;
 
-use crate::status::status;
+use crate::status::{exhausted, status};
 
 /// Above this number of unsent bytes, no further answer is made and no further change encoded. A
 /// client that reads never has that many.
 const UNSENT_BYTES_MAX: usize = 32 << 20;
+
+/// The same limit while the member's memory is tight. It still keeps a fast network busy.
+const UNSENT_BYTES_MAX_IF_TIGHT: usize = 512 << 10;
 
 /// Long reads of a connection that run, or whose answers are being made. This is twice the number
 /// of long reads that a member runs at once, so it delays no client that reads its answers. Without
@@ -29,7 +35,7 @@ const UNSENT_BYTES_MAX: usize = 32 << 20;
 const READS_MAX: usize = 32;
 
 /// Shorter messages are not counted. The number of requests in progress limits them.
-const COUNTED_BYTES_MIN: usize = 1 << 10;
+pub(crate) const COUNTED_BYTES_MIN: usize = 1 << 10;
 
 /// The unfinished messages of a connection, in KiB. At the default size limit, these are 16 of the
 /// largest ones.
@@ -66,6 +72,10 @@ pub struct ConnectionBudget {
     /// A permit for each KiB.
     unfinished: Semaphore,
     waiting: Semaphore,
+    /// The connection's part in a member's memory budget, if it has one.
+    pub(crate) holder: Option<Holder>,
+    /// The bytes of that budget that the connection's requests have.
+    pub(crate) granted: AtomicUsize,
 }
 
 /// The bytes of one kind that the client has not received.
@@ -92,6 +102,7 @@ pub struct Unsent {
     connection: Arc<Connection>,
     kind: PayloadKind,
     bytes: usize,
+    _grant: Grant,
 }
 
 /// Room for an unfinished message until this is dropped.
@@ -99,6 +110,7 @@ pub struct Unsent {
 pub struct Taken {
     connection: Arc<Connection>,
     kib: u32,
+    grant: Grant,
 }
 
 impl Default for ConnectionBudget {
@@ -109,17 +121,30 @@ impl Default for ConnectionBudget {
             reads: Semaphore::new(READS_MAX),
             unfinished: Semaphore::new(UNFINISHED_KIB_MAX as usize),
             waiting: Semaphore::new(WAITING_MAX),
+            holder: None,
+            granted: AtomicUsize::new(0),
         }
     }
 }
 
 impl ConnectionBudget {
+    /// An unused budget that also draws from a member's memory.
+    #[must_use]
+    pub fn within(holder: Holder) -> Self {
+        Self { holder: Some(holder), ..Self::default() }
+    }
+
+    /// The connection's part in a member's memory budget, if it has one.
+    #[must_use]
+    pub fn holder(&self) -> Option<&Holder> {
+        self.holder.as_ref()
+    }
+
     /// Waits while too many bytes of this kind are unsent.
     pub async fn to_send(&self, kind: PayloadKind) {
-        let sending = self.sending(kind);
-        if sending.is_full() {
+        if self.is_full(kind) {
             // Boxed, because it happens seldom and would enlarge the future of every request.
-            Box::pin(sending.until_sent()).await;
+            Box::pin(self.until_sent(kind)).await;
         }
     }
 
@@ -152,20 +177,21 @@ impl ConnectionBudget {
             PayloadKind::Changes => &self.changes,
         }
     }
-}
 
-impl Sending {
-    fn is_full(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) >= UNSENT_BYTES_MAX
+    fn is_full(&self, kind: PayloadKind) -> bool {
+        let bytes = self.sending(kind).bytes.load(Ordering::Relaxed);
+        let is_tight = || self.holder().is_some_and(|holder| holder.memory().is_tight());
+        bytes >= UNSENT_BYTES_MAX || (bytes >= UNSENT_BYTES_MAX_IF_TIGHT && is_tight())
     }
 
-    async fn until_sent(&self) {
-        while self.is_full() {
-            self.sent.notified().await;
+    async fn until_sent(&self, kind: PayloadKind) {
+        let sent = &self.sending(kind).sent;
+        while self.is_full(kind) {
+            sent.notified().await;
         }
         // There may be room for the next one, too. It is woken after this request has made its
         // answer.
-        self.sent.notify_one();
+        sent.notify_one();
     }
 }
 
@@ -183,14 +209,25 @@ impl Taken {
     pub fn new(connection: &Arc<Connection>, bytes: usize) -> Result<Self, Status> {
         let kib = kib(bytes);
         let permit = connection.budget.unfinished.try_acquire_many(kib);
-        permit.map_err(|_| status(Reason::TooManyRequests))?.forget();
-        Ok(Self { connection: Arc::clone(connection), kib })
+        let permit = permit.map_err(|_| status(Reason::TooManyRequests))?;
+        let mut grant = Grant::default();
+        if let Some(holder) = connection.budget.holder() {
+            let (memory, bytes) = (holder.memory(), (kib as usize) << 10);
+            let taken = memory.try_take(Purpose::Request, bytes);
+            grant = taken.map_err(|_| exhausted(memory.refuse(Purpose::Request, bytes)))?;
+            holder.hold(bytes);
+        }
+        permit.forget();
+        Ok(Self { connection: Arc::clone(connection), kib, grant })
     }
 }
 
 impl Drop for Taken {
     fn drop(&mut self) {
         self.connection.budget.unfinished.add_permits(self.kib as usize);
+        if let Some(holder) = self.connection.budget.holder() {
+            holder.release(self.grant.bytes());
+        }
     }
 }
 
@@ -201,15 +238,28 @@ impl Unsent {
             return None;
         }
         connection.budget.sending(kind).bytes.fetch_add(bytes, Ordering::Relaxed);
-        Some(Self { connection: Arc::clone(connection), kind, bytes })
+        let purpose = match kind {
+            PayloadKind::Answer => Purpose::Answer,
+            PayloadKind::Changes => Purpose::Watch,
+        };
+        let mut grant = Grant::default();
+        if let Some(holder) = connection.budget.holder() {
+            holder.hold(bytes);
+            grant = holder.memory().charge(purpose, bytes);
+        }
+        Some(Self { connection: Arc::clone(connection), kind, bytes, _grant: grant })
     }
 }
 
 impl Drop for Unsent {
     fn drop(&mut self) {
-        let sending = self.connection.budget.sending(self.kind);
+        let budget = &self.connection.budget;
+        if let Some(holder) = budget.holder() {
+            holder.release(self.bytes);
+        }
+        let sending = budget.sending(self.kind);
         let before = sending.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        if before >= UNSENT_BYTES_MAX && !sending.is_full() {
+        if before >= UNSENT_BYTES_MAX_IF_TIGHT && !budget.is_full(self.kind) {
             sending.sent.notify_one();
         }
     }
@@ -217,6 +267,7 @@ impl Drop for Unsent {
 
 #[cfg(test)]
 mod tests {
+    use budget::{Memory, Reclaimer};
     use futures_util::FutureExt;
 
     use super::*;
@@ -238,6 +289,23 @@ mod tests {
         drop(second);
         assert_eq!(connection.budget.answers.bytes.load(Ordering::Relaxed), 0);
         assert!(Unsent::new(&connection, PayloadKind::Answer, COUNTED_BYTES_MIN - 1).is_none());
+    }
+
+    #[test]
+    fn unsent_bytes_are_charged_and_fewer_are_allowed_while_memory_is_tight() {
+        let memory = Memory::new(512 << 20);
+        let budget = ConnectionBudget::within(Reclaimer::new(memory.clone()).holder());
+        let connection = Arc::new(Connection { budget, ..Connection::default() });
+        let room = || connection.budget.to_send(PayloadKind::Answer);
+        let answer = Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX_IF_TIGHT);
+        assert_eq!(memory.used(Purpose::Answer), UNSENT_BYTES_MAX_IF_TIGHT);
+        assert!(room().now_or_never().is_some());
+        let _others = memory.charge(Purpose::Sorting, memory.largest_grant());
+        let mut waiting = Box::pin(room());
+        assert!((&mut waiting).now_or_never().is_none());
+        drop(answer);
+        assert!(waiting.now_or_never().is_some());
+        assert_eq!(memory.used(Purpose::Answer), 0);
     }
 
     #[test]

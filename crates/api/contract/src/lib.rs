@@ -33,6 +33,7 @@ mod connection;
 mod contract;
 mod data;
 pub mod refusal;
+mod request;
 mod spliced;
 mod status;
 #[cfg(feature = "suite")]
@@ -51,6 +52,7 @@ pub use self::contract::{
     Unsupported, Watch,
 };
 pub use self::data::Data;
+pub use self::request::{RequestGrant, Unfinished};
 pub use self::spliced::{Messages, RestOfRange, SplicedRange, WatchPiece, joined, recoded};
-pub use self::status::{status, unsupported};
+pub use self::status::{exhausted, status, unsupported};
 pub use self::trace::{Attribute, OpenStep, Step, Trace, Tracer, Traces};

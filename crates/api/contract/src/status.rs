@@ -15,3 +15,9 @@ pub fn unsupported(method: Method) -> Status {
     let name = method.path().rsplit('/').next().unwrap_or_default();
     Status::unimplemented(format!("method {name} not implemented"))
 }
+
+/// The status of a call for which the member has no memory.
+#[must_use]
+pub fn exhausted(why: budget::Exhausted) -> Status {
+    Status::resource_exhausted(why.to_string())
+}

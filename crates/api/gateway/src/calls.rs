@@ -2,16 +2,19 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use budget::{Grant, Purpose};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use grpc::Grpc;
 use port::{Calls, on_suitable_thread};
 use prost_reflect::MessageDescriptor;
 use proto::Method;
-use services::{Connection, PayloadKind, Unsent};
+use services::{Connection, PayloadKind, Unsent, exhausted};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::deadline::Deadline;
@@ -26,6 +29,14 @@ pub(crate) const PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
 /// The rest is for names and white space.
 const TEXT_RATIO: usize = 2;
 
+/// The memory that the conversion of an answer needs, as a multiple of its message: a copy of the
+/// message in one piece, and the text.
+const CONVERSION_RATIO: usize = 1 + TEXT_RATIO;
+
+/// How long a range waits for the memory of its conversion. It holds its message meanwhile, so it
+/// must be refused before its connection counts as stalled.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Makes the gRPC call for a request with these HTTP headers.
 pub(crate) async fn call(
     calls: &Grpc,
@@ -37,10 +48,25 @@ pub(crate) async fn call(
     let mut call = Request::new(body);
     *call.headers_mut() = metadata(headers);
     let Ok(answer) = calls.answer(method, connection, call).await;
-    let collected = Unsent::new(connection, PayloadKind::Answer, answer.body().message_bytes());
-    let (messages, kind) = (Messages::of(method, answer), json::described(method).output());
+    let bytes = answer.body().message_bytes();
+    let mut collected = Unsent::new(connection, PayloadKind::Answer, bytes);
+    let (mut messages, kind) = (Messages::of(method, answer), json::described(method).output());
+    let mut grant = Grant::default();
+    if let Some(holder) = connection.budget.holder().filter(|_| collected.is_some()) {
+        let (memory, needed) = (holder.memory(), bytes.saturating_mul(CONVERSION_RATIO));
+        // The answer to another call may report a write, which a refusal would deny.
+        if method == Method::KvRange {
+            let taken = timeout(MEMORY_WAIT_MAX, memory.take(Purpose::Gateway, needed)).await;
+            match taken.unwrap_or_else(|_| Err(memory.refuse(Purpose::Gateway, needed))) {
+                Ok(taken) => grant = taken,
+                Err(why) => (messages, collected) = (Messages::refused(exhausted(why)), None),
+            }
+        } else {
+            grant = memory.charge(Purpose::Gateway, needed);
+        }
+    }
     let (connection, deadline) = (Arc::clone(connection), Deadline::default());
-    Answers { messages, collected, kind, connection, deadline }
+    Answers { messages, collected, grant, kind, connection, deadline }
 }
 
 /// The longest text of a request.
@@ -98,6 +124,8 @@ pub(crate) struct Answers {
     pub(crate) messages: Messages,
     /// Counts a single message while its pieces are collected.
     collected: Option<Unsent>,
+    /// The memory for the conversion of a single message.
+    grant: Grant,
     kind: MessageDescriptor,
     connection: Arc<Connection>,
     pub(crate) deadline: Deadline,
@@ -108,6 +136,8 @@ pub(crate) struct Text {
     pub(crate) text: String,
     /// Counts the bytes of the message until this is dropped.
     _unsent: Option<Unsent>,
+    /// Counts the bytes by which the text is longer.
+    _grant: Grant,
 }
 
 impl AsRef<[u8]> for Text {
@@ -134,7 +164,9 @@ impl Answers {
         let count = || Unsent::new(&self.connection, PayloadKind::Answer, bytes);
         let _unsent = self.collected.take().or_else(count);
         let text = on_suitable_thread(bytes, move || json::write(&kind, &message)).await;
-        Some(text.map(|text| Text { text, _unsent }))
+        let mut grant = std::mem::take(&mut self.grant);
+        grant.resize(text.as_ref().map_or(0, |text| text.len().saturating_sub(bytes)));
+        Some(text.map(|text| Text { text, _unsent, _grant: grant }))
     }
 }
 

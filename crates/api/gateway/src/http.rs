@@ -6,11 +6,12 @@ use std::sync::Arc;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderName, HeaderValue, Method as Verb, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use budget::Purpose;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use grpc::Grpc;
 use port::{FrontEnd, JSON, failure, redirect, skip_body};
-use services::{Connection, ConnectionBudget, async_trait};
+use services::{Connection, ConnectionBudget, RequestGrant, async_trait};
 use tonic::{Code, Status};
 
 use crate::calls::{Answers, PREFIXES, call, enveloped, method_of, stream_of, text_bytes_max};
@@ -95,7 +96,8 @@ impl Gateway {
         let body = if described.is_client_streaming() {
             stream_of(described.input(), Objects::new(body, bytes_max, connection)).await?
         } else {
-            let text = text_of(body, bytes_max, &connection.budget).await?;
+            // The call takes the memory for the message, so that of the text is returned here.
+            let (text, _grant) = text_of(body, bytes_max, &connection.budget).await?;
             framed(&json::read(described.input(), &text)?).into()
         };
         let answers = call(&self.calls, connection, method, &head.headers, body);
@@ -105,14 +107,14 @@ impl Gateway {
     }
 }
 
-/// The text of a request. Reads all of it even if it is too long, because a client that is still
-/// sending would not get the answer. If it arrives in several pieces, this function waits for room
-/// for the longest text that it can be.
+/// The text of a request, and its memory. Reads all of it even if it is too long, because a client
+/// that is still sending would not get the answer. If it arrives in several pieces, this function
+/// waits for room for the longest text that it can be.
 async fn text_of(
     body: Body,
     bytes_max: usize,
     budget: &ConnectionBudget,
-) -> Result<BytesMut, Status> {
+) -> Result<(BytesMut, Option<RequestGrant<'_>>), Status> {
     let expected = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let expected = expected.map_or(bytes_max, |bytes| bytes.min(bytes_max));
     let mut body = body.into_data_stream();
@@ -123,10 +125,11 @@ async fn text_of(
             text.put(data);
         }
         if taken.is_none() && bytes < expected {
-            taken = Some(budget.for_a_message(expected).await?);
+            taken = Some(RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await?);
         }
     }
-    if bytes > bytes_max { Err(too_long(bytes_max)) } else { Ok(text) }
+    let grant = taken.and_then(|(_, grant)| grant);
+    if bytes > bytes_max { Err(too_long(bytes_max)) } else { Ok((text, grant)) }
 }
 
 /// The response of a call with one answer.

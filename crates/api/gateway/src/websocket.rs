@@ -19,7 +19,7 @@ use hyper::upgrade::{self, OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use port::failure;
 use proto::{Method, Reason};
-use services::{Connection, status};
+use services::{Connection, PayloadKind, Unsent, status};
 use sha1::{Digest, Sha1};
 use tokio::io::{self, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -160,6 +160,7 @@ impl Call {
         let ended = tokio::select! {
             ended = receive(incoming, &requests) => ended,
             ended = self.answer(Objects::new(body, bytes_max, &self.connection), outgoing) => ended,
+            () = self.evicted() => return Ok(()),
         };
         let code = match ended {
             Ok(()) => CloseCode::Normal,
@@ -169,6 +170,14 @@ impl Call {
         let closed = timeout(CLOSING_MAX, close(socket, code)).await;
         ended?;
         closed.map_err(io::Error::from)?
+    }
+
+    /// Waits until the member needs the memory that this websocket's client does not free.
+    async fn evicted(&self) {
+        match self.connection.budget.holder() {
+            Some(holder) => holder.evicted().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Makes the call and sends its answers. Takes the next answer only when the last one is sent.
@@ -196,6 +205,7 @@ impl Call {
                 Ok(answer) => answer.text,
                 Err(status) => json::write_status(&status),
             };
+            let _unsent = Unsent::new(&self.connection, PayloadKind::Answer, text.len());
             outgoing.send(Message::text(text)).await?;
         }
         Ok(())

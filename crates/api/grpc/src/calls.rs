@@ -13,7 +13,9 @@ use port::{Calls, Options, on_suitable_thread, timeout_of};
 use prost::Message;
 use proto::etcdserverpb::WatchRequest;
 use proto::{Method, spliced};
-use services::{Caller, Connection, Messages, PayloadKind, Services, Traces, Unsent, WatchPiece};
+use services::{
+    Caller, Connection, Messages, PayloadKind, RequestGrant, Services, Traces, Unsent, WatchPiece,
+};
 use tonic::codec::Codec;
 use tonic::server::Grpc as Library;
 use tonic::{Code, Status, Streaming};
@@ -121,7 +123,10 @@ impl Routes {
         }
         let answer = match admitted {
             Ok(()) => {
-                caller.connection.budget.to_send(PayloadKind::Answer).await;
+                // Other calls wait when their message has been read, so that it is counted.
+                if streams(method) != Streams::None && method != Method::LeaseLeaseKeepAlive {
+                    caller.connection.budget.to_send(PayloadKind::Answer).await;
+                }
                 self.serve(method, caller, request).await
             }
             Err(status) => Err(status),
@@ -155,24 +160,26 @@ impl Routes {
         }
     }
 
-    /// Reads the message of a request.
-    pub(crate) async fn message<M, B>(
+    /// Reads the message of a request, and waits until the connection has room for an answer. Also
+    /// returns the memory of the message, which the call keeps until it is answered.
+    pub(crate) async fn message<'a, M, B>(
         &self,
         method: Method,
-        caller: &Caller,
+        caller: &'a Caller,
         request: Box<Request<B>>,
-    ) -> Result<M, Status>
+    ) -> Result<(M, Option<RequestGrant<'a>>), Status>
     where
         M: Message + Default,
         B: HttpBody<Data = Bytes>,
     {
         unary::check_encoding(request.headers())?;
         let bytes_max = self.options.message_bytes_max;
-        let (message, bytes) =
+        let (message, bytes, grant) =
             unary::request(request.into_body(), bytes_max, &caller.connection.budget).await?;
         self.monitor.received(method, bytes);
         self.options.hooks.received(&caller.connection, bytes);
-        Ok(message)
+        caller.connection.budget.to_send(PayloadKind::Answer).await;
+        Ok((message, grant))
     }
 
     /// Answers one message with a stream.

@@ -16,7 +16,7 @@ use crate::unary::{self, Body};
 /// One message in each direction, for methods that are called often.
 macro_rules! often {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
-        let request = $routes.message($method, $caller, $request).await?;
+        let (request, _grant) = $routes.message($method, $caller, $request).await?;
         let answer = $routes.services.$service.$call($caller, request).await?;
         encoded(answer, &$caller.connection).await
     }};
@@ -25,7 +25,7 @@ macro_rules! often {
 /// The same for a range, whose records are not copied.
 macro_rules! range {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
-        let request = $routes.message($method, $caller, $request).await?;
+        let (request, _grant) = $routes.message($method, $caller, $request).await?;
         unary::spliced_range($routes.services.$service.$call($caller, request).await?)
     }};
 }

@@ -13,12 +13,14 @@ use std::task::{Context, Poll, ready};
 use axum::body::HttpBody;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
 use axum::response::IntoResponse;
+use budget::Purpose;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Frame, SizeHint};
 use prost::Message;
 use proto::spliced::RangeResponse;
 use services::{
-    Connection, ConnectionBudget, Data, PayloadKind, RestOfRange, SplicedRange, Unsent, metadata,
+    Connection, ConnectionBudget, Data, PayloadKind, RequestGrant, RestOfRange, SplicedRange,
+    Unsent, metadata,
 };
 use tonic::{Code, Status};
 
@@ -212,20 +214,20 @@ pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Reads the message of a request, and returns it with its length. It may have at most `bytes_max`
-/// bytes. If it arrives in several pieces, waits for room in the connection.
+/// Reads the message of a request, and returns it with its length and its memory. It may have at
+/// most `bytes_max` bytes. If it arrives in several pieces, waits for room in the connection.
 ///
 /// # Errors
 ///
-/// etcd's status for a message that is too large, incomplete or malformed, or if too many wait.
+/// etcd's status for a message that is too large, incomplete or malformed, or if there is no room.
 pub(crate) async fn request<M: Message + Default>(
     body: impl HttpBody<Data = Bytes>,
     bytes_max: usize,
     budget: &ConnectionBudget,
-) -> Result<(M, usize), Status> {
+) -> Result<(M, usize, Option<RequestGrant<'_>>), Status> {
     let mut body = pin!(body);
     let mut message = Arriving::default();
-    let mut taken = None;
+    let (mut unfinished, mut grant) = (None, None);
     // Some clients end a request with an empty frame of its own. This waits for that frame, because
     // it would otherwise arrive for a stream that is closed.
     while !body.is_end_stream() {
@@ -237,16 +239,21 @@ pub(crate) async fn request<M: Message + Default>(
         if let Ok(data) = data {
             message.add(data, bytes_max)?;
         }
-        if taken.is_none()
+        if unfinished.is_none()
             && let Some(length) = message.length_if_unfinished()
         {
-            taken = Some(budget.for_a_message(length).await?);
+            let taken = RequestGrant::for_unfinished(budget, Purpose::Request, length).await?;
+            (unfinished, grant) = (Some(taken.0), taken.1);
         }
     }
     let message = message.whole()?;
     let bytes = message.len();
+    drop(unfinished);
+    if grant.is_none() {
+        grant = RequestGrant::for_whole(budget, Purpose::Request, bytes).await?;
+    }
     match M::decode(message) {
-        Ok(message) => Ok((message, bytes)),
+        Ok(message) => Ok((message, bytes, grant)),
         Err(why) => Err(Status::internal(format!("grpc: error unmarshalling request: {why}"))),
     }
 }

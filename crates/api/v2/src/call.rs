@@ -6,9 +6,10 @@ use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, Method as Verb, Request, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use budget::Purpose;
 use futures_util::StreamExt;
 use services::v2::{Basic, Failure, Session, Store};
-use services::{Caller, Connection};
+use services::{Caller, Connection, RequestGrant};
 
 /// Go's text for a form that is too long.
 const TOO_LONG: &str = "http: POST too large";
@@ -30,20 +31,23 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Reads a request whose body may have `bytes_max` bytes.
-    pub(crate) async fn read(
+    /// Reads a request whose body may have `bytes_max` bytes. Also returns the memory of the body.
+    pub(crate) async fn read<'a>(
         store: &Arc<dyn Store>,
-        connection: &Arc<Connection>,
+        connection: &'a Arc<Connection>,
         request: Request<Body>,
         bytes_max: usize,
-    ) -> Self {
+    ) -> (Self, Option<RequestGrant<'a>>) {
         let (mut head, body) = request.into_parts();
         let basic = take_basic(&mut head.headers);
         let content_type = head.headers.get(header::CONTENT_TYPE);
         let content_type = content_type.map_or(&[][..], |value| value.as_bytes());
         let content_type = String::from_utf8_lossy(content_type).to_lowercase();
-        let body = bytes_of(body, bytes_max, connection).await;
-        Self {
+        let (body, grant) = match bytes_of(body, bytes_max, connection).await {
+            Ok((body, grant)) => (Ok(body), grant),
+            Err(why) => (Err(why), None),
+        };
+        let call = Self {
             store: Arc::clone(store),
             caller: Caller::new(connection, &head.headers),
             basic,
@@ -51,7 +55,8 @@ impl Call {
             verb: head.method,
             media_type: content_type.split(';').next().unwrap_or_default().trim().to_owned(),
             body,
-        }
+        };
+        (call, grant)
     }
 
     /// The body, or the reason why it cannot be used.
@@ -84,12 +89,14 @@ fn parse_basic(value: &[u8]) -> Option<Basic> {
     Some(Basic { name, password: decoded[colon + 1..].to_vec() })
 }
 
-/// Reads a body. One that arrives in several pieces takes room in the connection's budget.
+/// Reads a body, and takes its memory. One that arrives in several pieces also takes room in the
+/// connection's budget.
 async fn bytes_of(
     body: Body,
     bytes_max: usize,
     connection: &Connection,
-) -> Result<Vec<u8>, String> {
+) -> Result<(Vec<u8>, Option<RequestGrant<'_>>), String> {
+    let budget = &connection.budget;
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let expected = announced.unwrap_or(bytes_max).min(bytes_max);
     // A client that is still sending would miss its answer, so the rest of a long body is skipped.
@@ -105,11 +112,18 @@ async fn bytes_of(
             kept.extend_from_slice(&piece);
         }
         if room.is_none() && length < expected {
-            let taken = connection.budget.for_a_message(expected).await;
+            let taken = RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await;
             room = Some(taken.map_err(|status| status.message().to_owned())?);
         }
     }
-    if length > bytes_max { Err(TOO_LONG.to_owned()) } else { Ok(kept) }
+    if length > bytes_max {
+        return Err(TOO_LONG.to_owned());
+    }
+    if let Some((_, grant)) = room {
+        return Ok((kept, grant));
+    }
+    let grant = RequestGrant::for_whole(budget, Purpose::Gateway, length).await;
+    Ok((kept, grant.map_err(|status| status.message().to_owned())?))
 }
 
 #[cfg(test)]
@@ -131,7 +145,9 @@ mod tests {
 
     #[test]
     fn long_bodies_and_bodies_that_are_cut_off_are_not_used() {
-        let read = |body| bytes_of(body, 4, &Connection::default()).now_or_never().unwrap();
+        let connection = Connection::default();
+        let read =
+            |body| bytes_of(body, 4, &connection).now_or_never().unwrap().map(|(body, _)| body);
         assert_eq!(read(Body::from("four")), Ok(b"four".to_vec()));
         assert_eq!(read(Body::from("longer")), Err(TOO_LONG.to_owned()));
         let pieces = stream::iter([Ok("a"), Err(io::Error::other("reset"))]);

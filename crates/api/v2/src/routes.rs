@@ -62,7 +62,8 @@ impl FrontEnd for V2 {
             response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(route.verbs()));
             return response;
         }
-        let call = Call::read(&self.store, connection, request, self.body_bytes_max).await;
+        let (call, _grant) =
+            Call::read(&self.store, connection, request, self.body_bytes_max).await;
         connection.budget.to_send(PayloadKind::Answer).await;
         let mut response = self.pass(route, &call).await.unwrap_or_else(Problem::into_answer);
         if route.names_cluster(response.status()) {

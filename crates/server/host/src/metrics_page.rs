@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use budget::{Memory, Purpose};
 use hosting::Spool;
 use metrics::Page;
 use mvcc::Interval;
@@ -27,6 +28,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct MetricsPage {
     pub(crate) config: Arc<Config>,
     pub(crate) latest: Arc<Latest>,
+    pub(crate) memory: Memory,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) reads: Arc<Reads>,
@@ -52,6 +54,7 @@ impl MetricsPage {
         // Both are started for each piece of work, and both cost little memory.
         page.add("go_goroutines", &[], self.runtime.metrics().num_alive_tasks());
         self.show_keys(page).await;
+        self.show_memory(page);
         self.metrics.show(page);
         if let Some(syncs) = self.spool.syncs() {
             page.histogram("etcd_snap_db_fsync_duration_seconds", &[], syncs);
@@ -108,6 +111,18 @@ impl MetricsPage {
         page.add("etcd_mvcc_db_open_read_transactions", &[], self.reads.running());
         page.add("etcd_debugging_mvcc_current_revision", &[], published.snapshot.revision().0);
         page.add("etcd_debugging_mvcc_compact_revision", &[], published.snapshot.compacted().0);
+    }
+
+    fn show_memory(&self, page: &mut Page) {
+        let memory = &self.memory;
+        page.add("etcdd_memory_limit_bytes", &[], memory.limit());
+        page.add("etcdd_memory_grantable_bytes", &[], memory.shares().work);
+        page.add("etcdd_memory_waiting_requests", &[], memory.waiting());
+        for purpose in Purpose::ALL {
+            let labels = [("purpose", purpose.name())];
+            page.add("etcdd_memory_granted_bytes", &labels, memory.used(*purpose));
+            page.add("etcdd_memory_refusals_total", &labels, memory.refusals(*purpose));
+        }
     }
 
     /// What the transport has counted for each peer.

@@ -17,6 +17,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use budget::Holder;
 use bytes::{Buf, BytesMut};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -67,6 +68,8 @@ struct Wire<S> {
     ahead: BytesMut,
     /// Dropped with the socket, for [`Gathering::closed`].
     open: Option<oneshot::Sender<Infallible>>,
+    /// Learns how many bytes the socket transfers.
+    holder: Option<Holder>,
 }
 
 impl<S> Clone for Gathering<S> {
@@ -88,7 +91,14 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
             is_reading: false,
             ahead: BytesMut::new(),
             open: None,
+            holder: None,
         })))
+    }
+
+    /// Reports the bytes that the socket transfers to this holder.
+    pub(crate) fn reporting_to(self, holder: Option<Holder>) -> Self {
+        self.wire().holder = holder;
+        self
     }
 
     /// Runs the work that uses this socket. After each poll of the work, writes everything that was
@@ -126,6 +136,12 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Wire<S> {
+    fn transferred(&self, bytes: usize) {
+        if let Some(holder) = &self.holder {
+            holder.transferred(bytes);
+        }
+    }
+
     fn begin_turn(&mut self) {
         self.holding = true;
         self.turn_bytes = 0;
@@ -160,7 +176,14 @@ impl<S: AsyncWrite + Unpin> Wire<S> {
     /// Records whether the socket accepts writes. If the task had to stop reading and the socket
     /// accepts writes again, wakes the task, because its last attempt to read may have been earlier
     /// in this turn.
-    fn note<T>(&mut self, context: &mut Context<'_>, written: Poll<T>) -> Poll<T> {
+    fn note(
+        &mut self,
+        context: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = &written {
+            self.transferred(*bytes);
+        }
         if written.is_pending() {
             self.untaken_bytes.get_or_insert(0);
         } else if self.untaken_bytes.take().is_some_and(|bytes| bytes >= UNTAKEN_BYTES_MAX) {
@@ -225,6 +248,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathering<S> {
         ready!(Pin::new(&mut wire.socket).poll_read(context, buffer))?;
         wire.is_reading = false;
         let read = buffer.filled().len() - before;
+        wire.transferred(read);
         wire.all_bytes += read as u64;
         wire.turn_bytes += read;
         wire.untaken_bytes = wire.untaken_bytes.map(|bytes| bytes + read);

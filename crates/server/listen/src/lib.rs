@@ -13,7 +13,8 @@
 //! - A connection may carry thousands of leases, watchers and calls, and all of them fail if it
 //!   ends. So nothing that an honest client does may end it. If a client sends too much, flow
 //!   control holds it back. The limits are the constants in `serve.rs`, `gathering.rs` and
-//!   `requests.rs`.
+//!   `requests.rs`. The exception is a connection that has stalled while it holds memory that other
+//!   clients need; see [`Listening::within`].
 //! - A connection stays on one thread, with all its requests.
 //!
 //! # What it does not know

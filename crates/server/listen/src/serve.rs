@@ -1,11 +1,14 @@
 //! Serves connections, from their acceptance to their end.
 
 use std::convert::Infallible;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use budget::{Grant, Holder, Memory, Purpose, Reclaimer};
 use hyper::body::{Body, Incoming};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -25,7 +28,7 @@ use crate::authority::Tolerant;
 use crate::gathering::{Gathering, TURN_BYTES_MAX};
 use crate::guard::Handshaker;
 use crate::head_timer::HeadTimer;
-use crate::requests::{Limited, REQUESTS_MAX, Requests};
+use crate::requests::{CONNECTION_BYTES, Limited, REQUESTS_MAX, Requests};
 use crate::socket::{BindError, Encryption, IncomingTunnels, Listener, Ports, Socket, Stream};
 use crate::streams::Streams;
 use crate::workers::{Key, Workers};
@@ -165,6 +168,7 @@ pub struct Bound {
 pub struct Listening {
     /// The listeners, each with which of its connections use TLS.
     listeners: Vec<(Listener, Encryption)>,
+    memory: Option<Memory>,
 }
 
 impl Bound {
@@ -201,7 +205,7 @@ impl Bound {
     /// When the system refuses to listen on one of them.
     pub fn listen(self) -> Result<Listening, BindError> {
         let listeners = self.sockets.into_iter().map(Socket::listen).collect::<Result<_, _>>()?;
-        Ok(Listening { listeners })
+        Ok(Listening { listeners, memory: None })
     }
 }
 
@@ -212,6 +216,14 @@ impl Listening {
         let listener = |incoming| Listener::Tunnels(Mutex::new(incoming));
         let tunnels = incoming.map(|incoming| (listener(incoming), Encryption::Never));
         self.listeners.extend(tunnels);
+        self
+    }
+
+    /// Counts connections and their requests in this budget, and limits them by it. While memory is
+    /// short, connections that hold some without making progress are closed.
+    #[must_use]
+    pub fn within(mut self, memory: Memory) -> Self {
+        self.memory = Some(memory);
         self
     }
 
@@ -252,18 +264,50 @@ impl Listening {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let kept = DESCRIPTORS_KEPT + workers.descriptors_max();
-        let places = Arc::new(Semaphore::new(connections_max(kept)));
+        let service = move |client: Client, _: Option<Holder>| service(client);
+        self.serve_with_holders(service, workers, options, stop, drain).await;
+    }
+
+    /// Like [`serve`](Self::serve). `service` also gets the connection's part in the budget, if
+    /// [`within`](Self::within) has set one.
+    ///
+    /// # Panics
+    ///
+    /// When a listener uses TLS, and the options have no guard.
+    pub async fn serve_with_holders<S, B>(
+        self,
+        service: impl Fn(Client, Option<Holder>) -> S + Clone + Send + 'static,
+        workers: Workers,
+        options: Options,
+        stop: watch::Receiver<bool>,
+        drain: Duration,
+    ) where
+        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        S: Clone + Send + 'static,
+        S::Future: Send,
+        B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
+    {
+        let mut places = connections_max(DESCRIPTORS_KEPT + workers.descriptors_max());
+        if let Some(memory) = &self.memory {
+            // Idle connections leave half of the memory to requests.
+            places = places.min(memory.shares().work / 2 / CONNECTION_BYTES);
+        }
+        let places = Arc::new(Semaphore::new(places));
+        let reclaimer = self.memory.clone().map(Reclaimer::new);
+        let mut reclaiming = JoinSet::new();
+        if let Some(reclaimer) = reclaimer.clone() {
+            reclaiming.spawn(async move { reclaimer.run().await });
+        }
         let workers = Arc::new(workers);
-        let requests = Requests::new(options.requests_max);
+        let requests = Requests::new(options.requests_max).within(self.memory);
         let serving = self.listeners.into_iter().map(|(listener, encryption)| {
             let mut options = options.clone();
             let is_plain = encryption == Encryption::Never;
             options.guard = options.guard.filter(|_| !is_plain);
             assert!(is_plain || options.guard.is_some(), "a listener with TLS has a guard");
             let (workers, places) = (Arc::clone(&workers), Arc::clone(&places));
-            let endpoint =
-                Endpoint { listener, encryption, workers, places, requests: requests.clone() };
+            let (requests, reclaimer) = (requests.clone(), reclaimer.clone());
+            let endpoint = Endpoint { listener, encryption, workers, places, requests, reclaimer };
             endpoint.serve(service.clone(), options, stop.clone(), drain)
         });
         serving.collect::<JoinSet<()>>().join_all().await;
@@ -282,12 +326,13 @@ struct Endpoint {
     /// One permit for each connection that may still be accepted.
     places: Arc<Semaphore>,
     requests: Requests,
+    reclaimer: Option<Reclaimer>,
 }
 
 impl Endpoint {
     async fn serve<S, B>(
         self,
-        service: impl Fn(Client) -> S + Clone + Send + 'static,
+        service: impl Fn(Client, Option<Holder>) -> S + Clone + Send + 'static,
         options: Options,
         mut stop: watch::Receiver<bool>,
         drain: Duration,
@@ -318,12 +363,13 @@ impl Endpoint {
             let builder = builder(&options, streams.clone());
             let watcher = graceful.watcher();
             let _held = (worker, place, graceful.watcher());
-            let connection = Connection { builder, streams, watcher, _held };
+            let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
+            let connection = Connection { builder, streams, watcher, holder, _held };
             // There are two kinds of tasks, so that those without TLS do not reserve memory for it.
             match options.guard.clone() {
                 None => {
                     let client = Client { address: from, ..Client::default() };
-                    let service = service(client);
+                    let service = service(client, connection.holder.clone());
                     connections.spawn_on(connection.serve(stream, service), &runtime)
                 }
                 Some(guard) => {
@@ -373,6 +419,7 @@ struct Connection {
     builder: auto::Builder<Streams>,
     streams: Streams,
     watcher: Watcher,
+    holder: Option<Holder>,
     /// The connection's thread, its permit, and a value for which a stopping listener waits. All
     /// are released when the connection has ended.
     _held: (Key, OwnedSemaphorePermit, Watcher),
@@ -392,7 +439,7 @@ impl Connection {
         self,
         stream: Stream,
         admission: Admission,
-        service: impl Fn(Client) -> S,
+        service: impl Fn(Client, Option<Holder>) -> S,
         mut stop: watch::Receiver<bool>,
     ) where
         S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
@@ -407,13 +454,15 @@ impl Connection {
                 _ = stop.wait_for(|stop| *stop) => return,
             };
             if !uses_tls {
-                let service = service(Client { address: from, ..Client::default() });
+                let client = Client { address: from, ..Client::default() };
+                let service = service(client, self.holder.clone());
                 return self.serve(stream, service).await;
             }
         }
         if let Some((stream, certificate)) = guard.admit(stream, from, stop).await {
-            self.serve(stream, service(Client { address: from, certificate, is_secure: true }))
-                .await;
+            let client = Client { address: from, certificate, is_secure: true };
+            let service = service(client, self.holder.clone());
+            self.serve(stream, service).await;
         }
     }
 
@@ -428,15 +477,31 @@ impl Connection {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let Self { mut builder, streams, watcher, _held } = self;
-        let outgoing = Gathering::new(stream);
+        let Self { mut builder, streams, watcher, holder, _held } = self;
+        let outgoing = Gathering::new(stream).reporting_to(holder.clone());
         builder.http1().timer(HeadTimer::new(outgoing.clone()));
         let stream =
             TokioIo::new(tokio::io::join(Tolerant::new(outgoing.clone()), outgoing.clone()));
         let service = TowerToHyperService::new(Limited::new(service, streams.share()));
         let connection = builder.serve_connection_with_upgrades(stream, service);
         let connection = watcher.watch(connection.into_owned());
-        let served = outgoing.until_hangup(streams.serve(connection)).await;
+        let charge = |holder: &Holder| holder.memory().charge(Purpose::Connection, 0);
+        let (share, mut grant) =
+            (streams.share(), holder.as_ref().map_or_else(Grant::default, charge));
+        let served = {
+            let mut serving = pin!(outgoing.until_hangup(streams.serve(connection)));
+            let charging = poll_fn(|context| {
+                let served = serving.as_mut().poll(context);
+                grant.resize(share.bytes());
+                served
+            });
+            tokio::select! {
+                biased;
+                served = charging => served,
+                () = evicted(holder.as_ref()) => None,
+            }
+        };
+        grant.shrink_to(CONNECTION_BYTES);
         if let Some(Err(error)) = served {
             tracing::debug!("error" = %error, "a connection ended");
         }
@@ -445,6 +510,16 @@ impl Connection {
         drop(builder);
         outgoing.closed().await;
     }
+}
+
+/// Waits until other clients need the memory that this connection's client does not free.
+async fn evicted(holder: Option<&Holder>) {
+    let Some(holder) = holder else { return pending().await };
+    holder.evicted().await;
+    tracing::warn!(
+        "memory-limit" = holder.memory().limit(),
+        "closed a stalled connection, because other clients need the memory that it holds"
+    );
 }
 
 /// Configures HTTP for a connection. The libraries' defaults protect a public web server from

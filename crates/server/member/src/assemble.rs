@@ -8,9 +8,12 @@ use std::time::Duration;
 
 use axum::Router;
 use backend::{Backend, Fault, Stats};
+use budget::Shares;
 use consensus::{Limits, ReadPolicy};
 use datadir::{DataDir, LogSite};
-use host::{Ending, Handle, Inbox, Inline, MakeConsensus, Parts, Scratch, Space, StopReason};
+use host::{
+    Ending, Handle, Inbox, Inline, MakeConsensus, Parts, Resources, Scratch, Space, StopReason,
+};
 use links::SNAPSHOT_BYTES_PER_SECOND;
 use node::TrimPolicy;
 use raftlog::{Identity, Opened};
@@ -35,6 +38,7 @@ pub(crate) struct Plan {
     pub(crate) chosen: ChosenParts,
     pub(crate) security: Security,
     pub(crate) restart: Restart,
+    pub(crate) resources: Resources,
     /// See [`Plan::note_whether_restored`].
     pub(crate) is_restored: AtomicBool,
 }
@@ -53,11 +57,6 @@ const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// Limit of long reads that run at the same time. This many keep a disk busy, and leave processors
 /// to other work.
 const READS_MAX: usize = 16;
-
-/// Limit of recent changes that are kept for watchers that are slightly behind, in bytes. These are
-/// some forty thousand changes of usual size, or one second at the highest rate. Watchers that are
-/// further behind read from the engine.
-const WATCH_RING_BYTES: usize = 16 << 20;
 
 /// Limit of entries that are kept for peers that lag, in bytes. `--snapshot-catchup-entries` limits
 /// their number. A peer that lags further receives a snapshot. This takes about as long as sending
@@ -85,6 +84,10 @@ const LIMITS: Limits = Limits {
     apply_bytes_max: 4 << 20,
 };
 
+/// The least room for uncommitted entries, in bytes. It must hold the proposals that all members
+/// have in flight, because a leader drops forwarded proposals beyond it.
+const UNCOMMITTED_BYTES_MIN: usize = 32 << 20;
+
 /// The runtime for a transport, and the sockets on which it receives datagrams.
 pub(crate) struct AmongPeers {
     pub(crate) runtime: Runtime,
@@ -100,9 +103,22 @@ pub(crate) struct Carried {
 }
 
 impl Plan {
+    pub(crate) fn new(
+        config: Config,
+        data: DataDir,
+        chosen: ChosenParts,
+        security: Security,
+        restart: Restart,
+    ) -> Self {
+        let resources = config.cluster.resources();
+        info!("memory-limit-bytes" = resources.memory.limit(), "set the memory budget");
+        Self { config, data, chosen, security, restart, resources, is_restored: false.into() }
+    }
+
     /// The settings for the crate `host`.
     pub(crate) fn host_config(&self) -> host::Config {
-        host_config(&self.config, &self.data.spool, self.chosen.consensus.members_max())
+        let (members_max, memory) = (self.chosen.consensus.members_max(), &self.resources.memory);
+        host_config(&self.config, &self.data.spool, members_max, memory.shares())
     }
 
     /// Where a repair stores its copy.
@@ -112,7 +128,23 @@ impl Plan {
     }
 }
 
-fn host_config(config: &Config, spool: &Path, members_max: Option<usize>) -> host::Config {
+/// [`LIMITS`], lowered so that the entries of a leader with two peers fit into this many bytes.
+fn limits_within(bytes: usize) -> Limits {
+    let uncommitted = (bytes / 2).max(UNCOMMITTED_BYTES_MIN);
+    Limits {
+        inflight_bytes_max: LIMITS.inflight_bytes_max.min(bytes / 8),
+        uncommitted_bytes_max: LIMITS.uncommitted_bytes_max.min(uncommitted),
+        cached_bytes_max: LIMITS.cached_bytes_max.min(bytes / 4),
+        ..LIMITS
+    }
+}
+
+fn host_config(
+    config: &Config,
+    spool: &Path,
+    members_max: Option<usize>,
+    shares: Shares,
+) -> host::Config {
     host::Config {
         name: config.name.clone(),
         client_urls: config.advertise_client_urls.to_strings(),
@@ -126,7 +158,7 @@ fn host_config(config: &Config, spool: &Path, members_max: Option<usize>) -> hos
             pre_vote: config.pre_vote,
             check_quorum: true,
             reads: ReadPolicy::Quorum,
-            limits: LIMITS,
+            limits: limits_within(shares.log),
         },
         state: state::Config {
             node: NodeId(u64::MAX),
@@ -144,7 +176,7 @@ fn host_config(config: &Config, spool: &Path, members_max: Option<usize>) -> hos
             level: state::Level::NEWEST,
         },
         watch: watch::Config {
-            ring_bytes_max: WATCH_RING_BYTES,
+            ring_bytes_max: shares.watch_ring,
             progress_every: config.watch_progress_interval,
             seed: 0,
         },
@@ -225,7 +257,9 @@ impl Plan {
         // directory above it may not belong to this member.
         let directories = [&data.member, &data.log, &data.engine, &data.spool].map(Clone::clone);
         let space = Space::of_directories(&directories);
-        let engine = self.chosen.stores.engine.open(&data.engine).map_err(Error::Engine)?;
+        let Shares { engine_cache, memtables, .. } = self.resources.memory.shares();
+        let engine = self.chosen.stores.engine.open_within(&data.engine, engine_cache, memtables);
+        let engine = engine.map_err(Error::Engine)?;
         if self.config.bootstrap_defrag_bytes > 0 {
             defragment(&*engine, self.config.bootstrap_defrag_bytes).map_err(Error::Engine)?;
         }
@@ -289,7 +323,7 @@ impl Plan {
         let force_new_cluster = self.config.cluster.force_new && is_restarted;
         let scratch = Some(self.scratch());
         let config = host::Config { force_new_cluster, scratch, ..self.host_config() };
-        let handle = host::start(parts, config, peers);
+        let handle = host::start_with(parts, config, peers, self.resources.clone());
         let handle = handle.map_err(|ending| match ending.into() {
             StopReason::LogAndEngineMismatch(what) => {
                 let (log, engine) = (self.data.log.display(), self.data.engine.display());
@@ -344,9 +378,10 @@ mod tests {
     use std::time::Duration;
 
     use backend::{Backend, Batch, Fault, Records, Stats, View};
+    use budget::Memory;
     use state::Retention;
 
-    use super::{defragment, host_config};
+    use super::{LIMITS, defragment, host_config, limits_within};
     use crate::Config;
 
     /// An engine of which only the size matters.
@@ -397,10 +432,22 @@ mod tests {
     }
 
     #[test]
+    fn only_a_small_memory_limit_lowers_the_limits_of_consensus() {
+        let sizes = |limits: consensus::Limits| {
+            [limits.inflight_bytes_max, limits.uncommitted_bytes_max, limits.cached_bytes_max]
+        };
+        let within = |limit| sizes(limits_within(Memory::new(limit).shares().log));
+        assert_eq!(within(4 << 30), sizes(LIMITS));
+        assert_eq!(within(512 << 20), [8 << 20, 32 << 20, 16 << 20]);
+    }
+
+    #[test]
     fn automatic_compaction_reaches_the_member() {
         let retention = |flags: &[&str]| {
             let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
-            host_config(&config, Path::new("spool"), None).state.retention
+            host_config(&config, Path::new("spool"), None, Memory::unlimited().shares())
+                .state
+                .retention
         };
         assert_eq!(retention(&[]), None);
         assert_eq!(retention(&["--auto-compaction-mode=revision"]), None);
@@ -416,7 +463,7 @@ mod tests {
         let settings = |gates: &str| {
             let flag = format!("--feature-gates={gates}");
             let config = Config::from_flags([flag.as_str()]).expect("they are gates");
-            let host = host_config(&config, Path::new("spool"), None);
+            let host = host_config(&config, Path::new("spool"), None, Memory::unlimited().shares());
             let checkpoints = host.state.lease.checkpoint_every.is_some();
             let stored = host.state.store_checkpoints;
             (host.urgent_revocations, host.renewals_wait, checkpoints, stored)

@@ -10,6 +10,7 @@ mod former;
 mod gates;
 mod http;
 mod logging;
+mod resources;
 mod security;
 mod shown;
 mod table;

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Api, Logins, ProgramInfo};
+use budget::Holder;
 use datadir::DataDir;
 use host::{Ending, Handle};
 use identity::{AuthToken, Passwords};
 use listen::{Bound, Client, Listening, Options, Ports, Workers, for_all_clients};
 use port::{Access, MetricsLevel, ServedRequests};
 use proto::ApplyRule;
-use services::{Connection, Services};
+use services::{Connection, ConnectionBudget, Services};
 use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -85,8 +86,7 @@ impl Member {
         let data = repair::inspect(&config, &chosen)?;
         introduce(&config, &chosen, &data);
         let security = Security::open(&config, &*chosen.transport)?;
-        let plan =
-            Arc::new(Plan { config, data, chosen, security, restart, is_restored: false.into() });
+        let plan = Arc::new(Plan::new(config, data, chosen, security, restart));
         let config = &plan.config;
         let is_repaired = plan.needs_repair();
         if is_repaired {
@@ -316,15 +316,17 @@ fn serve_clients(
 ) -> Serving {
     let config = &plan.config;
     let options = clients_options(config, plan.security.clients.clone());
-    let answers = move |Client { address, certificate, is_secure }| {
+    let answers = move |Client { address, certificate, is_secure }, holder: Option<Holder>| {
         let mut connection = Connection::default();
         connection.address = address;
         connection.certificate = certificate;
         connection.is_secure = is_secure;
+        connection.budget = holder.map(ConnectionBudget::within).unwrap_or_default();
         routes.on(connection)
     };
     let (told, drain) = (stop.subscribe(), config.request_timeout());
-    let serving = listening.serve(answers, Workers::threads(), options, told, drain);
+    let listening = listening.within(plan.resources.memory.clone());
+    let serving = listening.serve_with_holders(answers, Workers::threads(), options, told, drain);
     Serving::begin(stop, serving)
 }
 

@@ -33,10 +33,9 @@ fn framed(message: &impl Message) -> Vec<u8> {
 }
 
 fn read(frames: &[&[u8]]) -> Result<PutRequest, (Code, String)> {
-    let read = request(body(frames), BYTES_MAX, &ConnectionBudget::default())
-        .now_or_never()
-        .expect("all frames are there");
-    let read = read.map(|(message, _)| message);
+    let budget = ConnectionBudget::default();
+    let read = request(body(frames), BYTES_MAX, &budget).now_or_never();
+    let read = read.expect("all frames are there").map(|(message, ..)| message);
     read.map_err(|status: Status| (status.code(), status.message().to_owned()))
 }
 
@@ -98,6 +97,7 @@ fn a_transaction_that_is_nested_too_deep_is_refused() {
         let budget = ConnectionBudget::default();
         let read = request::<TxnRequest>(body(&[&frame]), usize::MAX, &budget);
         let read = read.now_or_never().expect("all frames are there");
+        let read = read.map(|(message, bytes, _)| (message, bytes));
         read.map_err(|status: Status| (status.code(), status.message().to_owned()))
     };
     for levels in [49, 50, 100, 128] {

@@ -30,6 +30,21 @@ pub trait EnginePart: Send + Sync {
     /// When the engine's data cannot be read or is damaged, or when another process uses it.
     fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault>;
 
+    /// Like [`open`](Self::open), for a member with a memory budget. The engine's cache, and all
+    /// its memtables together, should stay within these sizes.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open).
+    fn open_within(
+        &self,
+        directory: &Path,
+        _cache_bytes: usize,
+        _memtables_bytes: usize,
+    ) -> Result<Arc<dyn Backend>, Fault> {
+        self.open(directory)
+    }
+
     /// Like [`open`](Self::open), for a tool that reads or writes each record once. The engine
     /// should then use little memory.
     ///
@@ -89,6 +104,19 @@ mod lsm {
             Ok(Arc::new(LsmBackend::open(directory, Options::USUAL)?))
         }
 
+        fn open_within(
+            &self,
+            directory: &Path,
+            cache_bytes: usize,
+            memtables_bytes: usize,
+        ) -> Result<Arc<dyn Backend>, Fault> {
+            let mut options = Options::USUAL;
+            options.cache_bytes = options.cache_bytes.min(cache_bytes as u64);
+            // Up to eight memtables are in memory if the disk cannot keep up.
+            options.memtable_bytes = options.memtable_bytes.min(memtables_bytes as u64 / 8);
+            Ok(Arc::new(LsmBackend::open(directory, options)?))
+        }
+
         fn open_for_tools(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
             let options = Options { cache_bytes: 8 << 20, memtable_bytes: 4 << 20 };
             Ok(Arc::new(LsmBackend::open(directory, options)?))
@@ -108,6 +136,19 @@ mod fjall {
         fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
             Ok(Arc::new(FjallBackend::open(directory, Options::USUAL)?))
         }
+
+        fn open_within(
+            &self,
+            directory: &Path,
+            cache_bytes: usize,
+            memtables_bytes: usize,
+        ) -> Result<Arc<dyn Backend>, Fault> {
+            let mut options = Options::USUAL;
+            options.cache_bytes = options.cache_bytes.min(cache_bytes as u64);
+            // Up to four memtables are in memory if the disk cannot keep up.
+            options.memtable_bytes = options.memtable_bytes.min(memtables_bytes as u64 / 4);
+            Ok(Arc::new(FjallBackend::open(directory, options)?))
+        }
     }
 }
 
@@ -122,6 +163,18 @@ mod redb {
     impl EnginePart for Redb {
         fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
             Ok(Arc::new(RedbBackend::open(directory, Options::USUAL)?))
+        }
+
+        fn open_within(
+            &self,
+            directory: &Path,
+            cache_bytes: usize,
+            memtables_bytes: usize,
+        ) -> Result<Arc<dyn Backend>, Fault> {
+            // This engine keeps unwritten pages in its cache.
+            let cache_bytes = Options::USUAL.cache_bytes.min(cache_bytes + memtables_bytes);
+            let options = Options { cache_bytes };
+            Ok(Arc::new(RedbBackend::open(directory, options)?))
         }
     }
 }
@@ -138,6 +191,19 @@ mod rocksdb {
         fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
             Ok(Arc::new(RocksdbBackend::open(directory, Options::USUAL)?))
         }
+
+        fn open_within(
+            &self,
+            directory: &Path,
+            cache_bytes: usize,
+            memtables_bytes: usize,
+        ) -> Result<Arc<dyn Backend>, Fault> {
+            let mut options = Options::USUAL;
+            options.cache_bytes = options.cache_bytes.min(cache_bytes);
+            // Up to four memtables are in memory if the disk cannot keep up.
+            options.memtable_bytes = options.memtable_bytes.min(memtables_bytes / 4);
+            Ok(Arc::new(RocksdbBackend::open(directory, options)?))
+        }
     }
 }
 
@@ -151,9 +217,18 @@ mod sled {
 
     impl EnginePart for Sled {
         fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
+            self.open_within(directory, usize::MAX, usize::MAX)
+        }
+
+        fn open_within(
+            &self,
+            directory: &Path,
+            cache_bytes: usize,
+            _memtables_bytes: usize,
+        ) -> Result<Arc<dyn Backend>, Fault> {
             tracing::warn!("--backend=sled: a power failure can destroy all data of this member");
             let options = Options {
-                cache_bytes: Options::CACHE_BYTES,
+                cache_bytes: Options::CACHE_BYTES.min(cache_bytes as u64),
                 power_failure: PowerFailure::MayCostTheData,
             };
             Ok(Arc::new(SledBackend::open(directory, options)?))

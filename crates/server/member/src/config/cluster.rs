@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use budget::Memory;
 use client::Credentials;
-use host::Checks;
+use host::{Checks, Resources};
 use srv::Domain;
 use urls::Urls;
 
+use super::resources::{default_memory_limit, memory_limit};
 use super::value::Value;
 use super::{BadConfig, NAME_DEFAULT, Settings};
 
@@ -42,6 +44,10 @@ pub struct ClusterConfig {
     pub discovery_token: String,
     /// `--discovery-endpoints`, and the other flags for the client of the discovery service.
     pub discovery_client: client::Options,
+    /// `--memory-limit`, in bytes; `None` for half of the memory that the process may use.
+    pub memory_limit: Option<u64>,
+    /// `--upkeep-slowdown`
+    pub upkeep_slowdown: u32,
     /// `--discovery-insecure-transport`, for the log.
     pub(super) discovery_insecure_transport: bool,
 }
@@ -67,8 +73,19 @@ impl ClusterConfig {
             discovery_srv: (!name.is_empty()).then_some(Domain { name, suffix }),
             discovery_token,
             discovery_client: discovery_client(settings)?,
+            memory_limit: memory_limit(settings.text("memory-limit"))
+                .map_err(BadConfig::Cluster)?,
+            upkeep_slowdown: u32::try_from(settings.uint("upkeep-slowdown")).unwrap_or(u32::MAX),
             discovery_insecure_transport: settings.bool("discovery-insecure-transport"),
         })
+    }
+
+    /// A new memory budget, and the balance between requests and background work.
+    pub(crate) fn resources(&self) -> Resources {
+        let mut resources = Resources::default();
+        resources.memory = Memory::new(self.memory_limit.unwrap_or_else(default_memory_limit));
+        resources.upkeep_slowdown = self.upkeep_slowdown;
+        resources
     }
 
     /// The leader's regular checks.

@@ -620,6 +620,14 @@ pub(crate) static FLAGS: [Flag; 121] = [
         Group::Member,
         "files of the raft log are deleted as soon as they are not needed",
     ),
+    ours(
+        "memory-limit",
+        SettingType::Text,
+        "",
+        Group::Member,
+        "the most resident memory, as in 512MiB or 2GB; at least 256MiB; by default half of the \
+         cgroup's limit or of the machine's memory",
+    ),
     idle(
         "memory-mlock",
         SettingType::Bool,
@@ -802,6 +810,14 @@ pub(crate) static FLAGS: [Flag; 121] = [
         "false",
         Group::Unsafe,
         "do not sync the raft log; a crash can destroy it",
+    ),
+    ours(
+        "upkeep-slowdown",
+        SettingType::Uint32,
+        "3",
+        Group::Upkeep,
+        "how many times slower requests may become while snapshots, compactions and merges run; 1 \
+         is the gentlest value, and 0 never slows this work",
     ),
     idle(
         "v2-deprecation",

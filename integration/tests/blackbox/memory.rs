@@ -1,0 +1,96 @@
+//! A member stays within `--memory-limit` beside greedy clients, and serves a quiet one.
+
+use std::fs;
+
+use integration::{Cluster, Consistency, Member, PATIENCE, eventually};
+use prost::Message;
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+
+use crate::debug::metric;
+use crate::frames::{Frames, prefixed};
+
+const MIB: usize = 1 << 20;
+const LIMIT_MIB: usize = 512;
+
+/// Connections of each greedy kind. The limits of single connections allow each of them 16 MiB or
+/// more, so together they would take twice the member's limit.
+const CONNECTIONS: usize = 16;
+
+#[test]
+fn a_member_stays_within_its_limit_and_serves_a_quiet_client() {
+    let limit = format!("--memory-limit={LIMIT_MIB}MiB");
+    let mut cluster = Cluster::start_with(1, &[&limit, "--unsafe-no-fsync"]);
+    let (url, mut quiet) = (cluster.members[0].client_url.clone(), cluster.client());
+    let large = "v".repeat(MIB);
+    for number in 0..16 {
+        eventually(PATIENCE, "a large put", || quiet.put(&format!("large/{number}"), &large));
+    }
+
+    let mut greedy = Vec::new();
+    for round in 0..CONNECTIONS {
+        greedy.extend([unread_transactions(&url), unread_sorted_ranges(&url), unfinished(&url)]);
+        quiet.put("quiet", &round.to_string()).expect("small requests have a reserve");
+        let record = quiet.get("quiet", Consistency::Linearizable).expect("and so have answers");
+        assert!(record.is_some());
+    }
+    cluster.members[0].wait_for_log(&["closed a stalled connection"]);
+    // The greedy clients are still connected, unless the member has closed their connections.
+    eventually(PATIENCE, "room for a large put", || quiet.put("large/0", &large));
+
+    let peak_mib = peak_bytes(&mut cluster.members[0]) / MIB;
+    println!("at most {peak_mib} MiB were resident");
+    assert!(peak_mib < LIMIT_MIB, "{peak_mib} MiB were resident");
+    drop(greedy);
+    for purpose in ["request", "answer", "sorting", "transaction"] {
+        let name = format!("etcdd_memory_granted_bytes{{purpose=\"{purpose}\"}}");
+        eventually(PATIENCE, &name, || {
+            let bytes = metric(&cluster, &name);
+            if bytes < 1.0 { Ok(()) } else { Err(bytes) }
+        });
+    }
+}
+
+fn unread_transactions(url: &str) -> Frames {
+    let range = RangeRequest { key: "large/0".into(), ..RangeRequest::default() };
+    let read = RequestOp { request: Some(Request::RequestRange(range)) };
+    let txn = TxnRequest { success: vec![read], ..TxnRequest::default() };
+    let mut client = Frames::connect(url);
+    client.call("/etcdserverpb.KV/Txn", &prefixed(&txn.encode_to_vec()), 64);
+    client
+}
+
+fn unread_sorted_ranges(url: &str) -> Frames {
+    let range = RangeRequest {
+        key: "large/".into(),
+        range_end: "large0".into(),
+        sort_order: SortOrder::Descend.into(),
+        sort_target: SortTarget::Mod.into(),
+        ..RangeRequest::default()
+    };
+    let mut client = Frames::connect(url);
+    client.call("/etcdserverpb.KV/Range", &prefixed(&range.encode_to_vec()), 4);
+    client
+}
+
+/// Begins large puts, and sends as much of each as flow control allows at first.
+fn unfinished(url: &str) -> Frames {
+    const STREAMS: u32 = 64;
+    let message = prefixed(&vec![0; MIB]);
+    let mut client = Frames::connect(url);
+    let first = client.open("/etcdserverpb.KV/Put", STREAMS);
+    for number in 0..STREAMS {
+        client.send(first + 2 * number, &message);
+    }
+    client
+}
+
+/// The largest resident size of a member so far.
+fn peak_bytes(member: &mut Member) -> usize {
+    let status = fs::read_to_string(format!("/proc/{}/status", member.process().pid()));
+    let status = status.expect("the member runs");
+    let kib =
+        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
+    kib.and_then(|kib| kib.parse::<usize>().ok()).expect("the row has a number") << 10
+}
