@@ -34,8 +34,8 @@ const PIECE_BYTES_MAX: usize = 32 << 10;
 
 /// The most bytes that the task reads in one turn. A large request takes several turns. Between
 /// them, the task begins the requests that it has read, and the thread's other connections have
-/// their turns.
-pub(crate) const TURN_BYTES_MAX: usize = 256 << 10;
+/// their turns. These bytes are about a thousand small requests, or a few milliseconds of work.
+pub(crate) const TURN_BYTES_MAX: usize = 64 << 10;
 
 /// The most bytes that are read while the socket accepts no writes. `h2` may queue a frame in
 /// return for each frame that it reads. So this limits the memory that a client can occupy by not

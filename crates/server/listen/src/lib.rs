@@ -15,7 +15,8 @@
 //!   control holds it back. The limits are the constants in `serve.rs`, `gathering.rs` and
 //!   `requests.rs`. The exception is a connection that has stalled while it holds memory that other
 //!   clients need; see [`Listening::within`].
-//! - A connection stays on one thread, with all its requests.
+//! - A connection stays on one thread, with all its requests. A busy one takes turns with the
+//!   others on that thread.
 //!
 //! # What it does not know
 //!
@@ -33,6 +34,7 @@ mod requests;
 mod serve;
 mod socket;
 mod streams;
+mod turns;
 mod workers;
 
 pub use guard::Handshaker;

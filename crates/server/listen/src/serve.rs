@@ -31,6 +31,7 @@ use crate::head_timer::HeadTimer;
 use crate::requests::{CONNECTION_BYTES, Limited, REQUESTS_MAX, Requests};
 use crate::socket::{BindError, Encryption, IncomingTunnels, Listener, Ports, Socket, Stream};
 use crate::streams::Streams;
+use crate::turns::{SLICE, in_slices};
 use crate::workers::{Key, Workers};
 
 /// How long to wait when the system has no descriptor for a new connection.
@@ -490,14 +491,14 @@ impl Connection {
             (streams.share(), holder.as_ref().map_or_else(Grant::default, charge));
         let served = {
             let mut serving = pin!(outgoing.until_hangup(streams.serve(connection)));
-            let charging = poll_fn(|context| {
+            let charging = pin!(poll_fn(|context| {
                 let served = serving.as_mut().poll(context);
                 grant.resize(share.bytes());
                 served
-            });
+            }));
             tokio::select! {
                 biased;
-                served = charging => served,
+                served = in_slices(charging, SLICE) => served,
                 () = evicted(holder.as_ref()) => None,
             }
         };
