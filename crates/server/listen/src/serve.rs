@@ -49,6 +49,10 @@ const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Flow-control window of a peer's stream, in bytes: 1 Gbit/s for a round trip of 32 ms.
 const PEER_STREAM_WINDOW_BYTES: u32 = 4 << 20;
 
+/// The largest HTTP/2 frame of a peer, in bytes. `h2` writes each frame with its own system call,
+/// and a batch of raft messages has up to this size.
+const PEER_FRAME_BYTES_MAX: u32 = 256 << 10;
+
 /// Flow-control window of a connection, in bytes. As in grpc-go, it is so large that only the
 /// windows of streams limit a client. So a stream that is not read does not block the others.
 ///
@@ -527,6 +531,7 @@ async fn evicted(holder: Option<&Holder>) {
 /// hostile clients. Here they would end connections on which honest clients have thousands of calls
 /// in flight. The comment of each limit gives the reason for its value.
 fn builder(options: &Options, streams: Streams) -> auto::Builder<Streams> {
+    let is_for_peers = options.stream_window_bytes >= PEER_STREAM_WINDOW_BYTES;
     let mut builder = auto::Builder::new(streams);
     builder
         .http1()
@@ -540,6 +545,7 @@ fn builder(options: &Options, streams: Streams) -> auto::Builder<Streams> {
         // etcd's answers do not have this header.
         .auto_date_header(false)
         .max_concurrent_streams(options.streams_max)
+        .max_frame_size(is_for_peers.then_some(PEER_FRAME_BYTES_MAX))
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_pending_accept_reset_streams(CANCELLED_MAX)
         // `h2` counts these resets over the whole life of a connection, and honest clients cause
