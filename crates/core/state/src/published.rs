@@ -6,7 +6,8 @@ use alloc::sync::Arc;
 use auth::Auth;
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
-use mvcc::Snapshot;
+use mvcc::{Interval, Snapshot};
+use proto::inspectpb::UsageRequest;
 use units::{ConfState, Position};
 use v2store::Summary;
 
@@ -69,6 +70,15 @@ impl Published {
     #[must_use]
     pub fn limits(&self) -> &Limits {
         &self.limits
+    }
+
+    /// Whether [`read::usage`](crate::read::usage) answers the request from the counts of a quota,
+    /// without reading the engine.
+    #[must_use]
+    pub fn is_counted(&self, request: &UsageRequest) -> bool {
+        let interval = Interval::new(request.key.clone(), request.range_end.clone());
+        let is_newest = request.revision <= 0 || request.revision == self.snapshot.revision().0;
+        is_newest && self.limits.usage(&interval).is_some()
     }
 
     /// The same state, read through another view of the engine.

@@ -94,13 +94,14 @@ impl Work<'_> {
 pub(crate) fn read(
     reader: &Reader<'_>,
     request: &TxnRequest,
+    bytes_max: usize,
 ) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
     let plan = Plan::choose(reader, request)?;
     if let Err(refusal) = plan.check(reader, None)? {
         return Ok(Err(refusal));
     }
     let (mut responses, mut answering) =
-        (Vec::with_capacity(plan.ops.len()), Answering::Collected(0));
+        (Vec::with_capacity(plan.ops.len()), Answering::within(bytes_max));
     for op in plan.ops {
         let Some(Request::RequestRange(request)) = &op.request else {
             return Ok(Err(Refusal::Unsupported));
@@ -153,8 +154,8 @@ pub(crate) fn answer_factor(txn: &TxnRequest) -> u64 {
     txn.success.iter().chain(&txn.failure).map(count).sum()
 }
 
-/// See [`read::is_answer_too_large`](crate::read::is_answer_too_large).
-pub(crate) fn is_answer_too_large(reader: &Reader<'_>, txn: &TxnRequest) -> Result<bool, Fault> {
+/// See [`read::answer_bytes`](crate::read::answer_bytes).
+pub(crate) fn answer_bytes(reader: &Reader<'_>, txn: &TxnRequest) -> Result<usize, Fault> {
     let measure = |range: &RangeRequest| match reader.resolve(Revision(range.revision)) {
         Ok(at) if !range.count_only => Query::new(range).measure(reader, at),
         Ok(_) | Err(_) => Ok((0, 0, false)),
@@ -175,10 +176,14 @@ pub(crate) fn is_answer_too_large(reader: &Reader<'_>, txn: &TxnRequest) -> Resu
                 // Later operations may find fewer keys than this state has.
                 break;
             }
+            Some(Request::RequestPut(put)) if put.prev_kv => {
+                bytes +=
+                    measure(&RangeRequest { key: put.key.clone(), ..RangeRequest::default() })?.1;
+            }
             _ => {}
         }
     }
-    Ok(bytes > ANSWER_BYTES_MAX)
+    Ok(bytes)
 }
 
 /// The branches that a transaction takes: its own, and those of nested transactions. All

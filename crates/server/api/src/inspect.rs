@@ -9,7 +9,7 @@ use port::on_suitable_thread;
 use proto::inspectpb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
 use services::{Caller, Messages};
 use state::auth::Access;
-use state::read;
+use state::{Published, read};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
@@ -33,15 +33,20 @@ impl Service {
         }
         self.linearize().await?;
         let identity = self.identify(caller).await?;
-        let measured = self.read(move |state| {
+        let flow = self.queues.flow(caller, identity.user());
+        let counted = Some(self.handle.published()).filter(|state| state.is_counted(&request));
+        let measure = move |state: &Published| {
             let UsageRequest { key, range_end, .. } = &request;
             let permitted = state.auth.check(identity.caller(), Access::Read, key, range_end);
             match permitted.map_err(Into::into).and(identity.check_read(state)) {
                 Ok(()) => read::usage(state, &request),
                 Err(refusal) => Ok(Err(refusal)),
             }
-        });
-        let mut response = measured.await?;
+        };
+        let mut response = match counted {
+            Some(state) => self.glance(|_| measure(&state))?,
+            None => self.read_for(flow, measure).await?,
+        };
         self.complete(&mut response.header);
         Ok(response)
     }
