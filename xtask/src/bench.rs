@@ -13,6 +13,8 @@
 //! - `checks` measures how much corruption checks delay puts.
 //! - `proxy` compares the gRPC proxies of etcdd and etcd, with 10,000 watchers of one prefix.
 //! - `snapshot` saves and restores 10 GiB with etcd and with etcdd.
+//! - `targets` compares etcdd and etcd with the goals for speed, in about five minutes.
+//! - `neighbours` measures a quiet client beside greedy ones, in about three minutes.
 //! - `profile` shows where a put, or another request, spends its instructions.
 //! - `counts` shows how many system calls and similar events a request causes.
 //!
@@ -34,6 +36,7 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     failover …: the pause and the errors when the leader is lost; \
     proxy …: many watchers behind the gRPC proxy; \
     snapshot …: save and restore a large database; \
+    targets …: the goals for speed; neighbours …: a quiet client beside greedy ones; \
     profile [put|get]: instructions by function; counts [put|get]: system calls and other events";
 
 const USAGE: &str = "\
@@ -45,6 +48,8 @@ bench versus [arguments of etcdd-load versus]
        cargo xtask bench proxy [--watchers=N] [--rate=N] [--seconds=N]
        cargo xtask bench growth [--keys=N,…]
        cargo xtask bench failover [arguments of etcdd-load failover]
+       cargo xtask bench targets [--rows=ROW,…] [--rounds=N] [--seconds=N]
+       cargo xtask bench neighbours [--kinds=KIND,…] [--alone] [--seconds=N] [--members=N]
        cargo xtask bench profile [put|get|serializable-get|txn|…]
        cargo xtask bench counts [put|get|… [PROGRAM]]";
 
@@ -56,8 +61,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         }
         "matrix" => matrix(arguments),
         "kubernetes" => kubernetes(arguments),
-        "snapshot" | "checks" => with_tools(arguments),
-        "proxy" => {
+        "snapshot" | "checks" | "targets" => with_tools(arguments),
+        "proxy" | "neighbours" => {
             let programs = build(packages(arguments), &[])?;
             finish(Command::new(programs.join("etcdd-load")).args(arguments))
         }
@@ -103,7 +108,12 @@ fn load(programs: &Path, arguments: &[String], folder: &str) -> Result<(), Strin
 }
 
 fn with_tools(arguments: &[String]) -> Result<(), String> {
-    let programs = build(&["etcdd-load", "etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], &[])?;
+    let mut packages = packages(arguments).to_vec();
+    // The tools of another server are beside it.
+    if packages.contains(&"etcdd") {
+        packages.extend(["etcdd-etcdctl", "etcdd-etcdutl"]);
+    }
+    let programs = build(&packages, &[])?;
     finish(Command::new(programs.join("etcdd-load")).args(arguments))
 }
 

@@ -8,7 +8,7 @@ use crate::request::{Cursor, Load, Requests};
 use crate::wire::{Broken, Event, Streams};
 
 /// How long to wait for the last responses. The measured time is over by then.
-const TAIL_MAX: Duration = Duration::from_secs(60);
+pub(crate) const TAIL_MAX: Duration = Duration::from_secs(60);
 
 /// The number of clients and the duration of a load.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

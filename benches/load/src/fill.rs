@@ -1,7 +1,9 @@
 //! Writes the keys that loads need.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RequestOp, TxnRequest};
 
@@ -34,10 +36,32 @@ pub fn fill(
     value_bytes: usize,
     pids: &[u32],
 ) -> Result<Outcome, Broken> {
+    write(pool, from..to, Vec::new(), value_bytes, pids)
+}
+
+/// Writes the first `keys` keys in a random order, which is the same in each run.
+pub(crate) fn fill_shuffled(
+    pool: &mut Pool,
+    keys: usize,
+    value_bytes: usize,
+) -> Result<Outcome, Broken> {
+    let mut order: Vec<usize> = (0..keys).collect();
+    Rng::with_seed(1).shuffle(&mut order);
+    write(pool, 0..keys, order, value_bytes, &[])
+}
+
+fn write(
+    pool: &mut Pool,
+    Range { start: from, end: to }: Range<usize>,
+    order: Vec<usize>,
+    value_bytes: usize,
+    pids: &[u32],
+) -> Result<Outcome, Broken> {
     let meter = Meter::start(pids)?;
     let mut filling = Filling {
         next: from,
         to,
+        order,
         value_bytes,
         template: template(BATCH, value_bytes),
         noise: Noise::new(from as u64),
@@ -74,6 +98,8 @@ fn template(len: usize, value_bytes: usize) -> Template {
 struct Filling {
     next: usize,
     to: usize,
+    /// The number of the key at each position. Empty if the keys ascend.
+    order: Vec<usize>,
     value_bytes: usize,
     template: Template,
     noise: Noise,
@@ -93,7 +119,8 @@ impl Filling {
         }
         self.asked[n] = Some(Instant::now());
         let path = self.template.path;
-        let message = self.template.fill(self.next.., &mut self.noise);
+        let numbers = (self.next..).map(|at| self.order.get(at).copied().unwrap_or(at));
+        let message = self.template.fill(numbers, &mut self.noise);
         streams.call(path, message, n as u64);
         self.next += left.min(BATCH);
     }

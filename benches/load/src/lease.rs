@@ -11,7 +11,7 @@ use crate::outcome::{Meter, Outcome};
 use crate::pool::Pool;
 use crate::wire::{Broken, Event, Failure, StreamId, Streams, framed};
 
-const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// Longer than any run, so that no lease expires.

@@ -5,7 +5,9 @@
 //! servers' processes use, as the kernel counts them. [`versus`] starts different servers in turn
 //! and compares them. [`matrix`] compares one server with different parts. [`kubernetes`] runs the
 //! load of a Kubernetes control plane for a long time and checks the results. [`failover`]
-//! measures the pause and the errors that clients see when the leader is lost.
+//! measures the pause and the errors that clients see when the leader is lost. [`targets`]
+//! compares two servers with the project's goals for speed. [`neighbours`] measures how much greedy
+//! clients delay a quiet one.
 //!
 //! ```text
 //!   versus ──► integration::Cluster     new members for every stage of every round
@@ -19,12 +21,17 @@
 //!   kubernetes ──► all clusters at the same time ──► samples, Report, plot
 //!
 //!   failover ──► a new cluster and a fault in every round ──► table, JSON, plot
+//!
+//!   targets ──► four clusters for each server ──► ordinary, paced ──► table
+//!
+//!   neighbours ──► a new cluster for each kind ──► greedy (wire), quiet (paced) ──► table
 //! ```
 //!
 //! # Invariants
 //!
-//! - The generator uses one thread and a few microseconds of CPU time for each request, because it
-//!   shares the machine with the servers. The report contains this CPU time.
+//! - The generator shares the machine with the servers, so reports contain its CPU time.
+//!   [`Generator::Wire`] uses one thread and a few microseconds for each request.
+//!   [`Generator::Tonic`] costs as much as the client of an application.
 //! - Each measurement has a start and an end. It counts the requests that end between the two, and
 //!   the CPU time that the servers use between the two.
 //! - A request that fails, or whose response lacks the expected keys, is counted as a failure. Its
@@ -47,8 +54,11 @@ mod link;
 pub mod matrix;
 mod measure;
 mod message;
+pub mod neighbours;
+mod ordinary;
 mod outcome;
 mod pace;
+mod paced;
 mod plan;
 mod plot;
 mod pool;
@@ -57,6 +67,7 @@ mod recorder;
 mod report;
 mod request;
 pub mod snapshot;
+pub mod targets;
 mod upkeep;
 mod usage;
 mod users;
@@ -71,7 +82,7 @@ pub use lease::keep_alives;
 pub use link::{Link, Weather};
 pub use measure::Measure;
 pub use outcome::Outcome;
-pub use plan::{Plan, Trial};
+pub use plan::{Generator, Plan, Trial};
 pub use pool::Pool;
 pub use recorder::Recorder;
 pub use report::{Report, Sample};

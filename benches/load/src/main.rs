@@ -11,9 +11,11 @@ use integration::{Server, Tools};
 use load::failover::{Fault, Schedule};
 use load::kubernetes::{Scenario, UPDATES_PER_SECOND_MIN};
 use load::matrix::{Extent, Matrix};
+use load::neighbours::{Kind, Neighbours};
+use load::targets::{Programs, Row, Targets};
 use load::versus::{Side, compare};
 use load::{
-    Amount, Load, Outcome, Plan, Pool, Recorder, Steady, Trial, Upkeep, Watching, fill,
+    Amount, Generator, Load, Outcome, Plan, Pool, Recorder, Steady, Trial, Upkeep, Watching, fill,
     keep_alives, run, upkeep, watch,
 };
 
@@ -36,6 +38,9 @@ usage: etcdd-load versus [OPTION]…
                                       usual, the default: idle,page,get,put,million,restart
              --quick                  one short round, with 200,000 keys instead of a million
              --full                   all loads, longer, also with 100 clients
+             --generator=G            tonic, the default: an ordinary gRPC client; or wire, which
+                                      needs less CPU time and always sends watches, keep-alives and
+                                      the puts during maintenance
              --members=1,3            sizes of clusters
              --rounds=N               runs of each server; the report contains medians
              --seconds=N              duration of each measurement
@@ -44,6 +49,31 @@ usage: etcdd-load versus [OPTION]…
              --keys=N                 keys for most loads
              --keys-max=N             keys for the loads million and restart
              --output=FOLDER          folder for versus.md, versus.json and *.svg
+       etcdd-load targets [OPTION]…
+           Compares two servers with the goals for speed, with an ordinary gRPC client, and prints
+           each row when it is known. A round takes about five minutes, and 5 GiB in TMPDIR. Fails
+           if a measurement fails, not if a target is missed.
+             --bin=[NAME=]PATH        the server to test; default: the etcdd beside this program
+             --reference=R            a server as for versus; default: 3.7
+             --etcdctl=PATH           the tools that save and restore a snapshot of the server to
+             --etcdutl=PATH           test; default: those beside it
+             --reference-etcdctl=PATH the same for the reference
+             --reference-etcdutl=PATH
+             --rows=ROW,…             snapshot compact restore single-1 puts-1 pages single-3
+                                      sixteen steady gets puts-3 txn; default: all
+             --rounds=N               runs of each server; the table contains medians; default: 1
+             --seconds=N              duration of each load; default: 4
+       etcdd-load neighbours [OPTION]…
+           Measures a quiet client beside each kind of greedy one, in about three minutes. etcdd has
+           512 MiB. Fails if the quiet client has errors or a p99 above 50 ms or above that of the
+           reference, or if a member exceeds its memory.
+             --bin=[NAME=]PATH        the server to test; default: the etcdd beside this program
+             --reference=R            a server as for versus; default: 3.7
+             --alone                  leave out the reference
+             --kinds=KIND,…           none ranges sorted watchers progress puts logins unread
+                                      together; default: all
+             --seconds=N              duration of each kind; default: 5
+             --members=N              size of the cluster; default: 1
        etcdd-load matrix [OPTION]…
            Compares etcdd with different parts: each log, engine, transport and consensus in place
            of the default one, and some combinations. This takes about MATRIX minutes, with --quick
@@ -120,6 +150,8 @@ fn main() -> ExitCode {
     }
     let result = match arguments.split_first() {
         Some((name, rest)) if name == "versus" => versus(rest),
+        Some((name, rest)) if name == "targets" => targets(rest),
+        Some((name, rest)) if name == "neighbours" => neighbours(rest),
         Some((name, rest)) if name == "matrix" => matrix(rest),
         Some((name, rest)) if name == "kubernetes" => kubernetes(rest),
         Some((name, rest)) if name == "failover" => failover(rest),
@@ -158,6 +190,7 @@ fn versus(arguments: &[String]) -> Result<ExitCode, String> {
         "--clients",
         "--connections",
         "--full",
+        "--generator",
         "--keys",
         "--keys-max",
         "--loads",
@@ -199,13 +232,59 @@ fn candidate(options: Options<'_>) -> Result<String, String> {
     Ok(options.text("--bin").map_or_else(|| beside.display().to_string(), str::to_owned))
 }
 
+fn targets(arguments: &[String]) -> Result<ExitCode, String> {
+    let known = [
+        "--bin",
+        "--etcdctl",
+        "--etcdutl",
+        "--reference",
+        "--reference-etcdctl",
+        "--reference-etcdutl",
+        "--rounds",
+        "--rows",
+        "--seconds",
+    ];
+    let options = Options::parse(arguments, &known)?;
+    options.require_values(&known)?;
+    let targets = Targets {
+        rows: options.list("--rows", &Row::ALL, Row::name)?,
+        rounds: options.positive("--rounds", 1)?,
+        measured: Duration::from_secs(options.positive("--seconds", 4)? as u64),
+    };
+    let programs = |side: Side, prefix: &str| {
+        let tool = |name: &str| match options.text(&format!("{prefix}{name}")) {
+            Some(path) => PathBuf::from(path),
+            None => Programs::tool_beside(&side, name),
+        };
+        let (etcdctl, etcdutl) = (tool("etcdctl"), tool("etcdutl"));
+        Programs { side, etcdctl, etcdutl }
+    };
+    let tested = programs(side(&candidate(options)?)?, "--");
+    let both = [programs(reference(options)?, "--reference-"), tested];
+    let is_complete = targets.compare(&both, &mut |text| print!("{text}"))?;
+    Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn neighbours(arguments: &[String]) -> Result<ExitCode, String> {
+    let known = ["--alone", "--bin", "--kinds", "--members", "--reference", "--seconds"];
+    let options = Options::parse(arguments, &known)?;
+    options.require_values(&known[1..])?;
+    let neighbours = Neighbours {
+        kinds: options.list("--kinds", &Kind::ALL, Kind::name)?,
+        members: options.positive("--members", 1)?,
+        measured: Duration::from_secs(options.positive("--seconds", 5)? as u64),
+    };
+    let other = if options.has("--alone") { None } else { Some(reference(options)?) };
+    let tested = side(&candidate(options)?)?;
+    let is_good = neighbours.compare(other.as_ref(), &tested, &mut |text| print!("{text}"));
+    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
 fn failover(arguments: &[String]) -> Result<ExitCode, String> {
     let known =
         ["--bin", "--faults", "--members", "--output", "--overlap", "--rounds", "--servers"];
     let options = Options::parse(arguments, &known)?;
-    if let Some(bare) = known.iter().find(|name| options.has(name)) {
-        return Err(format!("{bare} needs a value, as in {bare}=VALUE"));
-    }
+    options.require_values(&known)?;
     let mut schedule = Schedule::usual();
     if let Some(names) = options.text("--faults") {
         schedule.faults = names.split(',').map(str::parse::<Fault>).collect::<Result<_, _>>()?;
@@ -234,6 +313,11 @@ fn snapshot(arguments: &[String]) -> Result<ExitCode, String> {
     let table = load::snapshot::compare(&sides, options.number("--mebibytes", 10 << 10)?);
     print!("{}", table.map_err(|error| error.to_string())?);
     Ok(ExitCode::SUCCESS)
+}
+
+/// The server that `--reference` names, or by default etcd.
+fn reference(options: Options<'_>) -> Result<Side, String> {
+    side(options.text("--reference").unwrap_or("3.7"))
 }
 
 /// etcd, unless `--alone` is given, and the server to test.
@@ -346,6 +430,9 @@ fn plan(options: Options<'_>) -> Result<Plan, String> {
     let unfit = plan.trials.iter().find(|trial| !trial.is_for_users());
     if let Some(unfit) = unfit.filter(|_| options.has("--authenticated")) {
         return Err(format!("--authenticated does not support the load {}", unfit.name()));
+    }
+    if let Some(name) = options.text("--generator") {
+        plan.generator = Generator::parse(name)?;
     }
     plan.members = options.numbers("--members", plan.members)?;
     plan.rounds = options.number("--rounds", plan.rounds)?;

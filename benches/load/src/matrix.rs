@@ -21,9 +21,12 @@ pub use self::cell::Cell;
 pub use self::parts::{Combination, combinations};
 
 use crate::link::Weather;
-use crate::plan::{Plan, Trial};
+use crate::plan::{Generator, Plan, Trial};
 use crate::recorder::{Recorder, write_whole};
 use crate::versus::{Side, compare};
+
+/// The CPU time of an ordinary client would hide the differences between parts.
+const GENERATOR: Generator = Generator::Wire;
 
 /// How many keys the cells contain that compare engines with many keys.
 const KEYS_OF_ENGINES: usize = 10_000_000;
@@ -193,7 +196,13 @@ fn measure(server: &Server, combination: Combination, members: usize, plan: &Pla
 fn full() -> Plan {
     let mut trials = Trial::ALL.to_vec();
     trials.extend(Trial::OF_PARTS);
-    Plan { trials, rounds: 1, measured: Duration::from_secs(5), ..Plan::full() }
+    Plan {
+        trials,
+        rounds: 1,
+        measured: Duration::from_secs(5),
+        generator: GENERATOR,
+        ..Plan::full()
+    }
 }
 
 fn quick() -> Plan {
@@ -205,6 +214,7 @@ fn quick() -> Plan {
         warmup: Duration::from_millis(500),
         keys: 20_000,
         keys_max: 100_000,
+        generator: GENERATOR,
         ..Plan::quick()
     }
 }

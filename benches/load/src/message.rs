@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use fastrand::Rng;
 use prost::Message;
 
@@ -103,6 +104,11 @@ impl Noise {
         let mut rng = Rng::with_seed(seed);
         let bytes = std::iter::repeat_with(|| rng.alphanumeric() as u8).take(Self::LEN).collect();
         Self { bytes, rng }
+    }
+
+    /// The whole text, for requests that refer to slices of it.
+    pub(crate) fn into_bytes(self) -> Bytes {
+        self.bytes.into()
     }
 
     pub(crate) fn fill(&mut self, value: &mut [u8]) {

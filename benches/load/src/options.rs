@@ -40,6 +40,51 @@ impl<'a> Options<'a> {
         text.parse().map_err(|_| format!("{name} must be a number, not {text:?}"))
     }
 
+    /// Like [`Options::number`], for a number that must not be 0.
+    ///
+    /// # Errors
+    ///
+    /// If the value is not a number, or 0.
+    pub(crate) fn positive(self, name: &str, default: usize) -> Result<usize, String> {
+        match self.number(name, default)? {
+            0 => Err(format!("{name} must be at least 1")),
+            number => Ok(number),
+        }
+    }
+
+    /// The items of `all` whose words an argument lists, in the order of `all`. All of them if the
+    /// argument is not given.
+    ///
+    /// # Errors
+    ///
+    /// If a word is unknown.
+    pub(crate) fn list<T: Copy>(
+        self,
+        name: &str,
+        all: &[T],
+        word_of: fn(T) -> &'static str,
+    ) -> Result<Vec<T>, String> {
+        let Some(text) = self.text(name) else { return Ok(all.to_vec()) };
+        let known: Vec<&str> = all.iter().copied().map(word_of).collect();
+        let given: Vec<&str> = text.split(',').collect();
+        if let Some(unknown) = given.iter().find(|word| !known.contains(word)) {
+            return Err(format!("{name} takes {}, not {unknown:?}", known.join(",")));
+        }
+        Ok(all.iter().copied().filter(|&item| given.contains(&word_of(item))).collect())
+    }
+
+    /// Checks that none of these arguments is given without a value.
+    ///
+    /// # Errors
+    ///
+    /// If one of them has no value.
+    pub(crate) fn require_values(self, names: &[&str]) -> Result<(), String> {
+        match names.iter().find(|name| self.has(name)) {
+            Some(bare) => Err(format!("{bare} needs a value, as in {bare}=VALUE")),
+            None => Ok(()),
+        }
+    }
+
     /// The value of an argument as numbers separated by commas, or `default` if the argument is not
     /// given.
     ///
@@ -72,6 +117,19 @@ mod tests {
         assert_eq!(options.number("--seconds", 7), Ok(7));
         assert_eq!(options.numbers("--members", vec![5]), Ok(vec![1, 3]));
         assert_eq!(options.text("--bin"), Some("a=/b"));
+    }
+
+    #[test]
+    fn lists_keep_their_own_order_and_reject_unknown_words() {
+        let given = arguments(&["--rows=c,a,c", "--kinds=a,d", "--rounds=0", "--seconds"]);
+        let known = ["--rows", "--kinds", "--rounds", "--seconds"];
+        let options = Options::parse(&given, &known).expect("all names are known");
+        let list = |name: &str| options.list(name, &["a", "b", "c"], |word| word);
+        assert_eq!(list("--rows"), Ok(vec!["a", "c"]));
+        assert_eq!(list("--other"), Ok(vec!["a", "b", "c"]));
+        assert_eq!(list("--kinds"), Err("--kinds takes a,b,c, not \"d\"".to_owned()));
+        assert!(options.positive("--rounds", 1).is_err());
+        assert!(options.require_values(&known).is_err());
     }
 
     #[test]

@@ -52,6 +52,15 @@ impl Outcome {
         self.latencies.note(took);
     }
 
+    /// Adds the responses and failures of other clients in the same time.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.answered += other.answered;
+        self.answered_ever += other.answered_ever;
+        self.latencies.merge(&other.latencies);
+        self.failed += other.failed;
+        self.failure = other.failure.or(self.failure.take());
+    }
+
     pub(crate) fn fail(&mut self, reason: String) {
         self.failed += 1;
         self.failure = Some(reason);

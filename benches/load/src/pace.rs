@@ -4,6 +4,7 @@
 //! Otherwise a server that stops for a second would delay one request only, although it keeps all
 //! requests of that second waiting (*coordinated omission*).
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Computes when each request is due.
@@ -25,6 +26,27 @@ impl Pace {
         // Whole seconds and the rest apart: adding up a rounded interval would drift.
         let rest = Duration::from_nanos(n % per_second * 1_000_000_000 / per_second);
         self.start + Duration::from_secs(n / per_second) + rest
+    }
+}
+
+/// The end of a load on other threads: an instant, or an earlier call of [`Stop::now`].
+#[derive(Debug)]
+pub(crate) struct Stop {
+    at: Instant,
+    is_early: AtomicBool,
+}
+
+impl Stop {
+    pub(crate) fn after(time: Duration) -> Self {
+        Self { at: Instant::now() + time, is_early: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn now(&self) {
+        self.is_early.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_reached(&self) -> bool {
+        self.is_early.load(Ordering::Relaxed) || Instant::now() >= self.at
     }
 }
 

@@ -168,6 +168,36 @@ impl Trial {
     }
 }
 
+/// The client that sends gets, puts, transactions and ranges. Watches, keep-alives, the puts during
+/// maintenance and the first keys always come from [`Generator::Wire`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Generator {
+    /// An ordinary gRPC client, which encodes each request and decodes each response.
+    Tonic,
+    /// A client that needs as little CPU time as possible, and so leaves more to the servers.
+    Wire,
+}
+
+impl Generator {
+    /// The name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Tonic => "tonic",
+            Self::Wire => "wire",
+        }
+    }
+
+    /// The generator with this name.
+    ///
+    /// # Errors
+    ///
+    /// If the name is unknown.
+    pub fn parse(name: &str) -> Result<Self, String> {
+        let found = [Self::Tonic, Self::Wire].into_iter().find(|known| known.name() == name);
+        found.ok_or_else(|| format!("unknown generator {name:?}; there are tonic and wire"))
+    }
+}
+
 /// The measurements for each server, and their size.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Plan {
@@ -191,6 +221,8 @@ pub struct Plan {
     pub measured: Duration,
     /// Packet loss and delay between members. `None` for a direct connection.
     pub weather: Option<Weather>,
+    /// The client that sends the requests.
+    pub generator: Generator,
 }
 
 impl Plan {
@@ -207,6 +239,7 @@ impl Plan {
             warmup: Duration::from_secs(1),
             measured: Duration::from_secs(5),
             weather: None,
+            generator: Generator::Tonic,
         }
     }
 
@@ -290,7 +323,14 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    use super::{Plan, Trial};
+    use super::{Generator, Plan, Trial};
+
+    #[test]
+    fn the_usual_generator_is_an_ordinary_client() {
+        assert_eq!(Generator::parse("tonic"), Ok(Plan::usual().generator));
+        assert_eq!(Generator::parse("wire"), Ok(Generator::Wire));
+        assert!(Generator::parse("").is_err());
+    }
 
     #[test]
     fn loads_are_chosen_by_name_and_run_in_their_order() {

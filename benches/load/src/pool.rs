@@ -1,12 +1,13 @@
 //! A few connections that many clients share. One thread waits for all of them.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use rustix::fd::OwnedFd;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
 };
@@ -36,6 +37,8 @@ pub struct Pool {
     /// When the timer expires.
     armed: Option<Instant>,
     buffer: Vec<u8>,
+    /// The local address of the connections. `None` lets the kernel choose it.
+    source: Option<Ipv4Addr>,
 }
 
 #[derive(Debug)]
@@ -68,6 +71,15 @@ impl Pool {
     ///
     /// If connecting to an endpoint fails.
     pub fn open(endpoints: &[String], count: usize) -> Result<Self, Broken> {
+        Self::open_from(None, endpoints, count)
+    }
+
+    /// Like [`Pool::open`], with this local address. Servers distinguish clients by it.
+    pub(crate) fn open_from(
+        source: Option<Ipv4Addr>,
+        endpoints: &[String],
+        count: usize,
+    ) -> Result<Self, Broken> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(io::Error::from)?;
         let timer = timerfd_create(
             TimerfdClockId::Monotonic,
@@ -85,7 +97,7 @@ impl Pool {
         }
         let ready = Vec::with_capacity(links.len() + 1);
         let buffer = vec![0; READ_BYTES];
-        let mut pool = Self { links, epoll, ready, timer, armed: None, buffer };
+        let mut pool = Self { links, epoll, ready, timer, armed: None, buffer, source };
         for number in 0..pool.links.len() {
             pool.reopen(number)?;
         }
@@ -99,7 +111,7 @@ impl Pool {
         let failed = |error: io::Error| Broken(format!("cannot connect to {authority}: {error}"));
         let address = authority.to_socket_addrs().map_err(failed)?.next();
         let address = address.ok_or_else(|| Broken(format!("{authority} has no address")))?;
-        let socket = TcpStream::connect_timeout(&address, CONNECT_MAX).map_err(failed)?;
+        let socket = dial(self.source, address).map_err(failed)?;
         socket.set_nodelay(true)?;
         socket.set_nonblocking(true)?;
         let data = epoll::EventData::new_u64(number as u64);
@@ -264,7 +276,8 @@ impl Pool {
         Ok(())
     }
 
-    fn flush(&mut self, number: usize) -> Result<(), Broken> {
+    /// Sends the queued requests of a connection, and receives nothing.
+    pub(crate) fn flush(&mut self, number: usize) -> Result<(), Broken> {
         let link = &mut self.links[number];
         let Some(socket) = &mut link.socket else { return Ok(()) };
         let unsent = link.connection.streams.unsent();
@@ -286,5 +299,33 @@ impl Pool {
                 .map_err(io::Error::from)?;
         }
         Ok(())
+    }
+}
+
+fn dial(source: Option<Ipv4Addr>, address: SocketAddr) -> io::Result<TcpStream> {
+    let Some(source) = source else { return TcpStream::connect_timeout(&address, CONNECT_MAX) };
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    let socket = TcpStream::from(socket);
+    // Linux applies this timeout to `connect`, too.
+    socket.set_write_timeout(Some(CONNECT_MAX))?;
+    bind(&socket, &SocketAddr::from((source, 0)))?;
+    connect(&socket, &address)?;
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpListener};
+
+    use super::Pool;
+
+    #[test]
+    fn connections_come_from_the_chosen_address() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let endpoint = format!("http://{}", listener.local_addr().expect("it is bound"));
+        let source = Ipv4Addr::new(127, 0, 0, 2);
+        let _pool = Pool::open_from(Some(source), &[endpoint], 1).expect("the port listens");
+        let (_, peer) = listener.accept().expect("a connection waits");
+        assert_eq!(peer.ip(), source);
     }
 }

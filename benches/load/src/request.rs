@@ -19,8 +19,11 @@ pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
+/// The failure of a request whose response is incomplete.
+pub(crate) const LACKS_KEYS: &str = "the response lacks keys that exist";
+
 /// How many of a hundred requests of [`Load::Mix`] are puts.
-const MIX_PUTS: usize = 10;
+pub(crate) const MIX_PUTS: usize = 10;
 
 /// The requests that clients send. [`crate::fill()`] must have written the keys. Each request uses
 /// a random one.
@@ -72,14 +75,23 @@ pub enum Load {
 /// The position of a client in its load.
 #[derive(Debug)]
 pub(crate) struct Cursor {
-    rng: Rng,
+    pub(crate) rng: Rng,
     /// The first key of the next page, and its revision. 0 stands for the newest revision.
-    page: (usize, u64),
+    pub(crate) page: (usize, u64),
 }
 
 impl Cursor {
     pub(crate) fn new(client: usize) -> Self {
         Self { rng: Rng::with_seed(client as u64), page: (0, 0) }
+    }
+
+    /// Moves to the next page after a response whose header has the revision `current`. Returns how
+    /// many keys this response must contain.
+    pub(crate) fn turn_page(&mut self, keys: usize, limit: usize, current: u64) -> usize {
+        let (from, revision) = self.page;
+        let next = (from + limit, if revision == 0 { current } else { revision });
+        self.page = if next.0 < keys { next } else { (0, 0) };
+        limit.min(keys - from)
     }
 }
 
@@ -107,19 +119,7 @@ impl Requests {
             Load::Get { .. } | Load::Page { .. } | Load::Range { .. } => 0,
         };
         let put = put_of(value_bytes);
-        let there = Compare {
-            result: CompareResult::Greater.into(),
-            target: CompareTarget::Version.into(),
-            key: zero(),
-            target_union: Some(TargetUnion::Version(0)),
-            ..Compare::default()
-        };
-        let operation = |request| vec![RequestOp { request: Some(request) }];
-        let txn = TxnRequest {
-            compare: vec![there],
-            success: operation(Request::RequestPut(put.clone())),
-            failure: operation(Request::RequestRange(get.clone())),
-        };
+        let txn = put_if_exists(put.clone());
         Self {
             load,
             noise: Noise::new(1),
@@ -140,11 +140,11 @@ impl Requests {
             Load::Txn { keys, .. } => (&mut self.txn, keys),
             Load::Page { limit, .. } => {
                 let (from, revision) = cursor.page;
-                self.range = range_from(from, limit, revision);
+                self.range = framed(&range_from(from, limit, revision));
                 return (RANGE, &self.range);
             }
             Load::Range { .. } => {
-                self.range = range_from(0, 0, 0);
+                self.range = framed(&range_from(0, 0, 0));
                 return (RANGE, &self.range);
             }
         };
@@ -163,15 +163,11 @@ impl Requests {
             Load::Txn { .. } => number_of(answer, 2) == 1,
             Load::Range { keys } => count(answer) == keys,
             Load::Page { keys, limit } => {
-                let (from, revision) = cursor.page;
                 let current = number_of(bytes_of(answer, 1).unwrap_or_default(), 3);
-                let first = revision == 0;
-                let next = (from + limit, if first { current } else { revision });
-                cursor.page = if next.0 < keys { next } else { (0, 0) };
-                count(answer) == limit.min(keys - from)
+                count(answer) == cursor.turn_page(keys, limit, current)
             }
         };
-        if right { Ok(()) } else { Err("the response lacks keys that exist") }
+        if right { Ok(()) } else { Err(LACKS_KEYS) }
     }
 }
 
@@ -184,20 +180,38 @@ pub(crate) fn put_of(value_bytes: usize) -> PutRequest {
     PutRequest { key: zero(), value: blank(value_bytes).into(), ..PutRequest::default() }
 }
 
+/// A transaction that makes the put if its key exists, and gets the key otherwise.
+pub(crate) fn put_if_exists(put: PutRequest) -> TxnRequest {
+    let there = Compare {
+        result: CompareResult::Greater.into(),
+        target: CompareTarget::Version.into(),
+        key: put.key.clone(),
+        target_union: Some(TargetUnion::Version(0)),
+        ..Compare::default()
+    };
+    let get = RangeRequest { key: put.key.clone(), ..RangeRequest::default() };
+    let operation = |request| vec![RequestOp { request: Some(request) }];
+    TxnRequest {
+        compare: vec![there],
+        success: operation(Request::RequestPut(put)),
+        failure: operation(Request::RequestRange(get)),
+    }
+}
+
 /// A linearizable get. Its key need not exist.
 pub(crate) fn get_any() -> Vec<u8> {
     framed(&RangeRequest { key: zero(), ..RangeRequest::default() })
 }
 
 /// A range that begins at the key with the number `from`. A limit of 0 stands for no limit.
-fn range_from(from: usize, limit: usize, revision: u64) -> Vec<u8> {
-    framed(&RangeRequest {
+pub(crate) fn range_from(from: usize, limit: usize, revision: u64) -> RangeRequest {
+    RangeRequest {
         key: key(PREFIX, from).into(),
         range_end: PREFIX_END.into(),
         limit: i64::try_from(limit).expect("a page is small"),
         revision: i64::try_from(revision).expect("a revision is a positive i64"),
         ..RangeRequest::default()
-    })
+    }
 }
 
 /// How many keys the response to a range contains.

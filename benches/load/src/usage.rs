@@ -59,6 +59,18 @@ impl Sub for Usage {
     }
 }
 
+/// The most resident memory that a process has had since its start, in bytes.
+///
+/// # Errors
+///
+/// If the process has ended.
+pub(crate) fn peak_resident(pid: u32) -> io::Result<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find(|line| line.starts_with("VmHWM:"));
+    let line = line.ok_or_else(|| io::Error::other(format!("the process {pid} has ended")))?;
+    Ok(word(line, 1) << 10)
+}
+
 /// The CPU time of this process, in nanoseconds and not in clock ticks.
 pub(crate) fn own_cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
@@ -153,7 +165,9 @@ fn word(text: &str, position: usize) -> u64 {
 mod tests {
     use integration::{Missing, skip};
 
-    use super::{Usage, bytes_below, cpu_ticks, disk_written, engine_bytes, own_cpu};
+    use super::{
+        Usage, bytes_below, cpu_ticks, disk_written, engine_bytes, own_cpu, peak_resident,
+    };
 
     fn own() -> Usage {
         Usage::of(&[std::process::id()]).expect("this process exists")
@@ -177,6 +191,12 @@ mod tests {
             sum = (0..1_000_000).fold(sum, |sum, n| std::hint::black_box(sum ^ n));
         }
         assert!((own_cpu() - own_before).as_secs_f64() > 0.01);
+    }
+
+    #[test]
+    fn the_peak_of_memory_is_in_bytes() {
+        assert!(peak_resident(std::process::id()).expect("this process exists") > 1 << 20);
+        assert!(peak_resident(u32::MAX).is_err());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::request::PREFIX;
 use crate::watch::{WATCHED, behind};
 use crate::wire::{Broken, Token, framed};
 
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const ENABLE: &str = "/etcdserverpb.Auth/AuthEnable";
 const GRANT_PERMISSION: &str = "/etcdserverpb.Auth/RoleGrantPermission";
 const GRANT_ROLE: &str = "/etcdserverpb.Auth/UserGrantRole";
@@ -26,7 +26,7 @@ const USER_ADD: &str = "/etcdserverpb.Auth/UserAdd";
 const ROOT: User = User("root");
 
 /// The user of the loads, and its only role.
-const CLIENT: User = User("client");
+pub(crate) const CLIENT: User = User("client");
 
 /// The timeout of a request. The server hashes a password, which is slow on purpose.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -55,14 +55,23 @@ pub(crate) fn enable(pool: &mut Pool) -> Result<User, Broken> {
 /// Makes all further requests of the pool for a user with a role. A connection that is opened again
 /// has no user.
 pub(crate) fn log_in(pool: &mut Pool) -> Result<(), Broken> {
-    let (name, password) = (CLIENT.0.to_owned(), CLIENT.0.to_owned());
-    let answer = ask(pool, AUTHENTICATE, &AuthenticateRequest { name, password })?;
-    let answer = AuthenticateResponse::decode(&answer[..]);
-    let answer = answer.map_err(|error| Broken(format!("{AUTHENTICATE}: {error}")))?;
+    let token = token(pool, CLIENT)?;
     for n in 0..pool.connections() {
-        pool.streams(n).set_token(Token(answer.token.clone()));
+        pool.streams(n).set_token(Token(token.clone()));
     }
     Ok(())
+}
+
+/// Authenticates a user, and returns its token.
+pub(crate) fn token(pool: &mut Pool, user: User) -> Result<String, Broken> {
+    let answer = ask(pool, AUTHENTICATE, &login(user))?;
+    let answer = AuthenticateResponse::decode(&answer[..]);
+    Ok(answer.map_err(|error| Broken(format!("{AUTHENTICATE}: {error}")))?.token)
+}
+
+/// The request that authenticates a user.
+pub(crate) fn login(User(name): User) -> AuthenticateRequest {
+    AuthenticateRequest { name: name.to_owned(), password: name.to_owned() }
 }
 
 fn ask(pool: &mut Pool, path: &'static str, message: &impl Message) -> Result<Vec<u8>, Broken> {

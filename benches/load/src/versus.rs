@@ -12,8 +12,9 @@ use crate::fill::fill;
 use crate::lease::keep_alives;
 use crate::link::Link;
 use crate::measure::Measure;
+use crate::ordinary::{self, Destination};
 use crate::outcome::Outcome;
-use crate::plan::{HISTORY, Plan, Stage, Trial};
+use crate::plan::{Generator, HISTORY, Plan, Stage, Trial};
 use crate::pool::Pool;
 use crate::recorder::Recorder;
 use crate::report::{Report, plural};
@@ -31,10 +32,10 @@ pub(crate) const VALUE_BYTES: usize = 256;
 const LARGE_VALUE_BYTES: usize = 1_024;
 
 /// The page size of Kubernetes.
-const PAGE_LEN: usize = 500;
+pub(crate) const PAGE_LEN: usize = 500;
 
 /// Few clients list at the same time in practice, so this does not depend on [`Plan::clients`].
-const PAGE_CLIENTS: usize = 4;
+pub(crate) const PAGE_CLIENTS: usize = 4;
 
 /// Watchers, the streams that they share, and puts per second. Most servers can deliver all events
 /// at the first rate, but not at the second one.
@@ -85,11 +86,12 @@ impl Plan {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let conditions = format!(
             "{cores} cores, shared by all members and the generator; values of {VALUE_BYTES} bytes \
-             that cannot be compressed; {} keys; {} of {:?} a load; {}.",
+             that cannot be compressed; {} keys; {} of {:?} a load; {}; generator: {}.",
             self.keys,
             plural(self.rounds, "round"),
             self.measured,
-            plural(self.connections, "connection")
+            plural(self.connections, "connection"),
+            self.generator.name()
         );
         let servers = sides.iter().map(|side| side.name.clone()).collect();
         Report { servers, conditions, ..Report::default() }
@@ -119,14 +121,9 @@ pub fn compare(sides: &[Side], plan: &Plan, recorder: &mut Recorder) {
                         seconds_with_few: None,
                         resident_with_few: None,
                     };
-                    // `integration` panics if a server does not start or behave as expected.
-                    let result = catch_unwind(AssertUnwindSafe(|| turn.take(side, stage)));
-                    let reason = match result {
-                        Ok(Ok(())) => continue,
-                        Ok(Err(broken)) => broken.to_string(),
-                        Err(panic) => reason(&*panic),
-                    };
-                    recorder.fail(&reason);
+                    if let Err(Broken(reason)) = attempt(|| turn.take(side, stage)) {
+                        recorder.fail(&reason);
+                    }
                 }
             }
         }
@@ -282,7 +279,19 @@ impl Turn<'_> {
         let pids = pids(cluster);
         let mut pool = self.pool(cluster)?;
         let before = disk_written(cluster.path())?;
-        let outcome = run(&mut pool, load, Amount { clients, warmup, measured }, &pids)?;
+        let amount = Amount { clients, warmup, measured };
+        let outcome = match self.plan.generator {
+            Generator::Wire => run(&mut pool, load, amount, &pids)?,
+            Generator::Tonic => {
+                let token = cluster.user.map(|_| users::token(&mut pool, users::CLIENT));
+                let destination = Destination {
+                    endpoints: leader_first(cluster),
+                    connections: self.plan.connections,
+                    token: token.transpose()?,
+                };
+                ordinary::run(&destination, load, amount, &pids)?
+            }
+        };
         let after = disk_written(cluster.path())?;
         let far = if self.plan.weather.is_some() { " over a bad link" } else { "" };
         let name = format!("{name}{far}, {}", plural(clients, "client"));
@@ -466,12 +475,9 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Connects to all members. The leader comes first, so that a single client is connected to it.
-    /// Waits until earlier requests are done.
+    /// Connects to all members. Waits until earlier requests are done.
     fn pool(&self, cluster: &mut Cluster) -> Result<Pool, Broken> {
-        let mut endpoints = cluster.endpoints();
-        endpoints.rotate_left(cluster.leader());
-        let mut pool = Pool::open(&endpoints, self.plan.connections)?;
+        let mut pool = Pool::open(&leader_first(cluster), self.plan.connections)?;
         if cluster.user.is_some() {
             users::log_in(&mut pool)?;
         }
@@ -496,6 +502,30 @@ fn have_same_revision(cluster: &mut Cluster) -> Result<bool, Broken> {
     Ok(revisions.all(|revision| Some(revision) == first))
 }
 
-fn pids(cluster: &mut Cluster) -> Vec<u32> {
+/// The endpoints of all members. The leader comes first, so that a single client is connected to
+/// it.
+pub(crate) fn leader_first(cluster: &mut Cluster) -> Vec<String> {
+    let mut endpoints = cluster.endpoints();
+    endpoints.rotate_left(cluster.leader());
+    endpoints
+}
+
+/// Runs a measurement. `integration` panics if a server does not start or behave as expected, and
+/// this function returns the panic as an error.
+pub(crate) fn attempt<T>(measure: impl FnOnce() -> Result<T, Broken>) -> Result<T, Broken> {
+    catch_unwind(AssertUnwindSafe(measure)).unwrap_or_else(|panic| Err(Broken(reason(&*panic))))
+}
+
+/// Starts a cluster with the flags of all servers and of this one.
+pub(crate) fn start(side: &Side, members: usize) -> Cluster {
+    let flags: Vec<&str> = FLAGS.into_iter().chain(side.flags.iter().map(String::as_str)).collect();
+    // The disk may still write the data of the previous server.
+    rustix::fs::sync();
+    let mut cluster = Cluster::start_of(&side.server, members, &flags);
+    cluster.leader();
+    cluster
+}
+
+pub(crate) fn pids(cluster: &mut Cluster) -> Vec<u32> {
     cluster.members.iter_mut().map(|member| member.process().pid()).collect()
 }

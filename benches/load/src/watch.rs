@@ -12,7 +12,7 @@ use crate::pool::Pool;
 use crate::request::PUT;
 use crate::wire::{Broken, Event, Failure, Streams, framed};
 
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// The prefix of the watched keys of all runs.
 pub(crate) const WATCHED: &str = "watched/";

@@ -1,0 +1,266 @@
+//! A closed loop on `tonic`. Like the client of an application, it builds and encodes each request,
+//! and decodes each response.
+
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+use std::{mem, thread};
+
+use bytes::Bytes;
+use fastrand::Rng;
+use parking_lot::Mutex;
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::lease_client::LeaseClient;
+use proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest, RangeRequest, RangeResponse};
+use tokio::runtime::Builder;
+use tokio::task::JoinSet;
+use tokio::time::timeout_at;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Response, Status};
+
+use crate::closed::{Amount, TAIL_MAX};
+use crate::message::{Noise, key};
+use crate::outcome::{Meter, Outcome};
+use crate::request::{Cursor, LACKS_KEYS, Load, MIX_PUTS, PREFIX, put_if_exists, range_from};
+use crate::wire::Broken;
+
+/// The timeout for opening a connection. The servers run on this machine.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// The longest response. The default of `tonic`, 4 MiB, is too small for a range of all keys.
+const MESSAGE_BYTES_MAX: usize = 1 << 30;
+
+/// Each value is a slice of this text.
+static NOISE: LazyLock<Bytes> = LazyLock::new(|| Noise::new(1).into_bytes());
+
+/// The members that receive a load.
+#[derive(Clone, Debug)]
+pub(crate) struct Destination {
+    /// The URLs of the members. Connections use them in turn.
+    pub(crate) endpoints: Vec<String>,
+    /// How many connections the clients share.
+    pub(crate) connections: usize,
+    /// The token of a user, if authentication is enabled.
+    pub(crate) token: Option<String>,
+}
+
+impl Destination {
+    /// Opens the connection with this number.
+    pub(crate) async fn connect(&self, number: usize) -> Result<Stub, Broken> {
+        let url = &self.endpoints[number % self.endpoints.len()];
+        let failed = |error| Broken(format!("cannot connect to {url}: {error:?}"));
+        let endpoint = Endpoint::from_shared(url.clone()).map_err(failed)?;
+        let channel = endpoint.connect_timeout(CONNECT_MAX).connect().await.map_err(failed)?;
+        let token = self.token.as_deref().map(str::parse::<MetadataValue<Ascii>>).transpose();
+        let token = token.map_err(|error| Broken(format!("the token is invalid: {error}")))?;
+        let kv = KvClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        Ok(Stub { kv, channel, token })
+    }
+}
+
+/// A client of one member. Its clones share the connection. Errors are texts for a report.
+#[derive(Clone, Debug)]
+pub(crate) struct Stub {
+    kv: KvClient<Channel>,
+    channel: Channel,
+    token: Option<MetadataValue<Ascii>>,
+}
+
+impl Stub {
+    /// Sends the next request of a load, and checks that the response has the expected keys.
+    pub(crate) async fn ask(&mut self, load: Load, cursor: &mut Cursor) -> Result<(), String> {
+        match load {
+            Load::Get { keys, serializable } => {
+                let request = RangeRequest { serializable, ..get_of(keys, &mut cursor.rng) };
+                self.expect_keys(request, 1).await
+            }
+            Load::Mix { keys, .. } if cursor.rng.usize(..100) >= MIX_PUTS => {
+                self.expect_keys(get_of(keys, &mut cursor.rng), 1).await
+            }
+            Load::Mix { keys, value_bytes } | Load::Put { keys, value_bytes } => {
+                self.put(random_put(keys, value_bytes, &mut cursor.rng)).await
+            }
+            Load::Txn { keys, value_bytes } => {
+                let txn = put_if_exists(random_put(keys, value_bytes, &mut cursor.rng));
+                let request = self.request(txn);
+                check(message(self.kv.txn(request).await)?.succeeded)
+            }
+            Load::Range { keys } => self.expect_keys(range_from(0, 0, 0), keys).await,
+            Load::Page { keys, limit } => {
+                let (from, revision) = cursor.page;
+                let page = self.range(range_from(from, limit, revision)).await?;
+                let current = page.header.map_or(0, |header| header.revision.unsigned_abs());
+                check(page.kvs.len() == cursor.turn_page(keys, limit, current))
+            }
+        }
+    }
+
+    /// Sends a range whose response must have this number of keys.
+    pub(crate) async fn expect_keys(
+        &mut self,
+        range: RangeRequest,
+        keys: usize,
+    ) -> Result<(), String> {
+        check(self.range(range).await?.kvs.len() == keys)
+    }
+
+    pub(crate) async fn put(&mut self, put: PutRequest) -> Result<(), String> {
+        let request = self.request(put);
+        message(self.kv.put(request).await).map(drop)
+    }
+
+    /// Renews a lease on a new stream, as `KeepAliveOnce` of etcd's client does.
+    pub(crate) async fn keep_alive(&self, id: i64) -> Result<(), String> {
+        let request = self.request(futures_util::stream::iter([LeaseKeepAliveRequest { id }]));
+        let mut leases = LeaseClient::new(self.channel.clone());
+        let mut responses = message(leases.lease_keep_alive(request).await)?;
+        match responses.message().await.map_err(|status| describe(&status))? {
+            Some(response) if response.ttl > 0 => Ok(()),
+            _ => Err("the lease was not renewed".to_owned()),
+        }
+    }
+
+    async fn range(&mut self, range: RangeRequest) -> Result<RangeResponse, String> {
+        let request = self.request(range);
+        message(self.kv.range(request).await)
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+}
+
+/// Runs a load, and measures the resources that the processes `pids` use in the measured time.
+///
+/// The connections are divided among a thread for each core, because one thread would limit the
+/// throughput of a fast server. Each thread has its own runtime, so no request changes threads.
+pub(crate) fn run(
+    destination: &Destination,
+    load: Load,
+    amount: Amount,
+    pids: &[u32],
+) -> Result<Outcome, Broken> {
+    LazyLock::force(&NOISE);
+    let connections = destination.connections.min(amount.clients).max(1);
+    let threads = thread::available_parallelism().map_or(1, usize::from).min(connections);
+    let begin = Instant::now() + amount.warmup;
+    let end = begin + amount.measured;
+    let crowd = Crowd { load, clients: amount.clients, connections, threads, begin, end };
+    thread::scope(|scope| {
+        let spawn = |number| scope.spawn(move || block_on(crowd.drive(destination, number)));
+        let running: Vec<_> = (0..threads).map(spawn).collect();
+        let mut outcome = Outcome::default();
+        thread::sleep(begin.saturating_duration_since(Instant::now()));
+        let meter = Meter::start(pids)?;
+        thread::sleep(end.saturating_duration_since(Instant::now()));
+        meter.stop(&mut outcome)?;
+        // Responses count until `end`, also if this thread wakes late.
+        outcome.measured = amount.measured;
+        for clients in running {
+            outcome.merge(clients.join().expect("the clients do not panic")?);
+        }
+        Ok(outcome)
+    })
+}
+
+/// Runs clients on this thread.
+pub(crate) fn block_on<T>(clients: impl Future<Output = Result<T, Broken>>) -> Result<T, Broken> {
+    Builder::new_current_thread().enable_all().build()?.block_on(clients)
+}
+
+/// The clients of a closed loop.
+#[derive(Clone, Copy, Debug)]
+struct Crowd {
+    load: Load,
+    clients: usize,
+    connections: usize,
+    threads: usize,
+    begin: Instant,
+    end: Instant,
+}
+
+impl Crowd {
+    /// The connections of a thread, each with the numbers of its clients.
+    fn share(self, thread: usize) -> Vec<(usize, Vec<usize>)> {
+        let clients = |first: usize| (first..self.clients).step_by(self.connections).collect();
+        (thread..self.connections).step_by(self.threads).map(|n| (n, clients(n))).collect()
+    }
+
+    async fn drive(self, destination: &Destination, thread: usize) -> Result<Outcome, Broken> {
+        let outcome = Arc::new(Mutex::new(Outcome::default()));
+        let mut tasks = JoinSet::new();
+        for (connection, clients) in self.share(thread) {
+            let stub = destination.connect(connection).await?;
+            for client in clients {
+                tasks.spawn(self.ask(stub.clone(), Cursor::new(client), Arc::clone(&outcome)));
+            }
+        }
+        let all_ended = timeout_at((self.end + TAIL_MAX).into(), tasks.join_all()).await.is_ok();
+        let mut outcome = mem::take(&mut *outcome.lock());
+        if !all_ended {
+            outcome.fail(format!("no response within {TAIL_MAX:?}"));
+        }
+        Ok(outcome)
+    }
+
+    async fn ask(self, mut stub: Stub, mut cursor: Cursor, outcome: Arc<Mutex<Outcome>>) {
+        let mut asked = Instant::now();
+        while asked < self.end {
+            let result = stub.ask(self.load, &mut cursor).await;
+            let now = Instant::now();
+            match result {
+                Ok(()) if now >= self.begin && now <= self.end => outcome.lock().note(now - asked),
+                Ok(()) => outcome.lock().answered_ever += 1,
+                Err(reason) => outcome.lock().fail(reason),
+            }
+            asked = now;
+        }
+    }
+}
+
+fn get_of(keys: usize, rng: &mut Rng) -> RangeRequest {
+    RangeRequest { key: key(PREFIX, rng.usize(..keys)).into(), ..RangeRequest::default() }
+}
+
+fn random_put(keys: usize, value_bytes: usize, rng: &mut Rng) -> PutRequest {
+    let at = rng.usize(..NOISE.len() - value_bytes);
+    let value = NOISE.slice(at..at + value_bytes);
+    PutRequest { key: key(PREFIX, rng.usize(..keys)).into(), value, ..PutRequest::default() }
+}
+
+fn message<T>(response: Result<Response<T>, Status>) -> Result<T, String> {
+    response.map(Response::into_inner).map_err(|status| describe(&status))
+}
+
+fn describe(status: &Status) -> String {
+    format!("{} (gRPC code {})", status.message(), i32::from(status.code()))
+}
+
+fn check(is_complete: bool) -> Result<(), String> {
+    if is_complete { Ok(()) } else { Err(LACKS_KEYS.to_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_client_has_one_thread_and_the_connection_that_a_pool_gives_it() {
+        let (load, now) = (Load::Range { keys: 1 }, Instant::now());
+        let crowd = Crowd { load, clients: 7, connections: 3, threads: 2, begin: now, end: now };
+        assert_eq!(crowd.share(0), [(0, vec![0, 3, 6]), (2, vec![2, 5])]);
+        assert_eq!(crowd.share(1), [(1, vec![1, 4])]);
+    }
+
+    #[test]
+    fn puts_have_existing_keys_and_different_values() {
+        let mut rng = Rng::with_seed(1);
+        let (one, other) = (random_put(1, 4_096, &mut rng), random_put(1, 4_096, &mut rng));
+        assert_eq!((one.key.to_vec(), one.value.len()), (key(PREFIX, 0), 4_096));
+        assert_ne!(one.value, other.value);
+    }
+}

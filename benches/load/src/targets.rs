@@ -1,0 +1,86 @@
+//! Compares two servers with the project's goals for speed, with an ordinary gRPC client.
+//!
+//! Rows that need the same data share a cluster. The servers take turns on each such store, so the
+//! two figures of a row are measured close in time.
+
+mod rows;
+mod table;
+mod turn;
+
+use std::thread;
+use std::time::Duration;
+
+use crate::report::plural;
+use crate::versus::attempt;
+use crate::wire::Broken;
+
+pub use rows::Row;
+use table::Table;
+pub use turn::Programs;
+use turn::Turn;
+
+/// The rows to measure, and how long.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Targets {
+    /// The rows, in the order of [`Row::ALL`].
+    pub rows: Vec<Row>,
+    /// How many times each server is measured, each time with new data.
+    pub rounds: usize,
+    /// How long each load is measured.
+    pub measured: Duration,
+}
+
+impl Targets {
+    /// Measures the reference and the server to test, in this order. Passes each part of a Markdown
+    /// table to `print` when it is known. Returns whether all measurements have succeeded.
+    ///
+    /// # Errors
+    ///
+    /// If a tool that a row needs does not exist.
+    pub fn compare(
+        &self,
+        both: &[Programs; 2],
+        print: &mut dyn FnMut(&str),
+    ) -> Result<bool, String> {
+        both.iter().try_for_each(|programs| programs.check(&self.rows))?;
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        print(&format!(
+            "{cores} cores, shared by all members and a generator on tonic; {} of {:?} a load. \
+             A ratio above 1 means that the second server is better.\n\n",
+            plural(self.rounds, "round"),
+            self.measured,
+        ));
+        print(&table::heading(&both[0].side.name, &both[1].side.name));
+        let (mut table, mut failures) = (Table::default(), Vec::new());
+        for rows in self.rows.chunk_by(|one, next| one.store() == next.store()) {
+            for round in 1..=self.rounds {
+                for (server, programs) in both.iter().enumerate() {
+                    let is_last = round == self.rounds && server == 1;
+                    let result = attempt(|| {
+                        let mut turn = Turn::start(programs, rows, self.measured)?;
+                        for &row in rows {
+                            table.note(row, server, turn.measure(row)?);
+                            if is_last {
+                                print(&table.take(row));
+                            }
+                        }
+                        Ok(())
+                    });
+                    if let Err(Broken(reason)) = result {
+                        let names: Vec<&str> = rows.iter().map(|row| row.name()).collect();
+                        let (name, names) = (&programs.side.name, names.join(","));
+                        failures.push(format!("{name}, round {round} of {names}: {reason}"));
+                    }
+                }
+            }
+            // These rows remain if the last turn has failed.
+            for &row in rows {
+                print(&table.take(row));
+            }
+        }
+        for failure in &failures {
+            print(&format!("\nFAILED: {failure}\n"));
+        }
+        Ok(failures.is_empty())
+    }
+}
