@@ -47,9 +47,11 @@ struct Holdings {
 #[derive(Clone, Debug)]
 pub struct Reclaimer {
     memory: Memory,
-    /// Each connection, with its rounds without progress.
-    holders: Arc<Mutex<Vec<(Weak<Holdings>, u32)>>>,
+    holders: Arc<Mutex<Vec<Observed>>>,
 }
+
+/// A connection, with its rounds without progress.
+type Observed = (Weak<Holdings>, u32);
 
 impl Holder {
     /// The budget from which the connection draws.

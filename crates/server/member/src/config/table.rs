@@ -100,7 +100,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 121] = [
+pub(crate) static FLAGS: [Flag; 123] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
