@@ -21,8 +21,7 @@ use crate::doubt::Doubt;
 use crate::downgrade;
 use crate::envelope::{Envelope, limit_change};
 use crate::keys::{check_put, revision};
-use crate::level::Version;
-use crate::level::{CommonVersion, Level, known_from, raised_by};
+use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, Version, known_from, raised_by};
 use crate::limits::{ChangeError, KeyChange, Limits};
 use crate::machine::{Config, Halt};
 use crate::management::{AuthCommandReport, TokenChange, is_about_users, reads_users};
@@ -177,6 +176,13 @@ impl Work<'_> {
         if let Some(result) = self.apply_transition(command)? {
             return Ok(result);
         }
+        // The cluster has been opened for etcd since its leader proposed this level.
+        if command.id == CLOSED_ONLY_ID
+            && self.level < Level::MIGRATION
+            && raised_by(command) > Level::MIGRATION
+        {
+            return Ok(Err(Refusal::Unsupported));
+        }
         if self.level < Level::IMPORTED && raised_by(command) >= Level::IMPORTED {
             self.reach_imported(command)?;
         }
@@ -257,10 +263,6 @@ impl Work<'_> {
     fn set_cluster_version(&mut self, text: &str) -> Result<Outcome, Refusal> {
         let CommonVersion { version, level } =
             CommonVersion::read(text).ok_or(Refusal::Unsupported)?;
-        // A cluster can be opened at `Level::MIGRATION` while its leader proposes a higher level.
-        if level > Level::MIGRATION && self.open_version.is_some() && self.floor.is_some() {
-            return Err(Refusal::Unsupported);
-        }
         // A member that replays old versions must not report them: a leader that runs etcd 3.5
         // would lower the cluster's version.
         let open_version = self.open_version.filter(|_| level <= self.level);

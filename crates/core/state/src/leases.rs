@@ -17,17 +17,13 @@ use units::{LeaseId, Time};
 use crate::Command;
 use crate::command::Work;
 use crate::keys::revision;
-use crate::level::{Level, Version};
+use crate::level::{CLOSED_ONLY_ID, Level, Version};
 use crate::machine::Machine;
 use crate::outcome::{Refusal, header};
 use crate::tables::{LEASES, damaged, each, each_lease_key, lease_key};
 
 /// The first cluster version in which all members store checkpoints of leases.
 const CHECKPOINTS_STORED: Version = Version { major: 3, minor: 6, patch: 0 };
-
-/// The field `ID` of a command that stores checkpoints and relies on every leader to remove them.
-/// It has no effect if the cluster is opened for etcd before it is applied.
-pub(crate) const CLOSED_ONLY_ID: u64 = b'C' as u64;
 
 /// The most bytes of a stored lease: three numbers with their tags.
 const RECORD_BYTES_MAX: usize = 33;

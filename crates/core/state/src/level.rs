@@ -109,6 +109,15 @@ impl CommonVersion {
         command
     }
 
+    /// Like [`command`](Self::command), for the leader of a cluster at the level `present`. If that
+    /// is opened for etcd first, a level above [`Level::MIGRATION`] does not close it again.
+    #[must_use]
+    pub fn command_at(self, present: Level) -> Command {
+        // Members that know no higher level would ignore the id.
+        let is_closed_only = present >= Level::MIGRATION && self.level > Level::MIGRATION;
+        Command { id: if is_closed_only { CLOSED_ONLY_ID } else { 0 }, ..self.command() }
+    }
+
     /// Parses the format in which version and level are sent and stored.
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
@@ -153,6 +162,10 @@ impl Published {
         is_new.then_some(CommonVersion { version, level })
     }
 }
+
+/// The field `ID` of a command that has no effect if the cluster is opened for etcd before it is
+/// applied. It sets a level, or stores checkpoints and relies on every leader to remove them.
+pub(crate) const CLOSED_ONLY_ID: u64 = b'C' as u64;
 
 /// The lowest level at which the command can be used.
 #[must_use]

@@ -158,7 +158,8 @@ impl Agreement {
             }
             Some(_) => {}
         }
-        AgreementPhase::Proposing(io.propose(common.command(), Some(self.term)), new)
+        let command = common.command_at(facts.state.level);
+        AgreementPhase::Proposing(io.propose(command, Some(self.term)), new)
     }
 }
 

@@ -15,7 +15,7 @@ use units::{Entry, EntryKind, LeaseId, Term, Time};
 
 use super::alarms::alarm_command;
 use super::world::{CONFIG, World, all, delete, op, put};
-use crate::leases::CLOSED_ONLY_ID;
+use crate::level::CLOSED_ONLY_ID;
 use crate::{Command, Config, Level, Refusal};
 
 fn at(seconds: u64) -> Time {

@@ -143,8 +143,12 @@ fn a_change_of_members_since_the_survey_refuses_both_commands() {
 fn a_level_that_was_proposed_before_the_opening_does_not_close_the_cluster() {
     let mut world = closed();
     world.run(reopen(&world.published().members, VERSION)).unwrap();
-    let late = crate::CommonVersion { version: VERSION, level: Level::NEWEST }.command();
-    assert_eq!(world.run(late), Err(Refusal::Unsupported));
+    let late = crate::CommonVersion { version: VERSION, level: Level::NEWEST };
+    let late = late.command_at(Level::MIGRATION);
+    assert_eq!(world.run(late.clone()), Err(Refusal::Unsupported));
+    // A member that was loaded from a file of etcd has no floor, and must decide the same.
+    assert_eq!(beside(7).run(late.clone()), Err(Refusal::Unsupported));
+    assert_eq!(closed().run(late), Ok(Outcome::Done));
     assert_eq!(world.published().open_version(), Some(VERSION));
 }
 
