@@ -12,7 +12,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::iter::successors;
-use core::ops::ControlFlow;
+use core::ops::{Bound, ControlFlow};
 
 use backend::{Direction, Fault, Projection, View};
 use bytes::Bytes;
@@ -179,6 +179,7 @@ impl Limits {
         changes: &[KeyChange<'_>],
     ) -> Result<Option<PrefixQuota>, Fault> {
         let NetEffect { puts, deletes } = self.net_effect(reader, changes)?;
+        let deletes = merged(deletes);
         let mut sums = BTreeMap::new();
         for (key, (before, after)) in &puts {
             for at in covering(&self.rules, key) {
@@ -189,7 +190,7 @@ impl Limits {
         for (at, mut after) in sums.into_iter().rev() {
             let (rule, before) = (&self.rules[at], self.used[at]);
             // Deletions only lower the usage, so their keys are read only while it is too high.
-            for (number, keys) in deletes.iter().enumerate() {
+            for keys in &deletes {
                 let start = keys.start().max(&rule.prefix);
                 if rule.allows(before, after) || !keys.contains(start) {
                     continue;
@@ -198,8 +199,7 @@ impl Limits {
                     if !key.starts_with(&rule.prefix) || rule.allows(before, after) {
                         return ControlFlow::Break(());
                     }
-                    let is_gone = deletes[..number].iter().any(|earlier| earlier.contains(key));
-                    if !is_gone && !puts.contains_key(key) {
+                    if !puts.contains_key(key) {
                         after = after.minus(used);
                     }
                     ControlFlow::Continue(())
@@ -374,6 +374,27 @@ fn covering(rules: &[Rule], key: &[u8]) -> impl Iterator<Item = usize> {
     let last = rules.partition_point(|rule| rule.prefix[..] <= *key).checked_sub(1);
     successors(last, move |at| rules[*at].parent)
         .filter(move |at| key.starts_with(&rules[*at].prefix))
+}
+
+/// The same keys, in intervals that do not overlap.
+fn merged(mut intervals: Vec<&Interval>) -> Vec<Interval> {
+    intervals.retain(|keys| keys.contains(keys.start()));
+    intervals.sort_by(|one, other| one.start().cmp(other.start()));
+    let mut disjoint: Vec<Interval> = Vec::new();
+    for keys in intervals {
+        let Some(last) = disjoint.last_mut().filter(|last| last.contains(keys.start())) else {
+            disjoint.push(keys.clone());
+            continue;
+        };
+        let covers_end = match last.bounds().1 {
+            Bound::Excluded(end) | Bound::Included(end) => keys.contains(end),
+            Bound::Unbounded => false,
+        };
+        if covers_end {
+            *last = keys.from(last.start().clone());
+        }
+    }
+    disjoint
 }
 
 fn keys_of(prefix: &Bytes) -> Interval {

@@ -87,6 +87,22 @@ fn a_full_prefix_refuses_only_its_own_growth() {
 }
 
 #[test]
+fn overlapping_deletions_free_each_key_once() {
+    let mut world = world();
+    for key in ["a1", "a2", "a3", "a4", "a5"] {
+        world.put(key, "");
+    }
+    world.run(set_quota("a", Some(10), None)).unwrap();
+    // Together they delete four keys of two bytes.
+    let ranges = [("a2", "a5"), ("a1", ""), ("a1", "a3"), ("a3", ""), ("a5", "a1"), ("a2", "a4")];
+    for (value, refused) in [("1234567", Some(bytes("a"))), ("123456", None)] {
+        let mut ops = ranges.map(|(key, end)| op(delete(key, end))).to_vec();
+        ops.push(op(put("a9", value)));
+        assert_eq!(write(&mut world, &ops), Ok(refused));
+    }
+}
+
+#[test]
 fn a_refused_write_raises_no_alarm_and_counts_as_refused() {
     let mut world = World::with(Config { quota_bytes: Some(1), ..CONFIG });
     world.raise(Level::LIMITS);
