@@ -97,7 +97,7 @@ pub enum Accuracy {
 pub async fn usage(view: &View, prefix: Bytes, options: UsageOptions) -> Result<Entry, ReadError> {
     let method = if options.is_exact { Method::ReadAll } else { Method::Ask };
     let options = UsageOptions { depth: options.depth.min(DEPTH_MAX), ..options };
-    let mut walk = Walk { view, options, method, is_outdated: false };
+    let mut walk = Walk { view, options, method, is_outdated: false, quotas: None };
     walk.prefix(prefix, 0).await
 }
 
@@ -133,6 +133,8 @@ struct Walk<'a> {
     method: Method,
     /// Whether the server has a newer revision than the view.
     is_outdated: bool,
+    /// The prefixes with quotas, once the server has been asked for them.
+    quotas: Option<Result<Vec<Bytes>, client::Error>>,
 }
 
 /// How the bytes of a prefix are measured.
@@ -154,7 +156,10 @@ impl Walk<'_> {
             (entries.iter().map(|entry| entry.size).fold(Size::default(), Size::plus), entries)
         };
         // On the last level, the same request was just answered, unless the keys have changed.
-        if size.accuracy == Accuracy::Estimated && (!is_last || self.is_outdated) {
+        if size.accuracy == Accuracy::Estimated
+            && (!is_last || self.is_outdated)
+            && self.may_have_quota(&name).await
+        {
             size = self.counted(&name).await?.unwrap_or(size);
         }
         Ok(Entry { name, depth, size, content: Content::Prefix(entries) })
@@ -183,6 +188,16 @@ impl Walk<'_> {
         Ok(entries)
     }
 
+    /// Only root may list the quotas. For other users, any prefix may have one.
+    async fn may_have_quota(&mut self, prefix: &Bytes) -> bool {
+        if self.quotas.is_none() {
+            let list = self.view.client.limits().await;
+            self.quotas =
+                Some(list.map(|list| list.quotas.into_iter().map(|one| one.prefix).collect()));
+        }
+        !matches!(&self.quotas, Some(Ok(prefixes)) if !prefixes.contains(prefix))
+    }
+
     /// The size of a prefix, if the server knows it exactly.
     async fn counted(&self, prefix: &Bytes) -> Result<Option<Size>, ReadError> {
         let view = self.view;
@@ -197,9 +212,13 @@ impl Walk<'_> {
     async fn measure(&mut self, prefix: &Bytes, start: &Bytes) -> Result<Size, ReadError> {
         let view = self.view;
         if self.method == Method::Ask {
-            match view.client.usage(rest(prefix, start), view.revision()).await {
+            // A walk of one request needs no fixed revision, so a quota's count can answer it.
+            let is_newest = view.is_current && self.options.depth == 0;
+            let revision = if is_newest { 0 } else { view.revision() };
+            match view.client.usage(rest(prefix, start), revision).await {
                 Ok(usage) => {
-                    self.is_outdated = usage.header.unwrap_or_default().revision > view.revision();
+                    self.is_outdated =
+                        !is_newest && usage.header.unwrap_or_default().revision > view.revision();
                     let accuracy =
                         if usage.estimated { Accuracy::Estimated } else { Accuracy::Exact };
                     return Ok(Size { keys: usage.keys, bytes: usage.bytes, accuracy });
