@@ -6,6 +6,7 @@ use std::io::{self, BufWriter};
 use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use backend::{Backend, Fault};
 use bolt::{Reader, Writer};
@@ -40,6 +41,8 @@ pub(crate) struct Database {
     /// The records that are read instead of the bucket of the v2 store. If they are present, the
     /// file is one of etcd, and the bucket of the limits is ignored.
     v2: Option<Vec<(Bytes, Bytes)>>,
+    /// Another thread sets this to end the reading of keys with a fault.
+    pub(super) is_abandoned: AtomicBool,
 }
 
 impl Database {
@@ -68,7 +71,7 @@ impl Database {
                 )));
             }
         }
-        Ok(Self { path: path.to_owned(), reader, v2: None })
+        Ok(Self { path: path.to_owned(), reader, v2: None, is_abandoned: AtomicBool::new(false) })
     }
 
     /// The database of a member of etcd. If that was restored from a snapshot of etcdd, it may have
@@ -97,10 +100,8 @@ impl Database {
 
     /// The same, with a function that is called for each version of a key.
     fn observed<'a>(&'a self, observe: &'a dyn Fn()) -> database::File<'a> {
-        let fault = |error: bolt::Error| Fault::Io {
-            doing: "reading the database".to_owned(),
-            error: error.to_string(),
-        };
+        let failed = |error: String| Fault::Io { doing: "reading the database".to_owned(), error };
+        let fault = move |error: bolt::Error| failed(error.to_string());
         let bucket = move |name: &str| -> Result<Bucket<'a>, Fault> {
             if let Some(records) = self.v2.as_ref().filter(|_| name == V2) {
                 return Ok(Box::new(records.iter().cloned().map(Ok::<_, Fault>)));
@@ -111,7 +112,13 @@ impl Database {
             let records = self.reader.records(name.as_bytes()).map_err(fault)?;
             let records = records.map(move |record| record.map_err(fault));
             Ok(if name == KEY {
-                Box::new(records.inspect(move |_| observe()))
+                Box::new(records.map(move |record| {
+                    if self.is_abandoned.load(Ordering::Relaxed) {
+                        return Err(failed("it was abandoned".to_owned()));
+                    }
+                    observe();
+                    record
+                }))
             } else {
                 Box::new(records)
             })

@@ -5,6 +5,7 @@ use std::fs;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use backend::Backend;
 use bolt::digest;
@@ -108,7 +109,8 @@ impl Restore {
         self.membership().map_err(Error::DataDir)
     }
 
-    /// Creates the target's engine, while another thread checks the file's SHA-256.
+    /// Creates the target's engine, while another thread checks the file's SHA-256. A wrong one
+    /// ends the loading.
     fn load(
         &self,
         database: &Database,
@@ -116,6 +118,8 @@ impl Restore {
         tell: Tell<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
         let check = || self.require_digest(self.skips_hash_check || check_digest(&self.snapshot)?);
+        let is_abandoned = &database.is_abandoned;
+        let check = move || check().inspect_err(|_| is_abandoned.store(true, Ordering::Relaxed));
         let (checked, loaded) =
             in_parallel("sha256", check, || database.load(chosen, target, tell))?;
         // A wrong digest is reported first, because it explains the other errors.
