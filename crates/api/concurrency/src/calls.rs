@@ -15,7 +15,7 @@ use proto::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use services::{Caller, Election, Lock, Messages, Services, Status, async_trait, status};
+use services::{Caller, Code, Election, Lock, Messages, Services, Status, async_trait, status};
 use tokio::runtime::Handle as Runtime;
 
 /// The TTL of a lease for a caller that has none, in seconds. The lease is not renewed. etcd's
@@ -204,7 +204,21 @@ fn failed(error: locks::Error<Status>) -> Status {
 }
 
 /// The status of a request that was made for a caller. In etcd, these requests go through a client
-/// in the server's process, which keeps only the text.
+/// in the server's process, which keeps only the text. Limits that etcd lacks keep their code.
 fn relayed(status: Status) -> Status {
+    if status.code() == Code::ResourceExhausted && Reason::of(status.message()) == Reason::Other {
+        return status;
+    }
     Status::unknown(status.message())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Code, Reason, Status, relayed, status};
+
+    #[test]
+    fn only_limits_that_etcd_lacks_keep_their_code() {
+        assert_eq!(relayed(Status::resource_exhausted("a quota")).code(), Code::ResourceExhausted);
+        assert_eq!(relayed(status(Reason::NoSpace)).code(), Code::Unknown);
+    }
 }
