@@ -8,7 +8,7 @@
 use alloc::vec::Vec;
 
 use machine::StateMachine;
-use node::{Event, Role};
+use node::Event;
 
 use crate::apply::{Applier, Work as StateWork};
 use crate::environment::{Environment, Inline};
@@ -23,22 +23,13 @@ const INLINE_REQUESTS_MAX: usize = 4;
 /// so the log and the state machine are left to their own threads. Returns the work if the caller
 /// must add it to the orderer's queue.
 ///
-/// The exception is a follower that receives a frame: it applies
-/// [brief](Environment::is_brief) entries here. Its frames would wait for them on the orderer's
-/// thread, too. A leader does not, because its messages leave only when this thread is free.
-///
 /// # Errors
 ///
 /// When the member must stop.
 pub fn submit<E: Environment>(environment: &E, work: Work) -> Result<Option<Work>, E::StopReason> {
     let Some(mut orderer) = idle_orderer(environment) else { return Ok(Some(work)) };
-    let node = orderer.node();
-    let apply = environment.inline().apply
-        && matches!(work, Work::Event(Event::Receive { .. }))
-        && node.leadership().role == Role::Follower
-        && node.conf_state().voters.len() > 1;
     // After an error, the owner is not put back, because the member must stop.
-    orderer.run(environment, [work], Inline { apply, keep: false })?;
+    orderer.run(environment, [work], Inline::NOTHING)?;
     environment.orderer().put_back(orderer);
     Ok(None)
 }
