@@ -173,8 +173,8 @@ impl Hub {
     pub fn catch_up(&mut self) -> bool {
         let (served, stepped) = (self.step_in_scanned(), self.step_behind());
         self.kept.release_unused();
-        let watchers = &self.watchers;
-        let read = self.scans.begin(self.revision, |turn| waiting_for(watchers, turn));
+        let (watchers, bytes_max) = (&self.watchers, self.queued.step_max());
+        let read = self.scans.begin(self.revision, bytes_max, |turn| waiting_for(watchers, turn));
         let has_begun = read.is_some();
         self.effects.extend(read.map(Effect::Read));
         served || stepped || has_begun

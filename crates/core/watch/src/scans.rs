@@ -14,7 +14,6 @@ use mvcc::{Changes, Fault, RevisionKey, Selection, Snapshot, Step};
 use units::Revision;
 
 use crate::matching::Matching;
-use crate::stream::CATCH_UP_BYTES_MAX;
 use crate::watcher::{Watcher, WatcherKey};
 use crate::{ReadOutcome, ReadRequest, Span, StreamId, WantedChanges, WatchId};
 
@@ -87,10 +86,12 @@ impl Scans {
     }
 
     /// Begins a read up to the revision `to`, if a watcher waits and the former read is used up.
-    /// `waiting` returns the watcher of a turn, if it still waits for it.
+    /// `waiting` returns the watcher of a turn, if it still waits for it. The read ends after
+    /// `bytes_max` of events, because what a stream has no room for would be read again.
     pub(crate) fn begin<'a>(
         &mut self,
         to: Revision,
+        bytes_max: usize,
         waiting: impl Fn(&Turn) -> Option<&'a Watcher>,
     ) -> Option<ReadRequest> {
         if self.scanned().is_some() || matches!(self.stage, Stage::Reading { .. }) {
@@ -115,7 +116,7 @@ impl Scans {
         let kept = waiting(self.queue.front()?)?.kept_with(from).unwrap_or_default();
         let token = self.draw_token();
         self.stage = Stage::Reading { token, from, sharing };
-        let (bytes_max, revision_bytes_max) = (CATCH_UP_BYTES_MAX, REVISION_BYTES_MAX);
+        let revision_bytes_max = REVISION_BYTES_MAX;
         Some(ReadRequest { token, wanted, kept, from, to, bytes_max, revision_bytes_max })
     }
 
