@@ -22,12 +22,12 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// Delays are judged in windows of this length, so that one stall counts once.
 const WINDOW: Duration = Duration::from_millis(20);
 
-/// The rests shrink by a step after so many windows without slowed requests. At 500 requests a
-/// second, about one request in a hundred is then late.
+/// The rests shrink by a step after so many windows without slowed requests. They grow after one
+/// window, so few requests are late.
 const GOOD_WINDOWS: u32 = 6;
 
 /// For each step of backing off, the rest in eighths of the stretch before it. The last step is the
-/// floor: work keeps a ninth of the time.
+/// floor: all background work together keeps a ninth of the time.
 const REST_EIGHTHS: [u32; 6] = [0, 4, 8, 16, 32, 64];
 
 /// The last step of backing off.
@@ -64,11 +64,13 @@ pub enum Signal {
     Read,
     /// A sync of the log. This is what a follower adds to the requests of other members.
     Sync,
+    /// A short read of the state, or the wait of a long one for a thread.
+    Range,
 }
 
 impl Signal {
     /// The number of signals. `signal as usize` is below it.
-    pub const COUNT: usize = 3;
+    pub const COUNT: usize = 4;
 }
 
 /// How soon the result of some work is needed.
@@ -112,6 +114,9 @@ pub struct Scheduler {
     worked_at: Option<Time>,
     /// When work above [`Priority::Background`] has last asked for a turn.
     awaited_at: Option<Time>,
+    /// When the last rest of background work ends, and that of awaited work. The jobs of a priority
+    /// share its part of the time, however many they are.
+    rested_until: [Time; 2],
 }
 
 impl Scheduler {
@@ -127,6 +132,7 @@ impl Scheduler {
             requested_at: None,
             worked_at: None,
             awaited_at: None,
+            rested_until: [Time::ZERO; 2],
         }
     }
 
@@ -171,8 +177,17 @@ impl Scheduler {
             Priority::Awaited => REST_EIGHTHS[self.step] / AWAITED_TIMES,
             Priority::Urgent => 0,
         };
+        let mut rest = worked.saturating_mul(eighths) / 8;
+        if !rest.is_zero() {
+            let until = &mut self.rested_until[usize::from(priority > Priority::Background)];
+            if *until > now {
+                // The rest of another job, and its next stretch, come first.
+                rest = rest.saturating_add(until.since(now)).saturating_add(worked);
+            }
+            *until = now + rest.min(REST_MAX);
+        }
         Turn {
-            rest: (worked.saturating_mul(eighths) / 8).clamp(REST_MIN.min(worked), REST_MAX),
+            rest: rest.clamp(REST_MIN.min(worked), REST_MAX),
             stretch: if eighths < 8 { STRETCH_LONG } else { STRETCH_SHORT },
         }
     }

@@ -1,6 +1,5 @@
 //! Learns the calm delay of one kind of request, and counts the requests that are late.
 
-use core::mem;
 use core::time::Duration;
 
 /// The calm delay rises by one part in so many after a longer delay.
@@ -12,6 +11,10 @@ const FALL_PART: u32 = 256;
 
 /// A calm delay counts as at least this long. Waking a thread varies by as much.
 const CALM_MIN: Duration = Duration::from_micros(200);
+
+/// The first delay counts as at most this long, because it may include an election. The calm delay
+/// rises quickly and falls slowly.
+const CALM_FIRST_MAX: Duration = Duration::from_millis(5);
 
 /// A delay during background work lowers the calm delay if it is this many times shorter. The
 /// calm delay then stems from a heavier load.
@@ -25,16 +28,15 @@ const LATE_PART: u32 = 50;
 pub(crate) struct Gauge {
     /// Nearly all requests take less while no background work runs. `None` before the first one.
     calm: Option<Duration>,
-    /// The requests during background work in the current window.
-    seen: u32,
-    /// How many of them were late.
-    late: u32,
+    /// Each late request adds [`LATE_PART`], and each other one subtracts 1. It outlasts a window,
+    /// which has too few samples to tell a share from a single late request.
+    debt: u32,
 }
 
 impl Gauge {
     /// Records a delay that no background work has caused.
     pub(crate) fn learn(&mut self, delay: Duration) {
-        let calm = self.calm.unwrap_or(delay).max(CALM_MIN);
+        let calm = self.calm.unwrap_or(delay.min(CALM_FIRST_MAX)).max(CALM_MIN);
         self.calm = Some(if delay > calm {
             calm.saturating_add(calm / RISE_PART)
         } else {
@@ -48,13 +50,17 @@ impl Gauge {
             self.learn(delay);
         }
         let is_late = self.calm.is_some_and(|calm| delay > calm.saturating_mul(slowdown));
-        self.seen = self.seen.saturating_add(1);
-        self.late = self.late.saturating_add(u32::from(is_late));
+        self.debt =
+            if is_late { self.debt.saturating_add(LATE_PART) } else { self.debt.saturating_sub(1) };
     }
 
-    /// Ends the window, and returns whether its requests were slowed.
+    /// Ends the window, and returns whether requests were slowed.
     pub(crate) fn end_window(&mut self) -> bool {
-        mem::take(&mut self.late) > mem::take(&mut self.seen) / LATE_PART
+        let is_slowed = self.debt > LATE_PART;
+        if is_slowed {
+            self.debt = 0;
+        }
+        is_slowed
     }
 
     /// Raises the calm delay a little, because requests are late even with the longest rests. The

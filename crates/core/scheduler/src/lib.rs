@@ -14,8 +14,9 @@
 //! # Invariants
 //!
 //! - Work on a member without clients never rests.
-//! - All work ends: no rest is longer than eight times the stretch before it.
-//! - Work never rests longer than work of a lower [`Priority`] after an equal stretch.
+//! - All work ends: no rest is longer than 6 ms.
+//! - The jobs of a [`Priority`] share one part of the time, which is no smaller than that of a
+//!   lower priority.
 //!
 //! # What it does not know
 //!

@@ -222,7 +222,7 @@ impl Handle {
         T: Send + 'static,
         F: FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     {
-        self.0.reads.read_for_client(read).await
+        self.0.reads.read_for_client(self.pace(), read).await
     }
 
     /// Continues a [`read`](Self::read) that has kept its view. It is not refused, however many
@@ -251,8 +251,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`], when the read met a fault of the engine.
     pub fn glance<T>(&self, read: impl FnOnce(&Published) -> Result<T, Fault>) -> Result<T, Error> {
-        self.pace().note_request();
-        read(&self.published()).map_err(|fault| self.fault(fault))
+        self.pace().short_read(|| read(&self.published())).map_err(|fault| self.fault(fault))
     }
 
     /// Stops the member, because a read of the published state met a fault. Returns the error for

@@ -105,7 +105,11 @@ impl Requests {
             let outcome = self.outcome(ticket, event, began).await;
             let took = began.elapsed();
             self.metrics.requests.took(kind, outcome.is_ok(), took);
-            self.effects.stores.pace.report(Signal::Proposal, began, took);
+            // A failure may have waited for a leader, which says nothing about background work.
+            match outcome {
+                Ok(_) => self.effects.stores.pace.report(Signal::Proposal, began, took),
+                Err(_) => self.effects.stores.pace.note_request(),
+            }
             outcome
         }
     }

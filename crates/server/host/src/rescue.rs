@@ -16,7 +16,7 @@ use units::NodeId;
 use upkeep::question::Question;
 use upkeep::{Effect, OfflineRepair, Output, RepairError, Task, TaskError, TaskId};
 
-use crate::disks::{Scratch, SecondEngine, thread_failure};
+use crate::disks::{Pace, Scratch, SecondEngine, thread_failure};
 use crate::error::Error;
 
 type Tasks = JoinSet<(TaskId, Result<Output, TaskError>)>;
@@ -96,8 +96,11 @@ impl Rescue {
                 tasks.spawn(async move { (id, Output::of_call(answer.await.unwrap_or(lost))) });
             }
             Effect::Run { id, task: Task::ReceiveCopy { from, header } } => {
-                // No log is written meanwhile, so the engine may use all room.
-                let copy = engine.receive((from, header), scratch.clone(), config, || u64::MAX);
+                // No client is served and no log is written meanwhile, so the engine may use all
+                // time and all room.
+                let pace = Arc::new(Pace::new(0));
+                let copy =
+                    engine.receive((from, header), scratch.clone(), config, pace, || u64::MAX);
                 tasks.spawn(async move { (id, copy.await) });
             }
             Effect::Run { id, task: Task::StoreChunk(chunk) } => {

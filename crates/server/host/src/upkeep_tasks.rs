@@ -156,7 +156,8 @@ impl UpkeepTasks {
         let scratch = self.config.scratch.clone().ok_or(Error::NotCapable)?;
         let free_space = Arc::clone(&self.free_space);
         let spare = move || free_space.spare();
-        Ok(self.second_engine.receive((from, header), scratch, self.config.state, spare))
+        let pace = Arc::clone(&self.stores.pace);
+        Ok(self.second_engine.receive((from, header), scratch, self.config.state, pace, spare))
     }
 
     async fn hash(&self, revision: Revision) -> Result<Hashed, Error> {

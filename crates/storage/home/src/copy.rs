@@ -19,6 +19,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// half a minute of writes reaches this limit.
 const MISSED_BYTES_MAX: usize = 64 << 20;
 
+/// From so many bytes of waiting batches, a copy hardly rests, so that it ends before that limit.
+const URGENT_BYTES: usize = MISSED_BYTES_MAX / 8;
+
 /// What happens if more than [`MISSED_BYTES_MAX`] wait for a copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Behind {
@@ -75,6 +78,11 @@ impl Missed {
         self.taken.wait_while(&mut self.state.lock(), is_full);
     }
 
+    /// Whether a running copy falls behind the writes.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.state.lock().bytes >= URGENT_BYTES
+    }
+
     /// Whether the next batch must be kept for a copy.
     pub(crate) fn is_under_way(&self) -> bool {
         self.state.lock().batches.is_some()
@@ -105,11 +113,17 @@ pub(crate) struct Copied<'a> {
     chunk: VecDeque<(Table, Bytes, Bytes)>,
     /// Whether the copy is cancelled.
     is_given_up: &'a (dyn Fn() -> bool + Sync),
+    /// Receives the size of each record, and may rest.
+    worked: &'a mut (dyn FnMut(usize) + Send),
 }
 
 impl<'a> Copied<'a> {
-    pub(crate) fn of(view: Arc<dyn View>, is_given_up: &'a (dyn Fn() -> bool + Sync)) -> Self {
-        Self { view, table: Some(0), after: None, chunk: VecDeque::new(), is_given_up }
+    pub(crate) fn of(
+        view: Arc<dyn View>,
+        is_given_up: &'a (dyn Fn() -> bool + Sync),
+        worked: &'a mut (dyn FnMut(usize) + Send),
+    ) -> Self {
+        Self { view, table: Some(0), after: None, chunk: VecDeque::new(), is_given_up, worked }
     }
 
     /// Reads the next records of a table.
@@ -154,7 +168,7 @@ impl Records for Copied<'_> {
             }
             self.read(table)?;
         }
-        Ok(self.chunk.pop_front())
+        Ok(self.chunk.pop_front().inspect(|(_, key, value)| (self.worked)(key.len() + value.len())))
     }
 }
 
@@ -171,7 +185,7 @@ mod tests {
         let mut batch = Batch::new();
         batch.put(TABLE, &b"key"[..], vec![0; MISSED_BYTES_MAX / 2]);
         missed.push(batch.clone());
-        assert!(missed.is_under_way());
+        assert!(missed.is_under_way() && missed.is_urgent());
         missed.push(batch);
         missed.wait_for_copy();
         assert!(!missed.is_under_way(), "the copy is cancelled at the limit");

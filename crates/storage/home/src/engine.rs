@@ -2,12 +2,13 @@
 //! content by creating the next one.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use backend::{Backend, Batch, Fault, Records, Stats, Table, View};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use scheduler::{Pacer, Priority, Stretch};
 
 use crate::copy::{Behind, Copied, Missed};
 use crate::directories::ContentDir;
@@ -112,6 +113,10 @@ pub(crate) struct Shared<C: Content> {
     replacements: AtomicUsize,
     /// Whether the engine is being closed.
     is_closing: AtomicBool,
+    /// Decides when copies rest. Without one, they never do.
+    pacer: OnceLock<Arc<dyn Pacer>>,
+    /// The number of `defragment` calls. They also wait for a copy that no caller has requested.
+    defragments: AtomicUsize,
 }
 
 /// A source without records, for an empty content.
@@ -150,6 +155,8 @@ impl<C: Content> Engine<C> {
             missed: Missed::default(),
             replacements: AtomicUsize::new(0),
             is_closing: AtomicBool::new(false),
+            pacer: OnceLock::new(),
+            defragments: AtomicUsize::new(0),
         });
         let tidied = Arc::clone(&shared);
         let mut fresh = Fresh::UNKNOWN;
@@ -192,6 +199,20 @@ impl<C: Content> Shared<C> {
         self.is_closing.load(Ordering::Acquire) || self.replacements.load(Ordering::Acquire) > 0
     }
 
+    /// Counts a record that was copied or measured, and rests if that ends the stretch.
+    pub(crate) fn worked(&self, stretch: &mut Stretch, bytes: usize) {
+        let Some(pacer) = self.pacer.get() else { return };
+        stretch.worked(&**pacer, bytes, || {
+            if self.missed.is_urgent() || self.is_given_up() {
+                Priority::Urgent
+            } else if self.defragments.load(Ordering::Relaxed) > 0 {
+                Priority::Awaited
+            } else {
+                Priority::Background
+            }
+        });
+    }
+
     /// Replaces the content with a copy of its current records, which needs no space for deleted
     /// and superseded ones. Writes continue and wait only briefly at the end. Returns `false` if
     /// the copy was cancelled.
@@ -215,7 +236,9 @@ impl<C: Content> Shared<C> {
 
     fn copy_into(&self, place: ContentDir, view: Arc<dyn View>) -> Result<bool, Fault> {
         let is_given_up = || self.is_given_up() || !self.missed.is_under_way();
-        let created = C::create(place, &self.options, &mut Copied::of(view, &is_given_up));
+        let mut stretch = Stretch::default();
+        let worked = &mut |bytes: usize| self.worked(&mut stretch, bytes);
+        let created = C::create(place, &self.options, &mut Copied::of(view, &is_given_up, worked));
         let next = match created {
             // The copy was cancelled, and only its source reports an error. If `replace` cancelled
             // it, the new content has no deleted records either.
@@ -300,11 +323,13 @@ impl<C: Content> Backend for Engine<C> {
     }
 
     fn defragment(&self) -> Result<(), Fault> {
+        self.shared.defragments.fetch_add(1, Ordering::Relaxed);
         let copied = self.shared.copy(Behind::WriterWaits).inspect_err(|fault| {
             if !matches!(fault, Fault::Full { .. }) {
                 self.shared.end_with(fault.clone());
             }
         });
+        self.shared.defragments.fetch_sub(1, Ordering::Relaxed);
         copied.map(|_| ())
     }
 
@@ -316,8 +341,9 @@ impl<C: Content> Backend for Engine<C> {
         self.tidier.ask();
     }
 
-    fn set_pacer(&self, pacer: Arc<dyn scheduler::Pacer>) {
+    fn set_pacer(&self, pacer: Arc<dyn Pacer>) {
         crate::freeing::pace_freeing(&pacer);
+        self.shared.pacer.get_or_init(|| pacer);
     }
 
     fn stats(&self) -> Stats {

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use backend::{Direction, Fault, Projection, Step, Table, View};
 use parking_lot::{Condvar, Mutex};
+use scheduler::Stretch;
 
 use crate::copy::Behind;
 use crate::engine::{Content, Shared};
@@ -139,12 +140,13 @@ impl<C: Content> Shared<C> {
     /// Returns the total size of all keys and values, in bytes, or `None` if the scan was given up.
     fn live_bytes(&self, view: &dyn View) -> Result<Option<u64>, Fault> {
         let (mut bytes, all) = (0, (Bound::Unbounded, Bound::Unbounded));
-        let mut given_up = false;
+        let (mut given_up, mut stretch) = (false, Stretch::default());
         // Only the owner of the data knows which tables exist.
         for id in 0..=u8::MAX {
             let table = Table { id, name: "measured" };
             view.scan(table, all, Direction::Ascending, Projection::Records, &mut |key, value| {
                 bytes += (key.len() + value.len()) as u64;
+                self.worked(&mut stretch, key.len() + value.len());
                 // The result is kept, because the next copy resets the flag.
                 given_up |= self.is_given_up();
                 if given_up { Step::Stop } else { Step::Next }

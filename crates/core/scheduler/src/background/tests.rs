@@ -25,7 +25,9 @@ impl Member {
         self.scheduler.note_delay(self.now, Signal::Proposal, delay);
     }
 
+    /// The rest of a job while no other one rests.
     fn rest(&mut self, priority: Priority) -> Duration {
+        self.scheduler.rested_until = [Time::ZERO; 2];
         self.scheduler.turn(self.now, priority, WORKED).rest
     }
 
@@ -71,6 +73,31 @@ fn background_work_yields_to_awaited_work() {
     assert_eq!(member.rest(Priority::Awaited), REST_MIN);
     assert_eq!(member.rest(Priority::Background), WORKED * 8);
     assert_eq!(member.rest_after(20, CALM), REST_MIN);
+}
+
+#[test]
+fn the_jobs_of_a_priority_share_its_time() {
+    let mut member = Member::calm(3);
+    member.rest_after(100, CALM * 10);
+    let rests = [(); 4].map(|()| member.scheduler.turn(member.now, Priority::Awaited, WORKED).rest);
+    assert_eq!(rests, [2, 5, 8, 11].map(|times| WORKED * times));
+}
+
+#[test]
+fn rare_late_requests_are_tolerated() {
+    let mut member = Member::calm(3);
+    for _ in 0..10 {
+        member.rest_after(1, CALM * 10);
+        assert_eq!(member.rest_after(20, CALM), REST_MIN);
+        member.rest_after(80, CALM);
+    }
+}
+
+#[test]
+fn the_wait_for_an_election_is_no_calm_delay() {
+    let mut member = Member { scheduler: Scheduler::new(3), now: Time::ZERO };
+    member.request(Duration::from_secs(1));
+    assert_eq!(member.rest_after(100, CALM * 30), WORKED * 8);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The scheduler for background work, as the threads of a member share it.
 
+use std::cell::Cell;
+use std::ops::DerefMut;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -16,6 +18,14 @@ use units::Time;
 /// The least time between two delays of one kind that the scheduler receives, in microseconds.
 /// Under a heavy load, most requests then take no lock.
 const SAMPLE_GAP_US: u64 = 500;
+
+/// A thread times one in so many short reads. The clock costs a notable part of such a read.
+const SHORT_READS_PER_SAMPLE: u32 = 32;
+
+thread_local! {
+    /// The short reads of this thread since it has timed one.
+    static SHORT_READS: Cell<u32> = const { Cell::new(0) };
+}
 
 /// Decides when the background work of a member runs, so that requests are not slowed much.
 #[derive(Debug)]
@@ -80,6 +90,19 @@ impl Pace {
         }
     }
 
+    /// Runs a short read of a client. Only a sample of them looks at the clock.
+    pub(crate) fn short_read<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.note_request();
+        let count = (SHORT_READS.get() + 1) % SHORT_READS_PER_SAMPLE;
+        SHORT_READS.set(count);
+        let began = (count == 0).then(Instant::now);
+        let result = read();
+        if let Some(began) = began {
+            self.report(Signal::Range, began, began.elapsed());
+        }
+        result
+    }
+
     /// The same state, for a thread that reads all of it. Its scans rest between stretches.
     /// `priority` is called after each stretch. If it returns `None`, the scan ends early.
     pub(crate) fn paced_state(
@@ -91,14 +114,16 @@ impl Pace {
         published.with_view(Arc::new(PacedView { view, pace, priority, stretch: Mutex::default() }))
     }
 
-    /// The same state, for a long read that a client or a peer waits for.
-    pub(crate) fn awaited_state(self: &Arc<Self>, published: &Published) -> Published {
+    /// The same state, for a long read that a client or a peer waits for. Its scans rest between
+    /// stretches, so they belong on a thread for blocking calls.
+    #[must_use]
+    pub fn awaited_state(self: &Arc<Self>, published: &Published) -> Published {
         self.paced_state(published, || Some(Priority::Awaited))
     }
 
     /// The same records, for a thread that sends them to a peer.
     pub(crate) fn awaited_records(self: &Arc<Self>, records: Snapshot) -> Snapshot {
-        Box::new(PacedRecords { records, pace: Arc::clone(self), stretch: Stretch::default() })
+        Box::new(PacedRecords::new(records, Arc::clone(self)))
     }
 }
 
@@ -164,13 +189,20 @@ impl<P: Fn() -> Option<Priority> + Send + Sync> View for PacedView<P> {
     }
 }
 
-struct PacedRecords {
-    records: Snapshot,
+/// Records that a caller waits for. Their reader rests between stretches.
+pub(super) struct PacedRecords<R> {
+    records: R,
     pace: Arc<Pace>,
     stretch: Stretch,
 }
 
-impl Records for PacedRecords {
+impl<R> PacedRecords<R> {
+    pub(super) fn new(records: R, pace: Arc<Pace>) -> Self {
+        Self { records, pace, stretch: Stretch::default() }
+    }
+}
+
+impl<R: DerefMut<Target: Records>> Records for PacedRecords<R> {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         let record = self.records.next()?;
         if let Some((_, key, value)) = &record {
@@ -192,6 +224,18 @@ mod tests {
         assert_eq!(pace.compaction_priority(), Priority::Awaited);
         drop(second);
         assert_eq!(pace.compaction_priority(), Priority::Background);
+    }
+
+    #[test]
+    fn only_a_sample_of_short_reads_is_timed() {
+        let pace = Pace::new(3);
+        let is_timed = || pace.sample_at_us[Signal::Range as usize].load(Ordering::Relaxed) > 0;
+        SHORT_READS.set(0);
+        for _ in 0..SHORT_READS_PER_SAMPLE {
+            assert!(!is_timed());
+            pace.short_read(|| ());
+        }
+        assert!(is_timed());
     }
 
     #[test]

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 use std::thread;
+use std::time::Instant;
 
+use scheduler::Signal;
 use state::{Fault, Published};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{RwLock, Semaphore};
 
+use super::pace::Pace;
 use crate::error::Error;
 use crate::latest::Latest;
 use crate::shutdown::Shutdown;
@@ -57,12 +60,14 @@ impl Reads {
     }
 
     /// Like [`read`](Self::read), for a client. It is refused if too many reads wait already.
+    /// `pace` learns how long it has waited for a processor, which does not depend on its size.
     pub(crate) async fn read_for_client<T: Send + 'static>(
         &self,
+        pace: &Arc<Pace>,
         read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.waiting.try_acquire().map_err(|_| Error::TooManyRequests)?;
-        self.read(read).await
+        self.read_with(&self.running, Some(Arc::clone(pace)), read).await
     }
 
     /// Runs work that keeps a view between its reads; `None` if the member stops before its end.
@@ -77,7 +82,7 @@ impl Reads {
         T: Send + 'static,
         F: FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     {
-        self.read_with(&self.running, read).await
+        self.read_with(&self.running, None, read).await
     }
 
     /// Like [`read`](Self::read), for the changes that watchers need.
@@ -85,12 +90,13 @@ impl Reads {
         &self,
         read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Error> {
-        self.read_with(&self.changes, read).await
+        self.read_with(&self.changes, None, read).await
     }
 
     async fn read_with<T: Send + 'static>(
         &self,
         permits: &Arc<Semaphore>,
+        pace: Option<Arc<Pace>>,
         read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Error> {
         let permit = Arc::clone(permits).acquire_owned().await.map_err(|_| Error::Stopped)?;
@@ -101,7 +107,11 @@ impl Reads {
         // The state is taken after the wait, because its view may keep old files of the engine
         // open.
         let published = self.latest.published();
+        let timed = pace.map(|pace| (pace, Instant::now()));
         let read = self.runtime.spawn_blocking(move || {
+            if let Some((pace, began)) = timed {
+                pace.report(Signal::Range, began, began.elapsed());
+            }
             let read = read(&published);
             // A member that stops waits for all permits, and closes the engine then. The state
             // keeps the engine open, so it is dropped before the permit.

@@ -18,6 +18,7 @@ use units::{NodeId, Time};
 use upkeep::{Output, ReceivedCopy, TaskError};
 
 use super::Stores;
+use super::pace::{Pace, PacedRecords};
 use crate::error::{Error, StopReason};
 
 /// Chunks that may wait for the engine. With two, the network and the disk work at the same time.
@@ -88,6 +89,7 @@ impl SecondEngine {
         awaited: (NodeId, Bytes),
         scratch: Scratch,
         config: state::Config,
+        pace: Arc<Pace>,
         spare: S,
     ) -> impl Future<Output = Result<Output, TaskError>> + use<S> {
         let name = format!("the copy from member {}", awaited.0);
@@ -99,7 +101,10 @@ impl SecondEngine {
         let stored = blocking(move || {
             let engine = scratch.create()?;
             let mut content = Content { chunks, bytes: 0, spare, is_too_large: false };
-            let stored = engine.replace(&mut Import::new(name, Chunks::new(&mut content), &TABLES));
+            let stored = engine.replace(&mut PacedRecords::new(
+                &mut Import::new(name, Chunks::new(&mut content), &TABLES),
+                pace,
+            ));
             if content.is_too_large {
                 return Err(TaskError::NoRoom);
             }
@@ -255,7 +260,9 @@ mod tests {
         let (engine, config) = (Arc::new(SecondEngine::default()), config(NodeId(1), "".into()));
         let empty = Machine::open((scratch.open)(folder.path())?, config.state)?;
         let mut content = hosting::Export::new(Box::new(Export::new(empty.published())));
-        let copy = engine.receive((NodeId(2), "a".into()), scratch, config.state, move || spare);
+        let pace = Arc::new(Pace::new(0));
+        let copy =
+            engine.receive((NodeId(2), "a".into()), scratch, config.state, pace, move || spare);
         let offered = Arc::clone(&engine);
         _ = spawn_blocking(move || offered.accept(&(NodeId(from), "a".into()), &mut content)).await;
         engine.discard().await?;
