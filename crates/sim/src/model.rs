@@ -231,7 +231,7 @@ impl Model {
         if let Some(request) = &command.cluster_version_set {
             let level = request.ver.split_once('+').map_or(0, |(_, level)| number(level));
             // The leader has proposed this level before the cluster was opened.
-            if level > Level::MIGRATION.0 && self.is_open && !self.floors.is_empty() {
+            if command.id != 0 && level > Level::MIGRATION.0 && self.level < Level::MIGRATION.0 {
                 return Err(Refusal::Unsupported);
             }
             self.level = self.level.max(level);

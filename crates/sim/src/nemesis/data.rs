@@ -200,7 +200,9 @@ impl World {
             Task::Digest(_) | Task::DiscardCopy | Task::ReceiveCopy { .. } | Task::Replay => true,
             Task::SendCopy { .. } | Task::StoreChunk(_) | Task::Transfer(_) => true,
             // These are the marks. The second one follows the replacement of the data.
-            Task::Propose { command, .. } => command.id != 0,
+            Task::Propose { command, .. } => {
+                command.id != 0 && command.cluster_version_set.is_none()
+            }
             _ => false,
         };
         let Some(tasks) = self.ambush.tasks.filter(|_| is_of_repair) else { return };
