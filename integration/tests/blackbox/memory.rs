@@ -6,7 +6,7 @@ use integration::{Cluster, Consistency, Member, PATIENCE, eventually};
 use prost::Message;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 use crate::debug::metric;
 use crate::frames::{Frames, prefixed};
@@ -28,7 +28,7 @@ fn a_member_stays_within_its_limit_and_serves_a_quiet_client() {
         eventually(PATIENCE, "a large put", || quiet.put(&format!("large/{number}"), &large));
     }
 
-    let mut greedy = Vec::new();
+    let mut greedy = vec![unread_writes(&url)];
     for round in 0..CONNECTIONS {
         greedy.extend([unread_transactions(&url), unread_sorted_ranges(&url), unfinished(&url)]);
         quiet.put("quiet", &round.to_string()).expect("small requests have a reserve");
@@ -58,6 +58,18 @@ fn unread_transactions(url: &str) -> Frames {
     let txn = TxnRequest { success: vec![read], ..TxnRequest::default() };
     let mut client = Frames::connect(url);
     client.call("/etcdserverpb.KV/Txn", &prefixed(&txn.encode_to_vec()), 64);
+    client
+}
+
+/// Transactions that write, and whose answers are larger than the limit together.
+fn unread_writes(url: &str) -> Frames {
+    let put = PutRequest { key: "written".into(), ..PutRequest::default() };
+    let range = RangeRequest { key: "large/0".into(), ..RangeRequest::default() };
+    let success = [Request::RequestPut(put), Request::RequestRange(range)];
+    let success = success.map(|request| RequestOp { request: Some(request) }).to_vec();
+    let txn = TxnRequest { success, ..TxnRequest::default() };
+    let mut client = Frames::connect(url);
+    client.call("/etcdserverpb.KV/Txn", &prefixed(&txn.encode_to_vec()), 600);
     client
 }
 

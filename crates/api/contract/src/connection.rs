@@ -14,10 +14,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use budget::{Grant, Holder, Purpose};
 use proto::Reason;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::status::{exhausted, status};
@@ -28,6 +30,10 @@ const UNSENT_BYTES_MAX: usize = 32 << 20;
 
 /// The same limit while the member's memory is tight. It still keeps a fast network busy.
 const UNSENT_BYTES_MAX_IF_TIGHT: usize = 512 << 10;
+
+/// How often a task that waits for that limit looks whether memory is still tight. Nothing
+/// announces the end of a shortage.
+const TIGHT_RECHECK: Duration = Duration::from_millis(100);
 
 /// Long reads of a connection that run, or whose answers are being made. This is twice the number
 /// of long reads that a member runs at once, so it delays no client that reads its answers. Without
@@ -102,6 +108,8 @@ pub struct Unsent {
     connection: Arc<Connection>,
     kind: PayloadKind,
     bytes: usize,
+    /// Whether the bytes wait for the client, and not for this member.
+    is_held: bool,
     _grant: Grant,
 }
 
@@ -187,7 +195,11 @@ impl ConnectionBudget {
     async fn until_sent(&self, kind: PayloadKind) {
         let sent = &self.sending(kind).sent;
         while self.is_full(kind) {
-            sent.notified().await;
+            if self.holder.is_some() {
+                _ = timeout(TIGHT_RECHECK, sent.notified()).await;
+            } else {
+                sent.notified().await;
+            }
         }
         // There may be room for the next one, too. It is woken after this request has made its
         // answer.
@@ -234,6 +246,17 @@ impl Drop for Taken {
 impl Unsent {
     /// Counts bytes for this connection, unless they are few.
     pub fn new(connection: &Arc<Connection>, kind: PayloadKind, bytes: usize) -> Option<Self> {
+        let mut unsent = Self::reserved(connection, kind, bytes)?;
+        if let Some(holder) = connection.budget.holder() {
+            holder.hold(bytes);
+            unsent.is_held = true;
+        }
+        Some(unsent)
+    }
+
+    /// Like [`new`](Self::new), for bytes that the client cannot read yet. They do not make its
+    /// connection count as stalled.
+    pub fn reserved(connection: &Arc<Connection>, kind: PayloadKind, bytes: usize) -> Option<Self> {
         if bytes < COUNTED_BYTES_MIN {
             return None;
         }
@@ -244,17 +267,22 @@ impl Unsent {
         };
         let mut grant = Grant::default();
         if let Some(holder) = connection.budget.holder() {
-            holder.hold(bytes);
             grant = holder.memory().charge(purpose, bytes);
         }
-        Some(Self { connection: Arc::clone(connection), kind, bytes, _grant: grant })
+        Some(Self {
+            connection: Arc::clone(connection),
+            kind,
+            bytes,
+            is_held: false,
+            _grant: grant,
+        })
     }
 }
 
 impl Drop for Unsent {
     fn drop(&mut self) {
         let budget = &self.connection.budget;
-        if let Some(holder) = budget.holder() {
+        if let Some(holder) = budget.holder().filter(|_| self.is_held) {
             holder.release(self.bytes);
         }
         let sending = budget.sending(self.kind);
@@ -291,8 +319,8 @@ mod tests {
         assert!(Unsent::new(&connection, PayloadKind::Answer, COUNTED_BYTES_MIN - 1).is_none());
     }
 
-    #[test]
-    fn unsent_bytes_are_charged_and_fewer_are_allowed_while_memory_is_tight() {
+    #[tokio::test(start_paused = true)]
+    async fn unsent_bytes_are_charged_and_fewer_are_allowed_while_memory_is_tight() {
         let memory = Memory::new(512 << 20);
         let budget = ConnectionBudget::within(Reclaimer::new(memory.clone()).holder());
         let connection = Arc::new(Connection { budget, ..Connection::default() });
@@ -300,11 +328,12 @@ mod tests {
         let answer = Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX_IF_TIGHT);
         assert_eq!(memory.used(Purpose::Answer), UNSENT_BYTES_MAX_IF_TIGHT);
         assert!(room().now_or_never().is_some());
-        let _others = memory.charge(Purpose::Sorting, memory.largest_grant());
+        let others = memory.charge(Purpose::Sorting, memory.largest_grant());
         let mut waiting = Box::pin(room());
         assert!((&mut waiting).now_or_never().is_none());
+        drop(others);
+        timeout(2 * TIGHT_RECHECK, waiting).await.expect("the shortage has ended");
         drop(answer);
-        assert!(waiting.now_or_never().is_some());
         assert_eq!(memory.used(Purpose::Answer), 0);
     }
 

@@ -49,7 +49,7 @@ pub(crate) async fn call(
     *call.headers_mut() = metadata(headers);
     let Ok(answer) = calls.answer(method, connection, call).await;
     let bytes = answer.body().message_bytes();
-    let mut collected = Unsent::new(connection, PayloadKind::Answer, bytes);
+    let mut collected = Unsent::reserved(connection, PayloadKind::Answer, bytes);
     let (mut messages, kind) = (Messages::of(method, answer), json::described(method).output());
     let mut grant = Grant::default();
     if let Some(holder) = connection.budget.holder().filter(|_| collected.is_some()) {
@@ -161,9 +161,11 @@ impl Answers {
             }
         };
         let (kind, bytes) = (self.kind.clone(), message.len());
-        let count = || Unsent::new(&self.connection, PayloadKind::Answer, bytes);
-        let _unsent = self.collected.take().or_else(count);
+        let count = || Unsent::reserved(&self.connection, PayloadKind::Answer, bytes);
+        let collected = self.collected.take().or_else(count);
         let text = on_suitable_thread(bytes, move || json::write(&kind, &message)).await;
+        drop(collected);
+        let _unsent = Unsent::new(&self.connection, PayloadKind::Answer, bytes);
         let mut grant = std::mem::take(&mut self.grant);
         grant.resize(text.as_ref().map_or(0, |text| text.len().saturating_sub(bytes)));
         Some(text.map(|text| Text { text, _unsent, _grant: grant }))

@@ -58,6 +58,12 @@ impl Reader<'_> {
         self.walked_at(keys.bounds(), at)
     }
 
+    /// Whether [`count`](Self::count) at this revision is sure to read only a few records.
+    #[must_use]
+    pub fn counts_quickly(&self, at: Revision) -> bool {
+        at >= self.newest() || self.store.lately.above(at).is_some()
+    }
+
     /// A key near the middle of an interval, if its estimated number of keys is within `counts`.
     #[must_use]
     pub fn middle(&self, keys: &Interval, counts: core::ops::Range<u64>) -> Option<Bytes> {

@@ -209,7 +209,10 @@ impl<'a> Query<'a> {
             return Ok(1);
         }
         let limit = self.limit as u64;
-        if self.first_are_wanted && !has_filters(self.request) && limit <= few {
+        // The answer also counts all keys.
+        let at = self.request.revision;
+        let counts_quickly = at <= 0 || reader.counts_quickly(Revision(at));
+        if self.first_are_wanted && !has_filters(self.request) && limit <= few && counts_quickly {
             return Ok(limit);
         }
         reader.count(&self.keys, reader.newest())

@@ -54,16 +54,20 @@ impl Table {
         }
     }
 
-    /// Whether a call counts toward the rate of its user. A user at its limit keeps its leases, and
-    /// an administrator can change the limits, which are actions of `Downgrade`.
+    /// Whether a call counts toward the rate of its user. A user at its limit keeps its leases and
+    /// can release what others wait for. An administrator can change the limits, which are actions
+    /// of `Downgrade`.
     fn is_counted(&self, method: Method) -> bool {
         let is_exempt = matches!(
             method,
             Method::AuthAuthenticate
+                | Method::ElectionResign
                 | Method::HealthCheck
                 | Method::HealthList
                 | Method::HealthWatch
                 | Method::LeaseLeaseKeepAlive
+                | Method::LeaseLeaseRevoke
+                | Method::LockUnlock
                 | Method::MaintenanceDowngrade
         );
         !is_exempt && self.origin == Origin::Client && self.service.has_user_limits()

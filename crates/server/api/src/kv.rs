@@ -22,6 +22,7 @@ use state::{
     ANSWER_BYTES_MAX, Command, Level, Outcome, Published, RangePiece, RangeRest, RangeStream,
     Refusal, StreamRefusal, Version, check, permit, read,
 };
+use tokio::task::JoinSet;
 use tonic::Status;
 use units::Revision;
 
@@ -99,13 +100,19 @@ impl Service {
             async move {
                 // The former chunk counts until the client has room for the next one.
                 drop(unsent);
-                let _place = connection.budget.for_a_long_answer().await;
-                let Some((chunk, rest)) = service.chunk(chunks).await? else {
-                    return Ok(None);
-                };
-                service.activity.count_key(&key, || sent(chunk.encoded_len()));
-                let unsent = Unsent::new(&connection, PayloadKind::Answer, chunk.encoded_len());
-                Ok(Some((chunk, (rest, unsent))))
+                // A client that stops reading must not keep a turn, so the read has its own task.
+                // Dropping the set ends that task.
+                let mut task = JoinSet::new();
+                task.spawn(async move {
+                    let _place = connection.budget.for_a_long_answer().await;
+                    service.chunk(chunks).await.map(|chunk| {
+                        let (chunk, rest) = chunk?;
+                        let bytes = chunk.encoded_len();
+                        service.activity.count_key(&key, || sent(bytes));
+                        Some((chunk, (rest, Unsent::new(&connection, PayloadKind::Answer, bytes))))
+                    })
+                });
+                task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(error::stopped()))
             }
         });
         Ok(chunks.boxed())
@@ -119,9 +126,10 @@ impl Service {
         check::put(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("put", || request.attributes());
         let kept = self.activity.keep(&request);
-        let _grant = if request.prev_kv && self.handle.memory().is_tight() {
+        let unmeasured = self.unmeasured_put(&request);
+        let _grant = if unmeasured.is_none() {
             let put = Operation::RequestPut(request.clone());
-            Box::pin(self.reserve_previous(caller, put)).await?
+            Box::pin(self.reserve_previous(caller, put)).await.map(|kept| Some(Box::new(kept)))?
         } else {
             None
         };
@@ -146,7 +154,7 @@ impl Service {
         let kept = self.activity.keep(&request);
         let _grant = if request.prev_kv {
             let delete = Operation::RequestDeleteRange(request.clone());
-            Box::pin(self.reserve_previous(caller, delete)).await?
+            Some(Box::pin(self.reserve_previous(caller, delete)).await?)
         } else {
             None
         };
@@ -179,7 +187,8 @@ impl Service {
             reading.end_txn(&request, &answer);
             answer?
         } else {
-            let _grant = if self.may_answer_much(&request) {
+            let unmeasured = self.unmeasured_txn(&request);
+            let _grant = if unmeasured.is_none() {
                 Some(Box::pin(self.reserve_answer(caller, &request)).await?)
             } else {
                 None

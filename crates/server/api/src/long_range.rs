@@ -85,7 +85,8 @@ impl Service {
                 .map_err(|_| Status::deadline_exceeded("the client has stopped reading the range"))?
                 .map_err(|_| Status::cancelled("context canceled"))?;
             let turn = self.long_turn(flow).await?;
-            let _grant = self.take(Purpose::Answer, PIECE_BYTES.min(rest.bytes())).await?;
+            let bytes = PIECE_BYTES.min(rest.bytes());
+            let (turn, _grant) = self.with_memory(flow, turn, Purpose::Answer, bytes).await?;
             let piece;
             let read = self.handle.read_on(move || {
                 let _turn = turn;

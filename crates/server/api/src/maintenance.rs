@@ -1,5 +1,6 @@
 //! `etcdserverpb.Maintenance`: the status and the upkeep of a member.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use go::{format_duration, format_size};
@@ -12,6 +13,7 @@ use proto::etcdserverpb::{
 };
 use services::Caller;
 use state::{Command, Published, read};
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tracing::{info, warn};
 use units::{NodeId, Revision};
@@ -112,11 +114,17 @@ impl Service {
         (self.handle.engine_stats().disk_bytes.max(in_use), in_use)
     }
 
+    async fn hash_turn(&self) -> Result<OwnedSemaphorePermit, Status> {
+        Arc::clone(&self.queues.hashes).acquire_owned().await.map_err(|_| error::stopped())
+    }
+
     pub(crate) async fn hash(&self, _: &Caller, _: HashRequest) -> Result<HashResponse, Status> {
+        let (turn, pace) = (self.hash_turn().await?, Arc::clone(self.handle.pace()));
         let began = Instant::now();
-        let hashed = self.read(|published| {
+        let hashed = self.read(move |published| {
+            let _turn = turn;
             let revision = published.snapshot.revision().0;
-            Ok(read::hash_all(published)?.map(|hash| (hash, revision)))
+            Ok(read::hash_all(&pace.awaited_state(published))?.map(|hash| (hash, revision)))
         });
         // The hash does not cover revisions that are published meanwhile.
         let (hash, revision) = hashed.await?;
@@ -132,7 +140,13 @@ impl Service {
     ) -> Result<HashKvResponse, Status> {
         let revision = Revision(request.revision);
         let this = self.handle.identity().node;
-        let hashed = self.handle.hash(this, revision).await.map_err(error::of_read)?;
+        let (turn, handle) = (self.hash_turn().await?, self.handle.clone());
+        // The read continues if the call is cancelled, so a task keeps its turn.
+        let hashed = tokio::spawn(async move {
+            let _turn = turn;
+            handle.hash(this, revision).await
+        });
+        let hashed = hashed.await.map_err(|_| error::stopped())?.map_err(error::of_read)?;
         let revision = hashed.newest.0;
         Ok(HashKvResponse {
             header: Some(ResponseHeader { revision, ..self.header_without_revision() }),

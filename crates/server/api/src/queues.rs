@@ -5,23 +5,23 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::thread;
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use scheduler::fair::{Begun, FairQueue, Flow};
 use services::Caller;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
-/// The weight of the proposals in flight. This is enough for 1,400 small puts, so that 1,000
-/// clients do not wait, and little enough to be committed in some tens of milliseconds.
-const WINDOW_BYTES: usize = 6 << 20;
+/// The weight of the proposals in flight. This is enough for 1,000 clients with values of 4 kB, and
+/// little enough to be committed in some tens of milliseconds.
+const WINDOW_BYTES: usize = 8 << 20;
 
 /// The weight of a proposal besides its bytes. Ordering and applying a small put takes about as
 /// long as writing this many bytes.
-pub(crate) const PROPOSAL_BYTES: usize = 4 << 10;
+pub(crate) const PROPOSAL_BYTES: usize = 3 << 10;
 
 /// If this many requests wait in a lane, it accepts only one of each connection. This many
 /// proposals take about a second.
@@ -39,6 +39,10 @@ pub(crate) struct Queues {
     pub(crate) proposals: Arc<Lane>,
     /// Hashes of passwords, on as many processors as `identity` uses for them.
     pub(crate) logins: Arc<Lane>,
+    /// Hashes of the store run one at a time, so that they leave the threads for reads to others.
+    pub(crate) hashes: Arc<Semaphore>,
+    /// The most bytes with which the writes in flight that were not measured can answer.
+    pub(crate) unmeasured: AtomicU64,
     names: RandomState,
 }
 
@@ -52,6 +56,8 @@ impl Queues {
             long_reads: Lane::new(long, 1, Charge::Time),
             proposals: Lane::new(WINDOW_BYTES, 0, Charge::Weight),
             logins: Lane::new(processors / 2, 0, Charge::Time),
+            hashes: Arc::new(Semaphore::new(1)),
+            unmeasured: AtomicU64::new(0),
             names: RandomState::new(),
         }
     }

@@ -3,6 +3,7 @@
 //! The size of an answer is not known before it is read. So a read first runs as a short one, with
 //! few keys and little memory. If that is not enough, it starts again as a long one, and again with
 //! more memory. A read takes its turn before its memory, so that reads in a queue hold none.
+//! Only a long read that has had to wait for memory keeps it, and queues again.
 
 use std::sync::Arc;
 
@@ -41,6 +42,9 @@ const LONG_BYTES: usize = 32 << 20;
 /// Each further attempt of a long read gets this many times the memory. So all failed attempts
 /// together take about as long as the last one, at most.
 const GROWTH: usize = 4;
+
+/// A read does not ask for this fraction of the largest grant, because other work always has some.
+const SPARED_FRACTION: usize = 8;
 
 /// What a read collects.
 #[derive(Clone, Copy)]
@@ -108,6 +112,20 @@ impl Service {
         .await
     }
 
+    /// Like [`read_for`](Self::read_for), for a read that is short and has its memory already.
+    pub(crate) async fn read_piece_for<T: Send + 'static>(
+        &self,
+        flow: Flow,
+        read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
+    ) -> Result<T, Status> {
+        let turn = self.short_turn(flow).await?;
+        self.read(move |state| {
+            let _turn = turn;
+            read(state)
+        })
+        .await
+    }
+
     /// Runs a read with larger and larger allowances, until it returns an answer. Keep the grant
     /// until the connection counts the answer.
     pub(crate) async fn collect<T, F>(
@@ -144,6 +162,22 @@ impl Service {
         self.read_admitted(admitted, move |state| read(state, bytes)).await
     }
 
+    /// Adds memory to a turn among the long reads. While it waits for memory, others have the turn.
+    pub(crate) async fn with_memory(
+        &self,
+        flow: Flow,
+        turn: Turn,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<(Turn, Grant), Status> {
+        if let Ok(grant) = self.handle.memory().try_take(purpose, bytes) {
+            return Ok((turn, grant));
+        }
+        drop(turn);
+        let grant = self.take(purpose, bytes).await?;
+        Ok((self.long_turn(flow).await?, grant))
+    }
+
     /// Waits for a turn among the long reads.
     pub(crate) async fn long_turn(&self, flow: Flow) -> Result<Turn, Status> {
         self.queues.long_reads.enter(flow, 1).await.ok_or_else(too_many_reads)
@@ -176,12 +210,16 @@ impl Service {
         })
     }
 
-    async fn admit_short(&self, flow: Flow, collected: Collected) -> Result<Admitted, Status> {
+    async fn short_turn(&self, flow: Flow) -> Result<Turn, Status> {
         let lane = &self.queues.short_reads;
-        let turn = match lane.try_enter(1) {
-            Some(turn) => turn,
-            None => lane.enter(flow, 1).await.ok_or_else(too_many_reads)?,
-        };
+        match lane.try_enter(1) {
+            Some(turn) => Ok(turn),
+            None => lane.enter(flow, 1).await.ok_or_else(too_many_reads),
+        }
+    }
+
+    async fn admit_short(&self, flow: Flow, collected: Collected) -> Result<Admitted, Status> {
+        let turn = self.short_turn(flow).await?;
         let modest = self.handle.memory().largest_grant() / MODEST_FRACTION;
         let wanted = modest.clamp(SMALL_BYTES, SHORT_BYTES);
         let (grant, bytes) = self.take_or_less(collected, wanted, SMALL_BYTES).await?;
@@ -195,17 +233,25 @@ impl Service {
         collected: Collected,
         tried: Allowance,
     ) -> Result<Admitted, Status> {
-        let turn = self.long_turn(flow).await?;
-        let largest = self.handle.memory().largest_grant() / collected.copies;
+        let (memory, Collected { purpose, copies, bytes_max }) = (self.handle.memory(), collected);
+        let standing = memory.used(Purpose::Connection) + memory.largest_grant() / SPARED_FRACTION;
+        let largest = (memory.largest_grant().saturating_sub(standing) / copies).max(SMALL_BYTES);
         let (wanted, least) = if tried.keys.is_some() {
             (LONG_BYTES.min(largest), SHORT_BYTES.min(largest))
         } else {
-            let more = tried.bytes.saturating_mul(GROWTH).min(collected.bytes_max);
-            // After an attempt with the largest grant, the budget refuses and gives the reason.
-            let more = if tried.bytes < largest { more.min(largest) } else { more };
-            (more, more)
+            let more = tried.bytes.saturating_mul(GROWTH).min(bytes_max);
+            // The largest size varies with the connections. A little more is not worth an attempt.
+            if more > largest && tried.bytes + tried.bytes / SPARED_FRACTION > largest {
+                let why = memory.refuse(purpose, more.saturating_mul(copies));
+                return Err(services::exhausted(why));
+            }
+            (more.min(largest), more.min(largest))
         };
-        let (grant, bytes) = self.take_or_less(collected, wanted, least).await?;
+        let turn = self.long_turn(flow).await?;
+        let ((turn, grant), bytes) = match memory.try_take(purpose, wanted * copies) {
+            Ok(grant) => ((turn, grant), wanted),
+            Err(_) => (self.with_memory(flow, turn, purpose, least * copies).await?, least),
+        };
         Ok(Admitted { turn, grant, allowance: Allowance::new(None, bytes) })
     }
 

@@ -65,6 +65,7 @@ impl Service {
             changes: self.handle.watch().map_err(error::of_host)?,
             watchers: Watchers::new(&self.activity, &caller.connection),
             places: Places::default(),
+            has_created: false,
             unconfirmed: 0,
             turn_bytes: 0,
             denied: None,
@@ -112,6 +113,8 @@ struct Watching {
     end: StreamEnd,
     watchers: Watchers,
     places: Places,
+    /// Whether a watcher was requested. The first one has counted toward the rate with the call.
+    has_created: bool,
     /// The requests that were passed to the hub, and for which no receipt has arrived.
     unconfirmed: usize,
     /// The bytes that were encoded since the task last yielded.
@@ -192,6 +195,9 @@ impl Watching {
     async fn admit(&mut self, request: &WatchCreateRequest) -> Result<(), Status> {
         let identity = self.service.permit_watcher(&self.caller, request).await?;
         self.flow = self.service.queues.flow(&self.caller, identity.user());
+        if std::mem::replace(&mut self.has_created, true) && self.service.has_user_limits() {
+            self.service.check_rate(identity.user())?;
+        }
         let of_user = self.service.count_watcher(identity.user())?;
         let key_bytes = request.key.len() + request.range_end.len();
         self.places.request(self.service.handle.memory(), key_bytes, of_user)
@@ -240,13 +246,13 @@ impl Watching {
         let read = move |state: &Published| encoding.piece(limits, state);
         let encoded = if is_long {
             // Other streams must not find the same room meanwhile.
-            let _reserved = Unsent::new(connection, PayloadKind::Changes, PIECE_BYTES);
+            let _reserved = Unsent::reserved(connection, PayloadKind::Changes, PIECE_BYTES);
             // A client that stops reading must not keep a turn, so the read has its own task.
             // Dropping the set ends that task.
             let (service, flow, mut task) = (self.service.clone(), self.flow, JoinSet::new());
-            task.spawn(
-                async move { service.read_for(flow, move |state| read(state).map(Ok)).await },
-            );
+            task.spawn(async move {
+                service.read_piece_for(flow, move |state| read(state).map(Ok)).await
+            });
             task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?
         } else {
             handle.glance(read).map_err(error::of_host)

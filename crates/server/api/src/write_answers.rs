@@ -3,9 +3,12 @@
 //! The state machine reads these records while it applies the command, and cannot wait or refuse
 //! then. So the answer is measured, and its memory is taken, before the command is proposed.
 
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
 use budget::{Grant, Purpose};
 use proto::etcdserverpb::request_op::Request as Operation;
-use proto::etcdserverpb::{RequestOp, TxnRequest};
+use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use services::Caller;
 use state::read::{self, Allowance};
 use state::{ANSWER_BYTES_MAX, Published, permit};
@@ -19,19 +22,55 @@ use crate::turns::{Collected, MODEST_FRACTION, SMALL_BYTES};
 /// Those of Kubernetes and of locks have up to three.
 const FEW_READS: usize = 4;
 
-impl Service {
-    /// Whether a transaction that writes must [reserve](Self::reserve_answer) memory.
-    pub(crate) fn may_answer_much(&self, request: &TxnRequest) -> bool {
-        let (reads, memory) = (reads_of(request), self.handle.memory());
-        if reads == 0 {
-            return false;
+/// The answers that were not measured can take at most this fraction of the largest grant.
+const UNMEASURED_FRACTION: usize = 2;
+
+/// Counts the largest possible answer of a write that was not measured, until this is dropped.
+pub(crate) struct Unmeasured<'a> {
+    all: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for Unmeasured<'_> {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.all.fetch_sub(self.bytes, Relaxed);
         }
-        let (of_ranges, size) =
-            self.handle.peek(|state| (read::answer_bytes_max(state, request), state.size()));
-        let record = size.min(self.options.request_bytes_max as u64);
-        let of_keys = if reads > FEW_READS { record * reads as u64 } else { 0 };
-        let modest = ANSWER_BYTES_MAX.min(memory.largest_grant() / MODEST_FRACTION);
-        of_ranges.max(of_keys) > modest as u64 || memory.is_tight()
+    }
+}
+
+impl Service {
+    /// Admits a transaction that writes; `None` if it must [reserve](Self::reserve_answer) memory.
+    pub(crate) fn unmeasured_txn(&self, request: &TxnRequest) -> Option<Unmeasured<'_>> {
+        let reads = reads_of(request);
+        if reads == 0 {
+            return self.unmeasured(0);
+        }
+        let of_ranges = self.handle.peek(|state| read::answer_bytes_max(state, request));
+        let of_keys = self.record_bytes_max() * reads as u64;
+        let likely = if reads > FEW_READS { of_ranges.max(of_keys) } else { of_ranges };
+        let modest = ANSWER_BYTES_MAX.min(self.handle.memory().largest_grant() / MODEST_FRACTION);
+        if likely > modest as u64 { None } else { self.unmeasured(of_ranges.max(of_keys)) }
+    }
+
+    /// The same for a put.
+    pub(crate) fn unmeasured_put(&self, request: &PutRequest) -> Option<Unmeasured<'_>> {
+        self.unmeasured(if request.prev_kv { self.record_bytes_max() } else { 0 })
+    }
+
+    fn record_bytes_max(&self) -> u64 {
+        self.handle.peek(Published::size).min(self.options.request_bytes_max as u64)
+    }
+
+    fn unmeasured(&self, bytes: u64) -> Option<Unmeasured<'_>> {
+        let (all, memory) = (&self.queues.unmeasured, self.handle.memory());
+        if bytes == 0 {
+            return Some(Unmeasured { all, bytes });
+        }
+        let sum = all.fetch_add(bytes, Relaxed) + bytes;
+        let counted = Unmeasured { all, bytes };
+        let sum_max = (memory.largest_grant() / UNMEASURED_FRACTION) as u64;
+        (sum <= sum_max && !memory.is_tight()).then_some(counted)
     }
 
     /// Takes the memory for the answer to a transaction, or refuses it if that is too large.
@@ -61,13 +100,13 @@ impl Service {
         &self,
         caller: &Caller,
         request: Operation,
-    ) -> Result<Option<Box<Grant>>, Status> {
+    ) -> Result<(Option<Unmeasured<'_>>, Option<Box<Grant>>), Status> {
         let success = vec![RequestOp { request: Some(request) }];
         let txn = TxnRequest { success, ..TxnRequest::default() };
-        if !self.may_answer_much(&txn) {
-            return Ok(None);
+        if let Some(unmeasured) = self.unmeasured_txn(&txn) {
+            return Ok((Some(unmeasured), None));
         }
-        Box::pin(self.reserve_answer(caller, &txn)).await.map(Some)
+        Ok((None, Some(Box::pin(self.reserve_answer(caller, &txn)).await?)))
     }
 
     async fn measure_answer(&self, caller: &Caller, request: &TxnRequest) -> Result<usize, Status> {

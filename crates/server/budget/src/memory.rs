@@ -42,17 +42,18 @@ struct Ledger {
     limit: u64,
     shares: Shares,
     /// The granted bytes of each [`Pool`].
-    pools: [AtomicUsize; 3],
+    pools: [AtomicUsize; 4],
     /// The granted bytes of each [`Purpose`].
     purposes: [AtomicUsize; Purpose::ALL.len()],
     refusals: [AtomicU64; Purpose::ALL.len()],
-    /// The smallest grant is served first, so no task waits behind a greedier one.
+    /// The smallest grant is served first, so no task waits behind a greedier one. Those of
+    /// [`Pool::Unreserved`] are served last, and in order.
     waiters: Mutex<BTreeMap<Place, Waiter>>,
     /// The length of `waiters`. A grant that is returned reads it instead of taking the lock.
     waiting: AtomicUsize,
     /// How many tasks have waited so far.
     waits: AtomicU64,
-    /// Whether a grant has failed since [`Memory::was_short`] was called.
+    /// Whether a task has waited or was refused since [`Memory::was_short`] was called.
     was_short: AtomicBool,
 }
 
@@ -65,12 +66,16 @@ enum Pool {
     Queued,
     #[default]
     Large,
+    /// The grants of clients that already have much. They leave half of the largest grant to the
+    /// others.
+    Unreserved,
 }
 
-/// The pool, the bytes, and the number of a wait.
+/// The pool, the rank within it, and the number of a wait.
 type Place = (Pool, usize, u64);
 
 struct Waiter {
+    bytes: usize,
     purpose: Purpose,
     granted: oneshot::Sender<Grant>,
 }
@@ -141,7 +146,7 @@ impl Memory {
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Grant, Exhausted> {
-        self.take_from(Pool::Large, purpose, bytes).await
+        self.take_from(Pool::Unreserved, purpose, bytes).await
     }
 
     /// Like [`try_take`](Self::try_take), but leaves the reserve alone.
@@ -150,7 +155,7 @@ impl Memory {
     ///
     /// As [`try_take`](Self::try_take).
     pub fn try_take_unreserved(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
-        self.try_take_from(Pool::Large, purpose, bytes)
+        self.try_take_from(Pool::Unreserved, purpose, bytes)
     }
 
     /// Takes memory for the bytes that a client can send while its request waits for a grant.
@@ -173,6 +178,7 @@ impl Memory {
     #[must_use]
     pub fn refuse(&self, purpose: Purpose, bytes: usize) -> Exhausted {
         self.0.refusals[purpose as usize].fetch_add(1, Relaxed);
+        self.0.was_short.fetch_or(bytes <= self.largest_grant(), Relaxed);
         Exhausted { purpose, bytes, limit: self.0.limit }
     }
 
@@ -207,7 +213,7 @@ impl Memory {
         self.0.refusals[purpose as usize].load(Relaxed)
     }
 
-    /// Whether a grant has found no room since the last call.
+    /// Whether a task has waited, or was refused memory that could fit, since the last call.
     pub(crate) fn was_short(&self) -> bool {
         self.0.was_short.swap(false, Relaxed)
     }
@@ -218,11 +224,9 @@ impl Memory {
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Grant, Exhausted> {
-        if bytes <= self.largest_grant() {
-            if self.0.try_add(pool, bytes) {
-                return Ok(self.grant(pool, purpose, bytes));
-            }
-            self.0.was_short.store(true, Relaxed);
+        let may_pass = pool != Pool::Unreserved || self.waiting() == 0;
+        if may_pass && bytes <= self.largest_grant() && self.0.try_add(pool, bytes) {
+            return Ok(self.grant(pool, purpose, bytes));
         }
         Err(Exhausted { purpose, bytes, limit: self.0.limit })
     }
@@ -245,10 +249,12 @@ impl Memory {
 
     async fn wait(&self, pool: Pool, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
         let (granted, grant) = oneshot::channel();
-        let place = (pool, bytes, self.0.waits.fetch_add(1, Relaxed));
+        self.0.was_short.store(true, Relaxed);
+        let rank = if pool == Pool::Unreserved { 0 } else { bytes };
+        let place = (pool, rank, self.0.waits.fetch_add(1, Relaxed));
         {
             let mut waiters = self.0.waiters.lock();
-            waiters.insert(place, Waiter { purpose, granted });
+            waiters.insert(place, Waiter { bytes, purpose, granted });
             self.0.waiting.store(waiters.len(), SeqCst);
         }
         let _waiting = Waiting(&self.0, place);
@@ -272,13 +278,14 @@ impl Memory {
         }
         let mut served = Vec::new();
         let mut waiters = self.0.waiters.lock();
-        while let Some(first) = waiters.first_entry() {
-            let (pool, bytes, _) = *first.key();
-            if !self.0.try_add(pool, bytes) {
-                break;
+        for pool in [Pool::Small, Pool::Large, Pool::Unreserved] {
+            while let Some((&place, first)) = waiters.range((pool, 0, 0)..).next()
+                && place.0 == pool
+                && self.0.try_add(pool, first.bytes)
+            {
+                let Waiter { bytes, purpose, granted } = waiters.remove(&place).expect("it waits");
+                served.push((granted, self.grant(pool, purpose, bytes)));
             }
-            let Waiter { purpose, granted } = first.remove();
-            served.push((granted, self.grant(pool, purpose, bytes)));
         }
         self.0.waiting.store(waiters.len(), SeqCst);
         drop(waiters);
@@ -361,7 +368,11 @@ impl Ledger {
     }
 
     fn try_add(&self, pool: Pool, bytes: usize) -> bool {
-        let add = |used: usize| Some(used + bytes).filter(|used| self.fits(pool, *used));
+        let half = self.shares.work / 2 - self.reserve();
+        let add = |used: usize| {
+            let is_fair = pool != Pool::Unreserved || used == 0 || used + bytes <= half;
+            (is_fair && self.fits(pool, used + bytes)).then_some(used + bytes)
+        };
         self.pools[pool as usize].fetch_update(SeqCst, SeqCst, add).is_ok()
     }
 
@@ -369,13 +380,13 @@ impl Ledger {
     /// moment can exceed the budget by one grant each.
     fn fits(&self, pool: Pool, bytes: usize) -> bool {
         let (reserve, work) = (self.reserve(), self.shares.work);
-        if pool != Pool::Large && bytes <= reserve {
+        if matches!(pool, Pool::Small | Pool::Queued) && bytes <= reserve {
             return true;
         }
         let size = |of: Pool| if of == pool { bytes } else { self.pools[of as usize].load(SeqCst) };
         let (small, queued) = (size(Pool::Small).max(reserve), size(Pool::Queued).max(reserve));
         // Queued requests leave room for the requests that they wait for.
-        queued <= work / 2 && small + queued + size(Pool::Large) <= work
+        queued <= work / 2 && small + queued + size(Pool::Large) + size(Pool::Unreserved) <= work
     }
 }
 

@@ -28,7 +28,7 @@ use crate::authority::Tolerant;
 use crate::gathering::{Gathering, TURN_BYTES_MAX};
 use crate::guard::Handshaker;
 use crate::head_timer::HeadTimer;
-use crate::requests::{CONNECTION_BYTES, Limited, REQUESTS_MAX, Requests};
+use crate::requests::{Limited, REQUESTS_MAX, Requests};
 use crate::socket::{BindError, Encryption, IncomingTunnels, Listener, Ports, Socket, Stream};
 use crate::streams::Streams;
 use crate::turns::{SLICE, in_slices};
@@ -36,6 +36,9 @@ use crate::workers::{Key, Workers};
 
 /// How long to wait when the system has no descriptor for a new connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+
+/// How long a connection stays for which the budget has no room. This is enough for a health check.
+const SURPLUS_LIFE: Duration = Duration::from_secs(5);
 
 /// Flow-control window of a client's stream, in bytes. A large request takes a few round trips, as
 /// with grpc-go, whose window begins with 64 KiB and grows.
@@ -174,6 +177,7 @@ pub struct Listening {
     /// The listeners, each with which of its connections use TLS.
     listeners: Vec<(Listener, Encryption)>,
     memory: Option<Memory>,
+    spare_bytes: usize,
 }
 
 impl Bound {
@@ -210,7 +214,7 @@ impl Bound {
     /// When the system refuses to listen on one of them.
     pub fn listen(self) -> Result<Listening, BindError> {
         let listeners = self.sockets.into_iter().map(Socket::listen).collect::<Result<_, _>>()?;
-        Ok(Listening { listeners, memory: None })
+        Ok(Listening { listeners, memory: None, spare_bytes: 0 })
     }
 }
 
@@ -229,6 +233,13 @@ impl Listening {
     #[must_use]
     pub fn within(mut self, memory: Memory) -> Self {
         self.memory = Some(memory);
+        self
+    }
+
+    /// Lets idle connections take so many bytes beyond the budget.
+    #[must_use]
+    pub fn with_spare(mut self, bytes: usize) -> Self {
+        self.spare_bytes = bytes;
         self
     }
 
@@ -292,11 +303,7 @@ impl Listening {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let mut places = connections_max(DESCRIPTORS_KEPT + workers.descriptors_max());
-        if let Some(memory) = &self.memory {
-            // Idle connections leave half of the memory to requests.
-            places = places.min(memory.shares().work / 2 / CONNECTION_BYTES);
-        }
+        let places = connections_max(DESCRIPTORS_KEPT + workers.descriptors_max());
         let places = Arc::new(Semaphore::new(places));
         let reclaimer = self.memory.clone().map(Reclaimer::new);
         let mut reclaiming = JoinSet::new();
@@ -304,7 +311,7 @@ impl Listening {
             reclaiming.spawn(async move { reclaimer.run().await });
         }
         let workers = Arc::new(workers);
-        let requests = Requests::new(options.requests_max).within(self.memory);
+        let requests = Requests::new(options.requests_max).within(self.memory, self.spare_bytes);
         let serving = self.listeners.into_iter().map(|(listener, encryption)| {
             let mut options = options.clone();
             let is_plain = encryption == Encryption::Never;
@@ -363,15 +370,16 @@ impl Endpoint {
                     continue;
                 }
             };
-            let runtime = worker.runtime.clone();
-            let streams = Streams::new(self.requests.share());
+            let Some(share) = self.requests.admit() else { continue };
+            let (runtime, is_surplus) = (worker.runtime.clone(), share.is_surplus());
+            let streams = Streams::new(share);
             let builder = builder(&options, streams.clone());
             let watcher = graceful.watcher();
             let _held = (worker, place, graceful.watcher());
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
             let connection = Connection { builder, streams, watcher, holder, _held };
             // There are two kinds of tasks, so that those without TLS do not reserve memory for it.
-            match options.guard.clone() {
+            let task = match options.guard.clone() {
                 None => {
                     let client = Client { address: from, ..Client::default() };
                     let service = service(client, connection.holder.clone());
@@ -383,6 +391,12 @@ impl Endpoint {
                     connections.spawn_on(living, &runtime)
                 }
             };
+            if is_surplus {
+                connections.spawn(async move {
+                    time::sleep(SURPLUS_LIFE).await;
+                    task.abort();
+                });
+            }
         }
         let Self { listener, workers, .. } = self;
         // The kernel refuses new connections from here on, so that clients turn to another member.
@@ -506,7 +520,7 @@ impl Connection {
                 () = evicted(holder.as_ref()) => None,
             }
         };
-        grant.shrink_to(CONNECTION_BYTES);
+        grant.shrink_to(share.idle_bytes());
         if let Some(Err(error)) = served {
             tracing::debug!("error" = %error, "a connection ended");
         }

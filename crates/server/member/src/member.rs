@@ -325,7 +325,11 @@ fn serve_clients(
         routes.on(connection)
     };
     let (told, drain) = (stop.subscribe(), config.request_timeout());
-    let listening = listening.within(plan.resources.memory.clone());
+    let memory = plan.resources.memory.clone();
+    // The default limit leaves at least a third of itself unused. Idle connections may take most of
+    // that, so that a small container serves thousands of clients.
+    let spare = config.cluster.memory_limit.map_or(memory.limit() / 4, |_| 0);
+    let listening = listening.within(memory).with_spare(spare.try_into().unwrap_or(usize::MAX));
     let serving = listening.serve_with_holders(answers, Workers::threads(), options, told, drain);
     Serving::begin(stop, serving)
 }

@@ -74,3 +74,13 @@ fn a_grant_that_can_never_fit_is_refused_at_once() {
     assert!(memory.take(Purpose::Answer, usize::MAX).now_or_never().unwrap().is_err());
     assert!(!memory.was_short(), "no connection is closed for it");
 }
+
+#[test]
+fn clients_that_have_much_leave_half_to_the_others() {
+    let memory = Memory::new(512 << 20);
+    let greedy = std::iter::from_fn(|| memory.try_take_unreserved(Purpose::Request, MIB).ok());
+    let greedy: Vec<_> = greedy.collect();
+    assert_eq!(greedy.len(), memory.largest_grant() / 2 / MIB);
+    assert!(memory.try_take(Purpose::Answer, 32 * MIB).is_ok());
+    assert!(!memory.was_short(), "no connection is closed for a mere attempt");
+}

@@ -44,7 +44,7 @@ pub struct ClusterConfig {
     pub discovery_token: String,
     /// `--discovery-endpoints`, and the other flags for the client of the discovery service.
     pub discovery_client: client::Options,
-    /// `--memory-limit`, in bytes; `None` for half of the memory that the process may use.
+    /// `--memory-limit`, in bytes; `None` for a share of the memory that the process may use.
     pub memory_limit: Option<u64>,
     /// `--upkeep-slowdown`
     pub upkeep_slowdown: u32,

@@ -18,20 +18,20 @@ pub(super) fn memory_limit(text: &str) -> Result<Option<u64>, String> {
     Err(format!("--memory-limit={text}: {why}"))
 }
 
-/// Half of the memory that this process may use, because the system needs the rest to cache the
-/// engine's files. There is no limit if the system does not report its memory.
+/// Half of the machine's memory, because the system needs the rest to cache the engine's files, or
+/// three quarters of a cgroup's limit. There is no limit if the system does not report its memory.
 pub(super) fn default_memory_limit() -> u64 {
-    let available = available(|path| fs::read_to_string(path).ok());
-    available.map_or(u64::MAX, |bytes| (bytes / 2).max(LIMIT_BYTES_MIN))
+    let share = share(|path| fs::read_to_string(path).ok());
+    share.map_or(u64::MAX, |bytes| bytes.max(LIMIT_BYTES_MIN))
 }
 
-/// The machine's memory, or the lowest limit of this process's cgroup and those above it.
-fn available(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+/// The lowest of the shares of the machine, of this process's cgroup, and of those above it.
+fn share(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
         let row = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
         row.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1 << 10)
     });
-    let mut limits: Vec<u64> = machine.into_iter().collect();
+    let mut limits: Vec<u64> = machine.map(|bytes| bytes / 2).into_iter().collect();
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let Some((_, line)) = line.split_once(':') else { continue };
         let (root, file, group) = match line.split_once(':') {
@@ -44,7 +44,8 @@ fn available(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         // In a container, the root is the container's own cgroup, and the others may be missing.
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
             let text = read(&Path::new(root).join(group).join(file));
-            limits.extend(text.and_then(|text| text.trim().parse::<u64>().ok()));
+            let limit = text.and_then(|text| text.trim().parse::<u64>().ok());
+            limits.extend(limit.map(|bytes| bytes / 4 * 3));
         }
     }
     limits.into_iter().min()
@@ -73,14 +74,14 @@ mod tests {
                 ("/sys/fs/cgroup/a/memory.max", "2000\n"),
                 ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
             ];
-            available(|path| {
+            share(|path| {
                 let file = files.iter().find(|(name, _)| Path::new(name) == path);
                 file.map(|(_, text)| (*text).to_owned())
             })
         };
-        assert_eq!(with("0::/\n"), Some(8 << 10));
-        assert_eq!(with("0::/a/b\n"), Some(2_000));
-        assert_eq!(with("5:cpu:/a\n4:memory:/docker/c\n"), Some(3_000));
-        assert_eq!(available(|_| None), None);
+        assert_eq!(with("0::/\n"), Some(4 << 10));
+        assert_eq!(with("0::/a/b\n"), Some(1_500));
+        assert_eq!(with("5:cpu:/a\n4:memory:/docker/c\n"), Some(2_250));
+        assert_eq!(share(|_| None), None);
     }
 }

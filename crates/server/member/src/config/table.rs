@@ -625,8 +625,8 @@ pub(crate) static FLAGS: [Flag; 123] = [
         SettingType::Text,
         "",
         Group::Member,
-        "the most resident memory, as in 512MiB or 2GB; at least 256MiB; by default half of the \
-         cgroup's limit or of the machine's memory",
+        "the most resident memory, as in 512MiB or 2GB; at least 256MiB; by default 3/4 of the \
+         cgroup's limit, or half of the machine's memory",
     ),
     idle(
         "memory-mlock",
