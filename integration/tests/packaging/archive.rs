@@ -45,6 +45,7 @@ const CONTENTS: [&str; 47] = [
     "docs/inspecting.md",
     "docs/install.md",
     "docs/kubernetes.md",
+    "docs/limits.md",
     "docs/migration.md",
     "docs/operations.md",
     "docs/performance.md",
