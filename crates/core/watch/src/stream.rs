@@ -33,7 +33,7 @@ pub(crate) struct QueuedBytes {
 impl QueuedBytes {
     /// The bytes of events after which a catch-up response ends.
     pub(crate) fn step_max(self) -> usize {
-        if self.total < self.limit { CATCH_UP_BYTES_MAX } else { SHORT_BYTES_MAX }
+        self.limit.saturating_sub(self.total).clamp(SHORT_BYTES_MAX, CATCH_UP_BYTES_MAX)
     }
 }
 
