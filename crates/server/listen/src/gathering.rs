@@ -37,6 +37,10 @@ const PIECE_BYTES_MAX: usize = 32 << 10;
 /// their turns. These bytes are about a thousand small requests, or a few milliseconds of work.
 pub(crate) const TURN_BYTES_MAX: usize = 64 << 10;
 
+/// The bytes after which the task writes no more in one turn: about half a millisecond of work. A
+/// client that reads long answers quickly would otherwise keep the thread for tens of milliseconds.
+const TURN_WRITTEN_MAX: usize = 512 << 10;
+
 /// The most bytes that are read while the socket accepts no writes. `h2` may queue a frame in
 /// return for each frame that it reads. So this limits the memory that a client can occupy by not
 /// reading. If a client writes all its requests before it reads an answer, it can write this much,
@@ -60,6 +64,8 @@ struct Wire<S> {
     all_bytes: u64,
     /// Bytes read in this turn of the task.
     turn_bytes: usize,
+    /// Bytes written to the socket in this turn.
+    turn_written: usize,
     /// While the socket accepts no writes, the number of bytes read since then.
     untaken_bytes: Option<usize>,
     /// Whether the task waits for bytes, because its last read in this turn returned none.
@@ -87,6 +93,7 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
             broken: None,
             all_bytes: 0,
             turn_bytes: 0,
+            turn_written: 0,
             untaken_bytes: None,
             is_reading: false,
             ahead: BytesMut::new(),
@@ -145,6 +152,7 @@ impl<S: AsyncWrite + Unpin> Wire<S> {
     fn begin_turn(&mut self) {
         self.holding = true;
         self.turn_bytes = 0;
+        self.turn_written = 0;
     }
 
     fn let_go(&mut self, context: &mut Context<'_>) {
@@ -165,6 +173,11 @@ impl<S: AsyncWrite + Unpin> Wire<S> {
         if let Some(error) = self.broken.take() {
             return Poll::Ready(Err(error));
         }
+        if self.holding && self.turn_written >= TURN_WRITTEN_MAX {
+            // The thread's other tasks have their turns before this one continues.
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let fits = self.gathered.len() + size <= GATHERED_BYTES_MAX;
         if self.holding && fits && size <= PIECE_BYTES_MAX {
             return Poll::Ready(Ok(true));
@@ -183,6 +196,7 @@ impl<S: AsyncWrite + Unpin> Wire<S> {
     ) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(bytes)) = &written {
             self.transferred(*bytes);
+            self.turn_written += bytes;
         }
         if written.is_pending() {
             self.untaken_bytes.get_or_insert(0);

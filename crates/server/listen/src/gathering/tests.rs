@@ -10,7 +10,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, dup
 use tokio::sync::watch;
 use tokio::task::yield_now;
 
-use super::{GATHERED_BYTES_MAX, Gathering, PIECE_BYTES_MAX, TURN_BYTES_MAX, UNTAKEN_BYTES_MAX};
+use super::{
+    GATHERED_BYTES_MAX, Gathering, PIECE_BYTES_MAX, TURN_BYTES_MAX, TURN_WRITTEN_MAX,
+    UNTAKEN_BYTES_MAX,
+};
 
 /// Accepts and records all writes. If it is broken, every write fails.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +56,22 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
+    }
+}
+
+#[test]
+fn a_long_answer_is_written_in_turns() {
+    let socket = Socket::default();
+    let mut gathering = Gathering::new(socket.clone());
+    let outside = gathering.clone();
+    let mut work = pin!(outside.during(async move {
+        for _ in 0..3 {
+            gathering.write_all(&vec![0; TURN_WRITTEN_MAX]).await.expect("it takes everything");
+        }
+    }));
+    for is_last in [false, false, true] {
+        assert_eq!(work.as_mut().now_or_never().is_some(), is_last);
+        assert_eq!(socket.writes().len(), 1);
     }
 }
 
