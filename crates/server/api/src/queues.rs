@@ -15,13 +15,12 @@ use scheduler::fair::{Begun, FairQueue, Flow};
 use services::Caller;
 use tokio::sync::{Semaphore, oneshot};
 
-/// The weight of the proposals in flight. This is enough for 1,000 clients with values of 4 kB, and
-/// little enough to be committed in some tens of milliseconds.
-const WINDOW_BYTES: usize = 8 << 20;
+/// The weight of the proposals in flight. This is enough for 1,000 small puts, and little enough
+/// to be committed in about 15 ms, for which a quiet client's write or read may wait.
+const WINDOW_BYTES: usize = 2 << 20;
 
-/// The weight of a proposal besides its bytes. Ordering and applying a small put takes about as
-/// long as writing this many bytes.
-pub(crate) const PROPOSAL_BYTES: usize = 3 << 10;
+/// The weight of a proposal besides its bytes, for ordering and applying it.
+pub(crate) const PROPOSAL_BYTES: usize = 1 << 10;
 
 /// If this many requests wait in a lane, it accepts only one of each connection. This many
 /// proposals take about a second.

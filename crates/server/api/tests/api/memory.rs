@@ -53,11 +53,11 @@ async fn without_memory_large_reads_are_refused_and_small_ones_are_answered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sorted_range_may_take_most_of_the_budget() {
     let world = World::with_memory(256 << 20).await;
-    let value = "v".repeat(100_000);
-    for number in 0..120 {
+    let value = "v".repeat(80_000);
+    for number in 0..150 {
         world.kv().put(put(&format!("k{number}"), &value)).await.expect("it is put");
     }
     let _connections = world.handle.memory().charge(Purpose::Connection, 1 << 20);
     let sorted = world.kv().max_decoding_message_size(usize::MAX).range(newest_first()).await;
-    assert_eq!(sorted.expect("it fits").into_inner().kvs.len(), 120);
+    assert_eq!(sorted.expect("it fits").into_inner().kvs.len(), 150);
 }
