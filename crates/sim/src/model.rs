@@ -185,6 +185,17 @@ impl Model {
         self.command(index, command)
     }
 
+    fn raise_level(&mut self, id: u64, version: &str) -> End {
+        let level = version.split_once('+').map_or(0, |(_, level)| number(level));
+        // The leader has proposed this level before the cluster was opened.
+        if id != 0 && level > Level::MIGRATION.0 && self.level < Level::MIGRATION.0 {
+            return Err(Refusal::Unsupported);
+        }
+        self.level = self.level.max(level);
+        self.is_open &= self.level == 0;
+        Ok(Outcome::Done)
+    }
+
     fn command(&mut self, index: Index, command: &Command) -> End {
         if let Some(request) = &command.put {
             return self.put_alone(request);
@@ -229,14 +240,7 @@ impl Model {
             return Ok(Outcome::Done);
         }
         if let Some(request) = &command.cluster_version_set {
-            let level = request.ver.split_once('+').map_or(0, |(_, level)| number(level));
-            // The leader has proposed this level before the cluster was opened.
-            if command.id != 0 && level > Level::MIGRATION.0 && self.level < Level::MIGRATION.0 {
-                return Err(Refusal::Unsupported);
-            }
-            self.level = self.level.max(level);
-            self.is_open &= self.level == 0;
-            return Ok(Outcome::Done);
+            return self.raise_level(command.id, &request.ver);
         }
         if let Some(transition) = open::transition(command) {
             return self.migrate(index, command, transition);

@@ -49,7 +49,7 @@ pub trait Environment {
         self.requests_in_flight() > 0
     }
 
-    /// Whether the state machine applies this entry in microseconds, whatever its state. In a
+    /// Whether the state machine applies this entry in microseconds, in any state. In a
     /// cluster with several voters, other entries are never applied inline, because the messages of
     /// peers would wait for them.
     fn is_brief(&self, _entry: &Entry) -> bool {

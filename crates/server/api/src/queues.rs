@@ -81,7 +81,7 @@ enum Charge {
 
 /// Limits the weight of the requests that have their turn.
 pub(crate) struct Lane {
-    /// A turn begins while the load is below this, whatever its own weight is.
+    /// A turn begins while the load is below this. Its own weight does not matter.
     capacity: usize,
     /// Further capacity for clients that have no turn.
     spare: usize,
