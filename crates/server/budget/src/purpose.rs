@@ -17,6 +17,8 @@ pub enum Purpose {
     Gateway,
     /// Changes on their way to watchers.
     Watch,
+    /// A watcher and its keys.
+    Watcher,
     /// An open view of the engine.
     View,
     /// The buffers and streams of a connection.
@@ -49,6 +51,7 @@ impl Purpose {
         Self::Transaction,
         Self::Gateway,
         Self::Watch,
+        Self::Watcher,
         Self::View,
         Self::Connection,
     ];
@@ -63,6 +66,7 @@ impl Purpose {
             Self::Transaction => "transaction",
             Self::Gateway => "gateway",
             Self::Watch => "watch",
+            Self::Watcher => "watcher",
             Self::View => "view",
             Self::Connection => "connection",
         }

@@ -12,7 +12,7 @@ use crate::tenants::WatcherPlace;
 /// stream.
 const WATCHER_BYTES: usize = 768;
 
-/// New watchers are refused if watches would take more than the memory for work divided by this.
+/// New watchers are refused if watchers would take more than the memory for work divided by this.
 /// A watcher stays as long as its client wants, so the rest must remain for requests.
 const WORK_DIVISOR: usize = 2;
 
@@ -46,14 +46,14 @@ impl<P> Places<P> {
         // The index of ranges has a copy of the keys.
         let bytes = WATCHER_BYTES + 2 * key_bytes;
         let bytes_max = memory.shares().work / WORK_DIVISOR;
-        if memory.used(Purpose::Watch) + bytes > bytes_max {
+        if memory.used(Purpose::Watcher) + bytes > bytes_max {
             return Err(Status::resource_exhausted(format!(
                 "etcdserver: watchers would take more than {bytes_max} bytes, their share of \
                  --memory-limit"
             )));
         }
         // Clients do not retry a refused watcher, so a burst of other work must not refuse one.
-        let grant = memory.charge(Purpose::Watch, bytes);
+        let grant = memory.charge(Purpose::Watcher, bytes);
         self.requested.push_back(Place { _memory: grant, of_user: Some(of_user) });
         Ok(())
     }
@@ -101,9 +101,19 @@ mod tests {
         }
         places.answered(WatchId(0), &Body::Canceled);
         places.answered(WatchId(1), &Body::Compacted { revision: Revision(5) });
-        assert_eq!((Arc::strong_count(&user), memory.used(Purpose::Watch)), (2, 2 * WATCHER_BYTES));
+        assert_eq!(
+            (Arc::strong_count(&user), memory.used(Purpose::Watcher)),
+            (2, 2 * WATCHER_BYTES)
+        );
         drop(places);
-        assert_eq!((Arc::strong_count(&user), memory.used(Purpose::Watch)), (1, 0));
+        assert_eq!((Arc::strong_count(&user), memory.used(Purpose::Watcher)), (1, 0));
+    }
+
+    #[test]
+    fn changes_that_wait_for_other_clients_refuse_no_watcher() {
+        let memory = Memory::new(512 << 20);
+        let _waiting = memory.charge(Purpose::Watch, memory.shares().work);
+        assert!(Places::default().request(&memory, 10, ()).is_ok());
     }
 
     #[test]
