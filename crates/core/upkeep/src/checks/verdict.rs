@@ -4,10 +4,11 @@ use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use proto::etcdserverpb::AlarmType;
 use state::Members;
 use tracing::warn;
 use transport::CallError;
-use units::{NodeId, planted};
+use units::{Index, NodeId, planted};
 
 use crate::error::TaskError;
 use crate::facts::Facts;
@@ -28,12 +29,28 @@ pub(super) struct Moment {
     compacted: i64,
     /// See [`Facts::replacements`].
     pub(super) replacements: u64,
+    applied: Index,
+    /// Whether the alarm CORRUPT is raised, so that no entry changes a key.
+    is_stopped: bool,
 }
 
 impl Moment {
     pub(super) fn of(facts: &Facts) -> Self {
         let (snapshot, replacements) = (&facts.state.snapshot, facts.replacements);
-        Self { revision: snapshot.revision().0, compacted: snapshot.compacted().0, replacements }
+        Self {
+            revision: snapshot.revision().0,
+            compacted: snapshot.compacted().0,
+            replacements,
+            applied: facts.state.applied.index,
+            is_stopped: facts.state.alarms.any(AlarmType::Corrupt),
+        }
+    }
+
+    /// Whether intact members can have made a revision until a later moment. This member's own
+    /// revision does not decide that, because its data can be the wrong one.
+    fn may_have_writes_until(self, later: Self) -> bool {
+        let is_stopped = self.is_stopped && later.is_stopped;
+        self.revision != later.revision || self.applied != later.applied && !is_stopped
     }
 }
 
@@ -144,7 +161,7 @@ pub(super) fn evaluate(
     let contents: Contents = hashes.iter().filter_map(content).collect();
     let named = differing(&contents, members);
     let is_off = |content: &Content| content.is_ahead || content.revision != before.revision;
-    let is_uncertain = before.revision != after.revision && contents.values().any(is_off);
+    let is_uncertain = before.may_have_writes_until(after) && contents.values().any(is_off);
     (contents, if is_uncertain && !named.is_empty() { vec![UNKNOWN] } else { named })
 }
 
@@ -166,11 +183,21 @@ mod tests {
 
     const INTACT: Hashed = Hashed { hash: 1, revision: 10, compacted: 3, newest: 10 };
 
+    const BEFORE: Moment = Moment {
+        revision: 10,
+        compacted: 3,
+        replacements: 0,
+        applied: Index(20),
+        is_stopped: false,
+    };
+
     /// The members that these answers name among the voters 1, 2 and 3, and the learner 4. The
     /// leader is at revision 10 before the hashes, and at `revision` after them.
     fn named_until(revision: i64, hashes: &[Hashed]) -> Vec<u64> {
-        let before = Moment { revision: 10, compacted: 3, replacements: 0 };
-        let after = Moment { revision, compacted: 5, replacements: 0 };
+        named_between(BEFORE, Moment { revision, compacted: 5, ..BEFORE }, hashes)
+    }
+
+    fn named_between(before: Moment, after: Moment, hashes: &[Hashed]) -> Vec<u64> {
         let mut members = Members::default();
         for id in 1..=4 {
             let (peer_urls, client_urls, name) = Default::default();
@@ -201,9 +228,8 @@ mod tests {
 
     #[test]
     fn a_hash_of_etcd_counts_only_without_a_compaction_in_between() {
-        let before = Moment { revision: 10, compacted: 3, replacements: 0 };
         let counted = |compacted, hashed: Hashed| {
-            comparable(before, Moment { compacted, ..before }, &[(NodeId(1), hashed)])
+            comparable(BEFORE, Moment { compacted, ..BEFORE }, &[(NodeId(1), hashed)])
         };
         assert_eq!(counted(3, Hashed { revision: 0, ..INTACT }), [(NodeId(1), INTACT)]);
         assert!(counted(3, Hashed { compacted: 2, ..INTACT }).is_empty());
@@ -231,6 +257,17 @@ mod tests {
         // The leader has an extra write. The learner has hashed before it had the revision.
         let (extra, early) = (Hashed { hash: 2, ..INTACT }, Hashed { revision: 9, ..INTACT });
         assert_eq!(named_until(12, &[extra, INTACT, INTACT, early]), [0]);
+    }
+
+    #[test]
+    fn a_write_that_only_the_leader_has_not_made_names_no_intact_member() {
+        // Only the second member has hashed after the entry.
+        let hashes = [INTACT, Hashed { newest: 11, ..INTACT }, INTACT];
+        let after = Moment { applied: Index(21), ..BEFORE };
+        assert_eq!(named_between(BEFORE, after, &hashes), [0]);
+        // During the alarm, entries are refused, so that member has made the revision alone.
+        let stopped = |moment| Moment { is_stopped: true, ..moment };
+        assert_eq!(named_between(stopped(BEFORE), stopped(after), &hashes), [2]);
     }
 
     #[test]
