@@ -82,19 +82,20 @@ impl World {
 
     /// A member for which each peer has last run this program.
     pub(crate) async fn beside(program: Option<PeerProgram>) -> Self {
-        Self::start(Network::default(), MEMBER, program, Resources::default()).await
+        Self::start(Network::default(), MEMBER, program, Resources::default(), Some(QUOTA_BYTES))
+            .await
     }
 
-    /// A member with this limit for its memory.
+    /// A member with this limit for its memory, and without a quota.
     pub(crate) async fn with_memory(limit: u64) -> Self {
         let mut resources = Resources::default();
         resources.memory = budget::Memory::new(limit);
-        Self::start(Network::default(), MEMBER, None, resources).await
+        Self::start(Network::default(), MEMBER, None, resources, None).await
     }
 
     /// Starts a member that was added to this one's cluster.
     pub(crate) async fn joined_by(&self, id: NodeId) -> Self {
-        Self::start(self.network.clone(), id, None, Resources::default()).await
+        Self::start(self.network.clone(), id, None, Resources::default(), Some(QUOTA_BYTES)).await
     }
 
     async fn start(
@@ -102,6 +103,7 @@ impl World {
         id: NodeId,
         program: Option<PeerProgram>,
         resources: Resources,
+        quota_bytes: Option<u64>,
     ) -> Self {
         let folder = TempDir::new().expect("there is room for a folder");
         let log = Disk::new();
@@ -129,14 +131,14 @@ impl World {
             space: Space::of_directories(&[]),
             runtime: Runtime::current(),
         };
-        let config = config(id, folder.path().join("snapshots"));
+        let config = config(id, folder.path().join("snapshots"), quota_bytes);
         let handle = start_with(parts, config, peers, resources).expect("it can start");
         within("the member", handle.ready()).await.expect("it does not stop");
         let stopping = watch::Sender::new(false);
         let options = Options {
             txn_ops_max: TXN_OPS_MAX,
             request_bytes_max: REQUEST_BYTES_MAX,
-            quota: Quota { bytes_max: Some(QUOTA_BYTES) },
+            quota: Quota { bytes_max: quota_bytes },
             election_timeout: ELECTION_TIMEOUT,
             slow_read: Duration::from_millis(100),
             peer_schemes: &[Scheme::Http, Scheme::Https],
@@ -297,12 +299,12 @@ where
     }
 }
 
-fn config(id: NodeId, spool: PathBuf) -> Config {
+fn config(id: NodeId, spool: PathBuf, quota_bytes: Option<u64>) -> Config {
     let mut config = host::testing::config(id, spool);
     config.name = "one".to_owned();
     config.client_urls = vec!["http://127.0.0.1:2379".to_owned()];
     config.state.lease.ttl_min_s = 2;
-    config.state.quota_bytes = Some(QUOTA_BYTES);
+    config.state.quota_bytes = quota_bytes;
     config.request_bytes_max = REQUEST_BYTES_MAX;
     config
 }
