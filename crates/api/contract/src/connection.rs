@@ -193,9 +193,10 @@ impl ConnectionBudget {
     }
 
     async fn until_sent(&self, kind: PayloadKind) {
-        let sent = &self.sending(kind).sent;
+        let Sending { bytes, sent } = self.sending(kind);
         while self.is_full(kind) {
-            if self.holder.is_some() {
+            // Below the usual limit, the end of a shortage also ends the wait.
+            if self.holder.is_some() && bytes.load(Ordering::Relaxed) < UNSENT_BYTES_MAX {
                 _ = timeout(TIGHT_RECHECK, sent.notified()).await;
             } else {
                 sent.notified().await;
@@ -289,6 +290,10 @@ impl Drop for Unsent {
         let before = sending.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         if before >= UNSENT_BYTES_MAX_IF_TIGHT && !budget.is_full(self.kind) {
             sending.sent.notify_one();
+        } else if before >= UNSENT_BYTES_MAX && before - self.bytes < UNSENT_BYTES_MAX {
+            // Only a shortage holds the requests now, so they must begin to check for its end.
+            sending.sent.notify_waiters();
+            sending.sent.notify_one();
         }
     }
 }
@@ -330,6 +335,15 @@ mod tests {
         assert!(room().now_or_never().is_some());
         let others = memory.charge(Purpose::Sorting, memory.largest_grant());
         let mut waiting = Box::pin(room());
+        assert!((&mut waiting).now_or_never().is_none());
+        drop(others);
+        timeout(2 * TIGHT_RECHECK, waiting).await.expect("the shortage has ended");
+        // A request that has waited at the usual limit also notices the end of a shortage.
+        let more = Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX);
+        let others = memory.charge(Purpose::Sorting, memory.largest_grant());
+        let mut waiting = Box::pin(room());
+        assert!((&mut waiting).now_or_never().is_none());
+        drop(more);
         assert!((&mut waiting).now_or_never().is_none());
         drop(others);
         timeout(2 * TIGHT_RECHECK, waiting).await.expect("the shortage has ended");
