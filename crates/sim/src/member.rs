@@ -62,9 +62,9 @@ pub(crate) struct Member {
     pub(crate) is_suspect: bool,
     /// A copy of its data directory.
     pub(crate) backup: Option<Backup>,
-    /// What it has acknowledged before its directory was emptied or replaced. A leader may still
-    /// count on that.
-    pub(crate) forgotten: Option<DurableData>,
+    /// What it has acknowledged each time before its directory was emptied or replaced. A leader
+    /// may still count on that.
+    pub(crate) forgotten: Vec<DurableData>,
     /// Present from a start on an old copy until the member has noticed that, or has caught up.
     pub(crate) quarantine: Option<Quarantine>,
     /// When the current pause ends.
@@ -165,7 +165,7 @@ impl Member {
             offline: None,
             is_suspect: false,
             backup: None,
-            forgotten: None,
+            forgotten: Vec::new(),
             quarantine: None,
             paused: None,
             removed: false,
@@ -277,14 +277,13 @@ impl Member {
         self.close();
         self.disk.adopt(records);
         self.durable.installed(copy.position.index);
-        (self.installing, self.forgotten) = (None, None);
+        (self.installing, self.forgotten) = (None, Vec::new());
         Ok(())
     }
 
     /// Records that the member, which must not run, has lost the data that was durable.
     pub(crate) fn forget(&mut self) {
-        let durable = std::mem::take(&mut self.durable);
-        self.forgotten.get_or_insert(durable);
+        self.forgotten.push(std::mem::take(&mut self.durable));
         self.installing = None;
     }
 
@@ -388,7 +387,7 @@ impl Member {
     /// Whether the entry would survive a power failure of this member, or would have before its
     /// directory was lost.
     pub(crate) fn holds_durably(&self, position: Position) -> bool {
-        self.durable.holds(position) || self.forgotten.as_ref().is_some_and(|it| it.holds(position))
+        self.durable.holds(position) || self.forgotten.iter().any(|it| it.holds(position))
     }
 
     /// When the member must run next, in simulation time.

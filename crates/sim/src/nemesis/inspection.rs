@@ -81,7 +81,7 @@ impl World {
         } else if checks.learners.is_some() && !state.conf_state.learners.is_empty() {
             Some("promote a learner")
         } else if members()
-            .any(|it| (it.is_impaired() || it.forgotten.is_some()) && is_behind(it.id))
+            .any(|it| (it.is_impaired() || !it.forgotten.is_empty()) && is_behind(it.id))
         {
             Some("let a member catch up")
         } else {

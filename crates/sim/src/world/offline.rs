@@ -49,7 +49,7 @@ impl World {
     /// Ends a member that has found its log outdated. Its next start repairs it.
     pub(super) fn is_outdated(&mut self, id: NodeId) -> Result<(), Violation> {
         let member = self.members.get_mut(&id).expect("the member exists");
-        if member.forgotten.is_none() {
+        if member.forgotten.is_empty() {
             return Err(Violation(format!("{id} has lost nothing, but finds its log outdated")));
         }
         member.quarantine = None;
