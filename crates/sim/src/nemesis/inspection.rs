@@ -7,6 +7,7 @@ use units::NodeId;
 
 use crate::checks::Violation;
 use crate::checks::upkeep::Likeness;
+use crate::member::running::Running;
 use crate::world::{World, WorldEvent};
 
 impl World {
@@ -52,9 +53,8 @@ impl World {
     pub(crate) fn upkeep_left(&mut self) -> Option<&'static str> {
         let checks = self.parameters.upkeep.as_ref()?.checks;
         let Some(state) = self.newest_state.clone() else { return Some("apply an entry") };
-        let members = || state.members.current.keys().map(|id| &self.members[id]);
-        if members().any(|member| member.disk.needs_repair()) {
-            return Some("repair a member that cannot run");
+        if state.members.current.keys().any(|id| self.members[id].disk.needs_repair()) {
+            return self.has_right_majority().then_some("repair a member that cannot run");
         }
         if !self.checks.model.corrupt.is_empty() {
             // A learner can be damaged between its check and its promotion. If no majority has the
@@ -64,6 +64,7 @@ impl World {
             return (2 * wrong < voters.len()).then_some("clear an alarm");
         }
         // The other duties need an answer of each member.
+        let members = || state.members.current.keys().map(|id| &self.members[id]);
         if members().any(|member| member.lost || member.removed) {
             return None;
         }
@@ -87,6 +88,22 @@ impl World {
         } else {
             self.wrong_member().map(|_| "find and repair a member with wrong data")
         }
+    }
+
+    /// Whether a majority of the voters can confirm a copy. The faults keep to a minority, but a
+    /// learner can be promoted with damage that only the digest of a repair shows.
+    pub(crate) fn has_right_majority(&mut self) -> bool {
+        let voters = self.configuration.1.voters.clone();
+        let confirms = |id: &&NodeId| {
+            let Some(member) = self.members.get(id) else { return true };
+            let is_right = |running: &Running| {
+                let state = running.machine.published();
+                self.upkeep_checks.likeness(&self.checks, &state) > Likeness::OtherDigest
+            };
+            !member.disk.needs_repair()
+                && (!member.is_suspect || member.running.as_ref().is_none_or(is_right))
+        };
+        2 * voters.iter().filter(confirms).count() > voters.len()
     }
 
     /// A suspect that does not run, or whose keyspace is wrong.

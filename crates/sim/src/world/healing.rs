@@ -133,12 +133,13 @@ impl World {
     }
 
     /// Whether all voters that may restart have applied up to `owed`, and no configuration change
-    /// is half done.
+    /// is half done. [`Self::upkeep_left`] decides whether a voter that awaits a repair may remain.
     fn all_have(&self, owed: units::Index) -> bool {
         let conf_state = &self.configuration.1;
         let has = |id: &NodeId| {
-            let lost = self.members.get(id).is_none_or(|member| member.lost);
-            lost || self.applied(*id).is_some_and(|applied| applied >= owed)
+            let is_away = |member: &Member| member.lost || member.disk.needs_repair();
+            self.members.get(id).is_none_or(is_away)
+                || self.applied(*id).is_some_and(|applied| applied >= owed)
         };
         !conf_state.is_joint() && conf_state.voters.iter().all(has)
     }
