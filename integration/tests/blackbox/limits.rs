@@ -130,7 +130,9 @@ fn files(data_dir: &Path) {
         assert_eq!(found(directory).mode() & 0o777, 0o700, "{directory}");
     }
     let log = found("member/wal/0000000000000000-0000000000000000.wal");
-    assert_eq!((log.mode() & 0o777, log.len()), (0o600, 64_000_000));
+    // etcdd's segments are smaller, which saves disk space.
+    let length = if data_dir.join("member/parts").exists() { 8_000_000 } else { 64_000_000 };
+    assert_eq!((log.mode() & 0o777, log.len()), (0o600, length));
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //!   install ──► a new segment that begins with the snapshot record; removal of all earlier ones
 //! ```
 //!
-//! A segment is a file of 64 MB, allocated when it is created. It contains a sequence of frames.
+//! A segment is a file of 8 MB, allocated when it is created. It contains a sequence of frames.
 //! Each frame is a protobuf record preceded by its length. The first record is a checksum carried
 //! over from the previous segment. The second one names the member and the cluster that the log
 //! belongs to. Entries, hard states and markers (which etcd calls snapshots) follow. The checksum
@@ -43,7 +43,7 @@
 //!
 //! # Known limits
 //!
-//! - Space is freed in whole segments of 64 MB, and one segment is created ahead of time.
+//! - Space is freed in whole segments of 8 MB, and one segment is created ahead of time.
 //! - The position of every entry is kept in memory.
 //! - Only a write that a crash interrupted at the very end is repaired. If a record in the middle
 //!   is damaged, the member must be replaced.

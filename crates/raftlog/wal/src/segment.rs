@@ -134,7 +134,7 @@ impl Segment {
     pub(crate) fn allocate(&mut self, len: u64) -> Result<(), Fault> {
         let length = self.length()?;
         match self.file.allocate(len) {
-            Ok(()) => self.room = len,
+            Ok(()) => self.room = len.max(length),
             // Give back the space that was reserved, because other files need it more.
             Err(error) if lacks_room(&error) => self.set_length(length)?,
             Err(error) => return Err(io("allocating", &self.path, &error)),

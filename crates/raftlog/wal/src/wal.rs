@@ -19,9 +19,13 @@ use crate::record::Encoder;
 use crate::replay::Replay;
 use crate::segment::{Name, Segment};
 
-/// The size that etcd allocates for a segment. Once a segment has reached this length, the next
-/// group goes to a new one. So the last group may exceed it.
-pub const SEGMENT_BYTES: u64 = 64_000_000;
+/// The size that members allocate for a segment. Once a segment has reached this length, the next
+/// group goes to a new one. So the last group may exceed it. A segment that is longer when the log
+/// is opened, such as one of etcd with 64 MB, is filled to its length.
+///
+/// Up to two and a half segments hold no entry that is needed, so they should be small. Each new
+/// one costs a sync of the directory, which takes far less time than writing this much.
+pub const SEGMENT_BYTES: u64 = 8_000_000;
 
 /// The most data that waits for a sync. A larger group is written and synced immediately, so that
 /// memory stays bounded.
@@ -210,7 +214,7 @@ impl Wal {
         if self.group.is_empty() && !self.changed && marker.is_none() {
             return Ok(());
         }
-        let full = self.end >= self.segment_bytes;
+        let full = self.end >= self.full_length();
         let sequence = self.segment.name.sequence + 1;
         let first = self.contents.lock().unwritten();
         self.write(marker, full.then_some(Name { sequence, first }))?;
@@ -223,10 +227,15 @@ impl Wal {
         drop(contents);
         self.group.clear();
         self.group_bytes = 0;
-        if self.end >= self.segment_bytes / 2 && self.prepared.is_none() {
+        if self.end >= self.full_length() / 2 && self.prepared.is_none() {
             self.prepare();
         }
         Ok(())
+    }
+
+    /// The length at which the current segment is full.
+    fn full_length(&self) -> u64 {
+        self.segment.room.max(self.segment_bytes)
     }
 
     /// Writes and syncs the group, the marker and the hard state. They go to the end of the current

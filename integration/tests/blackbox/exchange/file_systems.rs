@@ -30,7 +30,7 @@ fn a_link_count_of_zero_empties_no_file() {
     host.serve(&Programs::ours(), &Keys::new());
     // A file is emptied from its end, so its length shows that long before data is lost.
     let segment = host.root.join("member/wal/0000000000000000-0000000000000000.wal");
-    assert_eq!(fs::metadata(segment).expect("the log exists").len(), 64_000_000);
+    assert_eq!(fs::metadata(segment).expect("the log exists").len(), 8_000_000);
     host.member().kill();
     write_and_restart(&mut host);
 }

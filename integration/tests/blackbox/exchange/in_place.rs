@@ -107,6 +107,9 @@ fn a_backup_of_etcd_that_is_copied_over_the_directory_serves_again() {
     let (ours, backup) = (Programs::ours(), host.path("backup"));
     copy(&host.root, &backup);
     continue_with_etcdd(&mut host, &mut keys.clone());
+    let log = fs::read_dir(host.root.join("member/wal")).expect("there is a log");
+    let mut lengths = log.map(|file| file.and_then(|file| file.metadata()).expect("a file").len());
+    assert!(lengths.any(|length| length == 64_000_000), "the segment has etcd's length");
     succeed(Command::new("cp").arg("-r").args([&backup.join("member"), &host.root]));
     host.serve(&Programs::of("3.7"), &keys);
     host.put(&mut keys, "after the rollback");

@@ -5,6 +5,7 @@ mod crash_points;
 mod failing_disks;
 mod fixtures;
 mod genuine;
+mod lengths;
 mod suite;
 mod torn;
 mod world;

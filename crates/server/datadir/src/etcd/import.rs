@@ -191,8 +191,11 @@ fn translate(
 
 /// Gives the only segment of a new log the name of etcd's last one. `kubeadm` undoes an upgrade by
 /// copying a backup over the directory. That then replaces the segment, which etcd could not read
-/// as a continuation of its own.
+/// as a continuation of its own. The segment also gets etcd's length, so that the log begins no
+/// second one during the upgrade.
 fn take_last_name(etcds: &Path, new: &Path, marker: Index) -> Result<(), Error> {
+    /// The length of etcd's segments.
+    const LENGTH: u64 = 64_000_000;
     let segments = |directory| -> Result<Vec<String>, Error> {
         let names = names(directory)?.into_iter().filter_map(|name| name.into_string().ok());
         Ok(names.filter(|name| first_index(name).is_some()).collect())
@@ -204,6 +207,11 @@ fn take_last_name(etcds: &Path, new: &Path, marker: Index) -> Result<(), Error> 
         return Ok(());
     }
     let path = new.join(only);
+    let extended = fs::File::options().write(true).open(&path).and_then(|file| {
+        file.set_len(file.metadata()?.len().max(LENGTH))?;
+        file.sync_data()
+    });
+    extended.map_err(|error| refused("extending", &path, &error))?;
     fs::rename(&path, new.join(last)).map_err(|error| refused("renaming", &path, &error))?;
     sync(new)
 }

@@ -3,7 +3,7 @@
 use super::DiskSpace;
 
 /// Below this many free bytes, requests that take space are refused. The rest is for work that
-/// continues without them: the log's next file, allocated in advance (64 MB), memtables under load
+/// continues without them: the log's next file, allocated in advance (8 MB), memtables under load
 /// (some 128 MiB), merges of files, which free space only at their end, and requests that delete.
 const LOW_BYTES_MAX: u64 = 512 << 20;
 /// On a small disk, the limit is the disk's size divided by this number.
@@ -11,7 +11,7 @@ const LOW_DIVISOR: u64 = 8;
 
 /// Below this many free bytes, the reserve is removed. If it is removed already, nothing enters the
 /// log any more. The rest is for entries that are in the log and must still be flushed, and for the
-/// log's next file (64 MB).
+/// log's next file (8 MB).
 const FULL_BYTES_MAX: u64 = 64 << 20;
 /// The same for a small disk.
 const FULL_DIVISOR: u64 = 32;
