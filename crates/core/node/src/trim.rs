@@ -17,12 +17,17 @@ use units::{ConfState, Index, Position};
 /// points when the engine is far behind, and trims need not be precise then.
 const POINTS_MAX: usize = 256;
 
+/// The most bytes that a member without peers keeps. A new peer needs the whole log or a snapshot,
+/// so these entries only serve a copy of the running member whose engine is older than its log.
+const ALONE_BYTES_MAX: u64 = 2 << 20;
+
 /// How much of the log is kept for peers that are behind, and how often it is trimmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrimPolicy {
     /// The most entries kept before the applied index (etcd: 5000).
     pub kept_entries_max: u64,
-    /// The most bytes of entries kept before the applied index.
+    /// The most bytes of entries kept before the applied index. A member without peers keeps at
+    /// most 2 MiB.
     pub kept_bytes_max: u64,
     /// A trim needs a sync of the log, so it removes at least this many entries …
     pub step_entries: u64,
@@ -117,13 +122,22 @@ impl Trim {
         if self.running.is_some() {
             return None;
         }
-        let policy = self.policy;
+        let (policy, kept_bytes) = (self.policy, self.kept_bytes_max());
         let point = self.points.iter().rev().find(|point| {
             point.position.index <= limit
-                && self.head.is_beyond(point, policy.kept_entries_max, policy.kept_bytes_max)
+                && self.head.is_beyond(point, policy.kept_entries_max, kept_bytes)
         })?;
         let worth_it = point.is_beyond(&self.trimmed, policy.step_entries, policy.step_bytes);
         worth_it.then_some(point)
+    }
+
+    fn kept_bytes_max(&self) -> u64 {
+        let members = &self.head.conf_state;
+        if members.voters.len() == 1 && members.learners.is_empty() && !members.is_joint() {
+            self.policy.kept_bytes_max.min(ALONE_BYTES_MAX)
+        } else {
+            self.policy.kept_bytes_max
+        }
     }
 
     /// Records that the trim is finished.
@@ -158,5 +172,40 @@ impl Point {
 
     fn marker(&self) -> Marker {
         Marker { position: self.position, conf_state: (*self.conf_state).clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+    use alloc::vec::Vec;
+
+    use units::{NodeId, Term};
+
+    use super::*;
+
+    /// Where the log is trimmed after 100 entries of 1 MiB.
+    fn trimmed_to(voters: Vec<NodeId>, learners: Vec<NodeId>) -> Option<Index> {
+        let policy = TrimPolicy {
+            kept_entries_max: 5000,
+            kept_bytes_max: 64 << 20,
+            step_entries: 1000,
+            step_bytes: 1 << 20,
+        };
+        let members = ConfState { voters, learners, ..ConfState::default() };
+        let mut trim = Trim::new(policy, Marker::default(), Position::default());
+        for index in 1..=100 {
+            trim.applied(Position { term: Term(1), index: Index(index) }, 1 << 20, &members);
+        }
+        trim.durable(Index(100));
+        trim.due(None).map(|marker| marker.position.index)
+    }
+
+    #[test]
+    fn only_a_member_with_peers_keeps_many_bytes() {
+        let (one, two) = (NodeId(1), NodeId(2));
+        assert_eq!(trimmed_to(vec![one], vec![]), Some(Index(98)));
+        assert_eq!(trimmed_to(vec![one], vec![two]), Some(Index(36)));
+        assert_eq!(trimmed_to(vec![one, two], vec![]), Some(Index(36)));
     }
 }
