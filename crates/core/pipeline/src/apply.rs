@@ -1,7 +1,7 @@
 //! The owner of the state machine.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::mem;
 
 use machine::{StateMachine, Verdicts};
 use node::{Event, Marker, SpoolTicket};
@@ -9,11 +9,15 @@ use units::{Entry, NodeId, Position, Term, Time};
 
 use crate::environment::Environment;
 use crate::order;
-use crate::queue::Owner;
+use crate::queue::{Owner, Queue, take_selected};
 
 /// The orderer's thread applies at most this many bytes of commands itself. That takes a fraction
 /// of a millisecond.
 const INLINE_BYTES_MAX: usize = 64 << 10;
+
+/// A group of entries ends at this many bytes, so that urgent requests wait only a few
+/// milliseconds. That is more than 1,000 small puts have, whose groups should stay large.
+const GROUP_BYTES_MAX: usize = 512 << 10;
 
 /// Gives committed entries, snapshots and requests to the state machine.
 pub struct Applier<M> {
@@ -75,24 +79,18 @@ impl<M: StateMachine> Applier<M> {
         &self.machine
     }
 
-    /// Does the work, and applies adjacent entries as one group. Returns reports for the node.
+    /// Does the work, and applies adjacent entries together. Returns reports for the node.
     pub(crate) fn run<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         work: impl IntoIterator<Item = Work<M::Request>>,
     ) -> Result<Vec<order::Work>, E::StopReason> {
         let mut reports = Vec::new();
-        let mut group = Vec::new();
-        for one in work {
-            if let Work::Entries(mut entries) = one {
-                group.append(&mut entries);
-                continue;
-            }
-            reports.extend(self.apply(environment, &mem::take(&mut group))?);
+        let mut work: VecDeque<_> = work.into_iter().collect();
+        while let Some(one) = work.pop_front() {
             reports.extend(self.new_floor());
-            reports.extend(self.take(environment, one)?);
+            reports.extend(self.take(environment, one, &mut work)?);
         }
-        reports.extend(self.apply(environment, &group)?);
         reports.extend(self.new_floor());
         self.machine.end_batch(environment.machine_context()).map_err(E::machine_failed)?;
         Ok(reports)
@@ -118,10 +116,17 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         environment: &E,
         work: Work<M::Request>,
+        later: &mut VecDeque<Work<M::Request>>,
     ) -> Result<Option<order::Work>, E::StopReason> {
         let context = environment.machine_context();
         let done = match work {
-            Work::Entries(entries) => return self.apply(environment, &entries),
+            Work::Entries(mut entries) => {
+                while let Some(Work::Entries(more)) = later.front_mut() {
+                    entries.append(more);
+                    later.pop_front();
+                }
+                return self.apply(environment, &entries, later);
+            }
             Work::Follow => self.machine.set_leading(context, None),
             Work::Install { spool, marker } => {
                 return self.install(environment, spool, marker).map(Some);
@@ -143,12 +148,17 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         environment: &E,
         mut entries: &[Entry],
+        later: &mut VecDeque<Work<M::Request>>,
     ) -> Result<Option<order::Work>, E::StopReason> {
         let Some(index) = entries.last().map(|last| last.index) else { return Ok(None) };
         let (context, mut changes) = (environment.machine_context(), Verdicts::new());
+        let is_one_group = later.is_empty() && first_group(entries).len() == entries.len();
         while let Some(first) = entries.first() {
+            // A small group is of no use to a request that cannot overtake the next one.
+            let is_cut = !is_one_group && self.handle_urgent(environment, entries, later)?;
+            let offered = if is_cut { first_group(entries) } else { entries };
             let group =
-                self.machine.apply(context, entries, &mut changes).map_err(E::machine_failed)?;
+                self.machine.apply(context, offered, &mut changes).map_err(E::machine_failed)?;
             self.machine.publish(context, group).map_err(E::machine_failed)?;
             let applied = self.machine.applied();
             assert!(applied >= first.index, "the state machine has not applied {}", first.index);
@@ -156,6 +166,37 @@ impl<M: StateMachine> Applier<M> {
         }
         assert_eq!(self.machine.applied(), index, "the state machine applies everything");
         Ok(Some(order::Work::Event(Event::Applied { index, changes })))
+    }
+
+    /// Handles the urgent requests that can overtake all work before them: `entries`, then `later`,
+    /// then the queue. Returns whether the next urgent request could do that, too.
+    fn handle_urgent<E: Environment<Machine = M>>(
+        &mut self,
+        environment: &E,
+        entries: &[Entry],
+        later: &mut VecDeque<Work<M::Request>>,
+    ) -> Result<bool, E::StopReason> {
+        let mut is_clear = entries.iter().all(M::can_be_overtaken);
+        if !is_clear {
+            return Ok(false);
+        }
+        let mut overtakes = |work: &Work<M::Request>| {
+            match work {
+                Work::Request(request) => return is_clear && M::is_urgent(request),
+                Work::Entries(entries) => is_clear &= entries.iter().all(M::can_be_overtaken),
+                Work::Follow | Work::Install { .. } | Work::Lead { .. } => is_clear = false,
+                Work::TakeSnapshot { .. } => {}
+            }
+            false
+        };
+        let mut urgent = take_selected(later, &mut overtakes);
+        urgent.extend(environment.applier().take_selected(&mut overtakes));
+        for work in urgent {
+            let Work::Request(request) = work else { unreachable!("only requests overtake") };
+            let handled = self.machine.handle(environment.machine_context(), request);
+            handled.map_err(E::machine_failed)?;
+        }
+        Ok(is_clear)
     }
 
     /// Durably replaces the state with a snapshot and continues from there.
@@ -183,4 +224,14 @@ impl<M: StateMachine> Owner for Applier<M> {
     fn deadline(&self) -> Option<Time> {
         self.machine.deadline()
     }
+}
+
+/// The entries up to the one with which they reach [`GROUP_BYTES_MAX`].
+fn first_group(entries: &[Entry]) -> &[Entry] {
+    let mut bytes = 0;
+    let last = entries.iter().position(|entry| {
+        bytes += entry.data.len();
+        bytes >= GROUP_BYTES_MAX
+    });
+    last.map_or(entries, |last| &entries[..=last])
 }

@@ -23,6 +23,8 @@
 //!   replaces.
 //! - The node receives reports in the order in which the work was done, even if different threads
 //!   did it.
+//! - Only an urgent request overtakes other work for the state machine. It never overtakes a change
+//!   of leadership, the installation of a snapshot, or an entry that can change its answer.
 //!
 //! # What it does not know
 //!

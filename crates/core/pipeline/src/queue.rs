@@ -24,6 +24,12 @@ pub trait Queue<O: Owner> {
     /// Whether work waits.
     fn has_work(&self) -> bool;
 
+    /// Shows all waiting work to `select` in its order, and takes the work that it selects. Only
+    /// the thread that holds the owner may call this. By default, all work keeps its place.
+    fn take_selected(&self, _select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
+        Vec::new()
+    }
+
     /// Takes the owner if it is here and its queue is empty. [`put_back`](Self::put_back) returns
     /// it.
     fn take_idle(&self) -> Option<O>;
@@ -53,7 +59,8 @@ pub trait Queue<O: Owner> {
 ///
 /// Invariants:
 /// - A thread that takes the owner holds it alone until it puts the owner back.
-/// - Work is taken in the order in which it was added.
+/// - Work is taken in the order in which it was added, unless its owner
+///   [selects](Self::take_selected) it earlier.
 #[derive(Debug)]
 pub struct WorkQueue<O: Owner> {
     owner: Option<O>,
@@ -138,6 +145,11 @@ impl<O: Owner> WorkQueue<O> {
         Ok(())
     }
 
+    /// As [`Queue::take_selected`].
+    pub fn take_selected(&mut self, select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
+        take_selected(&mut self.work, select)
+    }
+
     /// As [`Queue::take_idle`].
     pub fn take_idle(&mut self) -> Option<O> {
         let has_work = self.has_work() && !planted!(WorkOvertaken);
@@ -196,4 +208,19 @@ impl<O: Owner> WorkQueue<O> {
         (self.is_closed, self.is_aborted) = (true, true);
         self.work.clear();
     }
+}
+
+/// Removes the work that `select` selects. Both parts keep their order.
+pub(crate) fn take_selected<W>(
+    work: &mut VecDeque<W>,
+    select: &mut dyn FnMut(&W) -> bool,
+) -> Vec<W> {
+    let mut selected = Vec::new();
+    for _ in 0..work.len() {
+        match work.pop_front() {
+            Some(one) if select(&one) => selected.push(one),
+            other => work.extend(other),
+        }
+    }
+    selected
 }

@@ -98,6 +98,20 @@ pub trait StateMachine {
         request: Self::Request,
     ) -> Result<(), Self::Error>;
 
+    /// Whether this request is handled before earlier requests that are not urgent, and before
+    /// waiting entries that [can be overtaken](Self::can_be_overtaken).
+    #[must_use]
+    fn is_urgent(_request: &Self::Request) -> bool {
+        false
+    }
+
+    /// Whether every [urgent](Self::is_urgent) request has the same answer before and after this
+    /// entry. This must be quick, because it is called for all waiting entries before each group.
+    #[must_use]
+    fn can_be_overtaken(_entry: &Entry) -> bool {
+        false
+    }
+
     /// Tells the machine the term that this member leads, once it has applied all entries of
     /// earlier terms. `None` means that the member does not lead, and can be repeated.
     ///

@@ -1,16 +1,21 @@
 //! Runs the suite of the contract on etcd's state machine, and tests what the suite does not know.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use backend::{Backend, MemBackend, MemDisk, Records};
 use bytes::Bytes;
 use machine::suite::{self, Subject};
-use machine::{Marker, StateMachine};
+use machine::{Marker, Snapshot, StateMachine};
 use machine_etcd::{Answer, Context, Effect, EtcdMachine, Request};
 use mvcc::Budget;
-use node::Ticket;
+use node::{SpoolTicket, Ticket};
+use pipeline::{
+    Applier, Environment, Inline, LogWriter, Orderer, Owner, Queue, StateWork, run_applier,
+};
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
@@ -53,6 +58,8 @@ struct InMemory {
     now: Cell<Time>,
     proposed: RefCell<Vec<Command>>,
     renewals: RefCell<Vec<Renewal>>,
+    /// The published index at the last of them.
+    renewed_at: Cell<Index>,
 }
 
 impl InMemory {
@@ -78,6 +85,8 @@ impl Context<Halt> for InMemory {
         }
         if let Effect::Answer { answer: Answer::Renewal(renewal), .. } = &effect {
             self.renewals.borrow_mut().push(*renewal);
+            let published = self.published.borrow();
+            self.renewed_at.set(published.as_ref().expect("the engine is open").applied.index);
         }
         if let Effect::Publish(published) = effect {
             self.published.replace(Some(Arc::clone(published)));
@@ -265,4 +274,173 @@ fn a_held_keep_alive_is_refused_when_the_leadership_ends() {
     let (member, mut machine) = with_held_keep_alive();
     machine.set_leading(member.context(), None).unwrap();
     assert_eq!(member.renewals.take(), [Renewal::NotPrimary]);
+}
+
+type Work = StateWork<Request>;
+
+/// A queue without a thread. Its work arrives after its owner has looked for work so many times.
+struct LateQueue<O: Owner> {
+    work: RefCell<VecDeque<O::Work>>,
+    empty_looks: Cell<usize>,
+}
+
+impl<O: Owner> LateQueue<O> {
+    fn new(work: Vec<O::Work>, empty_looks: usize) -> Self {
+        Self { work: RefCell::new(work.into()), empty_looks: Cell::new(empty_looks) }
+    }
+}
+
+impl<O: Owner> Queue<O> for LateQueue<O> {
+    fn push_all(&self, work: &mut Vec<O::Work>) {
+        self.work.borrow_mut().extend(work.drain(..));
+    }
+
+    fn has_work(&self) -> bool {
+        !self.work.borrow().is_empty()
+    }
+
+    fn take_selected(&self, select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
+        if self.empty_looks.replace(self.empty_looks.get().saturating_sub(1)) > 0 {
+            return Vec::new();
+        }
+        let (selected, others): (Vec<_>, _) = self.work.take().into_iter().partition(select);
+        self.work.replace(others.into());
+        selected
+    }
+
+    fn take_idle(&self) -> Option<O> {
+        None
+    }
+
+    fn put_back(&self, _: O) {
+        unreachable!("no owner was taken");
+    }
+}
+
+/// The environment of an applier that runs alone.
+struct Alone {
+    member: InMemory,
+    applier: LateQueue<Applier<EtcdMachine<Halt>>>,
+    orderer: LateQueue<Orderer<EtcdMachine<Halt>>>,
+}
+
+impl Environment for Alone {
+    type StopReason = Box<dyn std::error::Error>;
+    type Machine = EtcdMachine<Halt>;
+    type Queue<O: Owner> = LateQueue<O>;
+
+    fn orderer(&self) -> &LateQueue<Orderer<Self::Machine>> {
+        &self.orderer
+    }
+
+    fn log_writer(&self) -> &LateQueue<LogWriter> {
+        unreachable!("the applier writes no log")
+    }
+
+    fn applier(&self) -> &LateQueue<Applier<Self::Machine>> {
+        &self.applier
+    }
+
+    fn machine_context(&self) -> &(dyn Context<Halt> + 'static) {
+        &self.member
+    }
+
+    fn machine_failed(halt: Halt) -> Self::StopReason {
+        format!("{halt:?}").into()
+    }
+
+    fn now(&self) -> Time {
+        self.member.time()
+    }
+
+    fn inline(&self) -> Inline {
+        Inline::NOTHING
+    }
+
+    fn requests_in_flight(&self) -> usize {
+        0
+    }
+
+    fn perform(&self, _: pipeline::Effect<'_>) -> Result<(), Self::StopReason> {
+        unreachable!("no node runs")
+    }
+
+    fn open_snapshot(&self, _: SpoolTicket, _: &Marker) -> Result<Snapshot, Self::StopReason> {
+        unreachable!("no snapshot arrives")
+    }
+}
+
+/// Runs a batch on a leader that has granted lease 7 at index 1. `queued` arrives when the applier
+/// has looked for it `empty_looks` times. Returns the one renewal, and the index at that time.
+fn renewal_among(batch: Vec<Work>, queued: Vec<Work>, empty_looks: usize) -> (Renewal, u64) {
+    let mut member = InMemory::create();
+    let mut machine = member.open();
+    let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
+    apply(&member, &mut machine, &Command { lease_grant, ..Command::default() });
+    machine.set_leading(member.context(), Some(Term(2))).expect("no faults");
+    let (applier, orderer) = (LateQueue::new(queued, empty_looks), LateQueue::new(Vec::new(), 0));
+    let (alone, mut applier) = (Alone { member, applier, orderer }, Applier::new(machine));
+    run_applier(&alone, &mut applier, batch).expect("no faults");
+    run_applier(&alone, &mut applier, alone.applier.work.take()).expect("no faults");
+    let renewals = alone.member.renewals.take();
+    assert_eq!(renewals.len(), 1);
+    (renewals[0], alone.member.renewed_at.get().0)
+}
+
+fn entries(indexes: RangeInclusive<u64>, command: &Command) -> Work {
+    let (kind, data) = (EntryKind::Normal, state::encode(command));
+    let entry = |index| Entry { kind, term: Term(2), index: Index(index), data: data.clone() };
+    Work::Entries(indexes.map(entry).collect())
+}
+
+/// Puts of which 32 fill a group.
+fn puts(indexes: RangeInclusive<u64>) -> Work {
+    let value = vec![0; 16 << 10].into();
+    let put = Some(PutRequest { key: "a".into(), value, ..PutRequest::default() });
+    entries(indexes, &Command { put, ..Command::default() })
+}
+
+fn keep_alive() -> Work {
+    Work::Request(Request::KeepAlive { ticket: Ticket(1), id: LeaseId(7) })
+}
+
+#[test]
+fn a_keep_alive_overtakes_puts_and_other_requests() {
+    let listing = Work::Request(Request::Leases { ticket: Ticket(2) });
+    let batch = vec![puts(2..=3), listing, puts(4..=5), keep_alive()];
+    assert_eq!(renewal_among(batch, Vec::new(), 0), (Renewal::Renewed { ttl_s: 60 }, 1));
+}
+
+#[test]
+fn a_keep_alive_that_arrives_during_a_batch_waits_for_one_group() {
+    let found = renewal_among(vec![puts(2..=100)], vec![puts(101..=102), keep_alive()], 1);
+    assert_eq!(found, (Renewal::Renewed { ttl_s: 60 }, 33));
+}
+
+#[test]
+fn a_keep_alive_overtakes_no_revocation_and_no_change_of_leadership() {
+    let revoke = Command { lease_revoke: Some(LeaseRevokeRequest { id: 7 }), ..Command::default() };
+    let cases = [
+        (vec![puts(2..=50), entries(51..=51, &revoke)], vec![keep_alive()], Renewal::Unknown),
+        (vec![puts(2..=50)], vec![entries(51..=51, &revoke), keep_alive()], Renewal::Unknown),
+        (vec![puts(2..=51), Work::Follow], vec![keep_alive()], Renewal::NotPrimary),
+        (vec![puts(2..=51)], vec![Work::Follow, keep_alive()], Renewal::NotPrimary),
+    ];
+    for (batch, queued, renewal) in cases {
+        assert_eq!(renewal_among(batch, queued, 0), (renewal, 51));
+    }
+}
+
+#[test]
+fn only_writes_of_keys_can_be_overtaken() {
+    let mut txn = Command::default();
+    txn.txn.get_or_insert_default();
+    for mut command in commands().into_iter().chain([txn]) {
+        command.header.get_or_insert_default().id = 1;
+        let data = state::encode(&command);
+        let entry = Entry { kind: EntryKind::Normal, term: Term(2), index: Index(1), data };
+        let writes =
+            command.put.is_some() || command.delete_range.is_some() || command.txn.is_some();
+        assert_eq!(EtcdMachine::<Halt>::can_be_overtaken(&entry), writes, "{command:?}");
+    }
 }

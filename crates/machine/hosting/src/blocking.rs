@@ -176,6 +176,10 @@ impl<O: Owner> Queue<O> for BlockingQueue<O> {
         self.state.lock().queue.has_work()
     }
 
+    fn take_selected(&self, select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
+        self.state.lock().queue.take_selected(select)
+    }
+
     fn take_idle(&self) -> Option<O> {
         self.state.lock().queue.take_idle()
     }

@@ -47,6 +47,10 @@ impl<O: Owner> Queue<O> for ThreadQueue<O> {
         self.0.borrow().has_work()
     }
 
+    fn take_selected(&self, select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
+        self.0.borrow_mut().take_selected(select)
+    }
+
     fn take_idle(&self) -> Option<O> {
         self.0.borrow_mut().take_idle()
     }
