@@ -13,6 +13,10 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 /// sweep. So a client that sends one costly request after the other is remembered in between.
 const ACCOUNTS_MIN: usize = 64;
 
+/// The search for a client without a running request ends after this many clients, because it can
+/// happen for each request. Such a client usually has one of the lowest accounts.
+const SEARCHED_MAX: usize = 16;
+
 /// The origin of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -83,10 +87,12 @@ impl<T> FairQueue<T> {
         self.begin(client)
     }
 
-    /// Begins the next request among the clients that have none running.
+    /// Begins the next request among the clients that have none running. Only the clients whose
+    /// turns come first are considered.
     pub fn pop_of_idle_client(&mut self) -> Option<(Begun, T)> {
         let Accounts { ready, by_key, .. } = &self.clients;
-        let &(_, client) = ready.iter().find(|(_, client)| by_key[client].running == 0)?;
+        let mut first = ready.iter().take(SEARCHED_MAX);
+        let &(_, client) = first.find(|(_, client)| by_key[client].running == 0)?;
         self.begin(client)
     }
 

@@ -19,6 +19,10 @@ use tokio::sync::{Semaphore, oneshot};
 /// to be committed in about 15 ms, for which a quiet client's write or read may wait.
 const WINDOW_BYTES: usize = 2 << 20;
 
+/// Further weight for clients that have no proposal in flight. Their writes wait only for the
+/// proposals in flight, and not for a turn before that.
+const WINDOW_SPARE_BYTES: usize = WINDOW_BYTES / 8;
+
 /// The weight of a proposal besides its bytes, for ordering and applying it.
 pub(crate) const PROPOSAL_BYTES: usize = 1 << 10;
 
@@ -53,7 +57,7 @@ impl Queues {
         Self {
             short_reads: Lane::new(reads_max / 2, 0, Charge::Time),
             long_reads: Lane::new(long, 1, Charge::Time),
-            proposals: Lane::new(WINDOW_BYTES, 0, Charge::Weight),
+            proposals: Lane::new(WINDOW_BYTES, WINDOW_SPARE_BYTES, Charge::Weight),
             logins: Lane::new(processors / 2, 0, Charge::Time),
             hashes: Arc::new(Semaphore::new(1)),
             unmeasured: AtomicU64::new(0),
@@ -192,7 +196,7 @@ mod tests {
 
     use futures_util::FutureExt;
 
-    use super::{Arc, Charge, Flow, Lane, Turn, WAITING_MAX};
+    use super::{Arc, Charge, Flow, Lane, Queues, Turn, WAITING_MAX, WINDOW_BYTES};
 
     type Entering<'a> = Pin<Box<dyn Future<Output = Option<Turn>> + 'a>>;
 
@@ -228,6 +232,14 @@ mod tests {
         drop(turn(lane.enter(Flow::new(2, 2), 1)));
         drop(first);
         drop(turn(second));
+    }
+
+    #[test]
+    fn a_quiet_client_proposes_while_a_greedy_one_fills_the_window() {
+        let lane = Queues::new(16).proposals;
+        let _window = turn(lane.enter(Flow::new(1, 1), WINDOW_BYTES));
+        let _greedy = waiting(&lane, 1);
+        drop(turn(lane.enter(Flow::new(2, 2), 1)));
     }
 
     #[test]
