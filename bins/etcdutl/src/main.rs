@@ -25,6 +25,13 @@ mod upkeep;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
+use mimalloc::MiMalloc;
+
+/// A restore allocates records on one thread and frees them on another, which is slow with the
+/// system's allocator.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
+
 fn main() -> ExitCode {
     datadir::raise_descriptors_max();
     let arguments: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();

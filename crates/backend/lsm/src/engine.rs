@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Batch, Fault, Records, Stats, View};
-use home::{Home, HomeKind};
+use home::{Home, HomeKind, lower_priority};
 use lsm_tree::Cache;
 use parking_lot::{Condvar, Mutex};
 use scheduler::{Pacer, Priority};
@@ -550,18 +550,6 @@ impl Work {
         let backlog = if self.no_room[FLUSHER] { 0 } else { backlog };
         (backlog, if self.merges_lack_room() { 0 } else { runs })
     }
-}
-
-/// Lowers the priority of the calling thread.
-fn lower_priority(nice: i32) {
-    // On other systems, this would change the priority of the whole process.
-    #[cfg(target_os = "linux")]
-    {
-        // If the kernel refuses, the thread keeps its priority.
-        let _ = rustix::process::nice(nice);
-    }
-    #[cfg(not(target_os = "linux"))]
-    let _ = nice;
 }
 
 #[cfg(test)]

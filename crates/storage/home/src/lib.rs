@@ -46,6 +46,7 @@ mod fault;
 mod freeing;
 mod home;
 mod lock;
+mod priority;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod tidier;
@@ -58,4 +59,5 @@ pub use fault::{Fault, catch_damage, is_damage};
 pub use freeing::{LastName, free_gradually, pace_freeing};
 pub use home::{Home, HomeKind};
 pub use lock::{Access, Lockable};
+pub use priority::lower_priority;
 pub use watermark::Watermark;

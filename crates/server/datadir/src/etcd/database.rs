@@ -28,6 +28,12 @@ pub(super) const fn release(minor: u16) -> Version {
 /// The newest storage version that can be read.
 pub(super) const NEWEST: Version = release(7);
 
+/// The cache of the engine that sorts the keys of a file.
+const SCRATCH_CACHE_BYTES: usize = 8 << 20;
+/// The limit of its memtables, of which it usually needs a quarter. With smaller ones, it merges
+/// its files again and again, which takes a tenth of the time of a restore.
+const SCRATCH_MEMTABLES_BYTES: usize = 128 << 20;
+
 /// Fills the second engine from a file. The first engine is for temporary data.
 type Fill<'a> = &'a dyn Fn(&database::File<'_>, &dyn Backend, &dyn Backend) -> Result<(), Fault>;
 
@@ -186,20 +192,24 @@ impl Database {
         tell: Tell<'_>,
         fill: Fill<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
-        let open = |path: &Path| chosen.engine.open_for_tools(path);
         let engine = target.member.join(&chosen.names.engine);
         let scratch = target.scratch.join("engine");
         let versions = self.step((Step::Move, None), tell, |file| {
             // With a member's options, the files have their usual size and need fewer syncs.
             // Replacing the content uses neither the cache nor memtables.
             let into = ParallelReplace(chosen.engine.open(&engine)?);
-            fill(file, &*open(&scratch)?, &into)?;
+            let sorter = chosen.engine.open_within(
+                &scratch,
+                SCRATCH_CACHE_BYTES,
+                SCRATCH_MEMTABLES_BYTES,
+            )?;
+            fill(file, &*sorter, &into)?;
             // Limits are written after the keys, in an ordinary batch.
             into.sync()
         })?;
         remove(&scratch)?;
         // The engine is opened again, because only this shows what is on the disk.
-        let backend = open(&engine)?;
+        let backend = chosen.engine.open_for_tools(&engine)?;
         // Leases, users and alarms are parsed here for the first time.
         let published = machine::published(&backend)
             .map_err(|error| Error::DataDir(format!("{}: {error}", self.path.display())))?;

@@ -23,6 +23,10 @@ use crate::progress::Tell;
 use crate::target::{Target, make, parent, remove};
 use crate::{ChosenStores, Error, Progress, log, machine};
 
+/// The niceness of the thread that computes the SHA-256. Writing the engine keeps two cores busy,
+/// and comparing it only one. With two cores, the hash therefore takes the time that is left over.
+const DIGEST_NICE: i32 = 8;
+
 /// A snapshot file, and the member that is to start with its content. The fields are the flags of
 /// `etcdutl snapshot restore`.
 #[derive(Clone, Debug)]
@@ -119,7 +123,10 @@ impl Restore {
     ) -> Result<Arc<dyn Backend>, Error> {
         let check = || self.require_digest(self.skips_hash_check || check_digest(&self.snapshot)?);
         let is_abandoned = &database.is_abandoned;
-        let check = move || check().inspect_err(|_| is_abandoned.store(true, Ordering::Relaxed));
+        let check = move || {
+            home::lower_priority(DIGEST_NICE);
+            check().inspect_err(|_| is_abandoned.store(true, Ordering::Relaxed))
+        };
         let (checked, loaded) =
             in_parallel("sha256", check, || database.load(chosen, target, tell))?;
         // A wrong digest is reported first, because it explains the other errors.

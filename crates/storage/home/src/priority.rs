@@ -1,0 +1,13 @@
+//! The priority of threads that work in the background.
+
+/// Lowers the priority of the calling thread by this niceness.
+pub fn lower_priority(nice: i32) {
+    // On other systems, this would change the priority of the whole process.
+    #[cfg(target_os = "linux")]
+    {
+        // If the kernel refuses, the thread keeps its priority.
+        let _ = rustix::process::nice(nice);
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = nice;
+}
