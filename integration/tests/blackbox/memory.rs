@@ -1,6 +1,8 @@
 //! A member stays within `--memory-limit` beside greedy clients, and serves a quiet one.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 
 use integration::{Cluster, Consistency, Member, PATIENCE, eventually};
 use prost::Message;
@@ -9,7 +11,9 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 use crate::debug::metric;
-use crate::frames::{Frames, prefixed};
+use crate::frames::{Frames, endless_headers, prefixed};
+use crate::gateway::connect;
+use crate::websockets::Socket;
 
 const MIB: usize = 1 << 20;
 const LIMIT_MIB: usize = 512;
@@ -50,6 +54,46 @@ fn a_member_stays_within_its_limit_and_serves_a_quiet_client() {
             if bytes < 1.0 { Ok(()) } else { Err(bytes) }
         });
     }
+}
+
+#[test]
+fn connections_with_unfinished_headers_are_closed_at_their_share() {
+    let text = format!("GET /health HTTP/1.1\r\na: {}", "b".repeat(300 << 10));
+    let (begin, more) = endless_headers();
+    for head in [text.into_bytes(), [begin, more].concat()] {
+        let mut cluster = Cluster::start_with(1, &["--memory-limit=256MiB"]);
+        let url = cluster.members[0].client_url.clone();
+        let mut greedy: Vec<TcpStream> = (0..100).map(|_| connect(&url)).collect();
+        // The member may close a connection before all of its head is written.
+        greedy.retain_mut(|stream| stream.write_all(&head).is_ok());
+        cluster.members[0].wait_for_log(&["closed a stalled connection"]);
+        let mut quiet = cluster.client();
+        eventually(PATIENCE, "a put", || quiet.put("quiet", "value"));
+    }
+}
+
+#[test]
+fn messages_of_websockets_and_v2_watches_have_grants() {
+    let cluster = Cluster::start_with(1, &["--enable-v2"]);
+    let url = &cluster.members[0].client_url;
+    let mut socket = Socket::open(url, "watch", "");
+    // The head of a masked binary frame of 1 MiB, and half of its payload.
+    let half = [&[0x82, 0xff][..], &MIB.to_be_bytes(), &[0; 4], &vec![0; MIB / 2]].concat();
+    socket.0.get_mut().write_all(&half).expect("the member reads");
+    let mut watch = connect(url);
+    watch.write_all(b"GET /v2/keys/a?wait=true HTTP/1.1\r\nHost: a\r\n\r\n").expect("it is sent");
+    let await_grants = |expected: bool| {
+        for purpose in ["gateway", "watcher"] {
+            let name = format!("etcdd_memory_granted_bytes{{purpose=\"{purpose}\"}}");
+            eventually(PATIENCE, &name, || {
+                let bytes = metric(&cluster, &name);
+                if (bytes > 0.0) == expected { Ok(()) } else { Err(bytes) }
+            });
+        }
+    };
+    await_grants(true);
+    drop((socket, watch));
+    await_grants(false);
 }
 
 fn unread_transactions(url: &str) -> Frames {

@@ -32,6 +32,8 @@ pub struct RequestGrant<'a> {
 pub struct Unfinished<'a> {
     budget: &'a ConnectionBudget,
     bytes: usize,
+    /// The same bytes if their grant is unreserved, or else 0.
+    unreserved: usize,
     _permit: SemaphorePermit<'a>,
 }
 
@@ -68,10 +70,13 @@ impl<'a> RequestGrant<'a> {
         let taking = async move {
             let permit = budget.for_a_message(bytes).await?;
             let grant = Self::take(budget, purpose, bytes).await?;
+            let is_unreserved = grant.as_ref().is_some_and(|taken| taken.grant.is_unreserved());
+            let unreserved = if is_unreserved { bytes } else { 0 };
             if let Some(holder) = budget.holder() {
                 holder.hold(bytes);
+                holder.hold_unreserved(unreserved);
             }
-            Ok::<_, Status>((Unfinished { budget, bytes, _permit: permit }, grant))
+            Ok::<_, Status>((Unfinished { budget, bytes, unreserved, _permit: permit }, grant))
         };
         Box::pin(queued(budget, purpose, bytes, taking)).await
     }
@@ -122,6 +127,7 @@ impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
         if let Some(holder) = self.budget.holder() {
             holder.release(self.bytes);
+            holder.release_unreserved(self.unreserved);
         }
     }
 }
@@ -146,8 +152,9 @@ async fn queued<T>(
     if let Some(taken) = taking.as_mut().now_or_never() {
         return taken;
     }
-    let window = |memory: &Memory| memory.take_for_queued(purpose, bytes.min(WINDOW_BYTES));
-    let _window = memory_for(budget, bytes).map(window).transpose().map_err(exhausted)?;
+    let holder = budget.holder().filter(|_| bytes >= COUNTED_BYTES_MIN);
+    let window = holder.map(|holder| holder.queue(purpose, bytes.min(WINDOW_BYTES)));
+    let _window = window.transpose().map_err(exhausted)?;
     taking.await
 }
 

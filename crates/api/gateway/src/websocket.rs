@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -30,9 +31,12 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tonic::Status;
 
+use self::arriving::Arriving;
 use crate::calls::{call, enveloped, method_of, stream_of, text_bytes_max};
 use crate::json;
 use crate::messages::{Objects, framed};
+
+mod arriving;
 
 /// The version of the protocol, the length of a client's key, and the text that is hashed with the
 /// key. RFC 6455 defines them in section 4.2.
@@ -49,7 +53,10 @@ const READ_BYTES: usize = 4 << 10;
 /// How long a client has to close its side. A member that stops waits for this, too.
 const CLOSING_MAX: Duration = Duration::from_secs(1);
 
-type Socket = WebSocketStream<TokioIo<Upgraded>>;
+/// The head of a client's ping or pong, with its mask.
+const CONTROL_HEAD_BYTES: usize = 6;
+
+type Socket = WebSocketStream<Arriving<TokioIo<Upgraded>>>;
 
 /// Whether a request asks for a websocket.
 pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
@@ -144,6 +151,9 @@ struct Call {
 impl Call {
     async fn serve(self, upgrade: OnUpgrade) -> Result<(), Error> {
         let upgraded = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
+        let arrived = Arc::new(AtomicUsize::new(0));
+        let holder = self.connection.budget.holder().cloned();
+        let upgraded = Arriving::new(upgraded, Arc::clone(&arrived), holder);
         let bytes_max = text_bytes_max(&self.calls);
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BYTES)
@@ -158,13 +168,16 @@ impl Call {
         let body = Body::from_stream(body.map(Ok::<Bytes, Infallible>));
         let (outgoing, incoming) = (&mut socket).split();
         let ended = tokio::select! {
-            ended = receive(incoming, &requests) => ended,
+            ended = receive(incoming, &requests, &arrived) => ended,
             ended = self.answer(Objects::new(body, bytes_max, &self.connection), outgoing) => ended,
             () = self.evicted() => return Ok(()),
         };
         let code = match ended {
             Ok(()) => CloseCode::Normal,
             Err(Error::Capacity(_)) => CloseCode::Size,
+            Err(Error::Io(ref error)) if error.kind() == io::ErrorKind::OutOfMemory => {
+                CloseCode::Again
+            }
             Err(_) => CloseCode::Protocol,
         };
         let closed = timeout(CLOSING_MAX, close(socket, code)).await;
@@ -227,13 +240,20 @@ impl Call {
 async fn receive(
     mut incoming: impl Stream<Item = Result<Message, Error>> + Unpin,
     requests: &mpsc::Sender<Bytes>,
+    arrived: &AtomicUsize,
 ) -> Result<(), Error> {
     while let Some(message) = incoming.next().await {
         let message = message?;
+        if !message.is_text() && !message.is_binary() {
+            // A ping may arrive between the fragments of a message, whose bytes still count.
+            let bytes = arrived.load(Ordering::Relaxed);
+            arrived
+                .store(bytes.saturating_sub(CONTROL_HEAD_BYTES + message.len()), Ordering::Relaxed);
+            continue;
+        }
+        arrived.store(0, Ordering::Relaxed);
         // A call that takes no further messages still needs to notice the end.
-        if (message.is_text() || message.is_binary())
-            && let Ok(place) = requests.reserve().await
-        {
+        if let Ok(place) = requests.reserve().await {
             place.send(message.into_data());
         }
     }
@@ -245,6 +265,6 @@ async fn receive(
 async fn close(mut socket: Socket, code: CloseCode) -> Result<(), Error> {
     socket.close(Some(CloseFrame { code, reason: "".into() })).await?;
     socket.get_mut().shutdown().await?;
-    io::copy(socket.get_mut(), &mut io::sink()).await?;
+    io::copy(&mut socket.get_mut().socket, &mut io::sink()).await?;
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::ready;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Method as Verb, StatusCode};
@@ -12,7 +13,7 @@ use go::Base;
 use port::on_suitable_thread;
 use serde::Serialize;
 use services::v2::{Action, Failure, Method, Path, Query, Request, Scope, Session, Suffix};
-use services::{PayloadKind, Unsent};
+use services::{Connection, PayloadKind, Unsent};
 use tracing::debug;
 
 use crate::answer::{line, status_of_member, with_json};
@@ -83,7 +84,7 @@ async fn attempt(call: &Call, key: &[u8]) -> Result<Response, KeyError> {
     let session = call.log_in().await?;
     let (status, body, index) = match (&fields.write, fields.wait_index) {
         (Some(request), _) => write(call, &*session, request, &fields).await?,
-        (None, Some(wait_index)) => watch(&*session, &fields, wait_index).await?,
+        (None, Some(wait_index)) => watch(call, &*session, &fields, wait_index).await?,
         (None, None) => read(call, &*session, &fields.query).await?,
     };
     let (mut response, position) = (with_json(status, body), call.store.position());
@@ -109,7 +110,7 @@ async fn write(
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let is_short = fields.omits_nodes && request.method() != Method::Delete;
     let text = if is_short { action_line(&event) } else { event_line(&event) };
-    Ok((status, counted(call, text), event.node.modified))
+    Ok((status, counted(&call.caller.connection, text).into(), event.node.modified))
 }
 
 async fn read(call: &Call, session: &dyn Session, query: &Query) -> Result<Answer, Failure> {
@@ -117,23 +118,34 @@ async fn read(call: &Call, session: &dyn Session, query: &Query) -> Result<Answe
     let (listing, index) = session.get(query).await?;
     let bytes = listing_bytes(&listing);
     let text = on_suitable_thread(bytes, move || Ok(listing_line(&listing))).await?;
-    Ok((StatusCode::OK, counted(call, text), index))
+    Ok((StatusCode::OK, counted(&call.caller.connection, text).into(), index))
 }
 
 /// The headers are sent at once. If the watch fails afterwards, the body ends without an event, and
 /// the client repeats its request.
-async fn watch(session: &dyn Session, fields: &Fields, wait_index: u64) -> Result<Answer, Failure> {
+async fn watch(
+    call: &Call,
+    session: &dyn Session,
+    fields: &Fields,
+    wait_index: u64,
+) -> Result<Answer, Failure> {
     let (events, index) = session.watch(&fields.query, wait_index).await?;
-    let lines = events.take(if fields.is_stream { usize::MAX } else { 1 }).filter_map(|event| {
-        let event = event.inspect_err(|error| debug!("error" = %error, "ended a v2 watch"));
-        ready(event.ok().map(|event| Ok::<String, Infallible>(event_line(&event))))
-    });
+    let connection = Arc::clone(&call.caller.connection);
+    let lines =
+        events.take(if fields.is_stream { usize::MAX } else { 1 }).filter_map(move |event| {
+            let event = event.inspect_err(|error| debug!("error" = %error, "ended a v2 watch"));
+            ready(
+                event
+                    .ok()
+                    .map(|event| Ok::<_, Infallible>(counted(&connection, event_line(&event)))),
+            )
+        });
     Ok((StatusCode::OK, Body::from_stream(lines), index))
 }
 
-fn counted(call: &Call, text: String) -> Body {
-    let _unsent = Unsent::new(&call.caller.connection, PayloadKind::Answer, text.len());
-    Body::from(Bytes::from_owner(Counted { text, _unsent }))
+fn counted(connection: &Arc<Connection>, text: String) -> Bytes {
+    let _unsent = Unsent::new(connection, PayloadKind::Answer, text.len());
+    Bytes::from_owner(Counted { text, _unsent })
 }
 
 fn form_of(call: &Call) -> Result<Form, String> {

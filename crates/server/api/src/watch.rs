@@ -1,7 +1,7 @@
 //! `etcdserverpb.Watch`: streams of changes.
 
 mod encode;
-mod places;
+pub(crate) mod places;
 
 use std::time::{Duration, Instant};
 

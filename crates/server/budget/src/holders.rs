@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::memory::{Memory, SMALL_BYTES_MAX};
+use crate::memory::{Grant, Memory, SMALL_BYTES_MAX};
+use crate::purpose::{Exhausted, Purpose};
 
 /// How often the connections are examined.
 const ROUND: Duration = Duration::from_millis(500);
@@ -27,6 +28,10 @@ const PROGRESS_DIVISOR: usize = 64;
 /// One round closes connections until they hold this fraction of the memory for work.
 const RECLAIMED_DIVISOR: usize = 4;
 
+/// Headers and unread requests take at most this fraction of the memory for work. A quarter has
+/// room for the largest headers under the smallest limit.
+const UNREAD_DIVISOR: usize = 4;
+
 /// The memory of one connection that only its client can free, by reading or by sending. Clones
 /// share it.
 #[derive(Clone, Debug)]
@@ -35,7 +40,14 @@ pub struct Holder(Arc<Holdings>);
 #[derive(Debug)]
 struct Holdings {
     memory: Memory,
+    all: Arc<Connections>,
     held: AtomicUsize,
+    /// The part of `held` that has unreserved grants.
+    unreserved: AtomicUsize,
+    unread: AtomicUsize,
+    /// The number and the bytes of the connection's [`QueuedRequest`]s.
+    queued: AtomicUsize,
+    queued_bytes: AtomicUsize,
     /// Bytes that were sent or received since the last progress.
     transferred: AtomicUsize,
     is_evicted: AtomicBool,
@@ -47,7 +59,21 @@ struct Holdings {
 #[derive(Clone, Debug)]
 pub struct Reclaimer {
     memory: Memory,
-    holders: Arc<Mutex<Vec<Observed>>>,
+    all: Arc<Connections>,
+}
+
+/// The memory for the bytes that arrive while a request waits for its grant.
+#[derive(Debug)]
+pub struct QueuedRequest<'a> {
+    holder: &'a Holder,
+    grant: Grant,
+}
+
+#[derive(Debug, Default)]
+struct Connections {
+    holders: Mutex<Vec<Observed>>,
+    /// The unread bytes of all connections.
+    unread: AtomicUsize,
 }
 
 /// A connection, with its rounds without progress.
@@ -68,6 +94,50 @@ impl Holder {
     /// Undoes [`hold`](Self::hold).
     pub fn release(&self, bytes: usize) {
         self.0.held.fetch_sub(bytes, Relaxed);
+    }
+
+    /// Marks held bytes as having an unreserved grant. Tasks that wait for such grants need them.
+    pub fn hold_unreserved(&self, bytes: usize) {
+        self.0.unreserved.fetch_add(bytes, Relaxed);
+    }
+
+    /// Undoes [`hold_unreserved`](Self::hold_unreserved).
+    pub fn release_unreserved(&self, bytes: usize) {
+        self.0.unreserved.fetch_sub(bytes, Relaxed);
+    }
+
+    /// Takes memory for the bytes that the client can send while a request waits for a grant.
+    ///
+    /// # Errors
+    ///
+    /// As [`Memory::take_for_queued`].
+    pub fn queue(&self, purpose: Purpose, bytes: usize) -> Result<QueuedRequest<'_>, Exhausted> {
+        let grant = self.0.memory.take_for_queued(purpose, bytes)?;
+        self.0.queued.fetch_add(1, Relaxed);
+        self.0.queued_bytes.fetch_add(bytes, Relaxed);
+        Ok(QueuedRequest { holder: self, grant })
+    }
+
+    /// The number of the connection's [`QueuedRequest`]s, and their bytes.
+    #[must_use]
+    pub fn queued(&self) -> (usize, usize) {
+        (self.0.queued.load(Relaxed), self.0.queued_bytes.load(Relaxed))
+    }
+
+    /// Reports the memory of the connection's headers and unread requests. HTTP cannot refuse these
+    /// bytes, so the connections with the most are evicted when all together exceed their share.
+    pub fn set_unread(&self, bytes: usize) {
+        let Holdings { memory, all, unread, .. } = &*self.0;
+        if unread.load(Relaxed) == bytes {
+            return;
+        }
+        let (before, bytes_max) =
+            (unread.swap(bytes, Relaxed), memory.shares().work / UNREAD_DIVISOR);
+        if bytes < before {
+            all.unread.fetch_sub(before - bytes, Relaxed);
+        } else if all.unread.fetch_add(bytes - before, Relaxed) + (bytes - before) > bytes_max {
+            all.evict_unread_above(bytes_max);
+        }
     }
 
     /// Counts bytes that the socket has sent or received.
@@ -91,11 +161,52 @@ impl Holder {
     }
 }
 
+impl Holdings {
+    fn evict(&self) {
+        self.is_evicted.store(true, Relaxed);
+        self.evicted.notify_waiters();
+    }
+}
+
+impl Drop for Holdings {
+    fn drop(&mut self) {
+        self.all.unread.fetch_sub(self.unread.load(Relaxed), Relaxed);
+    }
+}
+
+impl Drop for QueuedRequest<'_> {
+    fn drop(&mut self) {
+        self.holder.0.queued.fetch_sub(1, Relaxed);
+        self.holder.0.queued_bytes.fetch_sub(self.grant.bytes(), Relaxed);
+    }
+}
+
+impl Connections {
+    /// Connections that are already evicted do not count, because their memory is about to be free.
+    fn evict_unread_above(&self, bytes_max: usize) {
+        let holders = self.holders.lock();
+        let mut open: Vec<_> = holders
+            .iter()
+            .filter_map(|(holdings, _)| holdings.upgrade())
+            .filter(|holdings| !holdings.is_evicted.load(Relaxed))
+            .map(|holdings| (holdings.unread.load(Relaxed), holdings))
+            .collect();
+        open.sort_by_key(|(unread, _)| *unread);
+        let mut kept = 0;
+        for (unread, holdings) in open {
+            kept += unread;
+            if kept > bytes_max {
+                holdings.evict();
+            }
+        }
+    }
+}
+
 impl Reclaimer {
     /// A reclaimer without connections.
     #[must_use]
     pub fn new(memory: Memory) -> Self {
-        Self { memory, holders: Arc::default() }
+        Self { memory, all: Arc::default() }
     }
 
     /// Adds a connection. It is removed after the last clone of the result is dropped.
@@ -103,12 +214,17 @@ impl Reclaimer {
     pub fn holder(&self) -> Holder {
         let holdings = Arc::new(Holdings {
             memory: self.memory.clone(),
+            all: Arc::clone(&self.all),
             held: AtomicUsize::new(0),
+            unreserved: AtomicUsize::new(0),
+            unread: AtomicUsize::new(0),
+            queued: AtomicUsize::new(0),
+            queued_bytes: AtomicUsize::new(0),
             transferred: AtomicUsize::new(0),
             is_evicted: AtomicBool::new(false),
             evicted: Notify::new(),
         });
-        self.holders.lock().push((Arc::downgrade(&holdings), 0));
+        self.all.holders.lock().push((Arc::downgrade(&holdings), 0));
         Holder(holdings)
     }
 
@@ -122,7 +238,7 @@ impl Reclaimer {
 
     fn round(&self) {
         let mut stalled = Vec::new();
-        self.holders.lock().retain_mut(|(holdings, rounds)| {
+        self.all.holders.lock().retain_mut(|(holdings, rounds)| {
             let Some(holdings) = holdings.upgrade() else { return false };
             let held = holdings.held.load(Relaxed);
             *rounds = rounds.saturating_add(1);
@@ -137,14 +253,15 @@ impl Reclaimer {
             }
             true
         });
+        let is_capped = self.memory.was_capped();
         if !self.memory.was_short() && !self.memory.is_tight() {
-            return;
+            // Closing any other connection would not help the tasks that wait.
+            stalled.retain(|(.., holdings)| is_capped && holdings.unreserved.load(Relaxed) > 0);
         }
         stalled.sort_by_key(|(rounds, held, _)| Reverse((*rounds, *held)));
         let mut wanted = self.memory.shares().work / RECLAIMED_DIVISOR;
         for (_, held, holdings) in stalled {
-            holdings.is_evicted.store(true, Relaxed);
-            holdings.evicted.notify_waiters();
+            holdings.evict();
             wanted = wanted.saturating_sub(held);
             if wanted == 0 {
                 break;
@@ -158,7 +275,6 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::Purpose;
 
     #[test]
     fn the_longest_stalled_connection_is_evicted_only_when_memory_is_short() {
@@ -186,5 +302,41 @@ mod tests {
         assert!(first.evicted().now_or_never().is_some());
         rounds(2 * STALLED_ROUNDS);
         assert_eq!(evicted(), [false, false, true, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_for_the_unreserved_share_evicts_only_its_holders() {
+        let memory = Memory::new(512 << 20);
+        let reclaimer = Reclaimer::new(memory.clone());
+        let [reader, writer] = [(); 2].map(|()| reclaimer.holder());
+        let bytes = memory.largest_grant() / 2;
+        let _share = memory.try_take_unreserved(Purpose::Request, bytes).unwrap();
+        reader.hold(1 << 20);
+        writer.hold(bytes);
+        writer.hold_unreserved(bytes);
+        let evicted = || {
+            for _ in 0..2 * STALLED_ROUNDS {
+                reclaimer.round();
+            }
+            [&reader, &writer].map(Holder::is_evicted)
+        };
+        assert_eq!(evicted(), [false, false]);
+        let mut waiting = Box::pin(memory.take_unreserved(Purpose::Request, 1 << 20));
+        assert!((&mut waiting).now_or_never().is_none());
+        assert_eq!(evicted(), [false, true]);
+    }
+
+    #[test]
+    fn the_connection_with_the_most_unread_bytes_is_evicted_at_their_share() {
+        let memory = Memory::new(512 << 20);
+        let reclaimer = Reclaimer::new(memory.clone());
+        let [greedy, quiet] = [(); 2].map(|()| reclaimer.holder());
+        greedy.set_unread(memory.shares().work / UNREAD_DIVISOR);
+        assert!(!greedy.is_evicted());
+        quiet.set_unread(1);
+        quiet.set_unread(2);
+        assert!(greedy.is_evicted() && !quiet.is_evicted());
+        drop(greedy);
+        assert_eq!(reclaimer.all.unread.load(Relaxed), 2);
     }
 }

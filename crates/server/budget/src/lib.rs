@@ -11,6 +11,7 @@
 //! - Every wait ends, so a task may wait for one grant while it has another.
 //! - A client that stops reading or sending cannot keep memory that others need. [`Reclaimer`] has
 //!   its connection closed.
+//! - Bytes that arrive before anything can refuse them have a share; see [`Holder::set_unread`].
 //!
 //! # What it does not know
 //!
@@ -25,7 +26,7 @@ mod memory;
 mod purpose;
 mod shares;
 
-pub use self::holders::{Holder, Reclaimer};
+pub use self::holders::{Holder, QueuedRequest, Reclaimer};
 pub use self::memory::{Grant, Memory, SMALL_BYTES_MAX};
 pub use self::purpose::{Exhausted, Purpose};
 pub use self::shares::{LIMIT_BYTES_MIN, Shares};

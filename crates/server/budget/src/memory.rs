@@ -53,8 +53,12 @@ struct Ledger {
     waiting: AtomicUsize,
     /// How many tasks have waited so far.
     waits: AtomicU64,
-    /// Whether a task has waited or was refused since [`Memory::was_short`] was called.
+    /// Whether a task waits because the memory for work is used up, and not only its pool's cap.
+    is_short: AtomicBool,
+    /// Whether a task has waited or was refused for that reason since [`Memory::was_short`].
     was_short: AtomicBool,
+    /// Whether only a pool's cap has stopped a task since [`Memory::was_capped`].
+    was_capped: AtomicBool,
 }
 
 /// The part of the budget in which a grant is counted.
@@ -96,7 +100,9 @@ impl Memory {
             waiters: Mutex::default(),
             waiting: AtomicUsize::new(0),
             waits: AtomicU64::new(0),
+            is_short: AtomicBool::new(false),
             was_short: AtomicBool::new(false),
+            was_capped: AtomicBool::new(false),
         }))
     }
 
@@ -164,7 +170,13 @@ impl Memory {
     ///
     /// When too many requests wait. The request must then be refused.
     pub fn take_for_queued(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
-        self.try_take_from(Pool::Queued, purpose, bytes).map_err(|_| self.refuse(purpose, bytes))
+        self.try_take_from(Pool::Queued, purpose, bytes).map_err(|_| {
+            if self.0.pools[Pool::Queued as usize].load(Relaxed) + bytes <= self.0.queued_max() {
+                return self.refuse(purpose, bytes);
+            }
+            self.0.was_capped.store(true, Relaxed);
+            self.count_refusal(purpose, bytes)
+        })
     }
 
     /// Counts memory that exists already, even beyond the limit. It does not use the reserve.
@@ -177,16 +189,16 @@ impl Memory {
     /// Counts a refusal, and returns its error.
     #[must_use]
     pub fn refuse(&self, purpose: Purpose, bytes: usize) -> Exhausted {
-        self.0.refusals[purpose as usize].fetch_add(1, Relaxed);
         self.0.was_short.fetch_or(bytes <= self.largest_grant(), Relaxed);
-        Exhausted { purpose, bytes, limit: self.0.limit }
+        self.count_refusal(purpose, bytes)
     }
 
     /// Whether tasks wait for memory, or little is left. Work that can be postponed should be.
+    /// Clients that only wait for their own share do not make memory tight.
     #[must_use]
     pub fn is_tight(&self) -> bool {
         let large = self.0.pools[Pool::Large as usize].load(Relaxed);
-        self.waiting() > 0 || !self.0.fits(Pool::Large, large + self.0.reserve())
+        self.0.is_short.load(Relaxed) || !self.0.fits(Pool::Large, large + self.0.reserve())
     }
 
     /// The bytes that are granted for a purpose.
@@ -216,6 +228,16 @@ impl Memory {
     /// Whether a task has waited, or was refused memory that could fit, since the last call.
     pub(crate) fn was_short(&self) -> bool {
         self.0.was_short.swap(false, Relaxed)
+    }
+
+    /// Whether tasks wait for unreserved grants to be returned, or have since the last call.
+    pub(crate) fn was_capped(&self) -> bool {
+        self.0.was_capped.swap(false, Relaxed) || self.waiting() > 0
+    }
+
+    fn count_refusal(&self, purpose: Purpose, bytes: usize) -> Exhausted {
+        self.0.refusals[purpose as usize].fetch_add(1, Relaxed);
+        Exhausted { purpose, bytes, limit: self.0.limit }
     }
 
     fn try_take_from(
@@ -249,7 +271,6 @@ impl Memory {
 
     async fn wait(&self, pool: Pool, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
         let (granted, grant) = oneshot::channel();
-        self.0.was_short.store(true, Relaxed);
         let rank = if pool == Pool::Unreserved { 0 } else { bytes };
         let place = (pool, rank, self.0.waits.fetch_add(1, Relaxed));
         {
@@ -262,7 +283,8 @@ impl Memory {
         self.serve_waiters();
         match timeout(WAIT_MAX, grant).await {
             Ok(Ok(grant)) => Ok(grant),
-            _ => Err(self.refuse(purpose, bytes)),
+            // The queue has recorded why the task waited.
+            _ => Err(self.count_refusal(purpose, bytes)),
         }
     }
 
@@ -287,7 +309,7 @@ impl Memory {
                 served.push((granted, self.grant(pool, purpose, bytes)));
             }
         }
-        self.0.waiting.store(waiters.len(), SeqCst);
+        self.0.record(&waiters);
         drop(waiters);
         // If a task has stopped waiting, its grant is dropped here, and that takes the lock.
         for (granted, grant) in served {
@@ -314,6 +336,12 @@ impl Grant {
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Whether the grant counts in the share of the clients that already have much.
+    #[must_use]
+    pub fn is_unreserved(&self) -> bool {
+        self.pool == Pool::Unreserved
     }
 
     /// Returns all bytes beyond this size.
@@ -367,6 +395,24 @@ impl Ledger {
         self.shares.work / RESERVE_DIVISOR
     }
 
+    /// Queued requests leave room for the requests that they wait for.
+    fn queued_max(&self) -> usize {
+        self.shares.work / 2
+    }
+
+    /// Publishes how many tasks wait, and why. Those of [`Pool::Unreserved`] are the last in the
+    /// queue, so the first waiter decides.
+    fn record(&self, waiters: &BTreeMap<Place, Waiter>) {
+        self.waiting.store(waiters.len(), SeqCst);
+        let is_short = waiters.first_key_value().is_some_and(|(&(pool, ..), first)| {
+            pool != Pool::Unreserved
+                || !self.fits(pool, self.pools[pool as usize].load(SeqCst) + first.bytes)
+        });
+        self.is_short.store(is_short, Relaxed);
+        self.was_short.fetch_or(is_short, Relaxed);
+        self.was_capped.fetch_or(!is_short && !waiters.is_empty(), Relaxed);
+    }
+
     fn try_add(&self, pool: Pool, bytes: usize) -> bool {
         let half = self.shares.work / 2 - self.reserve();
         let add = |used: usize| {
@@ -385,8 +431,8 @@ impl Ledger {
         }
         let size = |of: Pool| if of == pool { bytes } else { self.pools[of as usize].load(SeqCst) };
         let (small, queued) = (size(Pool::Small).max(reserve), size(Pool::Queued).max(reserve));
-        // Queued requests leave room for the requests that they wait for.
-        queued <= work / 2 && small + queued + size(Pool::Large) + size(Pool::Unreserved) <= work
+        queued <= self.queued_max()
+            && small + queued + size(Pool::Large) + size(Pool::Unreserved) <= work
     }
 }
 
@@ -401,7 +447,7 @@ impl Drop for Waiting<'_> {
         let Self(ledger, place) = *self;
         let mut waiters = ledger.waiters.lock();
         waiters.remove(&place);
-        ledger.waiting.store(waiters.len(), SeqCst);
+        ledger.record(&waiters);
     }
 }
 

@@ -39,12 +39,16 @@ use hyper::http::uri::Authority;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use self::hpack::{AUTHORITY_INDEX, put_string, take_integer, take_string};
-use crate::serve::HEADERS_BYTES_MAX;
 
 mod hpack;
 
 /// The first bytes of an HTTP/2 connection (RFC 9113, §3.4).
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// The longest headers of a request, in bytes as HTTP/2 counts them. Go's `net/http`, with which
+/// etcd serves TLS clients, has the same limit. So the headers of a request take no more memory
+/// than its message.
+pub(crate) const HEADERS_BYTES_MAX: u32 = 1 << 20;
 
 /// The most bytes that are held back for one header block, including the heads of its frames. It is
 /// the same as the limit on the headers of a request.
@@ -53,13 +57,13 @@ const BLOCK_BYTES_MAX: usize = HEADERS_BYTES_MAX as usize;
 /// The largest frame that a server must accept by default (RFC 9113, §4.2).
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
-const FRAME_HEAD_BYTES: usize = 9;
+pub(crate) const FRAME_HEAD_BYTES: usize = 9;
 const PRIORITY_BYTES: usize = 5;
 
-const HEADERS: u8 = 1;
-const CONTINUATION: u8 = 9;
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const CONTINUATION: u8 = 9;
 
-const END_HEADERS: u8 = 0x04;
+pub(crate) const END_HEADERS: u8 = 0x04;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 

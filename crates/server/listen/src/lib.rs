@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Bound ──► Listening ──► serve: a task per connection
-//!                           socket ─► Handshaker ─► Gathering ─► Tolerant ─► hyper ─► service
+//!                           socket ─► Handshaker ─► Gathering ─► Metered ─► Tolerant ─► hyper
 //! ```
 //!
 //! The caller passes the URLs at which to listen, and a function that makes a service for each
@@ -13,8 +13,8 @@
 //! - A connection may carry thousands of leases, watchers and calls, and all of them fail if it
 //!   ends. So nothing that an honest client does may end it. If a client sends too much, flow
 //!   control holds it back. The limits are the constants in `serve.rs`, `gathering.rs` and
-//!   `requests.rs`. The exception is a connection that has stalled while it holds memory that other
-//!   clients need; see [`Listening::within`].
+//!   `requests.rs`. The exception is a connection that holds memory that other clients need, and has
+//!   stalled or has the most unread bytes; see [`Listening::within`].
 //! - A connection stays on one thread, with all its requests. A busy one takes turns with the
 //!   others on that thread.
 //!
@@ -35,11 +35,13 @@ mod serve;
 mod socket;
 mod streams;
 mod turns;
+mod unread;
 mod workers;
 
 pub use guard::Handshaker;
 pub use serve::{Bound, Client, Keepalive, Listening, Options, connections_max, for_all_clients};
 pub use socket::{BindError, IncomingTunnels, Ports, Tunnel};
+pub use unread::RequestBody;
 pub use workers::Workers;
 
 // Released names, which programs may still use.

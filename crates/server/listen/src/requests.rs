@@ -20,10 +20,13 @@ use std::task::{Context, Poll};
 
 use budget::{Exhausted, Memory, Purpose};
 use futures_util::future::Either;
+use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue, UPGRADE};
 use hyper::{Request, Response, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower_service::Service;
+
+use crate::unread::{RequestBody, Unread};
 
 /// The default of [`Options::requests_max`](crate::Options::requests_max). A few clients that each
 /// watch tens of thousands of keys, with a stream for each, stay below it.
@@ -206,17 +209,18 @@ impl Drop for RequestPermit {
 pub(crate) struct Limited<S> {
     service: S,
     share: Share,
+    unread: Option<Arc<Unread>>,
 }
 
 impl<S> Limited<S> {
-    pub(crate) fn new(service: S, share: Share) -> Self {
-        Self { service, share }
+    pub(crate) fn new(service: S, share: Share, unread: Option<Arc<Unread>>) -> Self {
+        Self { service, share, unread }
     }
 }
 
-impl<S, T, B> Service<Request<T>> for Limited<S>
+impl<S, B> Service<Request<Incoming>> for Limited<S>
 where
-    S: Service<Request<T>, Response = Response<B>, Error = Infallible>,
+    S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
     B: Default,
 {
     type Response = Response<B>;
@@ -227,7 +231,7 @@ where
         self.service.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<T>) -> Self::Future {
+    fn call(&mut self, request: Request<Incoming>) -> Self::Future {
         if self.share.is_exceeded() {
             let mut refusal = Response::new(B::default());
             *refusal.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
@@ -236,7 +240,7 @@ where
         if let Some(why) = self.share.shortage(&request) {
             return Either::Left(ready(Ok(exhausted(&request, why))));
         }
-        Either::Right(self.service.call(request))
+        Either::Right(self.service.call(RequestBody::wrap(request, self.unread.clone())))
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use budget::{Grant, Holder, Memory, Purpose, Reclaimer};
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -24,7 +24,7 @@ use tokio::time;
 use tower_service::Service;
 use urls::Urls;
 
-use crate::authority::Tolerant;
+use crate::authority::{HEADERS_BYTES_MAX, Tolerant};
 use crate::gathering::{Gathering, TURN_BYTES_MAX};
 use crate::guard::Handshaker;
 use crate::head_timer::HeadTimer;
@@ -32,6 +32,7 @@ use crate::requests::{Limited, REQUESTS_MAX, Requests};
 use crate::socket::{BindError, Encryption, IncomingTunnels, Listener, Ports, Socket, Stream};
 use crate::streams::Streams;
 use crate::turns::{SLICE, in_slices};
+use crate::unread::{Metered, RequestBody, Unread};
 use crate::workers::{Key, Workers};
 
 /// How long to wait when the system has no descriptor for a new connection.
@@ -65,11 +66,6 @@ const PEER_FRAME_BYTES_MAX: u32 = 256 << 10;
 /// than they are answered. So flow control must stop it before it reaches that limit. With this
 /// window the limit is two million unread messages, so 120 streams may be full of keep-alives.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
-
-/// The longest headers of a request, in bytes as HTTP/2 counts them. Go's `net/http`, with which
-/// etcd serves TLS clients, has the same limit. So the headers of a request take no more memory
-/// than its message.
-pub(crate) const HEADERS_BYTES_MAX: u32 = 1 << 20;
 
 /// The most requests of a connection that the client cancels before this member begins them. `h2`
 /// closes a connection that has more (`too_many_resets`). Its default is 20, but a member that was
@@ -229,7 +225,8 @@ impl Listening {
     }
 
     /// Counts connections and their requests in this budget, and limits them by it. While memory is
-    /// short, connections that hold some without making progress are closed.
+    /// short, connections that hold some without making progress are closed. So are those with the
+    /// most headers and unread requests, when these exceed their share.
     #[must_use]
     pub fn within(mut self, memory: Memory) -> Self {
         self.memory = Some(memory);
@@ -275,7 +272,7 @@ impl Listening {
         stop: watch::Receiver<bool>,
         drain: Duration,
     ) where
-        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
@@ -298,7 +295,7 @@ impl Listening {
         stop: watch::Receiver<bool>,
         drain: Duration,
     ) where
-        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
@@ -349,7 +346,7 @@ impl Endpoint {
         mut stop: watch::Receiver<bool>,
         drain: Duration,
     ) where
-        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
@@ -372,11 +369,11 @@ impl Endpoint {
             };
             let Some(share) = self.requests.admit() else { continue };
             let (runtime, is_surplus) = (worker.runtime.clone(), share.is_surplus());
-            let streams = Streams::new(share);
+            let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
+            let streams = Streams::new(share).counting(holder.clone().map(Unread::new));
             let builder = builder(&options, streams.clone());
             let watcher = graceful.watcher();
             let _held = (worker, place, graceful.watcher());
-            let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
             let connection = Connection { builder, streams, watcher, holder, _held };
             // There are two kinds of tasks, so that those without TLS do not reserve memory for it.
             let task = match options.guard.clone() {
@@ -461,7 +458,7 @@ impl Connection {
         service: impl Fn(Client, Option<Holder>) -> S,
         mut stop: watch::Receiver<bool>,
     ) where
-        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
@@ -491,7 +488,7 @@ impl Connection {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         service: S,
     ) where
-        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
@@ -499,9 +496,12 @@ impl Connection {
         let Self { mut builder, streams, watcher, holder, _held } = self;
         let outgoing = Gathering::new(stream).reporting_to(holder.clone());
         builder.http1().timer(HeadTimer::new(outgoing.clone()));
-        let stream =
-            TokioIo::new(tokio::io::join(Tolerant::new(outgoing.clone()), outgoing.clone()));
-        let service = TowerToHyperService::new(Limited::new(service, streams.share()));
+        let unread = streams.unread();
+        let incoming = Tolerant::new(Metered { socket: outgoing.clone(), unread: unread.clone() });
+        let stream = TokioIo::new(tokio::io::join(incoming, outgoing.clone()));
+        let service = Limited::new(service, streams.share(), unread.clone());
+        let service = TowerToHyperService::new(service);
+        let report = || unread.as_deref().map_or(0, Unread::report);
         let connection = builder.serve_connection_with_upgrades(stream, service);
         let connection = watcher.watch(connection.into_owned());
         let charge = |holder: &Holder| holder.memory().charge(Purpose::Connection, 0);
@@ -511,7 +511,7 @@ impl Connection {
             let mut serving = pin!(outgoing.until_hangup(streams.serve(connection)));
             let charging = pin!(poll_fn(|context| {
                 let served = serving.as_mut().poll(context);
-                grant.resize(share.bytes());
+                grant.resize(share.bytes() + report());
                 served
             }));
             tokio::select! {
@@ -520,7 +520,7 @@ impl Connection {
                 () = evicted(holder.as_ref()) => None,
             }
         };
-        grant.shrink_to(share.idle_bytes());
+        grant.shrink_to(share.idle_bytes() + report());
         if let Some(Err(error)) = served {
             tracing::debug!("error" = %error, "a connection ended");
         }

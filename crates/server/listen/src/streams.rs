@@ -17,6 +17,7 @@ use hyper::rt::Executor;
 use parking_lot::Mutex;
 
 use crate::requests::Share;
+use crate::unread::Unread;
 
 type Stream = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -25,11 +26,13 @@ type Stream = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct Streams {
     begun: Arc<Mutex<Vec<Stream>>>,
     share: Share,
+    unread: Option<Arc<Unread>>,
 }
 
 impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Streams {
     fn execute(&self, stream: F) {
-        let place = self.share.enter();
+        // `hyper` calls this right after the service has received the stream's request.
+        let place = (self.share.enter(), self.unread.as_ref().and_then(Unread::take_head));
         // A panic in one request ends that request, not the others of the connection.
         let stream = AssertUnwindSafe(stream).catch_unwind().map(move |_| drop(place));
         self.begun.lock().push(Box::pin(stream));
@@ -39,7 +42,17 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Streams {
 impl Streams {
     /// A connection without requests, which are counted in this share.
     pub(crate) fn new(share: Share) -> Self {
-        Self { begun: Arc::default(), share }
+        Self { begun: Arc::default(), share, unread: None }
+    }
+
+    /// Also counts the headers of the requests.
+    pub(crate) fn counting(self, unread: Option<Unread>) -> Self {
+        Self { unread: unread.map(Arc::new), ..self }
+    }
+
+    /// The unread bytes of the connection, if they are counted.
+    pub(crate) fn unread(&self) -> Option<Arc<Unread>> {
+        self.unread.clone()
     }
 
     /// The number of requests in progress.

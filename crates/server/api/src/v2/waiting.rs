@@ -3,6 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
+use budget::Grant;
 use futures_util::{StreamExt, stream};
 use metrics::Gauge;
 use services::Caller;
@@ -18,6 +19,10 @@ use crate::ends::StreamEnd;
 use crate::error;
 use crate::service::Service;
 use crate::tenants::WatcherPlace;
+use crate::watch::places::charge_watcher;
+
+/// The memory of a watch besides its key: its state, and the futures of its answer.
+const WATCH_BYTES: usize = 2 << 10;
 
 /// A watch that is at most this many events behind reads them on the connection's thread. That is
 /// cheaper than a long read, and one write wakes all watches.
@@ -48,6 +53,7 @@ struct Waiting {
     end: StreamEnd,
     /// Counts the watch for the limit of its user.
     _place: WatcherPlace,
+    _memory: Grant,
 }
 
 impl Watchers {
@@ -87,6 +93,8 @@ impl Watchers {
     ) -> Result<(Events, u64), Failure> {
         let index = self.service.handle.peek(Published::v2_summary).index;
         let place = self.service.count_watcher(v3_user)?;
+        let bytes = WATCH_BYTES + query.path.relative().len();
+        let memory = charge_watcher(self.service.handle.memory(), bytes)?;
         self.open.add(1);
         let mut waiting = Waiting {
             all: self.clone(),
@@ -95,6 +103,7 @@ impl Watchers {
             found: None,
             end: self.service.ends.of(caller),
             _place: place,
+            _memory: memory,
         };
         // An index before the history is reported in the status of the answer.
         waiting.examine().await?;

@@ -44,16 +44,7 @@ impl<P> Places<P> {
         of_user: P,
     ) -> Result<(), Status> {
         // The index of ranges has a copy of the keys.
-        let bytes = WATCHER_BYTES + 2 * key_bytes;
-        let bytes_max = memory.shares().work / WORK_DIVISOR;
-        if memory.used(Purpose::Watcher) + bytes > bytes_max {
-            return Err(Status::resource_exhausted(format!(
-                "etcdserver: watchers would take more than {bytes_max} bytes, their share of \
-                 --memory-limit"
-            )));
-        }
-        // Clients do not retry a refused watcher, so a burst of other work must not refuse one.
-        let grant = memory.charge(Purpose::Watcher, bytes);
+        let grant = charge_watcher(memory, WATCHER_BYTES + 2 * key_bytes)?;
         self.requested.push_back(Place { _memory: grant, of_user: Some(of_user) });
         Ok(())
     }
@@ -76,6 +67,19 @@ impl<P> Places<P> {
             Body::Events(_) | Body::Progress => {}
         }
     }
+}
+
+/// Takes the memory of a watcher from the share of all watchers.
+pub(crate) fn charge_watcher(memory: &Memory, bytes: usize) -> Result<Grant, Status> {
+    let bytes_max = memory.shares().work / WORK_DIVISOR;
+    if memory.used(Purpose::Watcher) + bytes > bytes_max {
+        return Err(Status::resource_exhausted(format!(
+            "etcdserver: watchers would take more than {bytes_max} bytes, their share of \
+             --memory-limit"
+        )));
+    }
+    // Clients do not retry a refused watcher, so a burst of other work must not refuse one.
+    Ok(memory.charge(Purpose::Watcher, bytes))
 }
 
 #[cfg(test)]

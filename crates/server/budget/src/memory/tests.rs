@@ -84,3 +84,17 @@ fn clients_that_have_much_leave_half_to_the_others() {
     assert!(memory.try_take(Purpose::Answer, 32 * MIB).is_ok());
     assert!(!memory.was_short(), "no connection is closed for a mere attempt");
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiting_for_the_own_share_does_not_make_memory_tight() {
+    let memory = Memory::new(512 << 20);
+    let _share = memory.try_take_unreserved(Purpose::Request, memory.largest_grant() / 2).unwrap();
+    let mut capped = Box::pin(memory.take_unreserved(Purpose::Request, MIB));
+    assert!((&mut capped).now_or_never().is_none());
+    assert!(!memory.is_tight());
+    assert!(capped.await.is_err());
+    assert!(!memory.was_short() && memory.was_capped());
+    let _rest = memory.charge(Purpose::Answer, memory.largest_grant() / 2);
+    assert!(memory.take_unreserved(Purpose::Request, MIB).await.is_err());
+    assert!(memory.was_short());
+}

@@ -8,6 +8,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
 use axum::routing::{get, post};
+use budget::{Memory, Purpose};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -144,6 +145,29 @@ async fn thousands_of_small_messages_may_wait_to_be_read() {
     client.write(&frame(DATA, END_STREAM, 1, &[])).await;
     let expected = (MESSAGES * MESSAGE.len()).to_string();
     assert_eq!(client.read(DATA).await, expected.as_bytes());
+}
+
+#[tokio::test]
+async fn bytes_that_a_request_does_not_read_count_in_the_budget() {
+    const BYTES: usize = 128 << 10;
+    let never = async |request: Request<Body>| {
+        std::future::pending::<()>().await;
+        drop(request);
+    };
+    let service = for_all_clients(Router::new().route("/", post(never)));
+    let memory = Memory::new(512 << 20);
+    let listening = listening().await.within(memory.clone());
+    let address = listening.address().expect("it is bound");
+    let (_stop, stopped) = watch::channel(false);
+    tokio::spawn(listening.serve(service, Workers::here(), Options::PEERS, stopped, PATIENCE));
+    let mut client = Client::connect(address).await;
+    client.write(&frame(HEADERS, END_HEADERS, 1, REQUEST)).await;
+    client.write(&frame(DATA, 0, 1, &[0; 1 << 10]).repeat(BYTES >> 10)).await;
+    client.ping().await;
+    assert!(memory.used(Purpose::Connection) > BYTES);
+    client.write(&frame(RST_STREAM, 0, 1, CANCEL)).await;
+    client.ping().await;
+    assert!(memory.used(Purpose::Connection) < BYTES);
 }
 
 #[tokio::test]
