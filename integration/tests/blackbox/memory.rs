@@ -57,8 +57,8 @@ fn a_member_stays_within_its_limit_and_serves_a_quiet_client() {
 }
 
 #[test]
-fn connections_with_unfinished_headers_are_closed_at_their_share() {
-    let text = format!("GET /health HTTP/1.1\r\na: {}", "b".repeat(300 << 10));
+fn connections_with_unfinished_headers_are_closed_when_memory_is_tight() {
+    let text = format!("GET /health HTTP/1.1\r\na: {}", "b".repeat(380 << 10));
     let (begin, more) = endless_headers();
     for head in [text.into_bytes(), [begin, more].concat()] {
         let mut cluster = Cluster::start_with(1, &["--memory-limit=256MiB"]);

@@ -28,8 +28,8 @@ const PROGRESS_DIVISOR: usize = 64;
 /// One round closes connections until they hold this fraction of the memory for work.
 const RECLAIMED_DIVISOR: usize = 4;
 
-/// Headers and unread requests take at most this fraction of the memory for work. A quarter has
-/// room for the largest headers under the smallest limit.
+/// While memory is short, headers and unread requests keep at most this fraction of the memory for
+/// work. A quarter has room for the largest headers under the smallest limit.
 const UNREAD_DIVISOR: usize = 4;
 
 /// The memory of one connection that only its client can free, by reading or by sending. Clones
@@ -125,7 +125,8 @@ impl Holder {
     }
 
     /// Reports the memory of the connection's headers and unread requests. HTTP cannot refuse these
-    /// bytes, so the connections with the most are evicted when all together exceed their share.
+    /// bytes, so the connections with the most are evicted when all together exceed their share and
+    /// memory is tight.
     pub fn set_unread(&self, bytes: usize) {
         let Holdings { memory, all, unread, .. } = &*self.0;
         if unread.load(Relaxed) == bytes {
@@ -135,7 +136,9 @@ impl Holder {
             (unread.swap(bytes, Relaxed), memory.shares().work / UNREAD_DIVISOR);
         if bytes < before {
             all.unread.fetch_sub(before - bytes, Relaxed);
-        } else if all.unread.fetch_add(bytes - before, Relaxed) + (bytes - before) > bytes_max {
+        } else if all.unread.fetch_add(bytes - before, Relaxed) + (bytes - before) > bytes_max
+            && memory.is_tight()
+        {
             all.evict_unread_above(bytes_max);
         }
     }
@@ -254,7 +257,9 @@ impl Reclaimer {
             true
         });
         let is_capped = self.memory.was_capped();
-        if !self.memory.was_short() && !self.memory.is_tight() {
+        if self.memory.was_short() || self.memory.is_tight() {
+            self.all.evict_unread_above(self.memory.shares().work / UNREAD_DIVISOR);
+        } else {
             // Closing any other connection would not help the tasks that wait.
             stalled.retain(|(.., holdings)| is_capped && holdings.unreserved.load(Relaxed) > 0);
         }
@@ -327,16 +332,30 @@ mod tests {
     }
 
     #[test]
-    fn the_connection_with_the_most_unread_bytes_is_evicted_at_their_share() {
+    fn the_connection_with_the_most_unread_bytes_is_evicted_only_when_memory_is_short() {
         let memory = Memory::new(512 << 20);
         let reclaimer = Reclaimer::new(memory.clone());
         let [greedy, quiet] = [(); 2].map(|()| reclaimer.holder());
         greedy.set_unread(memory.shares().work / UNREAD_DIVISOR);
-        assert!(!greedy.is_evicted());
         quiet.set_unread(1);
+        reclaimer.round();
+        assert!(!greedy.is_evicted());
+        let _all = memory.charge(Purpose::Connection, memory.largest_grant());
         quiet.set_unread(2);
         assert!(greedy.is_evicted() && !quiet.is_evicted());
         drop(greedy);
         assert_eq!(reclaimer.all.unread.load(Relaxed), 2);
+    }
+
+    #[test]
+    fn old_unread_bytes_above_their_share_are_reclaimed_when_memory_becomes_short() {
+        let memory = Memory::new(512 << 20);
+        let reclaimer = Reclaimer::new(memory.clone());
+        let silent = reclaimer.holder();
+        silent.set_unread(memory.shares().work / 2);
+        assert!(!silent.is_evicted());
+        let _all = memory.charge(Purpose::Connection, memory.largest_grant());
+        reclaimer.round();
+        assert!(silent.is_evicted());
     }
 }

@@ -13,8 +13,8 @@
 //! - A connection may carry thousands of leases, watchers and calls, and all of them fail if it
 //!   ends. So nothing that an honest client does may end it. If a client sends too much, flow
 //!   control holds it back. The limits are the constants in `serve.rs`, `gathering.rs` and
-//!   `requests.rs`. The exception is a connection that holds memory that other clients need, and has
-//!   stalled or has the most unread bytes; see [`Listening::within`].
+//!   `requests.rs`. The exception is a connection that holds memory that other clients need, and
+//!   has stalled or has the most unread bytes; see [`Listening::within`].
 //! - A connection stays on one thread, with all its requests. A busy one takes turns with the
 //!   others on that thread.
 //!

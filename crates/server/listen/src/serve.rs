@@ -226,7 +226,7 @@ impl Listening {
 
     /// Counts connections and their requests in this budget, and limits them by it. While memory is
     /// short, connections that hold some without making progress are closed. So are those with the
-    /// most headers and unread requests, when these exceed their share.
+    /// most headers and unread requests, if these exceed their share.
     #[must_use]
     pub fn within(mut self, memory: Memory) -> Self {
         self.memory = Some(memory);
@@ -370,7 +370,8 @@ impl Endpoint {
             let Some(share) = self.requests.admit() else { continue };
             let (runtime, is_surplus) = (worker.runtime.clone(), share.is_surplus());
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
-            let streams = Streams::new(share).counting(holder.clone().map(Unread::new));
+            let unread = holder.clone().map(|one| Unread::new(one, options.stream_window_bytes));
+            let streams = Streams::new(share).counting(unread);
             let builder = builder(&options, streams.clone());
             let watcher = graceful.watcher();
             let _held = (worker, place, graceful.watcher());

@@ -2,7 +2,8 @@
 //!
 //! `hyper` does not tell how much it holds. So [`Metered`] counts what enters it, and
 //! [`RequestBody`] counts what leaves it. The difference includes bytes that `hyper` has discarded,
-//! because their request had ended. It is therefore reset whenever all bodies wait for the client.
+//! because their request had ended. It is therefore limited to the flow-control windows of the
+//! bodies that may have unread bytes, and reset whenever all bodies wait for the client.
 
 use std::io;
 use std::pin::Pin;
@@ -30,12 +31,15 @@ const COVERED_BYTES: usize = 4 << 10;
 #[derive(Debug)]
 pub(crate) struct Unread {
     holder: Holder,
+    /// The flow-control window of a stream.
+    window_bytes: usize,
     received: Mutex<Received>,
-    /// The memory of the frames that bodies have returned since the last report.
+    /// The payload and the number of the frames that bodies have returned since the last report.
     consumed: AtomicUsize,
+    consumed_frames: AtomicUsize,
     /// Whether a request has begun since the last report.
     has_begun: AtomicBool,
-    /// The bodies that exist and do not wait for the client.
+    /// The bodies that have not ended and do not wait for the client.
     lagging: AtomicUsize,
     /// The headers of the latest request, until [`Unread::take_head`]. In HTTP/1 they stay.
     latest_head: AtomicUsize,
@@ -56,6 +60,7 @@ pub(crate) struct Metered<S> {
 #[derive(Debug)]
 pub struct RequestBody {
     body: Incoming,
+    /// `None` after the end of the body.
     unread: Option<Arc<Unread>>,
     /// Made when the body first has to wait, which most never do.
     relay: Option<Arc<Relay>>,
@@ -70,11 +75,13 @@ struct Relay {
 }
 
 impl Unread {
-    pub(crate) fn new(holder: Holder) -> Self {
+    pub(crate) fn new(holder: Holder, window_bytes: u32) -> Self {
         Self {
             holder,
+            window_bytes: window_bytes as usize,
             received: Mutex::default(),
             consumed: AtomicUsize::new(0),
+            consumed_frames: AtomicUsize::new(0),
             has_begun: AtomicBool::new(false),
             lagging: AtomicUsize::new(0),
             latest_head: AtomicUsize::new(0),
@@ -95,19 +102,23 @@ impl Unread {
     /// Reports the memory to the budget, and returns it. Call this after each turn.
     pub(crate) fn report(&self) -> usize {
         let mut received = self.received.lock();
-        let (consumed, has_begun) =
-            (self.consumed.swap(0, Relaxed), self.has_begun.swap(false, Relaxed));
+        let consumed = self.consumed.swap(0, Relaxed);
+        let frames = self.consumed_frames.swap(0, Relaxed);
+        let has_begun = self.has_begun.swap(false, Relaxed);
         // Requests that wait for a grant have taken memory for their bytes.
         let (queued, queued_bytes) = self.holder.queued();
         if received.is_http2() {
-            received.bytes = received.bytes.saturating_sub(consumed);
-            if self.lagging.load(Relaxed) <= queued {
-                received.bytes = received.bytes.min(queued_bytes);
-            }
-        } else if has_begun || consumed > 0 {
+            let lagging = self.lagging.load(Relaxed);
+            let windows = lagging.saturating_sub(queued).saturating_mul(self.window_bytes);
+            let bytes_max = windows.saturating_add(queued_bytes);
+            received.bytes = received.bytes.saturating_sub(consumed).min(bytes_max);
+            let overhead = received.overhead.saturating_sub(frames * FRAME_BYTES);
+            received.overhead = if lagging > queued { overhead } else { 0 };
+        } else if has_begun || frames > 0 {
             received.bytes = 0;
         }
         let bytes = received.bytes.saturating_sub(queued_bytes)
+            + received.overhead
             + received.unfinished_headers()
             + self.latest_head.load(Relaxed)
             + self.heads.load(Relaxed);
@@ -161,6 +172,16 @@ impl RequestBody {
         }
         request.map(|body| Self { body, unread, relay: None })
     }
+
+    /// Stops counting the body. A stream can keep its body long after the client has ended it.
+    fn end(&mut self) {
+        if let Some(relay) = self.relay.take() {
+            relay.end_wait();
+        }
+        if let Some(unread) = self.unread.take() {
+            unread.lagging.fetch_sub(1, Relaxed);
+        }
+    }
 }
 
 impl Body for RequestBody {
@@ -171,7 +192,8 @@ impl Body for RequestBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let Self { body, unread, relay } = self.get_mut();
+        let this = self.get_mut();
+        let Self { body, unread, relay } = &mut *this;
         let mut polled = Pin::new(&mut *body).poll_frame(context);
         let Some(unread) = unread.as_ref() else { return polled };
         if polled.is_pending() {
@@ -189,7 +211,11 @@ impl Body for RequestBody {
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
-            unread.consumed.fetch_add(FRAME_BYTES + data.len(), Relaxed);
+            unread.consumed.fetch_add(data.len(), Relaxed);
+            unread.consumed_frames.fetch_add(1, Relaxed);
+        } else {
+            // Trailers and errors end a body, too.
+            this.end();
         }
         Poll::Ready(frame)
     }
@@ -205,12 +231,7 @@ impl Body for RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        if let Some(relay) = &self.relay {
-            relay.end_wait();
-        }
-        if let Some(unread) = &self.unread {
-            unread.lagging.fetch_sub(1, Relaxed);
-        }
+        self.end();
     }
 }
 
@@ -246,8 +267,19 @@ mod tests {
     use super::*;
     use crate::authority::PREFACE;
 
+    const WINDOW_BYTES: u32 = 256 << 10;
+
     fn unread() -> Arc<Unread> {
-        Arc::new(Unread::new(Reclaimer::new(Memory::new(512 << 20)).holder()))
+        Arc::new(Unread::new(Reclaimer::new(Memory::new(512 << 20)).holder(), WINDOW_BYTES))
+    }
+
+    #[test]
+    fn the_bytes_of_refused_requests_do_not_add_up_beside_a_body_that_lags() {
+        let unread = unread();
+        unread.received.lock().follow(PREFACE);
+        unread.begin(&Request::new(()));
+        unread.received.lock().bytes = 100 << 20;
+        assert_eq!(unread.report(), WINDOW_BYTES as usize);
     }
 
     #[test]

@@ -19,8 +19,11 @@ const DATA: u8 = 0;
 /// What a connection has received.
 #[derive(Debug, Default)]
 pub(super) struct Received {
-    /// The memory of DATA frames and trailers; in HTTP/1, all bytes. The owner subtracts from it.
+    /// The payload of DATA frames; in HTTP/1, all bytes. The owner subtracts from it.
     pub(super) bytes: usize,
+    /// The memory that flow control does not limit: that of trailers, and [`FRAME_BYTES`] for each
+    /// DATA frame. The owner subtracts from it.
+    pub(super) overhead: usize,
     /// How many bytes of the preface have arrived.
     preface: usize,
     is_http1: bool,
@@ -76,14 +79,15 @@ impl Received {
     fn count(&mut self, length: usize) {
         let [_, _, _, kind, flags, stream @ ..] = self.head;
         if kind == DATA {
-            self.bytes += FRAME_BYTES + length;
+            self.bytes = self.bytes.saturating_add(length);
+            self.overhead = self.overhead.saturating_add(FRAME_BYTES);
         } else if kind == HEADERS || kind == CONTINUATION {
             self.block += length;
             if flags & END_HEADERS != 0 {
                 // The highest bit is reserved.
                 let stream = u32::from_be_bytes(stream) & (u32::MAX >> 1);
                 if stream <= self.latest_stream {
-                    self.bytes += self.unfinished_headers();
+                    self.overhead = self.overhead.saturating_add(self.unfinished_headers());
                 }
                 (self.block, self.latest_stream) = (0, self.latest_stream.max(stream));
             }
@@ -117,7 +121,8 @@ mod tests {
             for piece in frames.concat().chunks(size) {
                 received.follow(piece);
             }
-            assert_eq!(received.bytes, 2 * FRAME_BYTES + 100 + 2 * HEADER_BYTES);
+            assert_eq!(received.bytes, 100);
+            assert_eq!(received.overhead, 2 * FRAME_BYTES + 2 * HEADER_BYTES);
             assert_eq!(received.unfinished_headers(), 20 * HEADER_BYTES);
         }
     }
