@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   a table's Index ──► newest Version of a key ──► older Version
-//!                              └──► key and value, in a chunk
+//!                              ├──► key and small value, in a shared chunk
+//!                              └──► large value, which is a chunk
 //! ```
 //!
 //! Chunks and versions are only appended, so readers need no lock for them. An index is locked for
@@ -50,11 +51,21 @@ pub(crate) struct Memtable {
 pub(crate) struct Version {
     seqno: SeqNo,
     chunk: u32,
-    /// Where the key begins in the chunk, where the value begins, and where it ends.
-    places: [u32; 3],
+    /// Where the key begins in the chunk, and where it ends.
+    key: [u32; 2],
+    value: Value,
     /// The key's previous version, or this one if there is none.
     older: u32,
-    is_value: bool,
+}
+
+/// The place of a value.
+#[derive(Clone, Copy)]
+enum Value {
+    Deleted,
+    /// It follows the key, and ends here.
+    Until(u32),
+    /// It is the chunk with this number. Readers keep it without a copy.
+    Chunk(u32),
 }
 
 /// A version of a key.
@@ -85,16 +96,10 @@ impl Memtable {
 
     /// Inserts the changes of a batch. The last change of a key counts. Must not be called
     /// concurrently.
-    pub(crate) fn insert(&self, changes: &[Change], seqno: SeqNo) {
-        // A large value gets its own chunk, because readers keep it without a copy.
-        let is_small = |change| length(change) <= COPIED_BYTES_MAX;
-        let alike = |one: &Change, next: &Change| one.0.id == next.0.id;
-        for mut rest in changes.chunk_by(alike) {
-            while !rest.is_empty() {
-                let small = rest.iter().take(CHUNK_CHANGES).take_while(|one| is_small(*one));
-                let (chunk, after) = rest.split_at(small.count().max(1));
+    pub(crate) fn insert(&self, mut changes: Vec<Change>, seqno: SeqNo) {
+        for alike in changes.chunk_by_mut(|one, next| one.0.id == next.0.id) {
+            for chunk in alike.chunks_mut(CHUNK_CHANGES) {
                 self.insert_chunk(chunk, seqno);
-                rest = after;
             }
         }
     }
@@ -111,12 +116,12 @@ impl Memtable {
 
     /// The value of a version, which may outlive the memtable. `None` for a deletion.
     pub(crate) fn value(&self, version: &Version) -> Option<Bytes> {
-        let value = self.record(version).value?;
-        Some(if value.len() <= COPIED_BYTES_MAX {
-            Bytes::copy_from_slice(value)
-        } else {
-            self.chunks[version.chunk as usize].slice_ref(value)
-        })
+        match version.value {
+            Value::Chunk(own) => Some(self.chunks[own as usize].clone()),
+            Value::Deleted | Value::Until(_) => {
+                self.record(version).value.map(Bytes::copy_from_slice)
+            }
+        }
     }
 
     /// Whether the memtable may contain records within the bounds.
@@ -139,8 +144,10 @@ impl Memtable {
     pub(crate) fn prefetch(&self, numbers: &[u32]) {
         let versions = || numbers.iter().map(|at| &self.versions[*at as usize]);
         black_box(versions().fold(0, |all, version| all | version.chunk));
-        let lines = versions().flat_map(|Version { chunk, places: [start, _, end], .. }| {
-            let bytes = &self.chunks[*chunk as usize][*start as usize..*end as usize];
+        let lines = versions().flat_map(|version| {
+            let [start, key_end] = version.key;
+            let end = if let Value::Until(end) = version.value { end } else { key_end };
+            let bytes = &self.chunks[version.chunk as usize][start as usize..end as usize];
             bytes.iter().step_by(LINE_BYTES).take(LINES_MAX).chain(bytes.last())
         });
         black_box(lines.fold(0, |all, byte| all | byte));
@@ -159,14 +166,19 @@ impl Memtable {
 
     /// The key of the version with this number.
     pub(crate) fn key(&self, at: u32) -> &[u8] {
-        self.record(&self.versions[at as usize]).key
+        let Version { chunk, key: [start, end], .. } = self.versions[at as usize];
+        &self.chunks[chunk as usize][start as usize..end as usize]
     }
 
     pub(crate) fn record(&self, version: &Version) -> Record<'_> {
         let chunk = &self.chunks[version.chunk as usize];
-        let [key, value, end] = version.places.map(|place| place as usize);
-        let (key, value) = (&chunk[key..value], version.is_value.then(|| &chunk[value..end]));
-        Record { key, seqno: version.seqno, value }
+        let [start, key_end] = version.key.map(|place| place as usize);
+        let value = match version.value {
+            Value::Deleted => None,
+            Value::Until(end) => Some(&chunk[key_end..end as usize]),
+            Value::Chunk(own) => Some(&self.chunks[own as usize][..]),
+        };
+        Record { key: &chunk[start..key_end], seqno: version.seqno, value }
     }
 
     /// Returns the newest version of each key, to be written to a file. Views that need older
@@ -189,33 +201,46 @@ impl Memtable {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Inserts changes of one table.
-    fn insert_chunk(&self, changes: &[Change], seqno: SeqNo) {
+    /// Inserts up to [`CHUNK_CHANGES`] changes of one table, and takes their values.
+    fn insert_chunk(&self, changes: &mut [Change], seqno: SeqNo) {
         let mut bytes = Vec::with_capacity(changes.iter().map(length).sum());
-        for (table, key, value) in changes {
+        let mut places = [([0; 2], Value::Deleted); CHUNK_CHANGES];
+        for ((table, key, value), place) in changes.iter_mut().zip(&mut places) {
+            let start = bytes.len();
             bytes.push(table.id);
             bytes.extend_from_slice(key);
-            bytes.extend_from_slice(value.as_deref().unwrap_or_default());
+            place.0 = [start, bytes.len()].map(small);
+            place.1 = match value.take() {
+                None => Value::Deleted,
+                Some(value) if is_large(&value) => Value::Chunk(self.push(alone(value))),
+                Some(value) => {
+                    bytes.extend_from_slice(&value);
+                    Value::Until(small(bytes.len()))
+                }
+            };
         }
-        let size = size_of::<Bytes>() + bytes.len() + changes.len() * CHANGE_BYTES;
-        self.bytes.fetch_add(size as u64, Ordering::Relaxed);
-        let chunk = self.chunks.push(bytes.into());
+        self.bytes.fetch_add((changes.len() * CHANGE_BYTES) as u64, Ordering::Relaxed);
+        let chunk = self.push(bytes.into());
         let (span, index) = &self.tables[usize::from(changes[0].0.id)];
         let mut index = index.write();
-        let (bytes, chunk, mut start) = (&self.chunks[chunk][..], small(chunk), 0);
-        for change @ (_, key, value) in changes {
-            let (key, end) = (&bytes[start..=start + key.len()], start + length(change));
-            let (places, is_value) = ([start, start + key.len(), end].map(small), value.is_some());
+        let bytes = &self.chunks[chunk as usize][..];
+        for &(key, value) in &places[..changes.len()] {
             let add = |older: Option<u32>| {
                 small(self.versions.push_with(|own| {
                     let older = older.unwrap_or(small(own));
-                    Version { seqno, chunk, places, older, is_value }
+                    Version { seqno, chunk, key, value, older }
                 }))
             };
+            let key = &bytes[key[0] as usize..key[1] as usize];
             span.include(beginning(key));
             index.set(key, |at| self.key(at), add);
-            start = end;
         }
+    }
+
+    /// Adds a chunk, and returns its number.
+    fn push(&self, chunk: Bytes) -> u32 {
+        self.bytes.fetch_add((size_of::<Bytes>() + chunk.len()) as u64, Ordering::Relaxed);
+        small(self.chunks.push(chunk))
     }
 
     fn index(&self, table: u8) -> RwLockReadGuard<'_, Index> {
@@ -223,9 +248,19 @@ impl Memtable {
     }
 }
 
-/// The bytes of a change in a chunk.
+/// The bytes of a change in its shared chunk.
 fn length((_, key, value): &Change) -> usize {
-    1 + key.len() + value.as_ref().map_or(0, Bytes::len)
+    1 + key.len() + value.as_deref().filter(|value| !is_large(value)).map_or(0, <[u8]>::len)
+}
+
+fn is_large(value: &[u8]) -> bool {
+    value.len() > COPIED_BYTES_MAX
+}
+
+/// The value in a buffer of its own size, so that it keeps no other memory alive. It is not copied
+/// if it has such a buffer and does not share it.
+fn alone(value: Bytes) -> Bytes {
+    Vec::from(value).into_boxed_slice().into()
 }
 
 fn small(number: usize) -> u32 {
@@ -250,4 +285,42 @@ impl Span {
 /// The first eight bytes of a key after its table's number.
 fn beginning(key: &[u8]) -> u64 {
     excerpt(key, 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TABLE: Table = Table { id: 1, name: "one" };
+
+    fn read(memtable: &Memtable, key: u8) -> Option<Bytes> {
+        memtable.value(memtable.get(&[TABLE.id, key], 2).expect("the key has a version"))
+    }
+
+    #[test]
+    fn large_values_lie_between_small_ones_and_deletions() {
+        let lengths = [None, Some(0), Some(COPIED_BYTES_MAX), Some(COPIED_BYTES_MAX + 1), Some(9)];
+        let value = |key: u8| lengths[usize::from(key) % 5].map(|len| Bytes::from(vec![key; len]));
+        let memtable = Memtable::new();
+        memtable.insert((0..200).map(|key| (TABLE, vec![key].into(), value(key))).collect(), 1);
+        assert_eq!(memtable.newest().count(), 200);
+        for (key, flushed) in (0..200).zip(memtable.newest()) {
+            assert_eq!(read(&memtable, key), value(key));
+            assert_eq!(flushed.key.user_key[..], [TABLE.id, key]);
+            assert_eq!(flushed.is_tombstone(), value(key).is_none());
+            assert_eq!(flushed.value[..], value(key).unwrap_or_default()[..]);
+        }
+        assert!(memtable.size() > 80 * COPIED_BYTES_MAX as u64);
+    }
+
+    #[test]
+    fn a_large_value_is_copied_only_if_it_shares_its_buffer() {
+        let (own, buffer) = (Bytes::from(vec![1; 4000]), Bytes::from(vec![2; 9000]));
+        let (address, memtable) = (own.as_ptr(), Memtable::new());
+        let change = |key: u8, value: Bytes| (TABLE, Bytes::from(vec![key]), Some(value));
+        memtable.insert(vec![change(1, own), change(2, buffer.slice(..4000))], 1);
+        assert_eq!(read(&memtable, 1).map(|value| value.as_ptr()), Some(address));
+        assert!(buffer.is_unique());
+        assert_eq!(read(&memtable, 2), Some(buffer.slice(..4000)));
+    }
 }

@@ -142,7 +142,7 @@ impl Tree {
         let active = self.active.lock();
         assert!(self.state.lock().shows(&active), "the published state lacks the active memtable");
         let seqno = self.visible.load(Ordering::Acquire);
-        active.insert(&changes, seqno);
+        active.insert(changes, seqno);
         self.visible.store(seqno + 1, Ordering::Release);
         Ok(())
     }

@@ -11,6 +11,10 @@ const PAGE_BYTES: usize = 16 << 10;
 /// Records of at least this size get their own allocation, so that no page is mostly unused.
 pub(crate) const OWN_BYTES: usize = PAGE_BYTES / 4;
 
+/// Longer records are encoded directly into their own allocation. That costs less than to copy them
+/// to a page, and the engine can keep them without a copy.
+const DRAFT_BYTES_MAX: usize = 1 << 10;
+
 /// Copies records that a scan lends or a group writes, so that 500 records cost a few allocations
 /// instead of 500. A page is freed when the last record in it is dropped.
 #[derive(Debug, Default)]
@@ -29,7 +33,7 @@ impl Arena {
 
     /// Keeps the bytes that `write` appends to an empty vector. There are about `length` of them.
     pub(crate) fn encode(&mut self, length: usize, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
-        if length >= OWN_BYTES {
+        if length > DRAFT_BYTES_MAX {
             let mut own = Vec::with_capacity(length);
             write(&mut own);
             return own.into();

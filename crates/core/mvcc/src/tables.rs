@@ -169,14 +169,14 @@ pub(crate) fn write_version(
     let (main, sub) = (previous.main.0.cast_unsigned(), u64::from(previous.sub));
     let flags = previous_bytes << 1 | if tombstone { TOMBSTONE } else { 0 };
     let links = varint_len(flags) + varint_len(main) + varint_len(sub);
-    let mut key = arena.encode(REVISION_KEY_BYTES + links + record.len(), |bytes| {
-        bytes.extend_from_slice(&at.encode());
+    // A long value shares its buffer with nothing, so that the engine can take it over.
+    let key = arena.keep(&at.encode());
+    let value = arena.encode(links + record.len(), |bytes| {
         write_varint(bytes, flags);
         write_varint(bytes, main);
         write_varint(bytes, sub);
         record.write(bytes);
     });
-    let value = key.split_off(REVISION_KEY_BYTES);
     (key, value)
 }
 
