@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
+use futures_util::FutureExt;
+use futures_util::future::Either;
 use host::Handle;
 use metrics::Page;
 use proto::Method;
@@ -180,22 +182,21 @@ impl Service {
         // Commands that are not applied yet are not counted here. The state machine checks the
         // quota exactly.
         let (size, forbidden) = self.handle.peek(|state| (state.size(), state.forbids(&command)));
-        let proposed = match forbidden {
-            Some(why) => Err(error::forbidden(why)),
-            None => Ok(self.options.quota.allows(size, cost).then(|| self.handle.propose(command))),
-        };
-        async move {
-            match proposed {
-                Ok(Some(proposed)) => {
-                    return self.tenants.check_outcome(proposed.await.map_err(error::of_proposal)?);
-                }
-                Ok(None) => {}
-                Err(forbidden) => return Err(forbidden),
-            }
-            // Boxed, because it happens seldom and its future is large.
-            Box::pin(self.raise_no_space()).await;
-            Err(error::no_space())
+        if forbidden.is_none() && self.options.quota.allows(size, cost) {
+            // An `async` block would have room for the proposal's future twice.
+            return Either::Left(self.handle.propose(command).map(move |outcome| {
+                self.tenants.check_outcome(outcome.map_err(error::of_proposal)?)
+            }));
         }
+        let forbidden = forbidden.map(error::forbidden);
+        // Boxed, because it happens seldom and its future is large.
+        Either::Right(Box::pin(async move {
+            if let Some(status) = forbidden {
+                return Err(status);
+            }
+            self.raise_no_space().await;
+            Err(error::no_space())
+        }))
     }
 
     /// Raises an alarm, so that all members know that this one is full. The client gets its refusal

@@ -23,6 +23,7 @@ use scheduler::Signal;
 use state::{
     Command, CommandKind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
 };
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 use units::Term;
 
@@ -194,7 +195,8 @@ impl Requests {
     pub(crate) async fn linearize(&self, span: Duration) -> Result<(), Error> {
         let ticket = Ticket(self.ids.draw());
         let began = Instant::now();
-        match self.request(ticket, Event::Read { ticket }, span).await {
+        let sent = self.send(ticket, Event::Read { ticket });
+        match reply(sent, span).await {
             Some(Ok(_)) => {
                 self.effects.stores.pace.report(Signal::Read, began, began.elapsed());
                 Ok(())
@@ -246,49 +248,43 @@ impl Requests {
         answer
     }
 
-    /// Proposes something, and waits for its outcome. `began` is the current time.
-    async fn outcome(
+    /// Proposes something at once, so that the future of its outcome need not contain the event.
+    /// `began` is the current time.
+    fn outcome(
         &self,
         ticket: Ticket,
         event: Event,
         began: Instant,
-    ) -> Result<Outcome, Error> {
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let leaderless = self.latest.leading().leadership.leader.is_none();
         let pending = PendingProposal::new(&self.metrics);
-        let reply = self.request(ticket, event, self.config.request_timeout).await;
-        drop(pending);
-        let error = match reply {
-            Some(Ok(outcome)) => return Ok(outcome.expect("a command has an outcome")),
-            Some(Err(error)) => error,
-            None => self.timeout_error(began, leaderless),
-        };
-        // As in etcd, a proposal has not failed if the state machine has refused it, or if this
-        // member has not proposed it at all.
-        if !matches!(error, Error::Refused(_) | Error::Stopped | Error::TooManyRequests) {
-            self.metrics.proposals_failed.add(1);
+        let sent = self.send(ticket, event);
+        async move {
+            let replied = reply(sent, self.config.request_timeout).await;
+            drop(pending);
+            let error = match replied {
+                Some(Ok(outcome)) => return Ok(outcome.expect("a command has an outcome")),
+                Some(Err(error)) => error,
+                None => self.timeout_error(began, leaderless),
+            };
+            // As in etcd, a proposal has not failed if the state machine has refused it, or if this
+            // member has not proposed it at all.
+            if !matches!(error, Error::Refused(_) | Error::Stopped | Error::TooManyRequests) {
+                self.metrics.proposals_failed.add(1);
+            }
+            Err(error)
         }
-        Err(error)
     }
 
-    /// Sends a request to the node and waits for the reply; `None` if none arrives in time.
-    async fn request(&self, ticket: Ticket, event: Event, span: Duration) -> Option<Reply> {
-        let answered = match self.queues.waiters.register(ticket) {
-            Ok(answered) => answered,
-            Err(rejected) => return Some(Err(rejected.into())),
-        };
+    /// Sends a request to the node.
+    fn send(&self, ticket: Ticket, event: Event) -> Result<Sent<'_>, Error> {
+        let answered = self.queues.waiters.register(ticket)?;
         if let Err(error) = self.submit(Work::Event(event)) {
             // There is nothing to withdraw, and the queue may be full.
             self.queues.waiters.take(ticket);
-            return Some(Err(error));
+            return Err(error);
         }
-        // If the client gives up, this future is dropped, and `waiting` withdraws the request.
-        let waiting = WithdrawOnDrop { queues: &self.queues, ticket };
-        let answered = timeout(span, answered).await.ok();
-        if answered.is_some() {
-            // The ticket was taken out with the answer.
-            std::mem::forget(waiting);
-        }
-        answered.map(|reply| reply.unwrap_or(Err(Error::Stopped)))
+        Ok((answered, WithdrawOnDrop { queues: &self.queues, ticket }))
     }
 
     /// Gives a request to the node. Under load, the node's thread is woken by a task, which runs
@@ -335,6 +331,24 @@ impl Requests {
             (false, true) => TimeoutCause::Unknown,
         })
     }
+}
+
+/// A request that the node has been given.
+type Sent<'a> = (oneshot::Receiver<Reply>, WithdrawOnDrop<'a>);
+
+/// Waits for the reply to a request; `None` if none arrives in time.
+async fn reply(sent: Result<Sent<'_>, Error>, span: Duration) -> Option<Reply> {
+    // If the client gives up, this future is dropped, and `waiting` withdraws the request.
+    let (answered, waiting) = match sent {
+        Ok(sent) => sent,
+        Err(error) => return Some(Err(error)),
+    };
+    let answered = timeout(span, answered).await.ok();
+    if answered.is_some() {
+        // The ticket was taken out with the answer.
+        std::mem::forget(waiting);
+    }
+    answered.map(|reply| reply.unwrap_or(Err(Error::Stopped)))
 }
 
 /// A request that waits for its answer. Dropping it withdraws the request from the node, as far as

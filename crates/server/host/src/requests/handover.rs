@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use units::NodeId;
 
-use super::Requests;
+use super::{Requests, reply};
 use crate::config::Config;
 use crate::error::{Error, TimeoutCause};
 use crate::latest::Latest;
@@ -38,11 +38,8 @@ impl Handover {
         let mut leading = self.latest.watch_leading();
         let began = transfers::starting(self.latest.identity.node, to);
         let ticket = Ticket(self.requests.ids.draw());
-        let refused = self.requests.request(
-            ticket,
-            Event::Transfer { ticket, to },
-            self.config.request_timeout,
-        );
+        let sent = self.requests.send(ticket, Event::Transfer { ticket, to });
+        let refused = reply(sent, self.config.request_timeout);
         // The node answers this request only if it refuses it. A new leader shows that it has
         // succeeded.
         let done = leading.wait_for(|leading| leading.leadership.leader == Some(to));
