@@ -13,7 +13,7 @@
 //! - `checks` measures how much corruption checks delay puts.
 //! - `proxy` compares the gRPC proxies of etcdd and etcd, with 10,000 watchers of one prefix.
 //! - `snapshot` saves and restores 10 GiB with etcd and with etcdd.
-//! - `targets` compares etcdd and etcd with the goals for speed, in about five minutes.
+//! - `targets` compares etcdd and etcd with the goals for speed, in about six minutes.
 //! - `neighbours` measures a quiet client beside greedy ones, in about three minutes.
 //! - `profile` shows where a put, or another request, spends its instructions.
 //! - `counts` shows how many system calls and similar events a request causes.
@@ -48,7 +48,7 @@ bench versus [arguments of etcdd-load versus]
        cargo xtask bench proxy [--watchers=N] [--rate=N] [--seconds=N]
        cargo xtask bench growth [--keys=N,…]
        cargo xtask bench failover [arguments of etcdd-load failover]
-       cargo xtask bench targets [--rows=ROW,…] [--rounds=N] [--seconds=N]
+       cargo xtask bench targets [--rows=ROW,…] [--rounds=N] [--seconds=N] [--no-floor]
        cargo xtask bench neighbours [--kinds=KIND,…] [--alone] [--seconds=N] [--members=N]
        cargo xtask bench profile [put|get|serializable-get|txn|…]
        cargo xtask bench counts [put|get|… [PROGRAM]]";

@@ -22,7 +22,7 @@
 //!
 //!   failover ──► a new cluster and a fault in every round ──► table, JSON, plot
 //!
-//!   targets ──► four clusters for each server ──► ordinary, paced ──► table
+//!   targets ──► four clusters for each server, two for the floor ──► ordinary, paced ──► table
 //!
 //!   neighbours ──► a new cluster for each kind ──► greedy (wire), quiet (paced) ──► table
 //! ```

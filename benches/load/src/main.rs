@@ -12,14 +12,19 @@ use load::failover::{Fault, Schedule};
 use load::kubernetes::{Scenario, UPDATES_PER_SECOND_MIN};
 use load::matrix::{Extent, Matrix};
 use load::neighbours::{Kind, Neighbours};
-use load::targets::{Programs, Row, Targets};
+use load::targets::{FloorRole, Programs, Row, Targets};
 use load::versus::{Side, compare};
 use load::{
     Amount, Generator, Load, Outcome, Plan, Pool, Recorder, Steady, Trial, Upkeep, Watching, fill,
     keep_alives, run, upkeep, watch,
 };
+use mimalloc::MiMalloc;
 
 use options::Options;
+
+/// With the allocator of glibc, the generator spends a quarter of its CPU time on allocations.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 const USAGE: &str = "\
 usage: etcdd-load versus [OPTION]…
@@ -51,8 +56,9 @@ usage: etcdd-load versus [OPTION]…
              --output=FOLDER          folder for versus.md, versus.json and *.svg
        etcdd-load targets [OPTION]…
            Compares two servers with the goals for speed, with an ordinary gRPC client, and prints
-           each row when it is known. A round takes about five minutes, and 5 GiB in TMPDIR. Fails
-           if a measurement fails, not if a target is missed.
+           each row when it is known. A round takes about six minutes, and 5 GiB in TMPDIR. Fails
+           if a measurement fails, not if a target is missed. Rows of puts, gets and transactions
+           also have the floor: a server that only receives, replicates, syncs and answers.
              --bin=[NAME=]PATH        the server to test; default: the etcdd beside this program
              --reference=R            a server as for versus; default: 3.7
              --etcdctl=PATH           the tools that save and restore a snapshot of the server to
@@ -63,6 +69,7 @@ usage: etcdd-load versus [OPTION]…
                                       sixteen steady gets puts-3 txn; default: all
              --rounds=N               runs of each server; the table contains medians; default: 1
              --seconds=N              duration of each load; default: 4
+             --no-floor               leave out the floor
        etcdd-load neighbours [OPTION]…
            Measures a quiet client beside each kind of greedy one, in about three minutes. etcdd has
            512 MiB. Fails if the quiet client has errors or a p99 above 50 ms or above that of the
@@ -151,6 +158,7 @@ fn main() -> ExitCode {
     let result = match arguments.split_first() {
         Some((name, rest)) if name == "versus" => versus(rest),
         Some((name, rest)) if name == "targets" => targets(rest),
+        Some((name, rest)) if name == "floor" => floor(rest),
         Some((name, rest)) if name == "neighbours" => neighbours(rest),
         Some((name, rest)) if name == "matrix" => matrix(rest),
         Some((name, rest)) if name == "kubernetes" => kubernetes(rest),
@@ -234,6 +242,7 @@ fn candidate(options: Options<'_>) -> Result<String, String> {
 
 fn targets(arguments: &[String]) -> Result<ExitCode, String> {
     let known = [
+        "--no-floor",
         "--bin",
         "--etcdctl",
         "--etcdutl",
@@ -245,11 +254,12 @@ fn targets(arguments: &[String]) -> Result<ExitCode, String> {
         "--seconds",
     ];
     let options = Options::parse(arguments, &known)?;
-    options.require_values(&known)?;
+    options.require_values(&known[1..])?;
     let targets = Targets {
         rows: options.list("--rows", &Row::ALL, Row::name)?,
         rounds: options.positive("--rounds", 1)?,
         measured: Duration::from_secs(options.positive("--seconds", 4)? as u64),
+        has_floor: !options.has("--no-floor"),
     };
     let programs = |side: Side, prefix: &str| {
         let tool = |name: &str| match options.text(&format!("{prefix}{name}")) {
@@ -263,6 +273,23 @@ fn targets(arguments: &[String]) -> Result<ExitCode, String> {
     let both = [programs(reference(options)?, "--reference-"), tested];
     let is_complete = targets.compare(&both, &mut |text| print!("{text}"))?;
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Runs a member of the floor. Only `targets` needs this command, so the usage text omits it.
+fn floor(arguments: &[String]) -> Result<ExitCode, String> {
+    let known = ["--file", "--followers", "--leader"];
+    let options = Options::parse(arguments, &known)?;
+    options.require_values(&known)?;
+    let file = Path::new(options.text("--file").ok_or("--file=PATH is missing")?);
+    let role = match options.text("--leader") {
+        Some(text) => {
+            FloorRole::Follower(text.parse().map_err(|error| format!("--leader={text}: {error}"))?)
+        }
+        None => FloorRole::Leader(options.number("--followers", 0)?),
+    };
+    let Err(broken) = role.serve(file);
+    eprintln!("the member of the floor has failed: {broken}");
+    Ok(ExitCode::FAILURE)
 }
 
 fn neighbours(arguments: &[String]) -> Result<ExitCode, String> {

@@ -8,8 +8,8 @@
 mod greedy;
 mod table;
 
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{array, thread};
 
 use integration::Cluster;
 use proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
@@ -29,7 +29,7 @@ use crate::wire::{Broken, framed};
 
 use greedy::KEYS;
 pub use greedy::Kind;
-use table::{LIMIT_MIB, Measurement};
+use table::{LIMIT_MIB, Measurement, QUIET_REQUESTS};
 
 /// The quiet client's requests per second. Five seconds give ten requests above the p99.
 const QUIET_RATE: u32 = 200;
@@ -133,8 +133,13 @@ impl Neighbours {
             let greedy: Vec<_> = greedy.collect();
             let requests = quiet.join().expect("the quiet client does not panic")?;
             let (peak_bytes, was_killed) = memory?;
+            let of_each = array::from_fn(|at| {
+                let own = requests.iter().filter(|timed| timed.number % QUIET_REQUESTS.len() == at);
+                paced::outcome(own, began..)
+            });
             Ok(Measurement {
                 quiet: paced::outcome(&requests, began..),
+                of_each,
                 greedy: greedy.into_iter().collect::<Result<_, _>>()?,
                 measured,
                 peak_bytes,
@@ -162,10 +167,10 @@ fn prepare(leader: &str, kind: Kind) -> Result<(Destination, Option<String>), Br
     Ok((Destination { endpoints, connections: 1, token }, greedy))
 }
 
-/// The quiet client sends small ranges, gets, puts and keep-alives in turn.
+/// The quiet client sends the [`QUIET_REQUESTS`] in turn.
 async fn ask_quietly(mut stub: Stub, number: usize) -> Result<(), String> {
     let mut cursor = Cursor::new(number);
-    match number % 4 {
+    match number % QUIET_REQUESTS.len() {
         0 => {
             let from = cursor.rng.usize(..KEYS - SMALL_RANGE);
             stub.expect_keys(greedy::range_of(from, SMALL_RANGE), SMALL_RANGE).await

@@ -21,6 +21,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// A request that has ended.
 #[derive(Clone, Debug)]
 pub(crate) struct Timed {
+    /// The number that `ask` has received.
+    pub(crate) number: usize,
     due: Instant,
     took: Duration,
     failure: Option<String>,
@@ -47,7 +49,7 @@ where
         let mut number = 0;
         while !stop.is_reached() {
             let due = ticks.recv().await.expect("the thread runs as long as its receiver");
-            open.spawn(time(due, ask(stubs[number % stubs.len()].clone(), number)));
+            open.spawn(time(number, due, ask(stubs[number % stubs.len()].clone(), number)));
             number += 1;
             while let Some(timed) = open.try_join_next() {
                 ended.push(timed.expect("a request does not panic"));
@@ -61,9 +63,12 @@ where
 
 /// The outcome of the requests that were due in a period. Failed requests count with their latency
 /// too, because otherwise a server would gain from a timeout.
-pub(crate) fn outcome(requests: &[Timed], period: impl RangeBounds<Instant>) -> Outcome {
+pub(crate) fn outcome<'a>(
+    requests: impl IntoIterator<Item = &'a Timed>,
+    period: impl RangeBounds<Instant>,
+) -> Outcome {
     let mut outcome = Outcome::default();
-    for request in requests.iter().filter(|request| period.contains(&request.due)) {
+    for request in requests.into_iter().filter(|request| period.contains(&request.due)) {
         outcome.note(request.took);
         if let Some(reason) = &request.failure {
             outcome.fail(reason.clone());
@@ -72,12 +77,16 @@ pub(crate) fn outcome(requests: &[Timed], period: impl RangeBounds<Instant>) -> 
     outcome
 }
 
-async fn time(due: Instant, request: impl Future<Output = Result<(), String>>) -> Timed {
+async fn time(
+    number: usize,
+    due: Instant,
+    request: impl Future<Output = Result<(), String>>,
+) -> Timed {
     let failure = match timeout(ANSWER_MAX, request).await {
         Ok(result) => result.err(),
         Err(_) => Some(format!("no response within {ANSWER_MAX:?}")),
     };
-    Timed { due, took: due.elapsed(), failure }
+    Timed { number, due, took: due.elapsed(), failure }
 }
 
 /// Sends each planned start when it is reached, until the receiver is dropped. A thread does this,
@@ -104,8 +113,13 @@ mod tests {
     fn requests_count_in_the_period_of_their_planned_start_also_if_they_fail() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
         let requests = [
-            Timed { due: start, took: second * 5, failure: None },
-            Timed { due: start + second, took: second * 2, failure: Some("refused".to_owned()) },
+            Timed { number: 0, due: start, took: second * 5, failure: None },
+            Timed {
+                number: 1,
+                due: start + second,
+                took: second * 2,
+                failure: Some("refused".to_owned()),
+            },
         ];
         let first = outcome(&requests, start..start + second);
         assert_eq!((first.answered, first.failed, first.latencies.longest()), (1, 0, second * 5));

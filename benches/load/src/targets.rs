@@ -1,8 +1,11 @@
 //! Compares two servers with the project's goals for speed, with an ordinary gRPC client.
 //!
 //! Rows that need the same data share a cluster. The servers take turns on each such store, so the
-//! two figures of a row are measured close in time.
+//! figures of a row are measured close in time. Rows of puts, gets and transactions have a third
+//! side, the floor: a server that only receives, replicates, syncs and answers.
 
+mod floor;
+mod loads;
 mod rows;
 mod table;
 mod turn;
@@ -14,8 +17,12 @@ use crate::report::plural;
 use crate::versus::attempt;
 use crate::wire::Broken;
 
+use floor::FloorCluster;
+pub use floor::FloorRole;
+use loads::{KEYS, LoadRunner, rest};
 pub use rows::Row;
-use table::Table;
+use rows::Store;
+use table::{FLOOR, Table};
 pub use turn::Programs;
 use turn::Turn;
 
@@ -28,6 +35,9 @@ pub struct Targets {
     pub rounds: usize,
     /// How long each load is measured.
     pub measured: Duration,
+    /// Whether the floor is measured too. Its members are processes of the current program, whose
+    /// command `floor` must call [`FloorRole::serve`].
+    pub has_floor: bool,
 }
 
 impl Targets {
@@ -50,10 +60,20 @@ impl Targets {
             plural(self.rounds, "round"),
             self.measured,
         ));
-        print(&table::heading(&both[0].side.name, &both[1].side.name));
-        let (mut table, mut failures) = (Table::default(), Vec::new());
+        let (mut table, mut failures) = (Table::new(self.has_floor), Vec::new());
+        print(&table.heading(&both[0].side.name, &both[1].side.name));
         for rows in self.rows.chunk_by(|one, next| one.store() == next.store()) {
             for round in 1..=self.rounds {
+                let mut check = |name: &str, result: Result<(), Broken>| {
+                    if let Err(Broken(reason)) = result {
+                        let names: Vec<&str> = rows.iter().map(|row| row.name()).collect();
+                        let names = names.join(",");
+                        failures.push(format!("{name}, round {round} of {names}: {reason}"));
+                    }
+                };
+                if let (true, Store::Small(members)) = (self.has_floor, rows[0].store()) {
+                    check("floor", attempt(|| self.measure_floor(members, rows, &mut table)));
+                }
                 for (server, programs) in both.iter().enumerate() {
                     let is_last = round == self.rounds && server == 1;
                     let result = attempt(|| {
@@ -66,11 +86,7 @@ impl Targets {
                         }
                         Ok(())
                     });
-                    if let Err(Broken(reason)) = result {
-                        let names: Vec<&str> = rows.iter().map(|row| row.name()).collect();
-                        let (name, names) = (&programs.side.name, names.join(","));
-                        failures.push(format!("{name}, round {round} of {names}: {reason}"));
-                    }
+                    check(&programs.side.name, result);
                 }
             }
             // These rows remain if the last turn has failed.
@@ -82,5 +98,16 @@ impl Targets {
             print(&format!("\nFAILED: {failure}\n"));
         }
         Ok(failures.is_empty())
+    }
+
+    fn measure_floor(&self, members: usize, rows: &[Row], table: &mut Table) -> Result<(), Broken> {
+        let floor = FloorCluster::start(members)?;
+        let (endpoints, pids) = (floor.endpoints()?, floor.pids());
+        let runner = LoadRunner { endpoints, pids, keys: KEYS, measured: self.measured };
+        for &row in rows {
+            rest(&runner.pids)?;
+            table.note(row, FLOOR, runner.measure(row)?);
+        }
+        Ok(())
     }
 }

@@ -586,7 +586,12 @@ const LAYERS: &[Layer] = &[
     ),
     // `tls` contains a certificate authority for tests.
     layer("integration", &[HARNESS, "crates/etcd/proto"], &["crates/etcd/tls"]),
-    layer("benches/load", &["crates/etcd/proto", "integration"], &[]),
+    // Its floor serves connections in the same way as a member.
+    layer(
+        "benches/load",
+        &["crates/etcd/proto", "crates/etcd/urls", "crates/server/listen", "integration"],
+        &[],
+    ),
     layer("xtask", &[HARNESS], &[]),
 ];
 

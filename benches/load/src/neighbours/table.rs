@@ -9,6 +9,9 @@ use crate::report::readable;
 /// The memory limit of each member of the tested server.
 pub(super) const LIMIT_MIB: u64 = 512;
 
+/// The kinds of the quiet client's requests, in the order in which it sends them.
+pub(super) const QUIET_REQUESTS: [&str; 4] = ["ranges", "gets", "puts", "keep-alives"];
+
 /// The quiet client's p99 must stay below this time.
 const P99_MAX: Duration = Duration::from_millis(50);
 
@@ -16,6 +19,8 @@ const P99_MAX: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 pub(super) struct Measurement {
     pub(super) quiet: Outcome,
+    /// The same requests, divided into the [`QUIET_REQUESTS`].
+    pub(super) of_each: [Outcome; QUIET_REQUESTS.len()],
     pub(super) greedy: Vec<Tally>,
     /// How long the greedy clients have run.
     pub(super) measured: Duration,
@@ -26,10 +31,12 @@ pub(super) struct Measurement {
 }
 
 pub(super) fn heading() -> String {
+    let each = QUIET_REQUESTS.map(|name| format!("p99 of {name}, ms")).join(" | ");
     format!(
-        "| neighbour | server | quiet p50, ms | p99, ms | longest, ms | errors | greedy achieved \
-         | refused | peak MiB | p99 < {P99_MAX:?} | p99 < reference | ≤ {LIMIT_MIB} MiB |\n|{}\n",
-        "---|".repeat(12)
+        "| neighbour | server | quiet p50, ms | p99, ms | longest, ms | {each} | errors \
+         | greedy achieved | refused | peak MiB | p99 < {P99_MAX:?} | p99 < reference \
+         | ≤ {LIMIT_MIB} MiB |\n|{}\n",
+        "---|".repeat(12 + QUIET_REQUESTS.len())
     )
 }
 
@@ -48,6 +55,8 @@ impl Measurement {
     pub(super) fn line(&self, kind: Kind, server: &str, goals: [Option<bool>; 3]) -> String {
         let times = [0.5, 0.99, 1.0].map(|share| self.quiet.latencies.quantile_ms(share));
         let times = times.map(|time| readable(Some(time))).join(" | ");
+        let p99 = |own: &Outcome| (own.answered > 0).then(|| own.latencies.quantile_ms(0.99));
+        let each = self.of_each.each_ref().map(p99).map(readable).join(" | ");
         let achieved = |tally: &Tally| format!("{} {}", tally.done, tally.kind.unit());
         let achieved = self.greedy.iter().map(achieved).collect::<Vec<_>>().join(", ");
         let refused: usize = self.greedy.iter().map(|tally| tally.refused).sum();
@@ -55,7 +64,7 @@ impl Measurement {
         let goals = goals.map(|goal| goal.map_or("", word)).join(" | ");
         let (kind, errors, peak) = (kind.name(), self.quiet.failed, self.peak_bytes >> 20);
         format!(
-            "| {kind} | {server} | {times} | {errors} | {achieved} | {refused} | {peak} \
+            "| {kind} | {server} | {times} | {each} | {errors} | {achieved} | {refused} | {peak} \
              | {goals} |\n"
         )
     }
@@ -96,6 +105,14 @@ mod tests {
         assert_eq!(good.goals(Some(&bad)), [Some(true); 3]);
         assert_eq!(bad.goals(Some(&good)), [Some(false); 3]);
         assert_eq!(Measurement::default().goals(None), [Some(false), None, Some(true)]);
+    }
+
+    #[test]
+    fn each_kind_of_request_has_its_own_p99() {
+        let mut measurement = Measurement::default();
+        measurement.of_each[2].note(Duration::from_millis(200));
+        let line = measurement.line(Kind::Puts, "a", [None; 3]);
+        assert!(line.contains("| – | – | 200 | – | 0 |"), "{line}");
     }
 
     #[test]

@@ -1,7 +1,10 @@
-//! The figures of two servers, with their ratios and targets, as Markdown.
+//! The figures of two servers and of the floor, with their ratios and targets, as Markdown.
 
 use super::rows::Row;
 use crate::report::{median, readable};
+
+/// The number of the floor among the servers.
+pub(super) const FLOOR: usize = 2;
 
 /// Which direction of a figure is better, and its target if it has one.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -21,8 +24,9 @@ pub(super) enum Goal {
 pub(super) struct Figure(pub(super) &'static str, pub(super) f64, pub(super) Goal);
 
 /// The figures that are not printed yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Table {
+    has_floor: bool,
     lines: Vec<Line>,
 }
 
@@ -31,16 +35,24 @@ struct Line {
     row: Row,
     name: &'static str,
     goal: Goal,
-    /// The values of all rounds, of the reference and of the tested server.
-    values: [Vec<f64>; 2],
-}
-
-pub(super) fn heading(reference: &str, tested: &str) -> String {
-    let rule = "---|".repeat(7);
-    format!("| row | figure | {reference} | {tested} | ratio | target | met |\n|{rule}\n")
+    /// The values of all rounds, of the reference, the tested server and the floor.
+    values: [Vec<f64>; 3],
 }
 
 impl Table {
+    pub(super) fn new(has_floor: bool) -> Self {
+        Self { has_floor, lines: Vec::new() }
+    }
+
+    pub(super) fn heading(&self, reference: &str, tested: &str) -> String {
+        let (floor, columns) =
+            if self.has_floor { (" floor | floor's ratio |", 9) } else { ("", 7) };
+        let rule = "---|".repeat(columns);
+        format!(
+            "| row | figure | {reference} | {tested} | ratio |{floor} target | met |\n|{rule}\n"
+        )
+    }
+
     /// Adds the figures of a round. The server 0 is the reference.
     pub(super) fn note(&mut self, row: Row, server: usize, figures: Vec<Figure>) {
         for Figure(name, value, goal) in figures {
@@ -55,38 +67,67 @@ impl Table {
 
     /// Removes the lines of a row, and returns them with the medians of their rounds.
     pub(super) fn take(&mut self, row: Row) -> String {
-        self.lines.extract_if(.., |line| line.row == row).map(Line::markdown).collect()
+        let sides = 1 + usize::from(self.has_floor);
+        self.lines.extract_if(.., |line| line.row == row).map(|line| line.markdown(sides)).collect()
+    }
+}
+
+impl Goal {
+    /// How many times a value is better than the reference's.
+    fn ratio(self, reference: Option<f64>, value: Option<f64>) -> Option<f64> {
+        reference.zip(value).map(|(reference, value)| match self {
+            Self::Higher(_) => value / reference,
+            Self::Lower(_) | Self::AtMost(_) | Self::Cost => reference / value,
+        })
+    }
+
+    fn is_met(self, reference: Option<f64>, value: Option<f64>) -> Option<bool> {
+        match self {
+            Self::Higher(least) | Self::Lower(least) => {
+                Some(self.ratio(reference, value).is_some_and(|ratio| ratio >= least))
+            }
+            Self::AtMost(most) => value.map(|value| value <= most),
+            Self::Cost => None,
+        }
     }
 }
 
 impl Line {
-    fn markdown(self) -> String {
-        let [reference, tested] = self.values.map(median);
-        let ratio = reference.zip(tested).map(|(reference, tested)| match self.goal {
-            Goal::Higher(_) => tested / reference,
-            Goal::Lower(_) | Goal::AtMost(_) | Goal::Cost => reference / tested,
-        });
-        let (target, is_met) = match self.goal {
-            Goal::Higher(least) | Goal::Lower(least) => {
-                (format!("ratio ≥ {least}"), Some(ratio.is_some_and(|ratio| ratio >= least)))
-            }
-            Goal::AtMost(most) => (format!("≤ {most}"), tested.map(|tested| tested <= most)),
-            Goal::Cost => (String::new(), None),
+    /// The line with the figures of so many sides besides the reference.
+    fn markdown(self, sides: usize) -> String {
+        let Self { row, name, goal, values } = self;
+        let [reference, tested, floor] = values.map(median);
+        let cells = |value: Option<f64>| {
+            let ratio = goal.ratio(reference, value).map(|ratio| format!("{ratio:.2}"));
+            format!("{} | {}", readable(value), ratio.unwrap_or_default())
         };
-        let met = is_met.map_or("", |is_met| if is_met { "yes" } else { "NO" });
-        let ratio = ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
-        let (reference, tested) = (readable(reference), readable(tested));
-        let (row, name) = (self.row.name(), self.name);
-        format!("| {row} | {name} | {reference} | {tested} | {ratio} | {target} | {met} |\n")
+        let cells = [tested, floor].map(cells)[..sides].join(" | ");
+        let target = match goal {
+            Goal::Higher(least) | Goal::Lower(least) => format!("ratio ≥ {least}"),
+            Goal::AtMost(most) => format!("≤ {most}"),
+            Goal::Cost => String::new(),
+        };
+        // A missing figure says nothing about the floor.
+        let floor_misses =
+            reference.is_some() && floor.is_some() && goal.is_met(reference, floor) == Some(false);
+        let met = match (goal.is_met(reference, tested), floor_misses) {
+            (None, _) => "",
+            (Some(true), false) => "yes",
+            (Some(true), true) => "yes, but not by the floor",
+            (Some(false), false) => "NO",
+            (Some(false), true) => "NO, nor by the floor",
+        };
+        let (row, reference) = (row.name(), readable(reference));
+        format!("| {row} | {name} | {reference} | {cells} | {target} | {met} |\n")
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Figure, Goal, Row, Table};
+    use super::{FLOOR, Figure, Goal, Row, Table};
 
     fn line(goal: Goal, reference: &[f64], tested: &[f64]) -> String {
-        let mut table = Table::default();
+        let mut table = Table::new(false);
         for (server, values) in [reference, tested].into_iter().enumerate() {
             for &value in values {
                 table.note(Row::Gets, server, vec![Figure("a", value, goal)]);
@@ -104,6 +145,27 @@ mod tests {
         assert!(higher.ends_with("| 3.00 | ratio ≥ 3 | yes |\n"), "{higher}");
         let lower = line(Goal::Lower(1.5), &[10.0], &[8.0]);
         assert!(lower.ends_with("| 1.25 | ratio ≥ 1.5 | NO |\n"), "{lower}");
+    }
+
+    #[test]
+    fn a_line_has_the_floor_and_says_when_it_misses_the_target() {
+        let ends = [
+            (20.0, Some(40.0), "| 2.00 | 40.0 | 4.00 | ratio ≥ 3 | NO |\n"),
+            (20.0, Some(25.0), "| 25.0 | 2.50 | ratio ≥ 3 | NO, nor by the floor |\n"),
+            (30.0, Some(25.0), "| yes, but not by the floor |\n"),
+            (20.0, None, "| 2.00 | – |  | ratio ≥ 3 | NO |\n"),
+        ];
+        for (tested, floor, end) in ends {
+            let mut table = Table::new(true);
+            for (server, value) in [(0, Some(10.0)), (1, Some(tested)), (FLOOR, floor)] {
+                let figure = value.map(|value| Figure("a", value, Goal::Higher(3.0)));
+                table.note(Row::Gets, server, figure.into_iter().collect());
+            }
+            let line = table.take(Row::Gets);
+            assert!(line.ends_with(end), "{line}");
+            let (heading, columns) = (table.heading("a", "b"), line.matches('|').count());
+            assert!(heading.lines().all(|heading| heading.matches('|').count() == columns));
+        }
     }
 
     #[test]

@@ -1,0 +1,413 @@
+//! The floor's log and its connections between members.
+//!
+//! On each connection one member sends batches, each with its length before it. The other member
+//! answers with positions: how many bytes of all batches are done. A follower has four connections.
+//!
+//! | batches | sender | done when |
+//! |---|---|---|
+//! | the log | leader | the follower has synced them |
+//! | forwarded writes | follower | a majority has synced them |
+//! | a byte for each get | follower | the leader has received them |
+//! | a byte for each get | leader | the follower has received them |
+//!
+//! The thread that has something to send writes it, and the thread that reads something handles it.
+//! So no thread is woken only to pass data on. The leader sends each batch of the log before it
+//! syncs it. It waits for a slow follower only when that follower's socket is full.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use std::{mem, thread};
+
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::oneshot;
+
+/// The bytes of a length or a position.
+const NUMBER_BYTES: usize = size_of::<usize>();
+
+/// The most bytes of one read. A thousand clients have 4 MB in flight.
+const READ_BYTES_MAX: usize = 8 << 20;
+
+/// A new file is filled in pieces of this size. Larger pieces would make the kernel cache it in
+/// larger units, and each small write would take longer.
+const PAGE_BYTES: usize = 4 << 10;
+
+/// Starts threads, and collects their errors.
+#[derive(Clone)]
+pub(super) struct ThreadGroup {
+    pub(super) failures: mpsc::Sender<io::Error>,
+}
+
+impl ThreadGroup {
+    pub(super) fn spawn(
+        &self,
+        name: &str,
+        work: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let threads = self.clone();
+        thread::Builder::new().name(name.to_owned()).spawn(move || threads.check(work())).map(drop)
+    }
+
+    fn check(&self, result: io::Result<()>) {
+        if let Err(error) = result {
+            // The receiver is gone only if the member has ended already.
+            drop(self.failures.send(error));
+        }
+    }
+}
+
+/// A file that is filled with zeros, so that a sync writes no metadata. Writes wrap around.
+pub(super) struct LogFile {
+    file: File,
+    len: usize,
+    /// The bytes of all writes so far.
+    synced: usize,
+}
+
+impl LogFile {
+    pub(super) fn create(path: &Path, len: usize) -> io::Result<Self> {
+        let mut file = File::create_new(path)?;
+        for _ in 0..len.div_ceil(PAGE_BYTES) {
+            file.write_all(&[0; PAGE_BYTES])?;
+        }
+        file.sync_all()?;
+        Ok(Self { file, len, synced: 0 })
+    }
+
+    /// Writes and syncs the bytes. Returns the position after them.
+    fn append(&mut self, mut bytes: &[u8]) -> io::Result<usize> {
+        let mut position = self.synced;
+        while !bytes.is_empty() {
+            let offset = position % self.len;
+            let (piece, rest) = bytes.split_at(bytes.len().min(self.len - offset));
+            self.file.write_all_at(piece, offset as u64)?;
+            (position, bytes) = (position + piece.len(), rest);
+        }
+        self.file.sync_data()?;
+        self.synced = position;
+        Ok(position)
+    }
+}
+
+/// One member.
+pub(super) struct FloorMember {
+    writes: WriteRoute,
+    /// `None` in a cluster of one member.
+    gets: Option<Arc<Pipe>>,
+}
+
+enum WriteRoute {
+    Logged(Arc<LeaderLog>),
+    Forwarded(Arc<Pipe>),
+}
+
+impl FloorMember {
+    /// Accepts the connections of so many followers, and starts the leader's threads.
+    pub(super) fn lead(
+        file: LogFile,
+        listener: &TcpListener,
+        followers: usize,
+        threads: &ThreadGroup,
+    ) -> io::Result<Self> {
+        let (mut logs, mut notices, mut readers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut gets = None;
+        for _ in 0..followers {
+            let [log, forwarded, asked, asking] = connections(|| Ok(listener.accept()?.0))?;
+            logs.push(log.try_clone()?);
+            notices.push(Mutex::new(forwarded.try_clone()?));
+            readers.push((log, forwarded));
+            threads.spawn("confirm", move || confirm(&asked))?;
+            let pipe = Pipe::start(asking, Batches::OneInFlight, threads)?;
+            gets = gets.or(Some(pipe));
+        }
+        let state = Mutex::new((BatchQueue::default(), vec![0; followers + 1]));
+        let log = Arc::new(LeaderLog { state, has_bytes: Condvar::new(), notices });
+        for (follower, (acknowledged, forwarded)) in readers.into_iter().enumerate() {
+            let own = Arc::clone(&log);
+            threads.spawn("synced", move || {
+                read_positions(&acknowledged, |position| own.note_synced(follower + 1, position))
+            })?;
+            let own = Arc::clone(&log);
+            threads.spawn("forwarded", move || {
+                read_batches(&forwarded, |bytes, position| {
+                    own.push(bytes, LogWaiter::Follower { follower, position });
+                    Ok(())
+                })
+            })?;
+        }
+        let own = Arc::clone(&log);
+        threads.spawn("log", move || own.run(file, &logs))?;
+        Ok(Self { writes: WriteRoute::Logged(log), gets })
+    }
+
+    /// Connects to the leader, and starts a follower's threads.
+    pub(super) fn follow(
+        mut file: LogFile,
+        leader: SocketAddr,
+        threads: &ThreadGroup,
+    ) -> io::Result<Self> {
+        let [log, forwarded, asking, asked] = connections(|| TcpStream::connect(leader))?;
+        threads.spawn("log", move || {
+            read_batches(&log, |bytes, _| write_position(&log, file.append(bytes)?))
+        })?;
+        threads.spawn("confirm", move || confirm(&asked))?;
+        Ok(Self {
+            writes: WriteRoute::Forwarded(Pipe::start(forwarded, Batches::Overlapping, threads)?),
+            gets: Some(Pipe::start(asking, Batches::OneInFlight, threads)?),
+        })
+    }
+
+    /// Begins a write of at least one byte. It is done when a majority has synced the bytes.
+    pub(super) fn write(&self, bytes: &[u8]) -> oneshot::Receiver<()> {
+        match &self.writes {
+            WriteRoute::Forwarded(pipe) => pipe.send(bytes),
+            WriteRoute::Logged(log) => {
+                let (waiter, done) = oneshot::channel();
+                log.push(bytes, LogWaiter::Client(waiter));
+                done
+            }
+        }
+    }
+
+    /// Begins the round trip of a linearizable get, if there is another member.
+    pub(super) fn confirm(&self) -> Option<oneshot::Receiver<()>> {
+        self.gets.as_ref().map(|pipe| pipe.send(&[0]))
+    }
+}
+
+/// Bytes that are not sent yet, and the waiters for bytes that are not done yet.
+struct BatchQueue<W> {
+    /// Empty, or room for the length and then the bytes.
+    batch: Vec<u8>,
+    /// The position after the last byte.
+    end: usize,
+    waiters: VecDeque<(usize, W)>,
+}
+
+impl<W> Default for BatchQueue<W> {
+    fn default() -> Self {
+        Self { batch: Vec::new(), end: 0, waiters: VecDeque::new() }
+    }
+}
+
+impl<W> BatchQueue<W> {
+    /// Returns whether these bytes begin a batch.
+    fn push(&mut self, bytes: &[u8], waiter: W) -> bool {
+        let is_first = self.batch.is_empty();
+        if is_first {
+            self.batch.resize(NUMBER_BYTES, 0);
+        }
+        self.batch.extend_from_slice(bytes);
+        self.end += bytes.len();
+        self.waiters.push_back((self.end, waiter));
+        is_first
+    }
+
+    /// Exchanges the batch for a used buffer. The batch must not be empty.
+    fn take(&mut self, buffer: &mut Vec<u8>) {
+        buffer.clear();
+        mem::swap(&mut self.batch, buffer);
+        let len = buffer.len() - NUMBER_BYTES;
+        buffer[..NUMBER_BYTES].copy_from_slice(&len.to_le_bytes());
+    }
+
+    /// Removes the waiters whose bytes are all before this position.
+    fn release(&mut self, position: usize) -> Vec<W> {
+        let count = self.waiters.partition_point(|(end, _)| *end <= position);
+        self.waiters.drain(..count).map(|(_, waiter)| waiter).collect()
+    }
+}
+
+enum LogWaiter {
+    Client(oneshot::Sender<()>),
+    /// A follower waits for its forwarded writes up to this position.
+    Follower {
+        follower: usize,
+        position: usize,
+    },
+}
+
+struct LeaderLog {
+    /// The writes, and the position that each member has synced. The leader comes first.
+    state: Mutex<(BatchQueue<LogWaiter>, Vec<usize>)>,
+    has_bytes: Condvar,
+    /// The connection on which each follower forwards writes.
+    notices: Vec<Mutex<TcpStream>>,
+}
+
+impl LeaderLog {
+    fn push(&self, bytes: &[u8], waiter: LogWaiter) {
+        let is_first = self.state.lock().0.push(bytes, waiter);
+        if is_first {
+            self.has_bytes.notify_one();
+        }
+    }
+
+    /// Sends and syncs all writes that have arrived during the previous sync, again and again.
+    fn run(&self, mut file: LogFile, followers: &[TcpStream]) -> io::Result<()> {
+        let mut batch = Vec::new();
+        loop {
+            let mut state = self.state.lock();
+            self.has_bytes.wait_while(&mut state, |state| state.0.batch.is_empty());
+            state.0.take(&mut batch);
+            drop(state);
+            for mut follower in followers {
+                follower.write_all(&batch)?;
+            }
+            self.note_synced(0, file.append(&batch[NUMBER_BYTES..])?)?;
+        }
+    }
+
+    /// Answers the writes that a majority has synced, with one message for each follower.
+    fn note_synced(&self, member: usize, position: usize) -> io::Result<()> {
+        let released = {
+            let (queue, synced) = &mut *self.state.lock();
+            synced[member] = position;
+            let mut sorted = synced.clone();
+            sorted.sort_unstable();
+            queue.release(sorted[(sorted.len() - 1) / 2])
+        };
+        let mut positions = vec![None; self.notices.len()];
+        for waiter in released {
+            match waiter {
+                LogWaiter::Client(waiter) => wake(waiter),
+                LogWaiter::Follower { follower, position } => positions[follower] = Some(position),
+            }
+        }
+        for (notices, position) in self.notices.iter().zip(positions) {
+            if let Some(position) = position {
+                write_position(&notices.lock(), position)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a batch is sent before the previous one is done.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Batches {
+    Overlapping,
+    OneInFlight,
+}
+
+/// Sends the requests of this member's clients to another member.
+struct Pipe {
+    queue: Mutex<BatchQueue<oneshot::Sender<()>>>,
+    /// The connection, and the buffer of the last batch.
+    writer: Mutex<(TcpStream, Vec<u8>)>,
+    batches: Batches,
+    threads: ThreadGroup,
+}
+
+impl Pipe {
+    fn start(stream: TcpStream, batches: Batches, threads: &ThreadGroup) -> io::Result<Arc<Self>> {
+        let (queue, writer) = (Mutex::default(), Mutex::new((stream.try_clone()?, Vec::new())));
+        let pipe = Arc::new(Self { queue, writer, batches, threads: threads.clone() });
+        let own = Arc::clone(&pipe);
+        threads.spawn("done", move || {
+            read_positions(&stream, |position| {
+                let released = own.queue.lock().release(position);
+                released.into_iter().for_each(wake);
+                if batches == Batches::OneInFlight { own.flush() } else { Ok(()) }
+            })
+        })?;
+        Ok(pipe)
+    }
+
+    fn send(self: &Arc<Self>, bytes: &[u8]) -> oneshot::Receiver<()> {
+        let (waiter, done) = oneshot::channel();
+        let is_first = self.queue.lock().push(bytes, waiter);
+        if is_first {
+            // The task runs on this thread, after the connections that are ready have had a turn.
+            let pipe = Arc::clone(self);
+            tokio::spawn(async move { pipe.threads.check(pipe.flush()) });
+        }
+        done
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        let (stream, batch) = &mut *self.writer.lock();
+        let mut queue = self.queue.lock();
+        let Some(unsent) = queue.batch.len().checked_sub(NUMBER_BYTES) else { return Ok(()) };
+        let sent = queue.end - unsent;
+        let is_in_flight = queue.waiters.front().is_some_and(|(end, _)| *end <= sent);
+        if is_in_flight && self.batches == Batches::OneInFlight {
+            return Ok(());
+        }
+        queue.take(batch);
+        drop(queue);
+        stream.write_all(batch)
+    }
+}
+
+fn wake(waiter: oneshot::Sender<()>) {
+    // The receiver is gone if the client has cancelled its request.
+    waiter.send(()).unwrap_or_default();
+}
+
+/// Opens the connections between the leader and a follower, in the order of the table above.
+fn connections(open: impl Fn() -> io::Result<TcpStream>) -> io::Result<[TcpStream; 4]> {
+    let streams = [open()?, open()?, open()?, open()?];
+    for stream in &streams {
+        stream.set_nodelay(true)?;
+    }
+    Ok(streams)
+}
+
+/// Answers the round trips of another member.
+fn confirm(stream: &TcpStream) -> io::Result<()> {
+    read_batches(stream, |_, position| write_position(stream, position))
+}
+
+/// Passes the bytes of all batches that have arrived to `handle`, with the position after them.
+fn read_batches(
+    stream: &TcpStream,
+    mut handle: impl FnMut(&[u8], usize) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut reader = BufReader::with_capacity(READ_BYTES_MAX, stream);
+    let (mut bytes, mut position) = (Vec::new(), 0);
+    loop {
+        let end = bytes.len() + read_number(&mut reader)?;
+        while bytes.len() < end {
+            let arrived = reader.fill_buf()?;
+            if arrived.is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let len = arrived.len().min(end - bytes.len());
+            bytes.extend_from_slice(&arrived[..len]);
+            reader.consume(len);
+        }
+        if reader.buffer().is_empty() {
+            position += bytes.len();
+            handle(&bytes, position)?;
+            bytes.clear();
+        }
+    }
+}
+
+fn read_positions(
+    stream: &TcpStream,
+    mut handle: impl FnMut(usize) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut reader = BufReader::new(stream);
+    loop {
+        handle(read_number(&mut reader)?)?;
+    }
+}
+
+fn read_number(reader: &mut impl Read) -> io::Result<usize> {
+    let mut bytes = [0; NUMBER_BYTES];
+    reader.read_exact(&mut bytes)?;
+    Ok(usize::from_le_bytes(bytes))
+}
+
+fn write_position(mut stream: &TcpStream, position: usize) -> io::Result<()> {
+    stream.write_all(&position.to_le_bytes())
+}
+
+#[cfg(test)]
+mod tests;

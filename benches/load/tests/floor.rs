@@ -1,0 +1,62 @@
+//! Runs the members of the floor, and sends requests to them with an ordinary client.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use integration::{PATIENCE, Process};
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::{PutRequest, RangeRequest, TxnRequest};
+use tempfile::TempDir;
+use tokio::runtime::Builder;
+use tokio::time::timeout;
+use tonic::transport::Endpoint;
+
+fn spawn(file: &Path, role: &str) -> Process {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdd-load"));
+    Process::spawn(command.args(["floor", role, &format!("--file={}", file.display())]), None)
+}
+
+fn address(member: &Process, words: &str) -> String {
+    let line = member.wait_for_line(words, PATIENCE).expect("the member starts");
+    line.trim_start_matches(words).to_owned()
+}
+
+/// Sends each kind of request to a member. Returns how many files have the value when its put is
+/// answered.
+async fn copies(url: String, value: &'static str, folder: &Path) -> usize {
+    let endpoint = Endpoint::from_shared(url).expect("the URL is valid");
+    let mut kv = KvClient::new(endpoint.connect().await.expect("the member listens"));
+    let put = PutRequest { key: "key".into(), value: value.into(), ..PutRequest::default() };
+    kv.put(put).await.expect("the put is answered");
+    let files = fs::read_dir(folder).expect("the folder exists");
+    let copies = files
+        .map(|file| fs::read(file.expect("it is listed").path()).expect("it is readable"))
+        .filter(|bytes| String::from_utf8_lossy(&bytes[..1_024]).contains(value))
+        .count();
+    let txn = kv.txn(TxnRequest::default()).await.expect("the transaction is answered");
+    assert!(txn.get_ref().succeeded);
+    let range = kv.range(RangeRequest::default()).await.expect("the get is answered");
+    assert_eq!(range.get_ref().kvs[0].value.len(), 256);
+    copies
+}
+
+#[test]
+fn each_member_answers_a_put_after_a_majority_has_it_in_its_files() {
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    for followers in [0_usize, 2] {
+        let folder = TempDir::new().unwrap();
+        let mut members =
+            vec![spawn(&folder.path().join("0"), &format!("--followers={followers}"))];
+        let role = format!("--leader={}", address(&members[0], "peers at "));
+        for number in 1..=followers {
+            members.push(spawn(&folder.path().join(number.to_string()), &role));
+            address(&members[number], "clients at ");
+        }
+        for (member, value) in members.iter().zip(["first", "second", "third"]) {
+            let asking = copies(address(member, "clients at "), value, folder.path());
+            let found = runtime.block_on(async { timeout(PATIENCE, asking).await }).unwrap();
+            assert!(found > members.len() / 2, "{found} files have {value}");
+        }
+    }
+}
