@@ -46,8 +46,8 @@ impl Moment {
         }
     }
 
-    /// Whether intact members can have made a revision until a later moment. This member's own
-    /// revision does not decide that, because its data can be the wrong one.
+    /// Whether intact members can have written or compacted until a later moment. This member's
+    /// own revision does not decide that, because its data can be the wrong one.
     fn may_have_writes_until(self, later: Self) -> bool {
         let is_stopped = self.is_stopped && later.is_stopped;
         self.revision != later.revision || self.applied != later.applied && !is_stopped
@@ -148,9 +148,9 @@ pub(super) fn settled(
 /// Returns the contents of members that have hashed between two moments of the leader, and the
 /// members that differ.
 ///
-/// An answer with another revision than the leader's proves a difference from the leader. But
-/// during writes it depends on the moment of the hash, so that two intact members can answer
-/// differently. Such answers therefore name no member.
+/// An answer with another revision or compacted revision than the leader's proves a difference
+/// from the leader. But during writes it depends on the moment of the hash, so that two intact
+/// members can answer differently. Such answers therefore name no member.
 pub(super) fn evaluate(
     before: Moment,
     after: Moment,
@@ -160,7 +160,11 @@ pub(super) fn evaluate(
     let content = |&(id, hashed): &_| Some((id, Content::between(before, after, hashed)?));
     let contents: Contents = hashes.iter().filter_map(content).collect();
     let named = differing(&contents, members);
-    let is_off = |content: &Content| content.is_ahead || content.revision != before.revision;
+    let is_off = |content: &Content| {
+        content.is_ahead
+            || content.revision != before.revision
+            || content.compacted != before.compacted
+    };
     let is_uncertain = before.may_have_writes_until(after) && contents.values().any(is_off);
     (contents, if is_uncertain && !named.is_empty() { vec![UNKNOWN] } else { named })
 }
@@ -212,8 +216,8 @@ mod tests {
     fn the_majority_decides_which_member_is_named() {
         for (revision, other) in [
             (12, Hashed { hash: 2, ..INTACT }),
-            (12, Hashed { compacted: 2, ..INTACT }),
-            (12, Hashed { compacted: 6, ..INTACT }),
+            (10, Hashed { compacted: 2, ..INTACT }),
+            (10, Hashed { compacted: 6, ..INTACT }),
             (10, Hashed { revision: 9, ..INTACT }),
             (10, Hashed { newest: 11, ..INTACT }),
         ] {
@@ -268,6 +272,16 @@ mod tests {
         // During the alarm, entries are refused, so that member has made the revision alone.
         let stopped = |moment| Moment { is_stopped: true, ..moment };
         assert_eq!(named_between(stopped(BEFORE), stopped(after), &hashes), [2]);
+    }
+
+    #[test]
+    fn a_compaction_that_only_the_leader_has_not_made_names_no_intact_member() {
+        let after = Moment { applied: Index(21), ..BEFORE };
+        // The leader has lost the compaction, or has refused it because of a wrong earlier one.
+        for compacted in [4, 2] {
+            let hashes = [INTACT, Hashed { hash: 2, compacted, ..INTACT }, INTACT];
+            assert_eq!(named_between(BEFORE, after, &hashes), [0]);
+        }
     }
 
     #[test]
