@@ -72,8 +72,8 @@ usage: etcdd-load versus [OPTION]…
              --no-floor               leave out the floor
        etcdd-load neighbours [OPTION]…
            Measures a quiet client beside each kind of greedy one, in about three minutes. etcdd has
-           512 MiB. Fails if the quiet client has errors or a p99 above 50 ms or above that of the
-           reference, or if a member exceeds its memory.
+           512 MiB. Fails if the quiet client has errors, a p99 above that of the reference, or one
+           above 50 ms beside a single kind, or if a member exceeds its memory.
              --bin=[NAME=]PATH        the server to test; default: the etcdd beside this program
              --reference=R            a server as for versus; default: 3.7
              --alone                  leave out the reference

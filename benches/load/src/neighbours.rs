@@ -101,7 +101,7 @@ impl Neighbours {
             }
             if let Some(own) = measure(&tested) {
                 // Without a greedy client, the order of two short latencies says nothing.
-                let goals = own.goals(other.as_ref().filter(|_| kind != Kind::Absent));
+                let goals = own.goals(kind, other.as_ref().filter(|_| kind != Kind::Absent));
                 is_good &= own.quiet.failed == 0 && !goals.contains(&Some(false));
                 print(&own.line(kind, &tested.name, goals));
             }

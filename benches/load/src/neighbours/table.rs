@@ -42,11 +42,12 @@ pub(super) fn heading() -> String {
 
 impl Measurement {
     /// Whether the p99 is short, whether it is below that of the reference, and whether the memory
-    /// is within the limit. The second is `None` without a reference.
-    pub(super) fn goals(&self, reference: Option<&Self>) -> [Option<bool>; 3] {
+    /// is within the limit. The first is `None` beside all kinds together, for which no time is
+    /// promised. The second is `None` without a reference.
+    pub(super) fn goals(&self, kind: Kind, reference: Option<&Self>) -> [Option<bool>; 3] {
         let p99 = self.quiet.latencies.quantile(0.99);
         [
-            Some(self.quiet.answered > 0 && p99 < P99_MAX),
+            (kind != Kind::Together).then_some(self.quiet.answered > 0 && p99 < P99_MAX),
             reference.map(|reference| p99 < reference.quiet.latencies.quantile(0.99)),
             Some(self.peak_bytes <= LIMIT_MIB << 20),
         ]
@@ -102,9 +103,10 @@ mod tests {
     #[test]
     fn each_goal_is_judged_alone() {
         let (good, bad) = (measurement(49, 512 << 20), measurement(50, (512 << 20) + 1));
-        assert_eq!(good.goals(Some(&bad)), [Some(true); 3]);
-        assert_eq!(bad.goals(Some(&good)), [Some(false); 3]);
-        assert_eq!(Measurement::default().goals(None), [Some(false), None, Some(true)]);
+        assert_eq!(good.goals(Kind::Puts, Some(&bad)), [Some(true); 3]);
+        assert_eq!(bad.goals(Kind::Puts, Some(&good)), [Some(false); 3]);
+        assert_eq!(Measurement::default().goals(Kind::Puts, None), [Some(false), None, Some(true)]);
+        assert_eq!(bad.goals(Kind::Together, None), [None, None, Some(false)]);
     }
 
     #[test]

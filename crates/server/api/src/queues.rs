@@ -16,15 +16,15 @@ use services::Caller;
 use tokio::sync::{Semaphore, oneshot};
 
 /// The weight of the proposals in flight. This is enough for 1,000 small puts, and little enough
-/// to be committed in about 15 ms, for which a quiet client's write or read may wait.
-const WINDOW_BYTES: usize = 2 << 20;
+/// to be committed in about 10 ms, for which a quiet client's write or read may wait.
+const WINDOW_BYTES: usize = 1 << 20;
 
 /// Further weight for clients that have no proposal in flight. Their writes wait only for the
 /// proposals in flight, and not for a turn before that.
-const WINDOW_SPARE_BYTES: usize = WINDOW_BYTES / 8;
+const WINDOW_SPARE_BYTES: usize = WINDOW_BYTES / 4;
 
 /// The weight of a proposal besides its bytes, for ordering and applying it.
-pub(crate) const PROPOSAL_BYTES: usize = 1 << 10;
+pub(crate) const PROPOSAL_BYTES: usize = 512;
 
 /// If this many requests wait in a lane, it accepts only one of each connection. This many
 /// proposals take about a second.
