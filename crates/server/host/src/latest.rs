@@ -1,14 +1,20 @@
 //! What a member knows at the moment: its leader and its applied state.
 
+mod history;
+
 use std::sync::Arc;
 use std::time::Instant;
 
+use metrics::Page;
 use node::{Leadership, Role};
+use parking_lot::Mutex;
 use raftlog::Identity;
 use state::Published;
 use tokio::sync::{Notify, watch};
 use tracing::info;
 use units::{NodeId, Term};
+
+use history::History;
 
 /// The current leader, as far as this member knows.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +43,7 @@ pub(crate) struct Latest {
     pub(crate) identity: Identity,
     leading: watch::Sender<LeaderStatus>,
     published: watch::Sender<Arc<Published>>,
+    history: Mutex<History>,
     /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
     pub(crate) v2_changed: Notify,
 }
@@ -46,8 +53,16 @@ impl Latest {
     pub(crate) fn new(identity: Identity, term: Term, published: Arc<Published>) -> Self {
         let leadership = Leadership { term, leader: None, role: Role::Follower };
         let leading = LeaderStatus { leadership, ready: false, elected: None, changes: 0 };
+        let mut history = History::default();
+        history.set_learners(Instant::now(), &published.conf_state.learners);
         let (leading, published) = (watch::Sender::new(leading), watch::Sender::new(published));
-        Self { identity, leading, published, v2_changed: Notify::new() }
+        Self {
+            identity,
+            leading,
+            published,
+            history: Mutex::new(history),
+            v2_changed: Notify::new(),
+        }
     }
 
     /// The newest state that can be read.
@@ -65,10 +80,19 @@ impl Latest {
     }
 
     pub(crate) fn publish(&self, published: Arc<Published>) {
-        let v2 = published.v2_summary();
-        if self.published.send_replace(published).v2_summary() != v2 {
+        let (v2, conf_state) = (published.v2_summary(), Arc::clone(&published.conf_state));
+        let former = self.published.send_replace(published);
+        if former.v2_summary() != v2 {
             self.v2_changed.notify_one();
         }
+        if former.conf_state.learners != conf_state.learners {
+            self.history.lock().set_learners(Instant::now(), &conf_state.learners);
+        }
+    }
+
+    /// Adds the recent changes of leader and the ages of learners to the page.
+    pub(crate) fn show_history(&self, page: &mut Page) {
+        self.history.lock().show(Instant::now(), page);
     }
 
     pub(crate) fn leading(&self) -> LeaderStatus {
@@ -103,8 +127,13 @@ impl Latest {
                 log_change(node, leader, leadership);
                 leading.ready = false;
                 if leadership.leader.is_some() {
-                    leading.elected = Some(Instant::now());
-                    leading.changes += u64::from(leader != leadership.leader);
+                    let (now, is_other) = (Instant::now(), leader != leadership.leader);
+                    // The first leader after a start is no change.
+                    if is_other && leading.changes > 0 {
+                        self.history.lock().note_leader_change(now);
+                    }
+                    leading.elected = Some(now);
+                    leading.changes += u64::from(is_other);
                 }
             }
             leading.leadership = leadership;

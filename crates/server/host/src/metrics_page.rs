@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use units::Index;
 
 use crate::config::Config;
+use crate::disks::space::FreeSpace;
 use crate::disks::{Reads, Stores};
 use crate::latest::Latest;
 use crate::monitoring::Metrics;
@@ -27,6 +28,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The sources of the metrics.
 pub(crate) struct MetricsPage {
     pub(crate) config: Arc<Config>,
+    pub(crate) free_space: Arc<FreeSpace>,
     pub(crate) latest: Arc<Latest>,
     pub(crate) memory: Memory,
     pub(crate) metrics: Arc<Metrics>,
@@ -69,6 +71,7 @@ impl MetricsPage {
         let is_learner = published.conf_state.learners.contains(&node);
         page.add("etcd_server_is_learner", &[], is_learner);
         page.add("etcd_server_leader_changes_seen_total", &[], leading.changes);
+        self.latest.show_history(page);
         page.add("etcd_server_id", &[("server_id", &node.to_string())], true);
         let version = self.config.version.to_string();
         page.add("etcd_server_version", &[("server_version", &version)], true);
@@ -101,6 +104,10 @@ impl MetricsPage {
         page.add("etcdd_engine_disk_bytes", &[], engine.disk_bytes);
         page.add("etcdd_engine_live_bytes", &[], engine.live_bytes);
         page.add("etcdd_engine_memory_bytes", &[], engine.memory_bytes);
+        if let Some(disk) = self.free_space.fullest() {
+            page.add("etcdd_disk_free_bytes", &[], disk.free);
+            page.add("etcdd_disk_total_bytes", &[], disk.total);
+        }
         // The engine's files may not contain the newest writes yet.
         let size = engine.disk_bytes.max(in_use);
         page.add("etcd_mvcc_db_total_size_in_bytes", &[], size);

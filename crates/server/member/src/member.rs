@@ -483,7 +483,7 @@ fn logins(config: &Config) -> Result<Logins, Error> {
 }
 
 /// The API of a member, and the service of its client URLs. Its metrics show facts about the
-/// program.
+/// program, and settings.
 fn api_of(
     handle: &Handle,
     plan: &Plan,
@@ -494,6 +494,12 @@ fn api_of(
     let (config, limits) = (&plan.config, api_options(plan));
     let facts = ProgramInfo { features: config.features(), runtime: GO_VERSION };
     let api = Api::new(handle.clone(), limits, logins, stopping.clone()).with_facts(facts);
+    let settings = config.shared_settings();
+    let api = api.with_metrics(move |page| {
+        for (name, value) in &settings {
+            page.add("etcdd_setting", &[("name", *name), ("value", value.as_str())], true);
+        }
+    });
     let mut options = port::Options::new(limits.message_bytes_max(), stopping);
     // A member drops a call when its client cancels it.
     options.reads_timeouts = false;

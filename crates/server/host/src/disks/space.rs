@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use hosting::Pause;
 use node::{Event, Intake};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -42,6 +43,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// usable, for example because of a quota.
 const RESERVE_AGAIN: Duration = Duration::from_secs(10);
 
+/// A disk that cannot report its room counts as free. Otherwise the member would refuse all writes.
+const UNKNOWN: DiskSpace = DiskSpace { free: u64::MAX, total: u64::MAX };
+
 /// The disks that a member writes to.
 pub struct Space {
     disks: Vec<WatchedDisk>,
@@ -56,6 +60,7 @@ pub(crate) struct FreeSpace {
     level: AtomicU8,
     spare: AtomicU64,
     is_full: watch::Sender<bool>,
+    fullest: Mutex<Option<DiskSpace>>,
 }
 
 /// A disk, and the results of its checks.
@@ -89,6 +94,7 @@ impl Space {
                 level: AtomicU8::new(SpaceLevel::Ample as u8),
                 spare: AtomicU64::new(u64::MAX),
                 is_full: watch::Sender::new(false),
+                fullest: Mutex::new(None),
             }),
         };
         for disk in &mut this.disks {
@@ -112,6 +118,8 @@ impl Space {
         let spare = self.disks.iter().map(|disk| gauge::spare(disk.room)).min();
         self.free_space.spare.store(spare.unwrap_or(u64::MAX), Ordering::Relaxed);
         self.free_space.level.store(level as u8, Ordering::Relaxed);
+        let rooms = self.disks.iter().map(|disk| disk.room).filter(|room| *room != UNKNOWN);
+        *self.free_space.fullest.lock() = rooms.min_by_key(|room| room.free);
         let changed = level != self.level;
         self.level = level;
         if changed {
@@ -151,6 +159,11 @@ impl FreeSpace {
         self.spare.load(Ordering::Relaxed)
     }
 
+    /// The disk with the least free space, if any disk reports its space.
+    pub(crate) fn fullest(&self) -> Option<DiskSpace> {
+        *self.fullest.lock()
+    }
+
     /// Whether a disk is full, and all later changes.
     pub(crate) fn watch_full(&self) -> watch::Receiver<bool> {
         self.is_full.subscribe()
@@ -165,9 +178,7 @@ impl FreeSpace {
 
 impl WatchedDisk {
     fn new(mut disk: Disk) -> Self {
-        // A disk that cannot report its room counts as free. Otherwise the member would refuse all
-        // writes.
-        let room = (disk.look)().unwrap_or(DiskSpace { free: u64::MAX, total: u64::MAX });
+        let room = (disk.look)().unwrap_or(UNKNOWN);
         let kept = disk.has_reserve(gauge::reserve(room));
         Self { disk, gauge: LevelTracker::default(), kept, failed: None, room }
     }
@@ -256,6 +267,7 @@ mod tests {
         assert!(space.check(SpaceLevel::Ample), "the level was not known before");
         assert_eq!(space.free_space().intake(), Intake::Closed);
         assert_eq!(space.free_space().spare(), 0);
+        assert_eq!(space.free_space().fullest().map(|room| room.free), Some(1 << 10));
         assert!(!space.check(SpaceLevel::Ample), "nothing has changed");
     }
 

@@ -108,7 +108,7 @@ impl Foundation {
             turn: Arc::default()
         });
         let page = wire!(MetricsPage {
-            self: [config, latest, memory, metrics, spool, stores, runtime],
+            self: [config, free_space, latest, memory, metrics, spool, stores, runtime],
             effects: [peers, reads],
             upkeep: [requests]
         });

@@ -1,5 +1,5 @@
 //! The settings of a member as etcd's log line `starting an etcd server` lists them: the same
-//! fields in the same order, because tools read them.
+//! fields in the same order, because tools read them. The metrics show some of them, too.
 
 use std::env::consts::OS;
 use std::thread;
@@ -9,7 +9,7 @@ use client::Credentials;
 use serde_json::{Value as Json, json};
 use urls::Urls;
 
-use super::{ClusterState, Config, LeaseCheckpoints};
+use super::{AutoCompaction, ClusterState, Config, LeaseCheckpoints};
 use crate::bootstrap::listing;
 use crate::build_info::{GIT_SHA, GO_VERSION, architecture};
 
@@ -30,6 +30,29 @@ impl Config {
         fields.push(("max-learners", json!(self.learners_max)));
         fields.push(("v2-deprecation", json!("write-only")));
         fields
+    }
+
+    /// The settings that should be equal on all members: the names of their flags, and their values
+    /// as these flags take them.
+    pub(crate) fn shared_settings(&self) -> [(&'static str, String); 9] {
+        let (mode, retention) = match self.auto_compaction {
+            // The mode has no effect then.
+            disabled if disabled.retention().is_none() => ("periodic", "0".to_owned()),
+            AutoCompaction::Periodic(period) => ("periodic", go::format_duration(period)),
+            AutoCompaction::Revision(kept) => ("revision", kept.to_string()),
+        };
+        let quota = self.quota_bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string());
+        [
+            ("auto-compaction-mode", mode.to_owned()),
+            ("auto-compaction-retention", retention),
+            ("election-timeout", self.election_timeout.as_millis().to_string()),
+            ("heartbeat-interval", self.heartbeat.as_millis().to_string()),
+            ("max-learners", self.learners_max.to_string()),
+            ("max-request-bytes", self.request_bytes_max.to_string()),
+            ("max-txn-ops", self.txn_ops_max.to_string()),
+            ("pre-vote", self.pre_vote.to_string()),
+            ("quota-backend-bytes", quota),
+        ]
     }
 
     fn member(&self) -> [Field; 13] {
