@@ -14,6 +14,7 @@ mod corruption;
 mod debug;
 mod discovery;
 mod disk_full;
+mod doctor;
 mod downgrade;
 mod etcdctl;
 mod exchange;

@@ -10,7 +10,7 @@ use integration::{
     eventually, repeat_if_spoiled, skip, succeed,
 };
 
-const CHECK: &str = "--corrupt-check-time=300ms";
+pub(crate) const CHECK: &str = "--corrupt-check-time=300ms";
 const REPAIRED: &str = "repaired local member";
 
 /// The log lines at the beginning of each step of a repair.
@@ -19,7 +19,7 @@ const STEPS: [&str; 4] =
 
 /// Prepares three members from snapshots of one history, in which `key` has the values 0, 1 and 2.
 /// Each member gets the snapshot with its value, so they also differ in their revisions.
-fn restored(values: [usize; 3], flags: &[&str]) -> Cluster {
+pub(crate) fn restored(values: [usize; 3], flags: &[&str]) -> Cluster {
     let cluster = Cluster::prepare(Server::under_test(), 3, flags);
     let file = |value| format!("{}/{value}.db", cluster.path().display());
     let origin = Cluster::start(1);

@@ -19,13 +19,13 @@ const CLIENT_REJECTED: &str = "rejected connection on client endpoint";
 const PEER_REJECTED: &str = "rejected connection on peer endpoint";
 
 /// A folder with an authority and the certificates that it has signed.
-struct Certificates {
+pub(crate) struct Certificates {
     authority: Authority,
     files: TempDir,
 }
 
 impl Certificates {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let files = TempDir::with_prefix("etcdd-certificates-").expect("a temporary folder");
         let made = Self { authority: Authority::new("an authority"), files };
         made.trust(&made.authority);
@@ -56,7 +56,7 @@ impl Certificates {
     }
 
     /// The flags of an `etcdctl` that uses this certificate.
-    fn of_client(&self, name: &str) -> Vec<String> {
+    pub(crate) fn of_client(&self, name: &str) -> Vec<String> {
         client_tls_flags(self.files.path(), name)
     }
 }
@@ -67,7 +67,7 @@ fn prepare(certificates: &Certificates, members: usize, flags: &[&str]) -> Clust
     prepare_of(Server::under_test(), certificates, members, flags)
 }
 
-fn prepare_of(
+pub(crate) fn prepare_of(
     server: &Server,
     certificates: &Certificates,
     members: usize,

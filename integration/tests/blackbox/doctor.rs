@@ -1,0 +1,89 @@
+//! Each finding of `etcdctl doctor` is caused in a running cluster, and a healthy cluster has none.
+
+mod data;
+mod healthy;
+mod members;
+
+use integration::{Etcdctl, PATIENCE, eventually};
+use serde_json::Value;
+
+/// A short time between the two samples. A later flag overrides it.
+const INTERVAL: &str = "--interval=100ms";
+
+/// What `etcdctl doctor -w json` has printed.
+#[derive(Debug)]
+struct Report(Value);
+
+impl Report {
+    /// Runs the command. Checks its exit code, and that each finding has evidence and a command.
+    fn of(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Self, String> {
+        let output =
+            etcdctl.output(&[&["doctor", "--write-out=json", INTERVAL], flags].concat(), "");
+        let Some(code @ (0 | 1)) = output.status.code() else { return Err(format!("{output:?}")) };
+        let json = serde_json::from_slice(&output.stdout);
+        let report = Self(json.unwrap_or_else(|error| panic!("{error}: {output:?}")));
+        for finding in report.findings() {
+            let texts = [&finding["summary"], &finding["evidence"][0], &finding["command"]];
+            let is_text = |text: &&Value| text.as_str().is_some_and(|text| !text.is_empty());
+            assert!(texts.iter().all(is_text), "{finding:#}");
+        }
+        let needs_action = report.findings().iter().any(|finding| finding["severity"] != "info");
+        assert_eq!(code == 1, needs_action, "{:#}", report.0);
+        assert_eq!(report.0["actionNeeded"], needs_action, "{:#}", report.0);
+        Ok(report)
+    }
+
+    /// Repeats the command until the findings match all patterns. A pattern is an id, followed by
+    /// members that the finding must name. With `!` before it, no finding may match.
+    #[track_caller]
+    fn wait_for(etcdctl: &Etcdctl, flags: &[&str], patterns: &[&str]) -> Self {
+        eventually(PATIENCE, &patterns.join(", "), || {
+            let report = Self::of(etcdctl, flags)?;
+            let holds = |pattern: &str| match pattern.strip_prefix('!') {
+                Some(pattern) => report.find(pattern).is_none(),
+                None => report.find(pattern).is_some(),
+            };
+            match patterns.iter().find(|pattern| !holds(pattern)) {
+                Some(pattern) => Err(format!("{pattern:?} does not match {:#}", report.0)),
+                None => Ok(report),
+            }
+        })
+    }
+
+    fn findings(&self) -> &[Value] {
+        self.0["findings"].as_array().expect("the findings are a list")
+    }
+
+    fn find(&self, pattern: &str) -> Option<&Value> {
+        let (id, members) = pattern.split_once(' ').unwrap_or((pattern, ""));
+        self.findings().iter().find(|finding| {
+            let named = finding["members"].as_array().expect("the members are a list");
+            let is_named = |member: &str| named.iter().any(|name| name == member);
+            finding["id"] == id && members.split_whitespace().all(is_named)
+        })
+    }
+
+    #[track_caller]
+    fn finding(&self, pattern: &str) -> &Value {
+        self.find(pattern).unwrap_or_else(|| panic!("no {pattern} in {:#}", self.0))
+    }
+
+    /// Checks that the summary or the evidence of a finding contains a text.
+    #[track_caller]
+    fn check_mentions(&self, pattern: &str, text: &str) {
+        let finding = self.finding(pattern);
+        let said = format!("{} {}", finding["summary"], finding["evidence"]);
+        assert!(said.contains(text), "no {text:?} in {finding:#}");
+    }
+
+    /// Runs the command of a finding, which must consist of calls of `etcdctl`.
+    #[track_caller]
+    fn mend(&self, etcdctl: &Etcdctl, pattern: &str) {
+        let command = self.finding(pattern)["command"].as_str().expect("a command is a text");
+        for call in command.split(" && ") {
+            let words: Vec<&str> = call.split_whitespace().collect();
+            assert_eq!(words[0], "etcdctl", "{command}");
+            eventually(PATIENCE, call, || etcdctl.attempt(&words[1..]));
+        }
+    }
+}

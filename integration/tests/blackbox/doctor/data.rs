@@ -1,0 +1,105 @@
+//! Findings about the keyspace, its size, and its clients.
+
+use integration::{Client, Cluster, Load, Missing, PATIENCE, Server, Tools, eventually, skip};
+use rustix::process::geteuid;
+
+use super::Report;
+use crate::disk_full::Disk;
+use crate::repair::{CHECK, restored};
+
+const QUOTA: &str = "--quota-backend-bytes=4000000";
+
+/// Forty such values fill the quota.
+const VALUE_BYTES: usize = 100_000;
+
+const LOW_THRESHOLDS: &str = "--threshold=history-revisions=20,prefix-size=500kB,client-rate=5";
+
+#[test]
+fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
+    let cluster = Cluster::start_with(1, &[QUOTA]);
+    let (etcdctl, mut client) = (cluster.own_etcdctl(), cluster.client());
+    let setup = ["auth-disabled", "no-fault-tolerance"];
+    Report::wait_for(&etcdctl, &[], &setup);
+    let idle = ["!quota-filling", "!history-uncompacted", "!large-prefix", "!dominant-client"];
+    Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &idle);
+
+    // The quota is nearly empty, so only the growth can cause its finding.
+    let load = Load::start("load", cluster.endpoints(), 1);
+    load.wait_for_more(20);
+    let busy = ["quota-filling", "history-uncompacted", "dominant-client"];
+    Report::wait_for(&etcdctl, &[LOW_THRESHOLDS, "--interval=500ms"], &busy);
+    load.finish();
+
+    put_large(&mut client, 10);
+    let report = Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &["large-prefix", "!quota-filling"]);
+    report.check_mentions("large-prefix", "large/");
+    report.mend(&etcdctl, "history-uncompacted");
+    Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &["!history-uncompacted"]);
+    Report::wait_for(&etcdctl, &["--threshold=quota-percent=20"], &["quota-filling"]);
+
+    fill_quota(&mut client);
+    Report::wait_for(&etcdctl, &[], &["alarm-nospace m0"]).mend(&etcdctl, "alarm-nospace");
+    Report::wait_for(&etcdctl, &[], &["!alarm-nospace"]);
+    eventually(PATIENCE, "a put below the quota", || client.put("again", "written"));
+}
+
+/// etcd 3.4 lacks several calls and fields that later releases have.
+#[test]
+fn history_prefixes_and_a_full_quota_are_found_in_etcd_3_4() {
+    let cluster = Cluster::start_of(&Server::at(Tools::installed().etcd("3.4.23")), 1, &[QUOTA]);
+    let (etcdctl, mut client) = (cluster.own_etcdctl(), cluster.client());
+    put_large(&mut client, 25);
+    let flags = [LOW_THRESHOLDS, "--threshold=quota-percent=50"];
+    let found = ["history-uncompacted", "large-prefix", "quota-filling"];
+    Report::wait_for(&etcdctl, &flags, &found).check_mentions("large-prefix", "large/");
+    fill_quota(&mut client);
+    Report::wait_for(&etcdctl, &[], &["alarm-nospace m0"]);
+}
+
+#[test]
+fn a_disk_with_little_free_space_is_found() {
+    if !geteuid().is_root() {
+        return skip(Missing::Root);
+    }
+    let disk = Disk::new();
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    cluster.members[0].data_dir = disk.path().join("data");
+    cluster.start_all();
+    let (etcdctl, flags) = (cluster.own_etcdctl(), ["--threshold=disk-free=100MB"]);
+    Report::wait_for(&etcdctl, &flags, &["!disk-filling"]);
+    disk.fill();
+    Report::wait_for(&etcdctl, &flags, &["disk-filling m0"]);
+}
+
+#[test]
+fn a_member_with_other_data_is_found_and_repaired() {
+    let mut cluster = restored([1, 0, 0], &[]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
+    // So far, the history of the others is the beginning of the first member's.
+    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "other", "value"]));
+    Report::wait_for(&etcdctl, &[], &["hashes-differ m0", "!hashes-differ m1", "!alarm-corrupt"]);
+
+    cluster.members[0].add_flag(CHECK.to_owned());
+    cluster.members[0].restart();
+    cluster.make_leader(0);
+    Report::wait_for(&etcdctl, &[], &["alarm-corrupt m0"]).mend(&etcdctl, "alarm-corrupt");
+    Report::wait_for(&etcdctl, &[], &["!hashes-differ", "!alarm-corrupt"]);
+}
+
+/// Writes this many large values below `large/`.
+fn put_large(client: &mut Client, count: usize) {
+    let value = "x".repeat(VALUE_BYTES);
+    for number in 0..count {
+        eventually(PATIENCE, "a put", || client.put(&format!("large/{number}"), &value));
+    }
+}
+
+/// Overwrites one key until the history has filled the quota.
+fn fill_quota(client: &mut Client) {
+    let value = "x".repeat(VALUE_BYTES);
+    eventually(PATIENCE, "a full quota", || match client.put("filler", &value) {
+        Err(failure) if failure.says("database space exceeded") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}

@@ -1,0 +1,115 @@
+//! Findings about members, their machines and their programs.
+
+use std::fs;
+use std::process::Command;
+
+use integration::{Cluster, Joining, Load, PATIENCE, Server, Tools, eventually, succeed};
+
+use super::{INTERVAL, Report};
+
+/// The time after which a member that does not answer counts as down.
+const IMPATIENT: &str = "--command-timeout=1s";
+
+#[test]
+fn learners_an_even_number_of_voters_and_lost_members_are_found() {
+    // Without this flag, members can be added only after some seconds.
+    let mut cluster = Cluster::start_with(3, &["--strict-reconfig-check=false"]);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    let young = ["--threshold=learner-age=100ms"];
+    let sound = ["peers-without-tls", "!no-fault-tolerance", "!even-voters", "!learner-for-long"];
+    Report::wait_for(&etcdctl, &young, &sound);
+
+    let learner = cluster.add(Joining::AsLearner);
+    Report::wait_for(&etcdctl, &[], &["member-unstarted", "!member-down"]);
+    cluster.members[learner].start();
+    Report::wait_for(&etcdctl, &[], &["!member-unstarted", "!learner-for-long", "!even-voters"]);
+    Report::wait_for(&etcdctl, &young, &["learner-for-long m3"]).mend(&etcdctl, "learner-for-long");
+    Report::wait_for(&etcdctl, &young, &["even-voters", "!learner-for-long"]);
+
+    cluster.make_leader(0);
+    cluster.members[3].kill();
+    let one_lost = ["member-down m3", "!member-down m2", "no-fault-tolerance", "!quorum-lost"];
+    Report::wait_for(&etcdctl, &[], &one_lost);
+    cluster.members[2].pause();
+    let two_lost = ["member-down m2", "member-down m3", "quorum-lost"];
+    let report = Report::wait_for(&etcdctl, &[IMPATIENT], &two_lost);
+    assert_eq!(report.findings()[0]["severity"], "critical", "{:#}", report.0);
+
+    cluster.members[0].kill();
+    let output = etcdctl.output(&["doctor", INTERVAL, IMPATIENT, "--dial-timeout=1s"], "");
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+}
+
+#[test]
+fn changes_of_leader_and_an_isolated_member_are_found() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    let cut = cluster.path().join("cut");
+    set_faults(&mut cluster, 2, &[&format!("FAULT_CUT_BY={}", cut.display())]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    for position in [0, 1, 0, 1, 0] {
+        cluster.make_leader(position);
+    }
+    Report::wait_for(&etcdctl, &[], &["leader-changes", "!member-isolated"]);
+
+    fs::write(&cut, "").expect("the file can be written");
+    let isolated = ["member-isolated m2", "!member-down", "!quorum-lost"];
+    Report::wait_for(&etcdctl, &[IMPATIENT], &isolated);
+}
+
+#[test]
+fn a_wrong_clock_a_slow_disk_a_slow_network_and_other_settings_are_found() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    set_faults(&mut cluster, 1, &["FAULT_CLOCK_AHEAD_S=3600"]);
+    set_faults(&mut cluster, 2, &["FAULT_SYNC_MS=150", "FAULT_SEND_MS=30"]);
+    // The slow member must not lead, because a leader is never behind.
+    cluster.members[2].add_flag("--election-timeout=50000".to_owned());
+    cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    let report = Report::wait_for(&etcdctl, &[], &["clock-skew m1", "settings-differ"]);
+    report.check_mentions("settings-differ", "election-timeout");
+
+    let load = Load::start("load", cluster.endpoints()[..2].to_vec(), 1);
+    let flags = ["--threshold=lag-entries=1,round-trip-time=20ms", "--interval=1ms"];
+    Report::wait_for(&etcdctl, &flags, &["member-behind m2", "slow-syncs m2"]);
+    load.finish();
+    Report::wait_for(&etcdctl, &[flags[0]], &["slow-round-trips m2", "!member-behind"]);
+}
+
+#[test]
+fn other_settings_of_etcd_and_an_unfinished_migration_are_found() {
+    let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd("3.6")), 2, &[]);
+    for (member, operations) in cluster.members.iter_mut().zip([100, 200]) {
+        member.add_flag(format!("--max-txn-ops={operations}"));
+    }
+    cluster.start_etcd();
+    let etcdctl = cluster.own_etcdctl();
+    let only_etcd = ["settings-differ", "!versions-differ", "!migration-unfinished"];
+    Report::wait_for(&etcdctl, &[], &only_etcd).check_mentions("settings-differ", "max-txn-ops");
+
+    cluster.members[1].restart_as(Server::under_test());
+    let mixed = ["settings-differ", "versions-differ", "migration-unfinished", "!hashes-differ"];
+    Report::wait_for(&etcdctl, &[], &mixed).check_mentions("settings-differ", "max-txn-ops");
+
+    cluster.members[0].add_flag("--max-txn-ops=200".to_owned());
+    cluster.members[0].restart_as(Server::under_test());
+    let moved = ["!settings-differ", "!versions-differ", "migration-unfinished"];
+    Report::wait_for(&etcdctl, &[], &moved);
+    eventually(PATIENCE, "migrate finish", || etcdctl.attempt(&["migrate", "finish"]));
+    Report::wait_for(&etcdctl, &[], &["!migration-unfinished"]);
+}
+
+/// Gives the following starts of a member these faults of `machine.c`.
+fn set_faults(cluster: &mut Cluster, position: usize, faults: &[&str]) {
+    let library = cluster.path().join("machine.so");
+    if !library.exists() {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/doctor/machine.c");
+        succeed(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library));
+    }
+    let member = &mut cluster.members[position];
+    let (_, port) = member.client_url.rsplit_once(':').expect("the URL has a port");
+    let (port, preload) =
+        (format!("CLIENT_PORT={port}"), format!("LD_PRELOAD={}", library.display()));
+    member.run_by(&[&["env", port.as_str(), preload.as_str()], faults].concat());
+}
