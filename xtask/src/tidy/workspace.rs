@@ -67,8 +67,8 @@ impl Workspace {
     }
 }
 
-/// All files below `folder`, sorted by path, except for hidden files, build output and files larger
-/// than [`FILE_BYTES_MAX`].
+/// All files below `folder`, sorted by path, except for hidden files, build output, npm's packages
+/// and files larger than [`FILE_BYTES_MAX`].
 fn files_below(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -76,7 +76,8 @@ fn files_below(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
         for entry in folder.read_dir()? {
             let entry = entry?;
             let name = entry.file_name();
-            if name == "target" || name.to_string_lossy().starts_with('.') {
+            if name == "target" || name == "node_modules" || name.to_string_lossy().starts_with('.')
+            {
                 continue;
             }
             if entry.file_type()?.is_dir() {
