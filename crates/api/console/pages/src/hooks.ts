@@ -39,7 +39,6 @@ export function useLoad<T>(
   inputs: readonly unknown[],
   everyMs?: number,
 ): Load<T> {
-  // biome-ignore lint/correctness/useExhaustiveDependencies: the caller lists them
   const identity = useMemo(() => ({}), inputs);
   const latest = useRef(load);
   latest.current = load;

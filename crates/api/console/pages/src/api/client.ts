@@ -96,6 +96,12 @@ export async function snapshot(
   return new Response(body?.pipeThrough(counter)).blob().catch(unreachable);
 }
 
+/** A signal that also ends a call after this time. */
+export function within(timeoutMs: number, signal?: AbortSignal): AbortSignal {
+  const timeout = AbortSignal.timeout(timeoutMs);
+  return signal ? AbortSignal.any([signal, timeout]) : timeout;
+}
+
 /** The user who has logged in on this page. */
 export function loginName(): string | undefined {
   return sessionStorage.getItem("user") ?? undefined;
@@ -154,8 +160,7 @@ let credentials: { name: string; password: string } | undefined;
 let renewal: Promise<boolean> | undefined;
 
 async function unary<T>(path: string, request: object, signal?: AbortSignal): Promise<T> {
-  const timeout = AbortSignal.timeout(TIMEOUT_MS);
-  const response = await post(path, request, signal ? AbortSignal.any([signal, timeout]) : timeout);
+  const response = await post(path, request, within(TIMEOUT_MS, signal));
   return JSON.parse(await response.text().catch(unreachable));
 }
 

@@ -6,6 +6,12 @@ import { Button } from "./controls";
 /** The arguments of `etcdctl`, not yet quoted. Those that are `false` are omitted. */
 export type Arguments = readonly (string | Uint8Array | false)[];
 
+/** Keys and names as arguments. If one of them looks like a flag, `--` precedes them. */
+export function operands(...words: (string | Uint8Array)[]): Arguments {
+  const dashed = words.some((word) => word[0] === "-" || word[0] === 0x2d);
+  return [dashed && "--", ...words];
+}
+
 /** How long the button says that it has copied. */
 const COPIED_MS = 1500;
 

@@ -85,7 +85,7 @@ export function TextField(props: {
   return (
     <Field label={props.label} hint={props.hint}>
       <input
-        type={props.type ?? "text"}
+        {...(props.type === "password" ? { type: "password" } : { type: "text" })}
         value={props.value}
         placeholder={props.placeholder}
         autocomplete={props.autocomplete ?? "off"}
