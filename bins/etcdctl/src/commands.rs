@@ -4,6 +4,7 @@ pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod concurrency;
+pub(crate) mod console;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;
 pub(crate) mod inspect;

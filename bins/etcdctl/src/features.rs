@@ -10,6 +10,8 @@ pub(crate) const BACKUP: Feature =
     Feature { name: "backup", is_on: cfg!(any(feature = "backup", not(feature = "minimal"))) };
 pub(crate) const CHECKS: Feature =
     Feature { name: "checks", is_on: cfg!(any(feature = "checks", not(feature = "minimal"))) };
+pub(crate) const CONSOLE: Feature =
+    Feature { name: "console", is_on: cfg!(any(feature = "console", not(feature = "minimal"))) };
 pub(crate) const FILES: Feature =
     Feature { name: "files", is_on: cfg!(any(feature = "files", not(feature = "minimal"))) };
 pub(crate) const INSPECT: Feature =

@@ -102,8 +102,8 @@ pub(crate) fn with_reason(mut failure: Failure) -> Failure {
         && FLAGS.iter().any(|flag| flag.name == name)
     {
         message.push_str(
-            "\nSnapshots and data directories are read-only. Only get, du, tree, export and diff \
-             can read them.",
+            "\nSnapshots and data directories are read-only. Only get, du, tree, export, diff \
+             and console can read them.",
         );
     }
     failure

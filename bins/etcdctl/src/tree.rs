@@ -5,8 +5,8 @@ use cmdline::complete;
 use crate::call::Call;
 use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
-    auth, backup, check, concurrency, downgrade, endpoint, kv, lease, limits, maintenance, member,
-    migrate, mirror, own, role, snapshot, txn, user, watch,
+    auth, backup, check, concurrency, console, downgrade, endpoint, kv, lease, limits, maintenance,
+    member, migrate, mirror, own, role, snapshot, txn, user, watch,
 };
 use crate::features;
 use crate::global::FLAGS;
@@ -458,9 +458,19 @@ static TENANTS: [Command; 2] = [
     ),
 ];
 
-static OWN: [Command; 6] = [
+static OWN: [Command; 7] = [
     Command::group("check", "Measures a cluster under a load of puts.", &[("Commands:", &CHECK)]),
     complete::command(own::completion),
+    Command::new(
+        "console",
+        "",
+        "Serves a console for the browser on this machine, and prints its URL.\n\n\
+         The console acts with the certificates and the user of the flags. Its URL contains a\n\
+         secret. The command runs until it is interrupted.",
+        if_console(console::console),
+    )
+    .flags(&console::FLAGS)
+    .shared(&offline::FLAGS),
     Command::help(),
     Command::new(
         "make-mirror",
@@ -510,6 +520,10 @@ const fn if_backup(run: Run) -> Run {
 
 const fn if_checks(run: Run) -> Run {
     if features::CHECKS.is_on { run } else { |_: &Call| Err(features::CHECKS.missing()) }
+}
+
+const fn if_console(run: Run) -> Run {
+    if features::CONSOLE.is_on { run } else { |_: &Call| Err(features::CONSOLE.missing()) }
 }
 
 const fn if_inspect(run: Run) -> Run {

@@ -7,7 +7,8 @@ use integration::{Cluster, Etcdctl, Server, Tools};
 use serde_json::{Value, json};
 
 /// A pod `web` in the namespace `shop`, in the encoding of Kubernetes.
-const POD: &str = "k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x11\n\r\n\x03web\x12\0\x1a\x04shop\x12\0";
+pub(crate) const POD: &str =
+    "k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x11\n\r\n\x03web\x12\0\x1a\x04shop\x12\0";
 
 /// A cluster and our `etcdctl` for it.
 fn start(server: &Server, members: usize, flags: &[&str]) -> (Cluster, Etcdctl) {

@@ -9,6 +9,7 @@ mod clients;
 mod commands;
 mod compaction;
 mod connections;
+mod console;
 mod convert;
 mod corruption;
 mod debug;

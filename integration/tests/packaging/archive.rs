@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 48] = [
+const CONTENTS: [&str; 49] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -36,6 +36,7 @@ const CONTENTS: [&str; 48] = [
     "docs/client.md",
     "docs/clustering.md",
     "docs/compatibility.md",
+    "docs/console.md",
     "docs/data-directory.md",
     "docs/decisions.md",
     "docs/diagnostics.md",

@@ -454,12 +454,31 @@ const LAYERS: &[Layer] = &[
     layer("crates/client/v2", &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls"], &[]),
     layer("crates/client/objects", &[], &[]),
     layer("crates/client/cmdline", &["crates/etcd/go"], &[]),
+    // This front end is also a client of the members.
+    layer(
+        "crates/api/console",
+        &[
+            "crates/api/contract",
+            "crates/api/gateway",
+            "crates/api/grpc",
+            "crates/api/port",
+            "crates/client/client",
+            "crates/client/objects",
+            "crates/client/tools",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/etcd/urls",
+            "crates/server/listen",
+        ],
+        &[],
+    ),
     // Servers.
     layer(
         "crates/server/member",
         &[
             UNITS,
             "crates/api/concurrency",
+            "crates/api/console",
             "crates/api/contract",
             "crates/api/debug",
             "crates/api/gateway",
@@ -551,6 +570,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "bins/etcdctl",
         &[
+            "crates/api/console",
             "crates/api/files",
             "crates/client/backup",
             "crates/client/client",

@@ -57,14 +57,15 @@ impl FrontEnd for Gateway {
         if websocket::is_requested(request.headers()) {
             return websocket::answer(&self.calls, connection, request);
         }
-        match self.forward(connection, request).await {
-            Ok(response) => response,
-            Err(status) => {
-                let headers = [(header::CONTENT_TYPE, JSON)];
-                (http_code(status.code()), headers, json::write_status(&status)).into_response()
-            }
-        }
+        self.call(connection, request).await
     }
+}
+
+/// The response for an error: the HTTP code of etcd's gateway, and the status as JSON.
+#[must_use]
+pub fn refusal(status: &Status) -> Response {
+    let headers = [(header::CONTENT_TYPE, JSON)];
+    (http_code(status.code()), headers, json::write_status(status)).into_response()
 }
 
 impl Gateway {
@@ -72,6 +73,12 @@ impl Gateway {
     #[must_use]
     pub fn new(calls: Grpc) -> Self {
         Self { calls }
+    }
+
+    /// Answers a plain request for a path below `/v3/`, for another front end. Only a token
+    /// identifies the user. A certificate of the connection is ignored.
+    pub async fn call(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
+        self.forward(connection, request).await.unwrap_or_else(|status| refusal(&status))
     }
 
     async fn forward(

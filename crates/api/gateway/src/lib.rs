@@ -30,4 +30,4 @@ mod messages;
 mod request;
 mod websocket;
 
-pub use self::http::Gateway;
+pub use self::http::{Gateway, refusal};

@@ -85,7 +85,13 @@ pub trait FrontEnd: Send + Sync {
     /// Whether this front end answers a path. The path has no empty segments and no dots.
     fn has(&self, path: &str) -> bool;
 
-    /// Answers a request for such a path. The port adds the headers of CORS.
+    /// Whether the port adds the headers of CORS to the answers for these paths. Without them, a
+    /// browser lets no page of another origin read an answer, or send a header of its own.
+    fn allows_other_origins(&self) -> bool {
+        true
+    }
+
+    /// Answers a request for such a path.
     async fn answer(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response<Body>;
 }
 
@@ -200,7 +206,9 @@ impl<C: Calls> Routes<C> {
         } else {
             self.other(request).await
         };
-        response.headers_mut().extend(cors);
+        if front_end.is_none_or(|front_end| front_end.allows_other_origins()) {
+            response.headers_mut().extend(cors);
+        }
         response
     }
 

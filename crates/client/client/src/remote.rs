@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::liveness::abandoned;
 use crate::pool::{Link, Pool, Silence};
 use crate::rules::{Repeat, Rules, Wait};
+use crate::tokens::{RENEWALS_MAX, Tokens};
 
 /// A longer timeout of a caller counts as this one, a year. Clocks and gRPC's metadata cannot
 /// express every duration.
@@ -42,19 +43,27 @@ impl Client {
     /// The [guide](crate::guide) describes timeouts and streams.
     #[must_use]
     pub fn remote(&self) -> Services {
-        self.remote_with(self.timeout)
+        self.remote_with(self.timeout, None)
+    }
+
+    /// The same as [`Client::remote`], except that **a caller without a token acts as this client's
+    /// user**. Its token is renewed when a member rejects a call. A stream that is open keeps its
+    /// token.
+    #[must_use]
+    pub fn remote_as_user(&self) -> Services {
+        self.remote_with(self.timeout, Some(Arc::clone(&self.tokens)))
     }
 
     /// The same as [`Client::remote`], except that a call connects and makes further attempts only
     /// for this time. A member that it has reached may take the client's whole timeout to answer.
     #[must_use]
     pub fn remote_retrying_for(&self, retrying: Duration) -> Services {
-        self.remote_with(Some(retrying.min(self.timeout.unwrap_or(TIMEOUT_MAX))))
+        self.remote_with(Some(retrying.min(self.timeout.unwrap_or(TIMEOUT_MAX))), None)
     }
 
-    fn remote_with(&self, retrying: Option<Duration>) -> Services {
+    fn remote_with(&self, retrying: Option<Duration>, tokens: Option<Arc<Tokens>>) -> Services {
         let pool = Arc::clone(&self.pool);
-        Services::of(Arc::new(Remote { pool, timeout: self.timeout, retrying }))
+        Services::of(Arc::new(Remote { pool, timeout: self.timeout, retrying, tokens }))
     }
 }
 
@@ -65,6 +74,8 @@ pub(crate) struct Remote {
     timeout: Option<Duration>,
     /// How long a call makes further attempts. It is not longer than the timeout.
     retrying: Option<Duration>,
+    /// The tokens for callers that have none.
+    tokens: Option<Arc<Tokens>>,
 }
 
 impl Remote {
@@ -171,7 +182,13 @@ impl Remote {
                 Wait::Unlimited => of_caller,
             },
         };
-        let outcome = self.pool.call(deadlines, repeat, caller, attempt).await;
+        let outcome = match self.tokens.as_deref().filter(|_| caller.token.is_none()) {
+            None => self.pool.call(deadlines, repeat, caller, attempt).await,
+            // Boxed, so that the futures of a proxy's calls stay small.
+            Some(tokens) => {
+                Box::pin(self.as_user(tokens, deadlines, repeat, caller, attempt)).await
+            }
+        };
         outcome.map_err(|failure| match failure {
             Failure::Final { status, .. } | Failure::Pausing { status } => for_caller(&status),
             Failure::Unanswered { .. } if of_caller.is_some_and(|end| end <= Instant::now()) => {
@@ -179,6 +196,41 @@ impl Remote {
             }
             Failure::Unanswered { previous } => unanswered(previous.as_ref()),
         })
+    }
+
+    /// Makes a call with the client's token, and again with a new one if a member rejects it.
+    async fn as_user<A, F>(
+        &self,
+        tokens: &Tokens,
+        deadlines: Deadlines,
+        repeat: Repeat,
+        caller: &Caller,
+        attempt: impl Fn(Arc<Link>, Caller) -> F,
+    ) -> Result<A, Failure>
+    where
+        F: Future<Output = Result<A, Status>>,
+    {
+        let (mut caller, mut renewals) = (caller.clone(), 0);
+        loop {
+            let token = tokens.get(deadlines.attempts).await.map_err(|error| {
+                let status = match error {
+                    Error::Refused { code, message, .. } => Status::new(code, message),
+                    error => Status::unavailable(format!("the login failed: {error}")),
+                };
+                Failure::Final { status, previous: None }
+            })?;
+            token.add_to(&mut caller);
+            match self.pool.call(deadlines, repeat, &caller, &attempt).await {
+                Err(Failure::Final { status, .. })
+                    if renewals < RENEWALS_MAX
+                        && tokens.allows_retry(&Error::of_status(&status)) =>
+                {
+                    tokens.forget(&token);
+                    renewals += 1;
+                }
+                outcome => return outcome,
+            }
+        }
     }
 }
 

@@ -77,11 +77,13 @@ fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Resul
     let lacks_profiles = diagnostics.profiles && !cfg!(feature = "profile");
     let lacks_call_log = diagnostics.call_log && !cfg!(feature = "front-debug");
     let lacks_v2 = cluster.enable_v2 && !cfg!(feature = "front-v2");
+    let lacks_console = cluster.enable_console && !cfg!(feature = "front-console");
     for (is_lacking, what, feature) in [
         (lacks_gateway, "--enable-grpc-gateway: the JSON gateway", "front-gateway"),
         (lacks_profiles, "--enable-pprof: /debug/pprof/", "profile"),
         (lacks_call_log, "/debug/requests", "front-debug"),
         (lacks_v2, "--enable-v2: the v2 API", "front-v2"),
+        (lacks_console, "--enable-console: the console", "front-console"),
     ] {
         if is_lacking {
             let text = format!("{what} is not compiled in: build with the feature {feature}");

@@ -3,6 +3,8 @@
 use api::Api;
 use port::{Access, Options, Port};
 
+use crate::Config;
+
 /// The service of the client URLs.
 #[cfg(feature = "front-grpc")]
 pub(crate) type ClientPort = Port<grpc::Grpc>;
@@ -12,41 +14,49 @@ pub(crate) type ClientPort = Port<grpc::Grpc>;
 pub(crate) type ClientPort = Port<port::NoCalls>;
 
 /// The settings of the front ends.
-pub(crate) struct FrontEnds {
+pub(crate) struct FrontEnds<'a> {
     pub(crate) access: Access,
     pub(crate) options: Options,
-    /// `--enable-grpc-gateway`
-    pub(crate) has_gateway: bool,
-    /// `--enable-v2`
-    pub(crate) has_v2: bool,
+    pub(crate) config: &'a Config,
 }
 
-impl FrontEnds {
+impl FrontEnds<'_> {
     /// The API with the locks and the metrics of the front ends, and the port that serves it.
     #[cfg_attr(
-        not(all(feature = "front-gateway", feature = "front-v2")),
+        not(any(feature = "front-console", feature = "front-gateway", feature = "front-v2")),
         expect(unused_variables, reason = "some settings are for front ends that are left out")
     )]
     pub(crate) fn serve(self, api: Api) -> (Api, ClientPort) {
-        let Self { access, options, has_gateway, has_v2 } = self;
+        let Self { access, options, config } = self;
         #[cfg(feature = "front-locks")]
         let api = api.with_locks(concurrency::over);
         #[cfg(feature = "front-v2")]
-        let v2 = has_v2.then(|| {
+        let v2 = config.cluster.enable_v2.then(|| {
             tracing::info!("serving the v2 API at the client URLs");
             v2::V2::new(api.v2_store(), api.services(), &options)
         });
 
-        // The gateway makes gRPC calls, even if the port does not offer them.
-        #[cfg(any(feature = "front-gateway", feature = "front-grpc"))]
+        // The gateway and the console make gRPC calls, even if the port does not offer them.
+        #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
         let calls = grpc::Grpc::new(api.services(), options);
         #[cfg(feature = "front-grpc")]
         let port = Port::new(calls.clone(), access);
         #[cfg(not(feature = "front-grpc"))]
         let port = Port::new(port::NoCalls, access);
         #[cfg(feature = "front-gateway")]
-        let port = if has_gateway { port.with(gateway::Gateway::new(calls.clone())) } else { port };
-        #[cfg(any(feature = "front-gateway", feature = "front-grpc"))]
+        let port = if config.http.enable_grpc_gateway {
+            port.with(gateway::Gateway::new(calls.clone()))
+        } else {
+            port
+        };
+        #[cfg(feature = "front-console")]
+        let port = if config.cluster.enable_console {
+            tracing::info!("path" = "/console/", "serving the console at the client URLs");
+            port.with(console::Console::new(calls.clone(), console_source(&api, config)))
+        } else {
+            port
+        };
+        #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
         let api = api.with_metrics(move |page| calls.show(page));
         #[cfg(feature = "front-v2")]
         let port = match v2 {
@@ -62,6 +72,18 @@ impl FrontEnds {
         let port = port.with_router(api.pages());
         (api, port)
     }
+}
+
+#[cfg(feature = "front-console")]
+fn console_source(api: &Api, config: &Config) -> console::Source {
+    let certificates = if config.client_tls.asks_clients || config.client_tls.trusted.is_some() {
+        console::ClientCertificates::Required
+    } else {
+        console::ClientCertificates::Optional
+    };
+    let endpoints = format!("--endpoints={}", config.advertise_client_urls.to_strings().join(","));
+    console::Source::member(&config.name, api.services(), certificates)
+        .with_etcdctl_flags(vec![endpoints])
 }
 
 #[cfg(feature = "front-debug")]

@@ -510,8 +510,7 @@ fn api_of(
     options.hooks = api.hooks();
     let http = &config.http;
     let access = Access::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
-    let (has_gateway, has_v2) = (http.enable_grpc_gateway, config.cluster.enable_v2);
-    let front_ends = FrontEnds { access, options, has_gateway, has_v2 };
+    let front_ends = FrontEnds { access, options, config };
     let (api, port) = front_ends.serve(api);
     (api, port.with_router(diagnostics.pages.clone()))
 }

@@ -26,6 +26,8 @@ pub struct ClusterConfig {
     pub auto_promote_learners: bool,
     /// `--auto-repair`
     pub auto_repair: bool,
+    /// `--enable-console`
+    pub enable_console: bool,
     /// `--enable-v2`: whether this member serves the v2 API. All members store its data.
     pub enable_v2: bool,
     /// `--force-new-cluster`
@@ -63,6 +65,7 @@ impl ClusterConfig {
             allow_outdated_etcd: settings.bool("unsafe-allow-outdated-etcd"),
             auto_promote_learners: settings.bool("auto-promote-learners"),
             auto_repair: settings.bool("auto-repair"),
+            enable_console: settings.bool("enable-console"),
             enable_v2: settings.bool("enable-v2"),
             force_new: settings.bool("force-new-cluster"),
             corrupt_check_interval: interval(settings, "corrupt-check-time")?,

@@ -100,7 +100,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 123] = [
+pub(crate) static FLAGS: [Flag; 124] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -417,6 +417,13 @@ pub(crate) static FLAGS: [Flag; 123] = [
         "1000",
         Group::Member,
         "raft election timeout, milliseconds",
+    ),
+    ours(
+        "enable-console",
+        SettingType::Bool,
+        "false",
+        Group::Monitoring,
+        "serve a console for the browser below /console/ at the client URLs",
     ),
     ours(
         "enable-distributed-tracing",

@@ -247,8 +247,8 @@ export interface Member {
   status: MemberStatus | null;
   error: string | null;
   /**
-   * Whether the console cannot ask this member at all, so that it may well be healthy: it requires
-   * a client certificate, and a member's console has none. `etcdctl console` can ask it.
+   * Whether the console cannot ask this member, so that it may well be healthy. For example, it
+   * requires a client certificate, and a member's console has none.
    */
   is_unknown: boolean;
   /** `null` if the member's metrics cannot be read. */
@@ -294,6 +294,8 @@ export interface Histogram {
 export interface Report {
   /** The most severe first. */
   findings: Finding[];
+  /** Sentences that also describe a healthy cluster, such as its largest prefixes. */
+  facts: string[];
   /** What could not be checked, and why. */
   unchecked: string[];
 }
@@ -303,6 +305,8 @@ export interface Finding {
   severity: "critical" | "warning" | "info";
   summary: string;
   evidence: string[];
-  /** The command that mends it, or what to do. */
+  /** What to do. */
+  advice: string;
+  /** The command for that. */
   remedy: string;
 }

@@ -1,0 +1,88 @@
+//! `console`: the pages of the console on a loopback address, for a cluster or a file.
+
+use std::net::SocketAddr;
+
+use client::Credentials;
+use console::{LocalConsole, Source};
+use tls::Expiry;
+
+use crate::call::Call;
+use crate::failure::{Failure, write_out};
+use crate::flags::{Flag, FlagType};
+use crate::global::Settings;
+use crate::offline::Offline;
+use crate::signals::Signals;
+
+pub(crate) static FLAGS: [Flag; 1] =
+    [Flag::new("listen", FlagType::String, "loopback address and port; with port 0, any free one")
+        .default("127.0.0.1:0")];
+
+pub(crate) fn console(call: &Call) -> Result<(), Failure> {
+    call.exactly::<0>("console command does not accept arguments")?;
+    let address = call.flags.string("listen");
+    let address: SocketAddr = address.parse().map_err(|_| {
+        Failure::arguments(format!("--listen={address} is not an IP address with a port"))
+    })?;
+    let local = call.wait(LocalConsole::listen(address))??;
+    let (client, settings) = (call.client()?, call.settings()?);
+    let user = user(settings)?;
+    call.wait(async {
+        let source = match &settings.offline {
+            Some(offline) => Source::file(&offline.name(), client),
+            None => Source::cluster(client, settings.tls.clone(), user),
+        };
+        let mut signals = Signals::new()?;
+        eprintln!("Open this URL in a browser. It grants your rights until this command ends.");
+        write_out(format!("{}\n", local.url()).as_bytes())?;
+        let serving = local.serve(source.with_etcdctl_flags(shown_flags(settings)));
+        if settings.offline.is_some() {
+            // The signal ends the process on another thread, which first removes the copy.
+            serving.await;
+        } else {
+            signals.or(serving).await;
+        }
+        Ok(())
+    })?
+}
+
+/// The user that the members see, if the flags tell its name.
+fn user(settings: &Settings) -> Result<Option<String>, Failure> {
+    let pair = settings.tls.as_ref().and_then(|tls| tls.own.as_ref());
+    Ok(match (&settings.credentials, pair) {
+        (Some(Credentials::User { name, .. }), _) => Some(name.clone()),
+        (None, Some(pair)) => {
+            let own = Expiry::of_file(&pair.certificate)?.into_iter().next();
+            own.map(|own| own.common_name).filter(|name| !name.is_empty())
+        }
+        (Some(Credentials::Token(_)), _) | (None, None) => None,
+    })
+}
+
+/// The flags with which another command reaches the same source. They contain no password.
+fn shown_flags(settings: &Settings) -> Vec<String> {
+    let mut files = Vec::new();
+    let mut flags = Vec::new();
+    match &settings.offline {
+        Some(Offline::Snapshot(path)) => files.push(("snapshot", path)),
+        Some(Offline::Directory { path, wal_dir }) => {
+            files.push(("data-dir", path));
+            files.extend(wal_dir.iter().map(|path| ("wal-dir", path)));
+        }
+        None => flags.push(format!("--endpoints={}", settings.endpoints.join(","))),
+    }
+    if let Some(tls) = &settings.tls {
+        files.extend(tls.trusted.iter().map(|path| ("cacert", path)));
+        files
+            .extend(tls.own.iter().flat_map(|own| [("cert", &own.certificate), ("key", &own.key)]));
+        if tls.trusts_any_server {
+            flags.push("--insecure-skip-tls-verify".to_owned());
+        } else if files.is_empty() {
+            flags.push("--insecure-transport=false".to_owned());
+        }
+    }
+    flags.extend(files.into_iter().map(|(name, path)| format!("--{name}={}", path.display())));
+    if let Some(Credentials::User { name, .. }) = &settings.credentials {
+        flags.push(format!("--user={name}"));
+    }
+    flags
+}

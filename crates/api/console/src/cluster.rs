@@ -1,0 +1,216 @@
+//! The calls `top`, `quotas`, `move-leader` and `snapshot`.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use client::{Client, Code, Consistency, Error, Snapshot};
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use proto::etcdserverpb::{Member, MemberListResponse};
+use proto::inspectpb::{TopRequest, Traffic};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use services::Status;
+use tools::inspect::{Measure, Monitor, TopError, TopOptions};
+
+use crate::json::{CallError, encode};
+use crate::source::{Login, SourceKind};
+
+/// The longest period of `top`. The browser waits for its end.
+const INTERVAL_MAX_MS: u64 = 10_000;
+
+/// How long `top` waits for a member before it reports without that member.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Deserialize)]
+#[serde(default)]
+pub(crate) struct TrafficRequest {
+    interval_ms: u64,
+    depth: u32,
+    by_host: bool,
+    sort_by: SortBy,
+    limit: usize,
+}
+
+impl Default for TrafficRequest {
+    fn default() -> Self {
+        Self { interval_ms: 2_000, depth: 2, by_host: false, sort_by: SortBy::Requests, limit: 20 }
+    }
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum SortBy {
+    Bytes,
+    Requests,
+    Watchers,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct TransferRequest {
+    target: String,
+}
+
+pub(crate) async fn top(login: &Login, request: TrafficRequest) -> Result<Value, CallError> {
+    let mut options = TopOptions::new(TopRequest {
+        interval_ms: request.interval_ms.min(INTERVAL_MAX_MS),
+        separator: Bytes::from_static(b"/"),
+        depth: request.depth,
+        by_host: request.by_host,
+    });
+    options.limit = request.limit;
+    options.measure = match request.sort_by {
+        SortBy::Bytes => Measure::Bytes,
+        SortBy::Requests => Measure::Requests,
+        SortBy::Watchers => Measure::Watchers,
+    };
+    let list = members(login).await?;
+    // All members are reached first, so that their periods begin together.
+    let reached: Vec<_> = list.members.iter().map(|member| reach(login, &list, member)).collect();
+    let reached = join_all(reached).await;
+    let (mut monitor, mut missing, mut refusal) = (Monitor::new(options), Vec::new(), None);
+    for (member, client) in list.members.iter().zip(reached) {
+        let name = name(member);
+        match client {
+            Err(why) => missing.push(format!("{name}: {why}")),
+            Ok(client) => {
+                if let Err(error) = monitor.add(&name, client).await {
+                    missing.push(error.to_string());
+                    refusal = Some(top_error(error));
+                }
+            }
+        }
+    }
+    if missing.len() == list.members.len() {
+        return Err(refusal.unwrap_or_else(|| Status::unavailable(missing.join("; ")).into()));
+    }
+    let period = monitor.next().await.map_err(top_error)?;
+    Ok(json!({
+        "members": period.members,
+        "missing": missing,
+        "elapsed_ms": period.elapsed_ms,
+        "prefixes": rows(&period.prefixes),
+        "clients": rows(&period.clients),
+    }))
+}
+
+pub(crate) async fn quotas(login: &Login) -> Result<Value, CallError> {
+    refuse_file(login)?;
+    let list = login.client.limits().await?;
+    let quotas = list.quotas.iter().map(|quota| {
+        json!({
+            "prefix": encode(&quota.prefix),
+            "bytes": quota.bytes,
+            "keys": quota.keys,
+            "bytes_max": quota.bytes_max,
+            "keys_max": quota.keys_max,
+        })
+    });
+    let users = list.users.iter().map(|limit| {
+        json!({
+            "user": limit.user,
+            "requests_per_second": limit.requests_per_second,
+            "watchers_max": limit.watchers_max,
+        })
+    });
+    Ok(json!({"quotas": quotas.collect::<Value>(), "users": users.collect::<Value>()}))
+}
+
+pub(crate) async fn move_leader(
+    login: &Login,
+    request: TransferRequest,
+) -> Result<Value, CallError> {
+    let target = u64::from_str_radix(&request.target, 16)
+        .map_err(|_| Status::invalid_argument("console: the target is not a hexadecimal ID"))?;
+    let list = members(login).await?;
+    let id = login.client.status().await?.leader;
+    let leader = list.members.iter().find(|member| member.id == id);
+    let leader = leader.ok_or_else(|| Status::unavailable("console: there is no leader"))?;
+    let client = reach(login, &list, leader).await.map_err(|why| {
+        Status::unavailable(format!("console: cannot reach the leader {}: {why}", name(leader)))
+    })?;
+    client.move_leader(target).await?;
+    Ok(json!({}))
+}
+
+pub(crate) async fn snapshot(login: &Login) -> Result<Response, CallError> {
+    refuse_file(login)?;
+    let mut snapshot = login.client.snapshot().await?;
+    // etcd refuses the call in place of the first chunk.
+    let first = snapshot.next().await?.map(|chunk| Ok(chunk.blob));
+    let chunks = stream::iter(first).chain(stream::try_unfold(snapshot, next_chunk));
+    let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
+    Ok((kind, Body::from_stream(chunks)).into_response())
+}
+
+/// Refuses a call that needs a cluster.
+pub(crate) fn refuse_file(login: &Login) -> Result<(), Status> {
+    match login.source.kind {
+        SourceKind::File => Err(Status::unimplemented("console: this call needs a cluster")),
+        SourceKind::Cluster(_) | SourceKind::Member(_) => Ok(()),
+    }
+}
+
+async fn next_chunk(mut snapshot: Snapshot) -> Result<Option<(Bytes, Snapshot)>, Error> {
+    let chunk = snapshot.next().await?;
+    Ok(chunk.map(|chunk| (chunk.blob, snapshot)))
+}
+
+async fn members(login: &Login) -> Result<MemberListResponse, CallError> {
+    refuse_file(login)?;
+    Ok(login.client.members(Consistency::Serializable).await?)
+}
+
+/// A client of this member that has had an answer, or why there is none.
+async fn reach(
+    login: &Login,
+    list: &MemberListResponse,
+    member: &Member,
+) -> Result<Client, String> {
+    let has_listed = list.header.as_ref().is_some_and(|header| header.member_id == member.id);
+    if has_listed && matches!(login.source.kind, SourceKind::Member(_)) {
+        return Ok(login.client.clone());
+    }
+    let mut why = "the member has not started".to_owned();
+    for url in &member.client_urls {
+        let client = login.client_at(url)?;
+        let status = client.with_timeout(Some(MEMBER_TIMEOUT)).status().await;
+        match status {
+            // A URL such as `http://localhost:2379` can lead to another member.
+            Ok(status) if status.header.unwrap_or_default().member_id != member.id => {
+                why = format!("another member answers at {url}");
+            }
+            // A refusal is an answer, too. The call itself reports it.
+            Ok(_) | Err(Error::Refused { code: Code::PermissionDenied, .. }) => return Ok(client),
+            Err(error) => CallError::from(error).0.message().clone_into(&mut why),
+        }
+    }
+    Err(why)
+}
+
+fn name(member: &Member) -> String {
+    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+fn top_error(error: TopError) -> CallError {
+    match error {
+        TopError::Request { source, .. } => source.into(),
+        error => Status::unimplemented(error.to_string()).into(),
+    }
+}
+
+fn rows(sources: &[(Bytes, Traffic)]) -> Value {
+    let row = |(name, traffic): &(Bytes, Traffic)| {
+        json!({
+            "name": encode(name),
+            "requests": traffic.requests,
+            "received_bytes": traffic.received_bytes,
+            "sent_bytes": traffic.sent_bytes,
+            "watchers": traffic.watchers,
+        })
+    };
+    sources.iter().map(row).collect()
+}

@@ -1,0 +1,146 @@
+//! Passes each request below `/console/` to a file or a call.
+
+use std::sync::Arc;
+
+use axum::body::{Body, to_bytes};
+use axum::http::{Method, Request, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use gateway::{Gateway, refusal};
+use grpc::Grpc;
+use port::{FrontEnd, JSON, failure, not_found, redirect, skip_body};
+use serde::de::DeserializeOwned;
+use services::{Caller, Connection, Status, async_trait};
+
+use crate::guard::{Guard, HEADERS};
+use crate::json::CallError;
+use crate::source::{Login, Source};
+use crate::{cluster, health, info, keys};
+
+/// The path of the page, and the beginning of all other paths.
+pub(crate) const ROOT: &str = "/console/";
+
+/// The files of the pages: the path below [`ROOT`], the type and the content.
+const FILES: [(&str, &str, &[u8]); 3] = [
+    ("", "text/html; charset=utf-8", include_bytes!("../assets/index.html")),
+    ("console.css", "text/css; charset=utf-8", include_bytes!("../assets/console.css")),
+    ("console.js", "text/javascript; charset=utf-8", include_bytes!("../assets/console.js")),
+];
+
+/// The longest request of the console's own calls. They contain a hundred keys, and no values.
+const REQUEST_BYTES_MAX: usize = 256 << 10;
+
+/// The front end for the paths below `/console/`.
+pub struct Console {
+    gateway: Gateway,
+    source: Arc<Source>,
+    guard: Guard,
+}
+
+#[async_trait]
+impl FrontEnd for Console {
+    fn has(&self, path: &str) -> bool {
+        path.starts_with(ROOT) || path == ROOT.trim_end_matches('/')
+    }
+
+    fn allows_other_origins(&self) -> bool {
+        false
+    }
+
+    async fn answer(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
+        let mut response = self.route(connection, request).await;
+        response.headers_mut().extend(HEADERS);
+        response
+    }
+}
+
+impl Console {
+    /// The console of a member. `calls` and `source` serve the same member.
+    #[must_use]
+    pub fn new(calls: Grpc, source: Source) -> Self {
+        Self::guarded(calls, source, Guard::Member)
+    }
+
+    pub(crate) fn guarded(calls: Grpc, source: Source, guard: Guard) -> Self {
+        Self { gateway: Gateway::new(calls), source: Arc::new(source), guard }
+    }
+
+    async fn route(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
+        let path = request.uri().path().strip_prefix(ROOT).map(str::to_owned);
+        let call = path.as_deref().and_then(|path| path.strip_prefix("api/"));
+        let mut checked = self.guard.check_host(&request);
+        if checked.is_ok() && call.is_some() {
+            checked = self.guard.check_call(&request);
+        }
+        if let Err(status) = checked {
+            skip_body(request).await;
+            return refusal(&status);
+        }
+        let outcome = match (path.as_deref(), call) {
+            (None, _) => return redirect(request, ROOT).await,
+            (Some(path), None) => return file(path, request).await,
+            (_, Some(name)) if name.starts_with("v3/") => {
+                self.etcd_call(name, connection, request).await
+            }
+            (_, Some(name)) => self.own_call(name, connection, request).await,
+        };
+        outcome.unwrap_or_else(|CallError(status)| refusal(&status))
+    }
+
+    async fn etcd_call(
+        &self,
+        name: &str,
+        connection: &Arc<Connection>,
+        mut request: Request<Body>,
+    ) -> Result<Response, CallError> {
+        *request.uri_mut() = format!("/{name}").parse::<Uri>().map_err(|_| unknown_call(name))?;
+        Ok(self.gateway.call(connection, request).await)
+    }
+
+    async fn own_call(
+        &self,
+        name: &str,
+        connection: &Arc<Connection>,
+        request: Request<Body>,
+    ) -> Result<Response, CallError> {
+        let token = Caller::new(connection, request.headers()).token;
+        let text = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await.map_err(|error| {
+            Status::invalid_argument(format!("console: cannot read the request: {error}"))
+        })?;
+        let login = Login::new(&self.source, token)?;
+        let answer = match name {
+            "doctor" => health::doctor(&login).await?,
+            "info" => info::info(&login, parse(&text)?).await?,
+            "move-leader" => cluster::move_leader(&login, parse(&text)?).await?,
+            "object" => keys::object(&login.client, parse(&text)?).await?,
+            "quotas" => cluster::quotas(&login).await?,
+            "sizes" => keys::sizes(&login.client, parse(&text)?).await?,
+            "snapshot" => return cluster::snapshot(&login).await,
+            "survey" => health::survey(&login).await?,
+            "top" => cluster::top(&login, parse(&text)?).await?,
+            "tree" => keys::tree(&login.client, parse(&text)?).await?,
+            "usage" => keys::usage(&login.client, parse(&text)?).await?,
+            _ => return Err(unknown_call(name).into()),
+        };
+        Ok(([(header::CONTENT_TYPE, JSON)], answer.to_string()).into_response())
+    }
+}
+
+async fn file(path: &str, request: Request<Body>) -> Response {
+    let Some((_, kind, content)) = FILES.into_iter().find(|file| file.0 == path) else {
+        return not_found(request).await;
+    };
+    if request.method() != Method::GET && request.method() != Method::HEAD {
+        skip_body(request).await;
+        return failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
+    }
+    ([(header::CONTENT_TYPE, kind)], content).into_response()
+}
+
+fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Status> {
+    serde_json::from_slice(text)
+        .map_err(|error| Status::invalid_argument(format!("console: invalid request: {error}")))
+}
+
+fn unknown_call(name: &str) -> Status {
+    Status::not_found(format!("console: unknown call {name}"))
+}

@@ -1,0 +1,156 @@
+//! What a request must have, and the headers that restrict the browser.
+
+use std::net::IpAddr;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use axum::http::uri::Authority;
+use axum::http::{HeaderName, HeaderValue, Method, Request, header};
+use services::Status;
+
+/// The header of each call. A page of another origin can send it only after a preflight request,
+/// whose answer does not allow that.
+const CALL_HEADER: &str = "x-console";
+
+/// The headers of each answer.
+pub(crate) const HEADERS: [(HeaderName, HeaderValue); 7] = [
+    (
+        header::CONTENT_SECURITY_POLICY,
+        HeaderValue::from_static(
+            "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+             img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+        ),
+    ),
+    (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
+    (header::REFERRER_POLICY, HeaderValue::from_static("same-origin")),
+    (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+    (header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY")),
+    (
+        HeaderName::from_static("cross-origin-opener-policy"),
+        HeaderValue::from_static("same-origin"),
+    ),
+    (
+        HeaderName::from_static("cross-origin-resource-policy"),
+        HeaderValue::from_static("same-origin"),
+    ),
+];
+
+/// Which requests a console answers.
+pub(crate) enum Guard {
+    /// Calls of its own pages. The port checks the host.
+    Member,
+    /// Only requests for a loopback address, and only calls that also have the secret.
+    Local { secret: String },
+}
+
+impl Guard {
+    /// Refuses a name that another site controls. That site could make the name refer to this
+    /// machine, and its pages would then have the same origin as the console.
+    pub(crate) fn check_host<B>(&self, request: &Request<B>) -> Result<(), Status> {
+        match self {
+            Self::Local { .. } if !authority(request).is_some_and(is_loopback) => {
+                Err(Status::permission_denied(
+                    "console: the host must be localhost or a loopback address",
+                ))
+            }
+            Self::Local { .. } | Self::Member => Ok(()),
+        }
+    }
+
+    pub(crate) fn check_call<B>(&self, request: &Request<B>) -> Result<(), Status> {
+        let given = request.headers().get(CALL_HEADER);
+        let Some(given) = given.filter(|_| request.method() == Method::POST) else {
+            let text = "console: a call must be a POST with the header X-Console";
+            return Err(Status::permission_denied(text));
+        };
+        if !is_same_origin(request) {
+            return Err(Status::permission_denied("console: the call is from another origin"));
+        }
+        match self {
+            Self::Member => Ok(()),
+            Self::Local { secret } => verify_slices_are_equal(given.as_bytes(), secret.as_bytes())
+                .map_err(|_| Status::permission_denied("console: wrong secret")),
+        }
+    }
+}
+
+/// The host and the port with which a request addresses the server.
+fn authority<B>(request: &Request<B>) -> Option<&str> {
+    let named = || request.headers().get(header::HOST)?.to_str().ok();
+    request.uri().authority().map(Authority::as_str).or_else(named)
+}
+
+/// Any port is accepted, because a tunnel can have another one than the console.
+fn is_loopback(authority: &str) -> bool {
+    let Ok(authority) = authority.parse::<Authority>() else { return false };
+    let host = authority.host().trim_start_matches('[').trim_end_matches(']');
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+/// `Sec-Fetch-Site` decides, because it is also right behind a proxy that changes the host.
+/// Browsers omit it for sites without TLS. A request without both headers is not a browser's.
+fn is_same_origin<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    match (headers.get("sec-fetch-site"), headers.get(header::ORIGIN)) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some(origin)) => {
+            let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+            origin.is_some_and(|(_, host)| Some(host) == authority(request))
+        }
+        (None, None) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn post(host: &str, headers: &[(&str, &str)]) -> Request<()> {
+        let request = Request::post("/console/api/info").header("host", host);
+        let request =
+            headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        request.body(()).unwrap()
+    }
+
+    #[test]
+    fn a_local_console_accepts_only_loopback_hosts() {
+        let local = Guard::Local { secret: "s".to_owned() };
+        for host in ["127.0.0.1:80", "127.1.2.3", "[::1]:80", "localhost:9"] {
+            assert!(local.check_host(&post(host, &[])).is_ok(), "{host}");
+        }
+        for host in ["", "a.example", "127.0.0.1.a.example:80", "localhost.a.example", "192.0.2.1"]
+        {
+            assert!(local.check_host(&post(host, &[])).is_err(), "{host}");
+            assert!(Guard::Member.check_host(&post(host, &[])).is_ok(), "{host}");
+        }
+    }
+
+    #[test]
+    fn a_call_is_from_the_same_origin() {
+        for (header, is_accepted) in [
+            (("accept", "*/*"), true),
+            (("origin", "http://a.example:1"), true),
+            (("origin", "http://a.example:2"), false),
+            (("origin", "null"), false),
+            (("sec-fetch-site", "same-origin"), true),
+            (("sec-fetch-site", "same-site"), false),
+            (("sec-fetch-site", "cross-site"), false),
+        ] {
+            let request = post("a.example:1", &[(CALL_HEADER, "1"), header]);
+            assert_eq!(Guard::Member.check_call(&request).is_ok(), is_accepted, "{header:?}");
+        }
+    }
+
+    #[test]
+    fn a_call_is_a_post_with_the_whole_secret() {
+        let local = Guard::Local { secret: "abc".to_owned() };
+        let with = |secret| post("localhost", &[(CALL_HEADER, secret)]);
+        assert!(local.check_call(&with("abc")).is_ok());
+        for secret in ["", "ab", "abd", "abcd"] {
+            assert!(local.check_call(&with(secret)).is_err(), "{secret}");
+        }
+        assert!(Guard::Member.check_call(&post("localhost", &[])).is_err());
+        let mut get = with("abc");
+        *get.method_mut() = Method::GET;
+        assert!(local.check_call(&get).is_err());
+    }
+}

@@ -1,0 +1,111 @@
+//! The calls `survey` and `doctor`.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tools::doctor::{
+    self, Access, Counters, DoctorOptions, Finding, Histogram, Member, MemberState, examine,
+};
+
+use crate::cluster::refuse_file;
+use crate::json::CallError;
+use crate::source::{Login, SourceKind};
+
+/// How long a survey waits for a member. The pages ask every two seconds.
+const SURVEY_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+const MS_PER_SECOND: f64 = 1e3;
+
+pub(crate) async fn survey(login: &Login) -> Result<Value, CallError> {
+    let access = access(login)?.with_timeout(SURVEY_TIMEOUT);
+    let survey = doctor::survey(&access).await?;
+    Ok(json!({
+        "cluster_id": survey.cluster_id,
+        "answered_by": survey.answered_by,
+        "leader": survey.leader,
+        "members": survey.members.iter().map(member).collect::<Value>(),
+    }))
+}
+
+pub(crate) async fn doctor(login: &Login) -> Result<Value, CallError> {
+    let (access, options) = (access(login)?, DoctorOptions::default());
+    let report = examine(&access, &options).await?;
+    Ok(json!({
+        "findings": report.findings.iter().map(finding).collect::<Value>(),
+        "facts": report.facts,
+        "unchecked": report.unchecked.iter().map(ToString::to_string).collect::<Value>(),
+    }))
+}
+
+fn access(login: &Login) -> Result<Access, CallError> {
+    refuse_file(login)?;
+    let tls = match &login.source.kind {
+        SourceKind::Cluster(tls) => tls.as_deref().cloned(),
+        SourceKind::File | SourceKind::Member(_) => None,
+    };
+    let login = login.clone();
+    Ok(Access::new(login.client.clone(), tls).with_connect(move |url| login.client_at(url)))
+}
+
+fn member(member: &Member) -> Value {
+    let status = member.status.as_ref().map(|status| {
+        json!({
+            "version": status.version,
+            "raft_term": status.term.to_string(),
+            "raft_index": status.index.to_string(),
+            "revision": status.revision.to_string(),
+            "lag": member.lag.unwrap_or_default(),
+            "db_bytes": status.size_bytes,
+            "db_in_use_bytes": status.used_bytes,
+            "quota_bytes": status.quota_bytes,
+            "errors": status.errors,
+            "answer_ms": member.response_ms.unwrap_or_default(),
+        })
+    });
+    let is_unstarted = member.state == MemberState::Unstarted;
+    json!({
+        "id": member.id,
+        "name": member.name,
+        "peer_urls": member.peer_urls,
+        "client_urls": member.client_urls,
+        "is_learner": member.is_learner,
+        "status": status,
+        "error": member.problem.as_deref().or(is_unstarted.then_some("it has not started")),
+        "is_unknown": member.state == MemberState::Unknown,
+        "counters": member.counters.as_ref().map(counters),
+    })
+}
+
+fn counters(counters: &Counters) -> Value {
+    json!({
+        "requests": counters.requests,
+        "watchers": counters.watchers,
+        "leader_changes": counters.leader_changes,
+        "latency": histogram(counters.latency.as_ref().or(counters.syncs.as_ref())),
+        "latency_of": if counters.latency.is_some() { "requests" } else { "syncs" },
+        "round_trips_ms": counters.round_trips_ms,
+    })
+}
+
+/// A missing histogram has no samples.
+fn histogram(histogram: Option<&Histogram>) -> Value {
+    let buckets = histogram.into_iter().flat_map(|histogram| &histogram.buckets);
+    let buckets =
+        buckets.map(|(bound, count)| json!({"le_ms": bound * MS_PER_SECOND, "count": count}));
+    json!({
+        "buckets": buckets.collect::<Value>(),
+        "count": histogram.map_or(0, |histogram| histogram.count),
+        "sum_ms": histogram.map_or(0.0, |histogram| histogram.sum * MS_PER_SECOND),
+    })
+}
+
+fn finding(finding: &Finding) -> Value {
+    json!({
+        "id": finding.id,
+        "severity": finding.severity,
+        "summary": finding.summary,
+        "evidence": finding.evidence,
+        "advice": finding.advice,
+        "remedy": finding.command,
+    })
+}

@@ -1,0 +1,140 @@
+//! The call `info`: what the console shows, and what its user may do.
+
+use std::time::Duration;
+
+use client::{Client, Code, Error, Get, Reason};
+use proto::authpb::permission::Type;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::json::CallError;
+use crate::ranges::{KeyRange, KeySet};
+use crate::source::{Login, SourceKind};
+
+/// The timeout of questions about users. They need a quorum, and the pages must open without one.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Deserialize)]
+pub(crate) struct InfoRequest {
+    user: Option<String>,
+}
+
+/// What the cluster lets a user do. The pages use it only to omit calls that would fail.
+#[derive(Default)]
+struct Rights {
+    auth_enabled: bool,
+    needs_login: bool,
+    is_root: bool,
+    readable: KeySet,
+    writable: KeySet,
+}
+
+pub(crate) async fn info(login: &Login, request: InfoRequest) -> Result<Value, CallError> {
+    let source = &login.source;
+    let user = if login.token.is_some() { request.user } else { source.user.clone() };
+    let (mode, rights) = match source.kind {
+        SourceKind::Member(_) => ("member", rights(&login.client, user.as_deref()).await?),
+        SourceKind::Cluster(_) => ("cluster", rights(&login.client, user.as_deref()).await?),
+        SourceKind::File => {
+            ("snapshot", Rights { is_root: true, writable: no_keys(), ..Rights::default() })
+        }
+    };
+    Ok(json!({
+        "mode": mode,
+        "source": source.name,
+        "etcdctl_flags": source.etcdctl_flags,
+        "auth_enabled": rights.auth_enabled,
+        "needs_login": rights.needs_login,
+        "user": user.filter(|_| rights.auth_enabled && !rights.needs_login),
+        "is_root": rights.is_root,
+        "readable": rights.readable.to_json(),
+        "writable": rights.writable.to_json(),
+    }))
+}
+
+async fn rights(client: &Client, user: Option<&str>) -> Result<Rights, Error> {
+    // Each member answers this read alone, also a learner.
+    let reads_first_key = match client.get(Get::new("\0").serializable().count_only()).await {
+        Ok(_) => true,
+        Err(error) => match error.reason() {
+            Reason::PermissionDenied => false,
+            Reason::AuthOldRevision | Reason::InvalidAuthToken | Reason::UserEmpty => {
+                return Ok(Rights {
+                    auth_enabled: true,
+                    needs_login: true,
+                    is_root: false,
+                    readable: no_keys(),
+                    writable: no_keys(),
+                });
+            }
+            _ => return Err(error),
+        },
+    };
+    match asked_rights(&client.with_timeout(Some(QUESTION_TIMEOUT)), user).await {
+        // Without an answer, the read decides: few users other than root may read that key.
+        Err(error) if is_unanswered(&error) => Ok(Rights {
+            auth_enabled: user.is_some() || !reads_first_key,
+            is_root: reads_first_key,
+            ..Rights::default()
+        }),
+        outcome => outcome,
+    }
+}
+
+async fn asked_rights(client: &Client, user: Option<&str>) -> Result<Rights, Error> {
+    let auth_enabled = match client.auth_status().await {
+        Ok(status) => status.enabled,
+        // Some releases of etcd answer only root.
+        Err(error) if error.reason() == Reason::PermissionDenied => true,
+        // etcd 3.4 lacks the call, but has the ones below.
+        Err(Error::Refused { code: Code::Unimplemented, .. }) if user.is_some() => true,
+        Err(error) => return Err(error),
+    };
+    let all = Rights { auth_enabled, is_root: true, ..Rights::default() };
+    if !auth_enabled {
+        return Ok(all);
+    }
+    let Some(user) = user else {
+        // A token does not tell its user, and roles are found only by that name.
+        return match client.roles().await {
+            Ok(_) => Ok(all),
+            Err(error) if error.reason() == Reason::PermissionDenied => {
+                Ok(Rights { is_root: false, ..all })
+            }
+            Err(error) => Err(error),
+        };
+    };
+    let roles = client.user(user).await?.roles;
+    if roles.iter().any(|role| role == "root") {
+        return Ok(all);
+    }
+    let (mut readable, mut writable) = (Vec::new(), Vec::new());
+    for role in roles {
+        for permission in client.role(&role).await?.perm {
+            let kind = permission.perm_type;
+            let range = KeyRange::of(permission.key, permission.range_end);
+            if kind != i32::from(Type::Write) {
+                readable.push(range.clone());
+            }
+            if kind != i32::from(Type::Read) {
+                writable.push(range);
+            }
+        }
+    }
+    Ok(Rights { is_root: false, readable: readable.into(), writable: writable.into(), ..all })
+}
+
+fn no_keys() -> KeySet {
+    Vec::new().into()
+}
+
+/// Whether the cluster has no quorum, or the member does not answer such questions.
+fn is_unanswered(error: &Error) -> bool {
+    match error {
+        Error::Refused { code, reason, .. } => {
+            matches!(code, Code::Unavailable | Code::Unimplemented)
+                || *reason == Reason::NotSupportedForLearner
+        }
+        error => matches!(error, Error::Deadline { .. }),
+    }
+}

@@ -1,0 +1,277 @@
+//! The calls about keys: `tree`, `sizes`, `usage` and `object`.
+//!
+//! A listing reads a few keys, and continues behind the last prefix that it has found. So its cost
+//! depends on the number of entries, and not on the number of keys below them. Unlike
+//! `etcdctl du`, these calls return pages, and read only the ranges that the user may read.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use client::{Client, Code, Error, Get};
+use futures_util::future::try_join_all;
+use port::on_suitable_thread;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use services::Status;
+use tools::inspect::describe;
+
+use crate::json::{CallError, decode, decode_optional, encode};
+use crate::ranges::{KeyRange, KeySet};
+
+/// The entries of a page, by default and at most. A screen shows fewer than a hundred.
+const ENTRIES_DEFAULT: usize = 200;
+const ENTRIES_MAX: usize = 1_000;
+
+/// After this time, a listing returns the entries that it has. etcd counts all keys of a range for
+/// each read, which takes a second for ten million.
+const LISTING_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The fewest keys of a read. They cost little more than one, and often span small prefixes.
+const READ_KEYS_MIN: usize = 16;
+
+/// The most entries of a call of `sizes`. Each one is a request to the cluster.
+const SIZES_MAX: usize = 100;
+
+/// The entries that are measured at the same time. More would delay other clients.
+const MEASURED_AT_ONCE: usize = 8;
+
+/// How many keys of a range are read from etcd to estimate its bytes. Their values fit into 100 MB.
+const SAMPLE_KEYS: i64 = 64;
+
+#[derive(Deserialize)]
+pub(crate) struct TreeRequest {
+    #[serde(deserialize_with = "decode")]
+    prefix: Bytes,
+    #[serde(default, deserialize_with = "decode_optional")]
+    from: Option<Bytes>,
+    limit: Option<usize>,
+    separator: Option<char>,
+    #[serde(default)]
+    within: KeySet,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct SizesRequest {
+    entries: Vec<Entry>,
+    #[serde(default)]
+    within: KeySet,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct ObjectRequest {
+    #[serde(deserialize_with = "decode")]
+    key: Bytes,
+    revision: Option<String>,
+}
+
+/// A key, or all keys with a prefix.
+#[derive(Debug, Deserialize, PartialEq)]
+struct Entry {
+    #[serde(deserialize_with = "decode")]
+    name: Bytes,
+    is_prefix: bool,
+}
+
+#[derive(Default)]
+struct Page {
+    revision: i64,
+    entries: Vec<Entry>,
+    /// Where the next page begins.
+    next: Option<Bytes>,
+}
+
+#[derive(Default, Serialize)]
+struct Size {
+    keys: u64,
+    bytes: u64,
+    estimated: bool,
+    object: Option<String>,
+}
+
+pub(crate) async fn tree(client: &Client, request: TreeRequest) -> Result<Value, CallError> {
+    let page = list(client, &request).await?;
+    let entries: Vec<Value> = page.entries.iter().map(|entry| entry.added_to(json!({}))).collect();
+    Ok(json!({
+        "revision": page.revision.to_string(),
+        "entries": entries,
+        "next": page.next.as_deref().map(encode),
+    }))
+}
+
+pub(crate) async fn sizes(client: &Client, request: SizesRequest) -> Result<Value, CallError> {
+    if request.entries.len() > SIZES_MAX {
+        let text = format!("console: a call measures at most {SIZES_MAX} entries");
+        return Err(Status::invalid_argument(text).into());
+    }
+    let sizes = measure_all(client, &request.entries, &request.within).await?;
+    Ok(json!({"sizes": sizes}))
+}
+
+pub(crate) async fn usage(client: &Client, request: TreeRequest) -> Result<Value, CallError> {
+    let page = list(client, &request).await?;
+    let sizes = measure_all(client, &page.entries, &request.within).await?;
+    let mut rest = None;
+    if let Some(start) = page.next {
+        let range = KeyRange { start, ..KeyRange::prefix(request.prefix) };
+        let size = measure_ranges(client, request.within.clip(&range)).await?;
+        rest = (size.keys > 0).then_some(size);
+    }
+    let total = sizes.iter().chain(&rest).fold(Size::default(), Size::plus);
+    let entries = page.entries.iter().zip(&sizes);
+    let entries: Vec<Value> = entries.map(|(entry, size)| entry.added_to(json!(size))).collect();
+    Ok(json!({"total": total, "entries": entries, "rest": rest}))
+}
+
+pub(crate) async fn object(client: &Client, request: ObjectRequest) -> Result<Value, CallError> {
+    let revision = request.revision.as_deref().unwrap_or("0").parse::<i64>();
+    let revision = revision.map_err(|_| Status::invalid_argument("console: invalid revision"))?;
+    let record = client.get(Get::new(request.key).revision(revision)).await?.kvs.pop();
+    let value = record.ok_or_else(|| Status::not_found("console: the key does not exist"))?.value;
+    let answer = on_suitable_thread(value.len(), move || {
+        Ok(json!({"description": describe(&value), "yaml": objects::to_yaml(&value)}))
+    });
+    Ok(answer.await?)
+}
+
+impl Entry {
+    /// The entry to which a key belongs, `prefix_bytes` below the root.
+    fn of(key: &[u8], prefix_bytes: usize, separator: u8) -> Self {
+        // A leading separator ends no level, so the first level of `/a/b` is `/a/`.
+        let end = (prefix_bytes + 1..key.len()).find(|at| key[*at] == separator);
+        // A copy, because the key would keep its whole response in memory.
+        let name = Bytes::copy_from_slice(end.map_or(key, |end| &key[..=end]));
+        Self { name, is_prefix: end.is_some() }
+    }
+
+    fn range(&self) -> KeyRange {
+        let name = self.name.clone();
+        if self.is_prefix { KeyRange::prefix(name) } else { KeyRange::one(name) }
+    }
+
+    fn added_to(&self, mut object: Value) -> Value {
+        object["name"] = encode(&self.name).into();
+        object["is_prefix"] = self.is_prefix.into();
+        object
+    }
+}
+
+impl Size {
+    fn plus(self, other: &Self) -> Self {
+        Self {
+            keys: self.keys + other.keys,
+            bytes: self.bytes + other.bytes,
+            estimated: self.estimated || other.estimated,
+            ..self
+        }
+    }
+}
+
+async fn list(client: &Client, request: &TreeRequest) -> Result<Page, CallError> {
+    let separator = u8::try_from(request.separator.unwrap_or('/')).ok().filter(u8::is_ascii);
+    let separator =
+        separator.ok_or_else(|| Status::invalid_argument("console: the separator is not ASCII"))?;
+    let limit = request.limit.unwrap_or(ENTRIES_DEFAULT).clamp(1, ENTRIES_MAX);
+    let mut unread = KeyRange::prefix(request.prefix.clone());
+    unread.start = request.from.clone().unwrap_or_default().max(request.prefix.clone());
+    let (began, mut page, mut keys) = (Instant::now(), Page::default(), limit + 1);
+    loop {
+        let Some(range) = request.within.clip(&unread).into_iter().next() else { return Ok(page) };
+        if began.elapsed() > LISTING_TIME_MAX {
+            return Ok(Page { next: Some(unread.start), ..page });
+        }
+        let get = Get::new(range.keys()).keys_only().limit(i64::try_from(keys).unwrap_or(1));
+        let response = client.get(get).await?;
+        page.revision = response.header.unwrap_or_default().revision;
+        let listed = page.entries.len();
+        for record in &response.kvs {
+            if record.key < unread.start {
+                continue;
+            }
+            if page.entries.len() == limit {
+                return Ok(Page { next: Some(unread.start), ..page });
+            }
+            let entry = Entry::of(&record.key, request.prefix.len(), separator);
+            unread.start = entry.range().end.expect("a key or an ASCII byte has a successor");
+            page.entries.push(entry);
+        }
+        if !response.more {
+            let Some(end) = range.end else { return Ok(page) };
+            unread.start = end.max(unread.start);
+        }
+        // A read that was all in one prefix is followed by a short one.
+        keys = (2 * (page.entries.len() - listed)).max(READ_KEYS_MIN).min(limit + 1);
+    }
+}
+
+async fn measure_all(
+    client: &Client,
+    entries: &[Entry],
+    within: &KeySet,
+) -> Result<Vec<Size>, Error> {
+    let mut sizes = Vec::with_capacity(entries.len());
+    for group in entries.chunks(MEASURED_AT_ONCE) {
+        let group: Vec<_> = group.iter().map(|entry| measure(client, entry, within)).collect();
+        sizes.extend(try_join_all(group).await?);
+    }
+    Ok(sizes)
+}
+
+async fn measure(client: &Client, entry: &Entry, within: &KeySet) -> Result<Size, Error> {
+    let ranges = within.clip(&entry.range());
+    if entry.is_prefix || ranges.is_empty() {
+        return measure_ranges(client, ranges).await;
+    }
+    let record = client.get(Get::new(entry.name.clone())).await?.kvs.pop();
+    Ok(record.map_or_else(Size::default, |record| Size {
+        keys: 1,
+        bytes: (record.key.len() + record.value.len()) as u64,
+        estimated: false,
+        object: describe(&record.value),
+    }))
+}
+
+async fn measure_ranges(client: &Client, ranges: Vec<KeyRange>) -> Result<Size, Error> {
+    let mut sum = Size::default();
+    for range in ranges {
+        let size = match client.usage(range.keys(), 0).await {
+            Ok(usage) => Size {
+                keys: usage.keys,
+                bytes: usage.bytes,
+                estimated: usage.estimated,
+                object: None,
+            },
+            Err(Error::Refused { code: Code::Unimplemented, .. }) => sample(client, &range).await?,
+            Err(error) => return Err(error),
+        };
+        sum = sum.plus(&size);
+    }
+    Ok(sum)
+}
+
+/// The size of a range of etcd, from its count and its first keys.
+async fn sample(client: &Client, range: &KeyRange) -> Result<Size, Error> {
+    let response = client.get(Get::new(range.keys()).limit(SAMPLE_KEYS)).await?;
+    let read: usize = response.kvs.iter().map(|record| record.key.len() + record.value.len()).sum();
+    let keys = response.count.unsigned_abs();
+    let bytes = (read as u64).saturating_mul(keys) / response.kvs.len().max(1) as u64;
+    Ok(Size { keys, bytes, estimated: response.more, object: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_belongs_to_the_entry_up_to_its_next_separator() {
+        for (key, prefix, name, is_prefix) in [
+            ("/a/b", "", "/a/", true),
+            ("/a/b", "/a/", "/a/b", false),
+            ("/a/", "/a/", "/a/", false),
+            ("/a/b/", "/a/", "/a/b/", true),
+            ("/abc/d/e", "/a", "/abc/", true),
+        ] {
+            let entry = Entry::of(key.as_bytes(), prefix.len(), b'/');
+            assert_eq!(entry, Entry { name: name.into(), is_prefix }, "{key} below {prefix}");
+        }
+    }
+}
