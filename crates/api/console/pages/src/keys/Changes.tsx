@@ -1,0 +1,111 @@
+// The live changes below a prefix.
+
+import { useState } from "preact/hooks";
+import { display, fromBase64, fromText, toText } from "../bytes";
+import { Badge, Button, Command, formatBytes, formatTime, Notice, Panel, Table } from "../ui";
+import { isText } from "./formats";
+import { isSecret } from "./kubernetes";
+import { usePlace } from "./place";
+import { ofPrefix } from "./ranges";
+import { useWatch, type Watch, type WatchEvent } from "./watch";
+
+export function Changes(props: { prefix: Uint8Array; onEvents: (events: WatchEvent[]) => void }) {
+  const place = usePlace();
+  const [changes, setChanges] = useState<Change[]>([]);
+  const watch = useWatch(ofPrefix(props.prefix), (events) => {
+    const added = events.slice(-CHANGES_MAX).map(summarize).reverse();
+    setChanges((old) => [...added, ...old].slice(0, CHANGES_MAX));
+    props.onEvents(events);
+  });
+  if (watch.state === "off") return null;
+  const link = ({ key, kind, revision }: Change) => {
+    const rev = kind === "deleted" ? String(BigInt(revision) - 1n) : revision;
+    return (
+      <a class="mono wrap" href={place.select({ key, tab: "history", rev })}>
+        {key}
+      </a>
+    );
+  };
+  return (
+    <Panel title="Live changes" actions={<WatchControl watch={watch} />}>
+      <WatchProblem watch={watch} />
+      {watch.hasGap && <Notice>The watch was interrupted, so this list can lack changes.</Notice>}
+      <div class="changes">
+        <Table
+          label="Live changes"
+          rows={changes}
+          rowKey={({ revision, key }) => `${revision} ${key}`}
+          empty="No key has changed since you selected this prefix."
+          columns={[
+            { title: "Received", cell: ({ at }) => <span class="muted">{formatTime(at)}</span> },
+            { title: "Revision", right: true, cell: ({ revision }) => revision },
+            { title: "Change", cell: ({ kind }) => <Badge tone={TONES[kind]}>{kind}</Badge> },
+            { title: "Key", cell: link },
+            { title: "Value", cell: ({ preview }) => <div class="preview clip">{preview}</div> },
+          ]}
+        />
+      </div>
+      <div class="padded">
+        {/* For `watch`, two dashes begin a program to run, so they cannot protect such a prefix. */}
+        {!display(props.prefix).startsWith("-") && (
+          <Command args={["watch", "--prefix", props.prefix]} />
+        )}
+      </div>
+    </Panel>
+  );
+}
+
+export function WatchControl({ watch }: { watch: Watch }) {
+  if (watch.state === "off") return null;
+  const isPaused = watch.state === "paused" || watch.state === "flooded";
+  const tone = watch.state === "live" ? "good" : watch.state === "failed" ? "warning" : "neutral";
+  return (
+    <>
+      <Badge tone={tone}>{isPaused ? "paused" : watch.state}</Badge>
+      <Button small kind="quiet" onClick={watch.toggle}>
+        {isPaused ? "Resume" : "Pause"}
+      </Button>
+    </>
+  );
+}
+
+export function WatchProblem({ watch }: { watch: Watch }) {
+  if (watch.state === "flooded") {
+    return (
+      <Notice tone="warning">Paused, because more changes arrive than a page can show.</Notice>
+    );
+  }
+  if (watch.state !== "failed") return null;
+  return <Notice tone="warning">Changes do not arrive: {watch.error}. Retrying.</Notice>;
+}
+
+/** The list keeps the newest changes, a few screens of them. */
+const CHANGES_MAX = 200;
+
+/** More than the column can show. */
+const PREVIEW_LENGTH = 120;
+
+const TONES = { created: "good", changed: "accent", deleted: "danger" } as const;
+
+interface Change {
+  at: number;
+  revision: string;
+  kind: keyof typeof TONES;
+  key: string;
+  preview: string;
+}
+
+function summarize({ type, kv }: WatchEvent): Change {
+  const kind = type === "DELETE" ? "deleted" : kv.version === "1" ? "created" : "changed";
+  const key = fromBase64(kv.key);
+  const preview = kind === "deleted" ? "" : previewOf(key, fromBase64(kv.value));
+  return { at: Date.now(), revision: kv.mod_revision, kind, key: display(key), preview };
+}
+
+/** The beginning of a value on one line. It never contains a secret. */
+export function previewOf(key: Uint8Array, value: Uint8Array): string {
+  if (isSecret({ key, value })) return "(secret)";
+  if (!isText(value)) return `(${formatBytes(value.length)})`;
+  const start = toText(value)?.slice(0, PREVIEW_LENGTH) ?? "";
+  return display(fromText(start.replace(/\s+/g, " ")));
+}
