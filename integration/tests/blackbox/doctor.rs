@@ -7,7 +7,7 @@ mod members;
 use integration::{Etcdctl, PATIENCE, eventually};
 use serde_json::Value;
 
-/// A short time between the two samples. A later flag overrides it.
+/// The shortest time between the two samples. A later flag overrides it.
 const INTERVAL: &str = "--interval=100ms";
 
 /// What `etcdctl doctor -w json` has printed.

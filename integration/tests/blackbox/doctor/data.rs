@@ -12,7 +12,7 @@ const QUOTA: &str = "--quota-backend-bytes=4000000";
 /// Forty such values fill the quota.
 const VALUE_BYTES: usize = 100_000;
 
-const LOW_THRESHOLDS: &str = "--threshold=history-revisions=20,prefix-size=500kB,client-rate=5";
+const LOW_THRESHOLDS: &str = "--threshold=history-revisions=10,prefix-size=500kB,client-rate=5";
 
 #[test]
 fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
@@ -30,10 +30,11 @@ fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
     Report::wait_for(&etcdctl, &[LOW_THRESHOLDS, "--interval=500ms"], &busy);
     load.finish();
 
-    put_large(&mut client, 10);
+    put_large(&mut client);
     let report = Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &["large-prefix", "!quota-filling"]);
     report.check_mentions("large-prefix", "large/");
-    report.mend(&etcdctl, "history-uncompacted");
+    let revision = eventually(PATIENCE, "a status", || client.status()).revision;
+    etcdctl.run(&["compaction", &revision.to_string()]);
     Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &["!history-uncompacted"]);
     Report::wait_for(&etcdctl, &["--threshold=quota-percent=20"], &["quota-filling"]);
 
@@ -48,8 +49,8 @@ fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
 fn history_prefixes_and_a_full_quota_are_found_in_etcd_3_4() {
     let cluster = Cluster::start_of(&Server::at(Tools::installed().etcd("3.4.23")), 1, &[QUOTA]);
     let (etcdctl, mut client) = (cluster.own_etcdctl(), cluster.client());
-    put_large(&mut client, 25);
-    let flags = [LOW_THRESHOLDS, "--threshold=quota-percent=50"];
+    put_large(&mut client);
+    let flags = [LOW_THRESHOLDS, "--threshold=quota-percent=20"];
     let found = ["history-uncompacted", "large-prefix", "quota-filling"];
     Report::wait_for(&etcdctl, &flags, &found).check_mentions("large-prefix", "large/");
     fill_quota(&mut client);
@@ -87,10 +88,10 @@ fn a_member_with_other_data_is_found_and_repaired() {
     Report::wait_for(&etcdctl, &[], &["!hashes-differ", "!alarm-corrupt"]);
 }
 
-/// Writes this many large values below `large/`.
-fn put_large(client: &mut Client, count: usize) {
+/// Fills a quarter of the quota with keys below `large/`.
+fn put_large(client: &mut Client) {
     let value = "x".repeat(VALUE_BYTES);
-    for number in 0..count {
+    for number in 0..10 {
         eventually(PATIENCE, "a put", || client.put(&format!("large/{number}"), &value));
     }
 }

@@ -61,7 +61,8 @@ fn changes_of_leader_and_an_isolated_member_are_found() {
 fn a_wrong_clock_a_slow_disk_a_slow_network_and_other_settings_are_found() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     set_faults(&mut cluster, 1, &["FAULT_CLOCK_AHEAD_S=3600"]);
-    set_faults(&mut cluster, 2, &["FAULT_SYNC_MS=150", "FAULT_SEND_MS=30"]);
+    // A sync takes longer than the time between the two samples.
+    set_faults(&mut cluster, 2, &["FAULT_SYNC_MS=250", "FAULT_SEND_MS=30"]);
     // The slow member must not lead, because a leader is never behind.
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());
     cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());
@@ -71,10 +72,10 @@ fn a_wrong_clock_a_slow_disk_a_slow_network_and_other_settings_are_found() {
     report.check_mentions("settings-differ", "election-timeout");
 
     let load = Load::start("load", cluster.endpoints()[..2].to_vec(), 1);
-    let flags = ["--threshold=lag-entries=1,round-trip-time=20ms", "--interval=1ms"];
+    let flags = ["--threshold=lag-entries=1,round-trip-time=20ms"];
     Report::wait_for(&etcdctl, &flags, &["member-behind m2", "slow-syncs m2"]);
     load.finish();
-    Report::wait_for(&etcdctl, &[flags[0]], &["slow-round-trips m2", "!member-behind"]);
+    Report::wait_for(&etcdctl, &flags, &["slow-round-trips m2", "!member-behind"]);
 }
 
 #[test]
