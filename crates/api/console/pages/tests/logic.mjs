@@ -1,5 +1,6 @@
 // Tests of the functions that need no browser.
 
+import "./keys.mjs";
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";

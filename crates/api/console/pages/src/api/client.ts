@@ -51,7 +51,10 @@ export function etcd<T = unknown>(path: string, request: object, signal?: AbortS
   return unary(`v3/${path}`, request, signal);
 }
 
-/** The messages of one of etcd's streams, such as `watch`. The signal ends it with an error. */
+/**
+ * The messages of one of etcd's streams, such as `watch`. An array is sent as several requests. The
+ * signal ends the stream with an error.
+ */
 export async function* stream<T>(
   path: string,
   request: object,
@@ -175,7 +178,10 @@ async function post(path: string, request: object, signal: AbortSignal): Promise
         "X-Console": sessionStorage.getItem("secret") ?? "1",
         ...(token ? { Authorization: token } : {}),
       },
-      body: JSON.stringify(request),
+      body: [request]
+        .flat()
+        .map((message) => JSON.stringify(message))
+        .join("\n"),
       signal,
     }).catch(unreachable);
     if (response.ok) return response;

@@ -44,7 +44,7 @@ export function Findings() {
   );
 }
 
-function Report({ report: { findings, unchecked }, cluster }: Examination) {
+function Report({ report: { findings, facts, unchecked }, cluster }: Examination) {
   const survey = useCluster().survey.data;
   const outdated = survey && cluster !== undefined && cluster !== fingerprint(survey);
   return (
@@ -57,9 +57,16 @@ function Report({ report: { findings, unchecked }, cluster }: Examination) {
             <Badge tone={TONES[finding.severity]}>{finding.severity}</Badge> {finding.summary}
           </summary>
           <Lines lines={finding.evidence} />
-          <Copyable text={finding.remedy} />
+          <p>{finding.advice}</p>
+          {finding.remedy !== "" && <Copyable text={finding.remedy} />}
         </details>
       ))}
+      {facts.length > 0 && (
+        <details open={findings.length === 0}>
+          <summary class="muted">Facts</summary>
+          <Lines lines={facts} />
+        </details>
+      )}
       {unchecked.length > 0 && (
         <details>
           <summary class="muted">{plural(unchecked.length, "check")} not possible</summary>
