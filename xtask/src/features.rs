@@ -29,8 +29,8 @@ const COMBINATIONS: [&str; 5] =
     [FRONT_ENDS, "parts", "parts-in-rust", "transport-grpc", "transport-quic"];
 
 /// The groups of commands that a build of `etcdctl` with the feature `minimal` can add.
-const GROUPS: [&str; 8] =
-    ["backup", "checks", "console", "files", "inspect", "migrate", "mirror", "v2"];
+const GROUPS: [&str; 9] =
+    ["backup", "checks", "console", "doctor", "files", "inspect", "migrate", "mirror", "v2"];
 
 /// The package, the program and the features of the smallest useful builds. The server keeps its
 /// data, forms clusters and answers gRPC calls.

@@ -75,6 +75,11 @@ impl Call {
         self.logged_in(self.idle_client_at(endpoint)?)
     }
 
+    /// The client of all endpoints. It connects and logs in when it is first used.
+    pub(crate) fn idle_client(&self) -> Result<Client, Failure> {
+        Ok(self.session()?.cluster.clone().expect("commands for clusters accept no file"))
+    }
+
     /// A client that connects to this endpoint only, when it is first used.
     pub(crate) fn idle_client_at(&self, endpoint: &str) -> Result<Client, Failure> {
         let session = self.session()?;

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod concurrency;
 pub(crate) mod console;
+pub(crate) mod doctor;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;
 pub(crate) mod inspect;

@@ -12,6 +12,8 @@ pub(crate) const CHECKS: Feature =
     Feature { name: "checks", is_on: cfg!(any(feature = "checks", not(feature = "minimal"))) };
 pub(crate) const CONSOLE: Feature =
     Feature { name: "console", is_on: cfg!(any(feature = "console", not(feature = "minimal"))) };
+pub(crate) const DOCTOR: Feature =
+    Feature { name: "doctor", is_on: cfg!(any(feature = "doctor", not(feature = "minimal"))) };
 pub(crate) const FILES: Feature =
     Feature { name: "files", is_on: cfg!(any(feature = "files", not(feature = "minimal"))) };
 pub(crate) const INSPECT: Feature =

@@ -5,8 +5,8 @@ use cmdline::complete;
 use crate::call::Call;
 use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
-    auth, backup, check, concurrency, console, downgrade, endpoint, kv, lease, limits, maintenance,
-    member, migrate, mirror, own, role, snapshot, txn, user, watch,
+    auth, backup, check, concurrency, console, doctor, downgrade, endpoint, kv, lease, limits,
+    maintenance, member, migrate, mirror, own, role, snapshot, txn, user, watch,
 };
 use crate::features;
 use crate::global::FLAGS;
@@ -179,7 +179,7 @@ static INSPECT: [Command; 6] = [
     .shared(&offline::FLAGS),
 ];
 
-static CLUSTER: [Command; 9] = [
+static CLUSTER: [Command; 10] = [
     Command::group("alarm", "Lists and disarms alarms.", &[("Commands:", &ALARM)]),
     Command::group(
         "backup",
@@ -197,6 +197,16 @@ static CLUSTER: [Command; 9] = [
         maintenance::defrag,
     )
     .flags(&endpoint::CLUSTER_FLAG),
+    Command::new(
+        "doctor",
+        "",
+        "Examines the cluster, and says what is wrong and how to mend it.\n\n\
+         It changes nothing. The exit code is 1 if action is needed, and 2 if the cluster cannot\n\
+         be examined. docs/doctor.md lists the findings and their thresholds.",
+        doctor::RUN,
+    )
+    .flags(&doctor::FLAGS)
+    .shared(&backup::S3_FLAGS),
     Command::group("downgrade", "Lowers the cluster's version.", &[("Commands:", &DOWNGRADE)]),
     Command::group(
         "endpoint",

@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 49] = [
+const CONTENTS: [&str; 50] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -40,6 +40,7 @@ const CONTENTS: [&str; 49] = [
     "docs/data-directory.md",
     "docs/decisions.md",
     "docs/diagnostics.md",
+    "docs/doctor.md",
     "docs/embedding.md",
     "docs/front-ends.md",
     "docs/high-availability.md",

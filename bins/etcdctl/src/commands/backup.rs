@@ -160,7 +160,7 @@ fn only_store(call: &Call, command: &str) -> Result<Store, Failure> {
     store(call, target)
 }
 
-fn store(call: &Call, target: &[u8]) -> Result<Store, Failure> {
+pub(super) fn store(call: &Call, target: &[u8]) -> Result<Store, Failure> {
     match text(target).split_once("://") {
         Some((scheme, location)) => Store::in_bucket(scheme, location, &bucket_options(call))
             .map_err(|error| Failure::arguments(error.to_string())),

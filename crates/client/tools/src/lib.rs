@@ -4,6 +4,7 @@
 //!   inspect: du, tree, top, diff, export, import ─┐            ┌─► a cluster
 //!   checks:  loads of puts, and their verdict ────┼─► Client ──┼─► a member in this process
 //!   migrate: a move from etcd, and back ──────────┤            │
+//!   doctor:  the health of a cluster ─────────────┤            │
 //!   mirror:  copies keys and their changes ───────┘            └─► a snapshot or a directory
 //! ```
 //!
@@ -28,11 +29,13 @@
 
 #[cfg(feature = "checks")]
 pub mod checks;
+#[cfg(feature = "doctor")]
+pub mod doctor;
 #[cfg(feature = "inspect")]
 pub mod inspect;
 #[cfg(feature = "migrate")]
 pub mod migrate;
 #[cfg(feature = "mirror")]
 pub mod mirror;
-#[cfg(any(feature = "checks", feature = "migrate"))]
+#[cfg(any(feature = "checks", feature = "doctor", feature = "migrate"))]
 mod page;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http1;
+use hyper::http::response::Parts;
 use hyper::{Request, StatusCode, Uri, header};
 use tls::Connector;
 use tokio::task::JoinSet;
@@ -22,6 +23,17 @@ pub(crate) async fn get(
     tls: Option<&tls::Settings>,
     within: Duration,
 ) -> Result<(StatusCode, String), String> {
+    let (head, text) = with_head(endpoint, path, tls, within).await?;
+    Ok((head.status, text))
+}
+
+/// The same as [`get`], with the headers.
+pub(crate) async fn with_head(
+    endpoint: &str,
+    path: &str,
+    tls: Option<&tls::Settings>,
+    within: Duration,
+) -> Result<(Parts, String), String> {
     let page = timeout(within, fetch(endpoint, path, tls)).await;
     let page = page.unwrap_or_else(|elapsed| Err(elapsed.into()));
     page.map_err(|error| tls::innermost(&*error))
@@ -31,7 +43,7 @@ async fn fetch(
     endpoint: &str,
     path: &str,
     tls: Option<&tls::Settings>,
-) -> Result<(StatusCode, String), Box<dyn Error + Send + Sync>> {
+) -> Result<(Parts, String), Box<dyn Error + Send + Sync>> {
     let target = Target::parse(endpoint, tls.is_some())?;
     let mut connector = Connector::new(&tls.cloned().unwrap_or_default(), &[]);
     if let Some(path) = target.socket {
@@ -46,5 +58,5 @@ async fn fetch(
     tasks.spawn(connection);
     let (head, body) = sender.send_request(request).await?.into_parts();
     let body = Limited::new(body, PAGE_BYTES_MAX).collect().await?.to_bytes();
-    Ok((head.status, String::from_utf8_lossy(&body).into_owned()))
+    Ok((head, String::from_utf8_lossy(&body).into_owned()))
 }

@@ -150,7 +150,7 @@ fn is_of_version_1(list: &[u8]) -> bool {
     signed.is_some_and(|signed| signed.has(SEQUENCE))
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let bytes = bytes(file)?;
     let certificates = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
     let certificates = certificates.map_err(|error| Error::pem(file, "certificates", &error))?;

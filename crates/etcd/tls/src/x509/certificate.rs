@@ -130,6 +130,11 @@ impl Certificate {
         &self.subject.common_name
     }
 
+    /// The last time at which the certificate is valid.
+    pub(crate) fn not_after(&self) -> UnixTime {
+        self.not_after
+    }
+
     /// The hosts that the certificate is valid for.
     pub(crate) fn hosts(&self) -> &[String] {
         self.extensions.alternatives.as_ref().map_or(&[], |names| &names.hosts)

@@ -1,0 +1,128 @@
+//! The command `doctor`. etcd's `etcdctl` does not have it.
+
+use std::time::SystemTime;
+
+use backup::Store;
+use tools::doctor::{self, Access, Backups, Check, DoctorOptions, Report, Severity};
+
+use crate::call::{Call, no_answer};
+use crate::commands::backup::store;
+use crate::failure::{Exit, Failure, write_out};
+use crate::features::{BACKUP, DOCTOR};
+use crate::flags::{Flag, FlagType};
+use crate::print::Format;
+
+type Run = crate::command::Run<Call>;
+
+pub(crate) static FLAGS: [Flag; 4] = [
+    Flag::new("backup", FlagType::String, "directory or bucket whose newest backup is checked"),
+    Flag::new("ignore", FlagType::Strings, "IDs of findings to leave out"),
+    Flag::new("interval", FlagType::Duration, "time between the two samples for rates")
+        .default("2s"),
+    Flag::new("threshold", FlagType::Strings, "thresholds to change, such as backup-age=2h"),
+];
+
+/// The function of the command, or its replacement in a build that leaves it out.
+pub(crate) const RUN: Run = if DOCTOR.is_on { run } else { |_: &Call| Err(DOCTOR.missing()) };
+
+fn run(call: &Call) -> Result<(), Failure> {
+    call.exactly::<0>("doctor accepts no arguments")?;
+    let (mut options, ignored) = (options(call)?, ignored(call)?);
+    let settings = call.settings()?;
+    if !matches!(settings.format, Format::Json | Format::Simple) {
+        return Err(Failure::feature("doctor supports the output formats simple and json"));
+    }
+    if call.flags.given("backup") {
+        options.backups = Some(backups(call)?);
+    }
+    // The client has not logged in, because a login fails without a quorum, and that is a finding.
+    let access = Access::new(call.idle_client()?, settings.tls.clone());
+    let access = access.with_timeout(settings.command_timeout);
+    let report = call.wait(doctor::examine(&access, &options))?;
+    let mut report =
+        report.map_err(|error| Failure { exit: Exit::BadConnection, ..no_answer(error) })?;
+    report.findings.retain(|finding| !ignored.contains(&finding.id));
+    let text = if settings.format == Format::Json { as_json(&report) } else { as_text(&report) };
+    write_out((text + "\n").as_bytes())?;
+    if report.needs_action() {
+        return Err(Failure::silent(Exit::Error));
+    }
+    // Without the status of any member, the absence of findings means nothing.
+    let mut members = report.survey.iter().flat_map(|survey| &survey.members);
+    match members.any(|member| member.status.is_some()) {
+        true => Ok(()),
+        false => Err(Failure::new(Exit::BadConnection, "no member could be examined")),
+    }
+}
+
+fn options(call: &Call) -> Result<DoctorOptions, Failure> {
+    let mut options = DoctorOptions::default();
+    options.interval = call.flags.duration("interval");
+    if options.interval.is_zero() {
+        return Err(Failure::arguments("--interval must be positive"));
+    }
+    for threshold in call.flags.strings("threshold") {
+        let Some((name, value)) = threshold.split_once('=') else {
+            return Err(Failure::arguments(format!("--threshold {threshold:?} is not NAME=VALUE")));
+        };
+        options
+            .thresholds
+            .set(name, value)
+            .map_err(|error| Failure::arguments(error.to_string()))?;
+    }
+    Ok(options)
+}
+
+fn ignored(call: &Call) -> Result<Vec<Check>, Failure> {
+    let check = |id: &String| {
+        let known = Check::ALL.iter().copied().find(|check| check.id() == id.as_str());
+        known.ok_or_else(|| Failure::arguments(format!("--ignore: no finding has the ID {id:?}")))
+    };
+    call.flags.strings("ignore").iter().map(check).collect()
+}
+
+fn backups(call: &Call) -> Result<Backups, Failure> {
+    if !BACKUP.is_on {
+        return Err(BACKUP.missing());
+    }
+    let target = call.flags.string("backup");
+    let store = store(call, target.as_bytes())?;
+    Ok(Backups::new(target.to_owned(), call.wait(newest(&store))?))
+}
+
+/// The time of the newest backup whose manifest can be read.
+async fn newest(store: &Store) -> Result<SystemTime, String> {
+    let list = backup::list(store).await.map_err(|error| error.to_string())?;
+    let newest = list.iter().flatten().map(|backup| backup.time).max();
+    newest.map(SystemTime::from).ok_or_else(|| match list.last() {
+        Some(Err(error)) => error.to_string(),
+        _ => "it contains no backup".to_owned(),
+    })
+}
+
+fn as_json(report: &Report) -> String {
+    let mut json = serde_json::json!(report);
+    json["actionNeeded"] = report.needs_action().into();
+    json.to_string()
+}
+
+fn as_text(report: &Report) -> String {
+    let mut lines = Vec::new();
+    for finding in &report.findings {
+        lines.push(format!("{}: {} [{}]", finding.severity, finding.summary, finding.id));
+        lines.extend(finding.evidence.iter().map(|line| format!("  - {line}")));
+        lines.push(format!("  to mend: {}", finding.advice));
+        lines.extend([format!("    {}", finding.command), String::new()]);
+    }
+    lines.extend(report.facts.iter().cloned());
+    lines.extend(report.unchecked.iter().map(|unchecked| format!("not checked: {unchecked}")));
+    let count = |severity| report.findings.iter().filter(|one| one.severity == severity).count();
+    let [critical, warning, info] =
+        [Severity::Critical, Severity::Warning, Severity::Info].map(count);
+    let verdict = if report.needs_action() { "action needed" } else { "no action needed" };
+    lines.push(format!("{verdict}: {critical} critical, {warning} warning, {info} info"));
+    // Names and errors come from the members, and must not control the terminal.
+    let lines: Vec<String> =
+        lines.iter().map(|line| line.replace(char::is_control, "\u{fffd}")).collect();
+    lines.join("\n")
+}

@@ -1,0 +1,197 @@
+//! How the members of a cluster are reached.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use client::{Client, Error};
+use futures_util::future::try_join;
+use hyper::{StatusCode, header};
+use jiff::fmt::rfc2822::DateTimeParser;
+use proto::etcdserverpb::StatusResponse;
+use tokio::time::Instant;
+
+use super::metrics::Metrics;
+use crate::page;
+
+/// The default timeout of a client.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Parts of the errors of TLS. Such an error shows that a process listens, and nothing else.
+const TLS_WORDS: [&str; 3] = ["authentication handshake failed", "tls: ", "x509: "];
+
+type Connect = dyn Fn(&str) -> Result<Client, String> + Send + Sync;
+
+/// The way to the members of a cluster, with the login of one user.
+#[derive(Clone)]
+pub struct Access {
+    client: Client,
+    connect: Option<Arc<Connect>>,
+    pub(super) tls: Option<tls::Settings>,
+    pub(super) timeout: Duration,
+}
+
+/// A client of one member.
+#[derive(Clone, Debug)]
+pub(super) struct Contact {
+    /// `None` for a client without a socket.
+    pub(super) endpoint: Option<String>,
+    pub(super) client: Client,
+}
+
+/// What a member has answered at one time.
+#[derive(Clone)]
+pub(super) struct Sample {
+    pub(super) contact: Contact,
+    pub(super) status: StatusResponse,
+    pub(super) took: Duration,
+    pub(super) metrics: Result<Metrics, String>,
+    /// The bounds, in milliseconds, of the time by which the member's clock is ahead of this one.
+    pub(super) clock_ms: Option<RangeInclusive<i64>>,
+}
+
+/// Why an endpoint has given no status.
+#[derive(Clone)]
+pub(super) enum Miss {
+    /// The connection has failed, or no answer has arrived in time.
+    Down(String),
+    /// The member cannot be asked, or has rejected this user. It may be healthy.
+    Unasked(String),
+}
+
+impl Access {
+    /// `client` lists the members. Each member is then asked at its client URLs, with the options
+    /// and the login of `client`. The settings `tls` are for pages and certificates.
+    pub fn new(client: Client, tls: Option<tls::Settings>) -> Self {
+        Self { client, connect: None, tls, timeout: TIMEOUT }
+    }
+
+    /// Lets `connect` supply the client of each URL. If it returns an error, the state of that
+    /// member is unknown. A client from [`Client::over`] reaches other members only in this way.
+    #[must_use]
+    pub fn with_connect(
+        self,
+        connect: impl Fn(&str) -> Result<Client, String> + Send + Sync + 'static,
+    ) -> Self {
+        Self { connect: Some(Arc::new(connect)), ..self }
+    }
+
+    /// Limits the time of each call and of each page. The default is five seconds.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// The client of the whole cluster.
+    pub(super) fn client(&self) -> Client {
+        self.client.with_timeout(Some(self.timeout))
+    }
+
+    /// Asks the member at an endpoint, or the member that the client reaches without a socket.
+    pub(super) async fn sample_at(&self, endpoint: Option<String>) -> Result<Sample, Miss> {
+        let client = match (&endpoint, &self.connect) {
+            (None, _) => Ok(self.client.clone()),
+            (Some(url), Some(connect)) => connect(url),
+            (Some(_), None) if self.client.endpoints().is_empty() => {
+                Err("this client has no socket".to_owned())
+            }
+            (Some(url), None) => {
+                self.client.separate(vec![url.clone()]).map_err(|error| error.to_string())
+            }
+        };
+        let client = client.map_err(Miss::Unasked)?.with_timeout(Some(self.timeout));
+        self.sample(Contact { endpoint, client }).await
+    }
+
+    /// Asks a member for its status and its metrics at once.
+    pub(super) async fn sample(&self, contact: Contact) -> Result<Sample, Miss> {
+        let status = async {
+            let start = Instant::now();
+            let status = contact.client.status().await.map_err(|error| Miss::of(&error))?;
+            Ok::<_, Miss>((status, start.elapsed()))
+        };
+        // A client repeats a refused connection until its timeout. The page ends that wait.
+        let page = async {
+            match &contact.endpoint {
+                None => Ok(Err("it answers at none of its client URLs".to_owned())),
+                Some(endpoint) => match self.metrics(endpoint).await {
+                    Err(why) if why.contains("connection refused") => Err(Miss::Down(why)),
+                    page => Ok(page),
+                },
+            }
+        };
+        let ((status, took), page) = try_join(status, page).await?;
+        let clock_ms = page.as_ref().ok().and_then(|(_, clock_ms)| clock_ms.clone());
+        let metrics = page.map(|(metrics, _)| metrics);
+        Ok(Sample { contact, status, took, metrics, clock_ms })
+    }
+
+    /// The metrics at an endpoint, and the bounds of the offset of its clock.
+    pub(super) async fn metrics(
+        &self,
+        endpoint: &str,
+    ) -> Result<(Metrics, Option<RangeInclusive<i64>>), String> {
+        let sent_ms = now_ms();
+        let (head, text) =
+            page::with_head(endpoint, "/metrics", self.tls.as_ref(), self.timeout).await?;
+        if head.status != StatusCode::OK {
+            return Err(format!("/metrics answers {}", head.status));
+        }
+        let date = head.headers.get(header::DATE);
+        let date = date.and_then(|date| DateTimeParser::new().parse_timestamp(date).ok());
+        // The header omits the fraction of the second.
+        let date_ms = date.map(jiff::Timestamp::as_millisecond);
+        let clock_ms = date_ms.map(|date_ms| date_ms - now_ms()..=date_ms + 1_000 - sent_ms);
+        Ok((Metrics::parse(&text), clock_ms))
+    }
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access").field("timeout", &self.timeout).finish_non_exhaustive()
+    }
+}
+
+impl Miss {
+    fn of(error: &Error) -> Self {
+        let why = in_words(error);
+        if TLS_WORDS.iter().any(|words| why.contains(words)) {
+            return Self::Unasked(why);
+        }
+        match cause(error) {
+            Error::Connect { .. } | Error::Deadline { .. } | Error::Transport { .. } => {
+                Self::Down(why)
+            }
+            _ => Self::Unasked(why),
+        }
+    }
+}
+
+/// The text of an error. For a timeout, it is that of the last attempt.
+pub(super) fn in_words(error: &Error) -> String {
+    match cause(error) {
+        Error::Deadline { .. } => "no answer within the timeout".to_owned(),
+        Error::Connect { message }
+        | Error::Refused { message, .. }
+        | Error::Transport { message } => message.clone(),
+        error => error.to_string(),
+    }
+}
+
+/// The milliseconds since 1970.
+pub(super) fn now_ms() -> i64 {
+    unix_ms(SystemTime::now())
+}
+
+pub(super) fn unix_ms(time: SystemTime) -> i64 {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    since.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+fn cause(error: &Error) -> &Error {
+    match error {
+        Error::Deadline { last: Some(last) } => last,
+        error => error,
+    }
+}

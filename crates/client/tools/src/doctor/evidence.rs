@@ -1,0 +1,93 @@
+//! What is known about a cluster. An error says why a fact is unknown.
+
+use std::collections::BTreeMap;
+
+use super::survey::{Member, MemberId, Survey};
+
+/// Settings by the names of their flags, without dashes in front.
+pub(super) type Flags = BTreeMap<String, String>;
+
+pub(super) struct Evidence {
+    pub(super) before: Survey,
+    /// The same members, an interval later.
+    pub(super) now: Survey,
+    /// Whether a linearizable read has reached a quorum.
+    pub(super) read: Result<(), String>,
+    /// The hashes of the voters that are up.
+    pub(super) hashes: Vec<(MemberId, Result<Hashed, String>)>,
+    /// The command lines of the members that show them.
+    pub(super) flags: BTreeMap<MemberId, Flags>,
+    pub(super) has_auth: Result<bool, String>,
+    /// The version of etcd for which the cluster is open.
+    pub(super) open_for: Result<Option<String>, String>,
+    /// The largest first.
+    pub(super) prefixes: Result<Vec<PrefixSize>, String>,
+    /// The requests a second of each client, the busiest first. An empty name stands for the rest.
+    pub(super) clients: Result<Vec<(String, f64)>, String>,
+    pub(super) certificates: Vec<Certificates>,
+}
+
+/// A hash, and the part of the history that it covers.
+#[derive(Clone, Copy)]
+pub(super) struct Hashed {
+    pub(super) compacted: i64,
+    pub(super) revision: i64,
+    pub(super) hash: u32,
+}
+
+pub(super) struct PrefixSize {
+    /// With Go's escapes.
+    pub(super) prefix: String,
+    pub(super) keys: u64,
+    pub(super) bytes: u64,
+    pub(super) is_estimated: bool,
+}
+
+/// The certificates at a URL or in a file.
+pub(super) struct Certificates {
+    pub(super) place: String,
+    /// `None` for a file of this client.
+    pub(super) member: Option<MemberId>,
+    /// The common name of each one, and its last valid time in milliseconds since 1970.
+    pub(super) expiries: Result<Vec<(String, i64)>, String>,
+}
+
+impl Evidence {
+    /// The time between the two surveys.
+    pub(super) fn elapsed_s(&self) -> f64 {
+        (self.now.time_ms - self.before.time_ms).max(1) as f64 / 1e3
+    }
+
+    /// For how long the process of a member has run, by its own clock.
+    pub(super) fn uptime_s(&self, member: &Member) -> Option<f64> {
+        let start_s = member.metrics.as_ref()?.value("process_start_time_seconds")?;
+        let ahead_ms = member.clock_ms.as_ref().map_or(0, |ahead| *ahead.start());
+        Some(((self.now.time_ms + ahead_ms) as f64 / 1e3 - start_s).max(0.0))
+    }
+
+    /// The value of a flag that a member is known to have. etcdd publishes its shared settings.
+    /// Of etcd, only the command line and the quota are known.
+    pub(super) fn setting(&self, member: &Member, name: &str) -> Option<String> {
+        let metrics = member.metrics.as_ref();
+        let published = metrics.map(|metrics| metrics.series("etcdd_setting")).unwrap_or_default();
+        if let Some(series) = published.iter().find(|series| series.label("name") == name) {
+            return Some(series.label("value").to_owned());
+        }
+        if name == "quota-backend-bytes" {
+            return member.status.as_ref()?.quota_bytes.map(|quota| quota.to_string());
+        }
+        self.flags.get(&member.id)?.get(name).cloned()
+    }
+}
+
+/// Reads a command line. A flag without a value is `true`.
+pub(super) fn parse_flags(arguments: &[&str]) -> Flags {
+    let mut flags = Flags::new();
+    for (at, argument) in arguments.iter().enumerate().filter(|(_, one)| one.starts_with('-')) {
+        let flag = argument.trim_start_matches('-');
+        let next = arguments.get(at + 1).copied().filter(|next| !next.starts_with('-'));
+        let (name, value) = flag.split_once('=').unwrap_or((flag, next.unwrap_or("true")));
+        flags.insert(name.to_owned(), value.to_owned());
+    }
+    flags
+}

@@ -1,0 +1,223 @@
+//! Gathers the evidence about a cluster, from all members at once.
+
+use std::collections::BTreeMap;
+
+use client::{Client, Error, Get, Reason};
+use futures_util::future::{join, join_all, join3, join4};
+use hyper::Uri;
+use proto::MigrationAction;
+use serde_json::Value;
+use tls::Expiry;
+use tokio::time::{sleep, timeout};
+
+use super::access::{Access, in_words, unix_ms};
+use super::evidence::{Certificates, Evidence, Flags, Hashed, parse_flags};
+use super::options::DoctorOptions;
+use super::report::Report;
+use super::survey::{Implementation, Member, MemberId, MemberState, Survey, survey};
+use super::{keyspace, rules};
+use crate::page;
+
+/// The default port of `https`.
+const HTTPS_PORT: u16 = 443;
+
+/// Examines a cluster. This takes at least [`DoctorOptions::interval`], and each voter hashes its
+/// keys.
+///
+/// # Errors
+///
+/// If the members cannot be listed, unless the pages of the endpoints show that the reason is a
+/// lost quorum.
+pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report, Error> {
+    let before = match survey(access).await {
+        Ok(before) => before,
+        Err(error) => return without_members(access, &error).await.ok_or(error),
+    };
+    let voter = voter(&before).map_or_else(|| access.client(), |(_, client)| client.clone());
+    // The second sample comes before the hashes and the sizes, so that it does not measure them.
+    let later = async {
+        sleep(options.interval).await;
+        let now = before.repeat(access).await;
+        let (hashes, prefixes) = if now.quorum.exists {
+            join(hashes(&before, &now), keyspace::prefixes(&voter, access.timeout)).await
+        } else {
+            (hashes(&before, &now).await, Err("there is no quorum".to_owned()))
+        };
+        (now, hashes, prefixes)
+    };
+    let clients = keyspace::clients(access, &before, options.interval);
+    let calls = join3(read(&voter), has_auth(&before), open_for(&before));
+    let pages = join(flags(access, &before), certificates(access, &before));
+    let ((now, hashes, prefixes), clients, (read, has_auth, open_for), (flags, certificates)) =
+        Box::pin(join4(later, clients, calls, pages)).await;
+    let evidence = Evidence {
+        before,
+        now,
+        read,
+        hashes,
+        flags,
+        has_auth,
+        open_for,
+        prefixes,
+        clients,
+        certificates,
+    };
+    Ok(rules::report(evidence, options))
+}
+
+/// Without a quorum, no user can log in to list the members. The metrics need no login.
+async fn without_members(access: &Access, error: &Error) -> Option<Report> {
+    let client = access.client();
+    let asking: Vec<_> = client.endpoints().iter().map(|one| access.metrics(one)).collect();
+    let pages = join_all(asking).await;
+    let mut leaderless = Vec::new();
+    for (endpoint, page) in client.endpoints().iter().zip(pages) {
+        match page.ok().and_then(|(metrics, _)| metrics.value("etcd_server_has_leader")) {
+            Some(0.0) => leaderless.push(endpoint.clone()),
+            Some(_) => return None,
+            None => {}
+        }
+    }
+    (!leaderless.is_empty()).then(|| rules::without_members(&leaderless, &in_words(error)))
+}
+
+/// The voter that is up and most likely to answer reads.
+fn voter(survey: &Survey) -> Option<(&Member, &Client)> {
+    let voters = survey.up().filter(|(member, _)| !member.is_learner);
+    let (member, _) =
+        voters.min_by_key(|(member, status)| (status.leader.is_none(), member.lag))?;
+    Some((member, &member.contact.as_ref()?.client))
+}
+
+/// A member that runs etcdd, or else one whose program is unknown.
+fn etcdd(survey: &Survey) -> Option<&Client> {
+    let others = survey.up().filter(|(member, _)| member.program != Some(Implementation::Etcd));
+    let (member, _) = others.min_by_key(|(member, _)| member.program.is_none())?;
+    Some(&member.contact.as_ref()?.client)
+}
+
+/// The same read as in `etcdctl endpoint health`. Permissions are checked after the read index.
+async fn read(client: &Client) -> Result<(), String> {
+    match client.get(Get::new("health").count_only()).await {
+        Err(error) if error.reason() != Reason::PermissionDenied => Err(in_words(&error)),
+        _ => Ok(()),
+    }
+}
+
+/// The hashes at the newest revision of the first survey. Learners refuse to hash.
+async fn hashes(before: &Survey, now: &Survey) -> Vec<(MemberId, Result<Hashed, String>)> {
+    let revision = before.up().map(|(_, status)| status.revision).max().unwrap_or_default();
+    let (mut ids, mut asking) = (Vec::new(), Vec::new());
+    for member in &now.members {
+        if let Some(contact) = member.contact.as_ref().filter(|_| !member.is_learner) {
+            ids.push(member.id);
+            asking.push(hash(&contact.client, revision));
+        }
+    }
+    if asking.len() < 2 {
+        return Vec::new();
+    }
+    let hashes = join_all(asking).await;
+    ids.into_iter().zip(hashes).collect()
+}
+
+async fn hash(client: &Client, asked: i64) -> Result<Hashed, String> {
+    let (answer, is_newest) = match client.hash_kv(asked).await {
+        // Some releases of etcd refuse the compacted revision, even if it is the newest.
+        Err(error) if error.reason() == Reason::Compacted => (client.hash_kv(0).await, true),
+        answer => (answer, false),
+    };
+    let answer = answer.map_err(|error| in_words(&error))?;
+    let revision = if is_newest { answer.header.unwrap_or_default().revision } else { asked };
+    // Before the first compaction, the compacted revision is -1 or 0.
+    Ok(Hashed { compacted: answer.compact_revision.max(0), revision, hash: answer.hash })
+}
+
+async fn has_auth(survey: &Survey) -> Result<bool, String> {
+    let (member, client) = voter(survey).ok_or("no voter answers")?;
+    // etcd sends `AuthStatus` through its log. A login without a name fails before it is proposed.
+    let answer = if member.program == Some(Implementation::Etcdd) {
+        client.auth_status().await.map(|status| status.enabled)
+    } else {
+        client.authenticate("", "").await.map(|_| true)
+    };
+    answer.or_else(|error| match error.reason() {
+        Reason::AuthNotEnabled => Ok(false),
+        Reason::AuthFailed | Reason::PermissionDenied | Reason::UserEmpty => Ok(true),
+        _ => Err(in_words(&error)),
+    })
+}
+
+async fn open_for(survey: &Survey) -> Result<Option<String>, String> {
+    let Some(client) = etcdd(survey) else {
+        // A cluster of etcd alone has not begun to move.
+        return survey.up().next().map(|_| None).ok_or_else(|| "no member answers".to_owned());
+    };
+    let answer = client.migrate(MigrationAction::Status, "").await;
+    let answer = answer.map_err(|error| in_words(&error))?;
+    let answer: Value = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
+    Ok(answer["open"].as_str().map(str::to_owned))
+}
+
+async fn flags(access: &Access, survey: &Survey) -> BTreeMap<MemberId, Flags> {
+    let asking: Vec<_> = survey.members.iter().map(|member| flags_of(access, member)).collect();
+    join_all(asking).await.into_iter().flatten().collect()
+}
+
+/// `None` if the member does not show its command line. The rules then say what they cannot check.
+async fn flags_of(access: &Access, member: &Member) -> Option<(MemberId, Flags)> {
+    let endpoint = member.endpoint.as_ref()?;
+    let page = page::get(endpoint, "/debug/vars", access.tls.as_ref(), access.timeout).await;
+    let vars: Value = serde_json::from_str(&page.ok()?.1).ok()?;
+    let arguments: Vec<&str> =
+        vars["cmdline"].as_array()?.iter().filter_map(Value::as_str).collect();
+    Some((member.id, parse_flags(&arguments)))
+}
+
+/// The certificates at all URLs of the members that may run, and in this client's files.
+async fn certificates(access: &Access, survey: &Survey) -> Vec<Certificates> {
+    let settings = access.tls.clone().unwrap_or_default();
+    let mut asking = Vec::new();
+    for member in &survey.members {
+        let may_run = matches!(member.state, MemberState::Up | MemberState::Unknown);
+        for url in member.client_urls.iter().chain(&member.peer_urls) {
+            if may_run && url.starts_with("https://") {
+                asking.push(presented(access, &settings, member.id, url));
+            }
+        }
+    }
+    let mut all = join_all(asking).await;
+    let own = settings.client.as_ref().or(settings.own.as_ref());
+    for file in own.map(|pair| &pair.certificate).into_iter().chain(&settings.trusted) {
+        let mut expiries = Expiry::of_file(file).map(in_ms).map_err(|error| error.to_string());
+        // A file of authorities may keep old ones beside the current one.
+        if settings.trusted.as_ref() == Some(file) {
+            let last = |all: Vec<(String, i64)>| all.into_iter().max_by_key(|(_, end_ms)| *end_ms);
+            expiries = expiries.map(|all| Vec::from_iter(last(all)));
+        }
+        all.push(Certificates { place: file.display().to_string(), member: None, expiries });
+    }
+    all
+}
+
+async fn presented(
+    access: &Access,
+    settings: &tls::Settings,
+    id: MemberId,
+    url: &str,
+) -> Certificates {
+    let handshake = async {
+        let uri = url.parse::<Uri>().map_err(|error| error.to_string())?;
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let expiries =
+            Expiry::of_server(settings, host, uri.port_u16().unwrap_or(HTTPS_PORT)).await;
+        expiries.map(in_ms).map_err(|error| error.to_string())
+    };
+    let expiries = timeout(access.timeout, handshake).await;
+    let expiries = expiries.unwrap_or_else(|_| Err("no answer within the timeout".to_owned()));
+    Certificates { place: url.to_owned(), member: Some(id), expiries }
+}
+
+fn in_ms(expiries: Vec<Expiry>) -> Vec<(String, i64)> {
+    expiries.into_iter().map(|expiry| (expiry.common_name, unix_ms(expiry.not_after))).collect()
+}

@@ -1,0 +1,113 @@
+//! Finds the largest prefixes, and the busiest clients.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{Client, Get, Keys};
+use proto::inspectpb::TopRequest;
+use tokio::time::timeout;
+
+use super::access::{Access, in_words};
+use super::evidence::PrefixSize;
+use super::survey::Survey;
+use crate::inspect::{
+    Accuracy, Content, Entry, Monitor, ReadError, TopError, TopOptions, UsageOptions, View, escape,
+    usage,
+};
+
+/// The entries that are measured below each prefix. Kubernetes has about 60 kinds of objects.
+const ENTRIES_MAX: usize = 100;
+
+/// The values from which the size of a large prefix in etcd is estimated. With etcd's limit for
+/// requests, they are at most 24 MiB.
+const SAMPLE_KEYS: i64 = 16;
+
+/// The shortest and the longest period for which a member reports its traffic.
+const REPORT_MIN: Duration = Duration::from_millis(100);
+const REPORT_MAX: Duration = Duration::from_hours(1);
+
+/// The prefixes of the first two levels, the largest first.
+pub(super) async fn prefixes(client: &Client, within: Duration) -> Result<Vec<PrefixSize>, String> {
+    let late = |_| Err("the keys cannot be measured within the timeout".to_owned());
+    let mut sizes = timeout(within, measure(client)).await.unwrap_or_else(late)?;
+    sizes.sort_by_key(|size| Reverse(size.bytes));
+    Ok(sizes)
+}
+
+/// The requests a second of each client during one interval, summed over the members that are up.
+pub(super) async fn clients(
+    access: &Access,
+    survey: &Survey,
+    interval: Duration,
+) -> Result<Vec<(String, f64)>, String> {
+    let late = |_| Err("no answer within the timeout".to_owned());
+    let interval = interval.clamp(REPORT_MIN, REPORT_MAX);
+    let within = access.timeout.saturating_add(interval);
+    timeout(within, count(survey, interval)).await.unwrap_or_else(late)
+}
+
+async fn measure(client: &Client) -> Result<Vec<PrefixSize>, String> {
+    let failed = |error: ReadError| error.to_string();
+    let view = View::open(client.clone(), "the cluster".to_owned(), &Bytes::new(), 0).await;
+    let options = UsageOptions { depth: 2, limit: ENTRIES_MAX, ..UsageOptions::default() };
+    let root = usage(&view.map_err(failed)?, Bytes::new(), options).await.map_err(failed)?;
+    let mut sizes = Vec::new();
+    for entry in chosen(&root) {
+        sizes.push(size(client, entry).await?);
+    }
+    Ok(sizes)
+}
+
+/// The prefixes of the first level. One whose keys are mostly in further prefixes is replaced by
+/// those, so that `/registry/pods/` is named instead of `/registry/`.
+fn chosen(root: &Entry) -> Vec<&Entry> {
+    let is_prefix = |entry: &&Entry| matches!(entry.content, Content::Prefix(_));
+    let mut chosen = Vec::new();
+    for first in root.entries().iter().filter(is_prefix) {
+        let second: Vec<&Entry> = first.entries().iter().filter(is_prefix).collect();
+        if second.iter().map(|entry| entry.size.keys).sum::<u64>() > first.size.keys / 2 {
+            chosen.extend(second);
+        } else {
+            chosen.push(first);
+        }
+    }
+    chosen
+}
+
+async fn size(client: &Client, entry: &Entry) -> Result<PrefixSize, String> {
+    let keys = entry.size.keys;
+    let bytes = match entry.size.known() {
+        Some(bytes) => bytes,
+        None => {
+            let first = Get::new(Keys::prefix(entry.name.clone())).limit(SAMPLE_KEYS);
+            let sample = client.get(first).await.map_err(|error| in_words(&error))?.kvs;
+            let sum: usize =
+                sample.iter().map(|record| record.key.len() + record.value.len()).sum();
+            keys.saturating_mul((sum / sample.len().max(1)) as u64)
+        }
+    };
+    let is_estimated = entry.size.accuracy != Accuracy::Exact;
+    Ok(PrefixSize { prefix: escape(&entry.name), keys, bytes, is_estimated })
+}
+
+async fn count(survey: &Survey, interval: Duration) -> Result<Vec<(String, f64)>, String> {
+    let interval_ms = interval.as_millis().try_into().unwrap_or(u64::MAX);
+    let separator = Bytes::from_static(b"/");
+    let request = TopRequest { interval_ms, separator, depth: 1, by_host: false };
+    let mut monitor = Monitor::new(TopOptions::new(request));
+    let failed = |error: TopError| error.to_string();
+    for member in &survey.members {
+        if let Some(contact) = &member.contact {
+            monitor.add(&member.label(), contact.client.clone()).await.map_err(failed)?;
+        }
+    }
+    let period = monitor.next().await.map_err(failed)?;
+    if period.members == 0 {
+        return Err("no member answers".to_owned());
+    }
+    let seconds = period.elapsed_ms as f64 / 1e3;
+    let rates =
+        period.clients.iter().map(|(name, sum)| (escape(name), sum.requests as f64 / seconds));
+    Ok(rates.collect())
+}

@@ -1,0 +1,205 @@
+//! Reads a page of metrics in the text format of Prometheus.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+/// The figures of a member for plots. Totals count from the start of its process.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+#[serde(rename_all = "camelCase")]
+pub struct Counters {
+    /// The total of calls.
+    pub requests: u64,
+    /// The watchers that exist.
+    pub watchers: u64,
+    /// The total of the changes of leader, including the first election.
+    pub leader_changes: u64,
+    /// The mean round trip to each peer, by its hexadecimal ID.
+    pub round_trips_ms: BTreeMap<String, f64>,
+    /// The durations of requests. Older releases of etcd need `--metrics=extensive` for them.
+    pub latency: Option<Histogram>,
+    /// The durations of the syncs of the raft log.
+    pub syncs: Option<Histogram>,
+}
+
+/// A distribution of durations, in seconds.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Histogram {
+    /// Ascending bounds, each with the number of samples up to it.
+    pub buckets: Vec<(f64, u64)>,
+    /// The number of all samples, also of those above the last bound.
+    pub count: u64,
+    /// The sum of all samples.
+    pub sum: f64,
+}
+
+/// The series of a page, by their names.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Metrics(BTreeMap<String, Vec<Series>>);
+
+#[derive(Clone, Debug)]
+pub(super) struct Series {
+    labels: Vec<(String, String)>,
+    pub(super) value: f64,
+}
+
+impl Metrics {
+    /// Skips comments, and lines that are not series.
+    pub(super) fn parse(text: &str) -> Self {
+        let mut all = BTreeMap::<String, Vec<Series>>::new();
+        for (name, series) in text.lines().filter(|line| !line.starts_with('#')).filter_map(line) {
+            all.entry(name.to_owned()).or_default().push(series);
+        }
+        Self(all)
+    }
+
+    pub(super) fn series(&self, name: &str) -> &[Series] {
+        self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// The sum of all series with this name.
+    pub(super) fn value(&self, name: &str) -> Option<f64> {
+        self.series(name).iter().map(|series| series.value).reduce(|sum, value| sum + value)
+    }
+
+    /// The value of the first series with this label.
+    pub(super) fn labeled(&self, name: &str, label: &str, value: &str) -> Option<f64> {
+        let series = self.series(name).iter().find(|series| series.label(label) == value);
+        series.map(|series| series.value)
+    }
+
+    /// Whether the page has a metric that only etcdd has.
+    pub(super) fn is_of_etcdd(&self) -> bool {
+        self.0.keys().any(|name| name.starts_with("etcdd_"))
+    }
+
+    pub(super) fn syncs(&self) -> Option<Histogram> {
+        self.histogram("etcd_disk_wal_fsync_duration_seconds", |_| true)
+    }
+
+    /// The round trips to each peer, by its hexadecimal ID.
+    pub(super) fn round_trips(&self) -> BTreeMap<String, Histogram> {
+        let name = "etcd_network_peer_round_trip_time_seconds";
+        let to_peer = |series: &Series| {
+            let peer = series.label("To");
+            Some((peer.to_owned(), self.histogram(name, |series| series.label("To") == peer)?))
+        };
+        self.series(&format!("{name}_count")).iter().filter_map(to_peer).collect()
+    }
+
+    pub(super) fn counters(&self) -> Counters {
+        let count = |name| self.value(name).unwrap_or_default() as u64;
+        let is_unary = |series: &Series| series.label("grpc_type") == "unary";
+        let requests = self.histogram("etcd_server_request_duration_seconds", |_| true);
+        let round_trips = self.round_trips().into_iter().filter(|(_, trips)| trips.count > 0);
+        Counters {
+            requests: count("grpc_server_started_total"),
+            watchers: count("etcd_debugging_mvcc_watcher_total"),
+            leader_changes: count("etcd_server_leader_changes_seen_total"),
+            round_trips_ms: round_trips.map(|(peer, trips)| (peer, trips.mean_ms())).collect(),
+            latency: requests.or_else(|| self.histogram("grpc_server_handling_seconds", is_unary)),
+            syncs: self.syncs(),
+        }
+    }
+
+    /// The sum of the chosen histograms with this name.
+    fn histogram(&self, name: &str, is_chosen: impl Fn(&Series) -> bool) -> Option<Histogram> {
+        let chosen = |suffix: &str| -> Vec<&Series> {
+            self.series(&format!("{name}_{suffix}")).iter().filter(|one| is_chosen(one)).collect()
+        };
+        let mut buckets: Vec<(f64, u64)> = Vec::new();
+        for series in chosen("bucket") {
+            let bound = series.label("le").parse().ok().filter(|bound: &f64| bound.is_finite());
+            let Some(bound) = bound else { continue };
+            match buckets.binary_search_by(|(known, _)| known.total_cmp(&bound)) {
+                Ok(at) => buckets[at].1 = buckets[at].1.saturating_add(series.value as u64),
+                Err(at) => buckets.insert(at, (bound, series.value as u64)),
+            }
+        }
+        let total = |suffix: &str| chosen(suffix).iter().map(|one| one.value).sum::<f64>();
+        let (count, sum) = (total("count") as u64, total("sum"));
+        (!buckets.is_empty()).then_some(Histogram { buckets, count, sum })
+    }
+}
+
+impl Series {
+    /// The value of a label; empty if the series does not have it.
+    pub(super) fn label(&self, name: &str) -> &str {
+        self.labels.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
+    }
+}
+
+impl Histogram {
+    /// The number of samples that were certainly above a duration.
+    pub(super) fn above(&self, seconds: f64) -> u64 {
+        let bucket = self.buckets.iter().find(|(bound, _)| *bound >= seconds);
+        bucket.map_or(0, |(_, count)| self.count.saturating_sub(*count))
+    }
+
+    pub(super) fn mean_ms(&self) -> f64 {
+        self.sum * 1e3 / self.count.max(1) as f64
+    }
+}
+
+fn line(line: &str) -> Option<(&str, Series)> {
+    let (name, mut rest) = line.split_at(line.find(['{', ' '])?);
+    let mut labels = Vec::new();
+    if let Some(mut list) = rest.strip_prefix('{') {
+        while !list.starts_with('}') {
+            let (label, quoted) = list.split_once("=\"")?;
+            let (value, after) = unquote(quoted)?;
+            labels.push((label.to_owned(), value));
+            list = after.trim_start_matches(',');
+        }
+        rest = &list[1..];
+    }
+    let value = rest.split_whitespace().next()?.parse().ok()?;
+    Some((name, Series { labels, value }))
+}
+
+/// The text before the closing quote, and the rest after it.
+fn unquote(text: &str) -> Option<(String, &str)> {
+    let (mut value, mut characters) = (String::new(), text.chars());
+    loop {
+        match characters.next()? {
+            '"' => return Some((value, characters.as_str())),
+            '\\' => {
+                value.push(characters.next().map(|next| if next == 'n' { '\n' } else { next })?)
+            }
+            other => value.push(other),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Metrics;
+
+    #[test]
+    fn labels_are_unquoted_and_broken_lines_are_skipped() {
+        let page = "# HELP a 1\na{x=\"1,\\\"} \",y=\"2\"} 3 99\na 1e1\nb{x=\"1 4\nb\n<html>\n";
+        let metrics = Metrics::parse(page);
+        assert_eq!(metrics.value("a"), Some(13.0));
+        assert_eq!(metrics.labeled("a", "x", "1,\"} "), Some(3.0));
+        assert_eq!(metrics.value("b"), None);
+    }
+
+    #[test]
+    fn the_histograms_of_all_types_of_requests_are_summed() {
+        let name = "etcd_server_request_duration_seconds";
+        let of_type = |kind| {
+            format!(
+                "{name}_bucket{{type=\"{kind}\",le=\"0.1\"}} 1\n\
+                 {name}_bucket{{type=\"{kind}\",le=\"0.2\"}} 3\n\
+                 {name}_bucket{{type=\"{kind}\",le=\"+Inf\"}} 4\n\
+                 {name}_sum{{type=\"{kind}\"}} 1\n{name}_count{{type=\"{kind}\"}} 4\n"
+            )
+        };
+        let page = ["Put", "Range"].map(of_type).concat();
+        let latency = Metrics::parse(&page).counters().latency.unwrap();
+        assert_eq!(latency.buckets, [(0.1, 2), (0.2, 6)]);
+        assert_eq!([0.1, 0.15, 0.3].map(|seconds| latency.above(seconds)), [6, 2, 0]);
+    }
+}

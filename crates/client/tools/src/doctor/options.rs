@@ -1,0 +1,151 @@
+//! The options of an examination.
+
+use std::time::{Duration, SystemTime};
+
+use go::{parse_duration, parse_size};
+
+/// How a cluster is examined.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DoctorOptions {
+    /// The time between the two samples from which rates follow.
+    pub interval: Duration,
+    /// From which values on something is a finding.
+    pub thresholds: Thresholds,
+    /// The backups of the cluster, if they are to be checked.
+    pub backups: Option<Backups>,
+}
+
+impl Default for DoctorOptions {
+    fn default() -> Self {
+        Self { interval: Duration::from_secs(2), thresholds: Thresholds::default(), backups: None }
+    }
+}
+
+/// What a target of backups contains.
+#[derive(Clone, Debug)]
+pub struct Backups {
+    pub(super) target: String,
+    pub(super) newest: Result<SystemTime, String>,
+}
+
+impl Backups {
+    /// A target with the time of its newest backup, or with the reason why it has none.
+    pub fn new(target: String, newest: Result<SystemTime, String>) -> Self {
+        Self { target, newest }
+    }
+}
+
+/// From which values on something is a finding.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Thresholds {
+    /// The age of the newest backup. The default allows a daily backup to be an hour late.
+    pub backup_age: Duration,
+    /// The remaining life of a certificate. The default of 30 days leaves time to replace it.
+    pub certificate_life: Duration,
+    /// The requests a second of a client that dominates. The default of 1,000 is a load that a
+    /// small cluster notices.
+    pub client_rate: u64,
+    /// The difference between clocks. etcd warns at the default of one second, too.
+    pub clock_skew: Duration,
+    /// The free bytes of a disk. The default of 1 GB is about twice what etcdd keeps free.
+    pub disk_free_bytes: u64,
+    /// The revisions that are kept without automatic compaction. Kubernetes compacts long before
+    /// the default of 100,000 is half of its history.
+    pub history_revisions: u64,
+    /// The time in which a quota or a disk fills. etcd's own alerts look four hours ahead, too.
+    pub horizon: Duration,
+    /// The entries that a member has not applied an interval after they were committed. The default
+    /// of 1,000 is a fifth of the lag at which etcd rejects requests.
+    pub lag_entries: u64,
+    /// The changes of leader in an hour. A rolling restart of three members stays below the
+    /// default of 4.
+    pub leader_changes: u64,
+    /// The age of a learner. The default of an hour is enough to copy a large database.
+    pub learner_age: Duration,
+    /// The bytes of a prefix. The default of 500 MB is a quarter of the default quota.
+    pub prefix_bytes: u64,
+    /// The used part of the quota. The default of 80% leaves time to compact.
+    pub quota_percent: u64,
+    /// The time of a round trip between members. The default is the member's heartbeat interval.
+    pub round_trip_time: Option<Duration>,
+    /// The time of a sync of the raft log. The default is the member's heartbeat interval.
+    pub sync_time: Option<Duration>,
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Self {
+            backup_age: Duration::from_hours(25),
+            certificate_life: Duration::from_hours(30 * 24),
+            client_rate: 1_000,
+            clock_skew: Duration::from_secs(1),
+            disk_free_bytes: 1_000_000_000,
+            history_revisions: 100_000,
+            horizon: Duration::from_hours(4),
+            lag_entries: 1_000,
+            leader_changes: 4,
+            learner_age: Duration::from_hours(1),
+            prefix_bytes: 500_000_000,
+            quota_percent: 80,
+            round_trip_time: None,
+            sync_time: None,
+        }
+    }
+}
+
+/// Why a threshold cannot be set.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ThresholdError {
+    /// No threshold has this name.
+    #[error("unknown threshold {0:?}")]
+    Name(String),
+    /// The value does not fit the threshold.
+    #[error("the threshold {name} must be {expected}, not {value:?}")]
+    Value {
+        /// The name of the threshold.
+        name: String,
+        /// The value, as it was given.
+        value: String,
+        /// The kind of value that the threshold takes.
+        expected: &'static str,
+    },
+}
+
+impl Thresholds {
+    /// Sets a threshold by its name in `etcdctl doctor --threshold`, such as `learner-age`.
+    ///
+    /// # Errors
+    ///
+    /// If the name is unknown, or if the value does not fit it.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), ThresholdError> {
+        let invalid = |expected| ThresholdError::Value {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            expected,
+        };
+        let duration = || parse_duration(value).map_err(|_| invalid("a duration such as 90m"));
+        let number = || value.parse::<u64>().map_err(|_| invalid("a whole number"));
+        let size = || parse_size(value).ok_or_else(|| invalid("a size such as 500MB"));
+        match name {
+            "backup-age" => self.backup_age = duration()?,
+            "certificate-life" => self.certificate_life = duration()?,
+            "client-rate" => self.client_rate = number()?,
+            "clock-skew" => self.clock_skew = duration()?,
+            "disk-free" => self.disk_free_bytes = size()?,
+            "history-revisions" => self.history_revisions = number()?,
+            "horizon" => self.horizon = duration()?,
+            "lag-entries" => self.lag_entries = number()?,
+            "leader-changes" => self.leader_changes = number()?,
+            "learner-age" => self.learner_age = duration()?,
+            "prefix-size" => self.prefix_bytes = size()?,
+            "quota-percent" => self.quota_percent = number()?,
+            "round-trip-time" => self.round_trip_time = Some(duration()?),
+            "sync-time" => self.sync_time = Some(duration()?),
+            _ => return Err(ThresholdError::Name(name.to_owned())),
+        }
+        Ok(())
+    }
+}

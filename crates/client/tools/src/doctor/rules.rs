@@ -1,0 +1,36 @@
+//! Turns evidence into findings. These functions send no request, and read no clock.
+
+mod agreement;
+mod members;
+mod safety;
+mod space;
+mod timing;
+mod words;
+
+#[cfg(test)]
+mod tests;
+
+use super::evidence::Evidence;
+use super::options::DoctorOptions;
+use super::report::Report;
+
+pub(super) fn report(evidence: Evidence, options: &DoctorOptions) -> Report {
+    let (mut report, thresholds) = (Report::default(), &options.thresholds);
+    members::check(&evidence, thresholds, &mut report);
+    timing::check(&evidence, thresholds, &mut report);
+    agreement::check(&evidence, &mut report);
+    space::check(&evidence, thresholds, &mut report);
+    safety::check(&evidence, options, &mut report);
+    report.findings.sort_by_key(|finding| (finding.severity, finding.id));
+    report.survey = Some(evidence.now);
+    report
+}
+
+/// The report if the members cannot be listed, and these endpoints have no leader.
+pub(super) fn without_members(endpoints: &[String], why: &str) -> Report {
+    let mut report = Report::default();
+    let evidence = endpoints.iter().map(|endpoint| format!("{endpoint} has no leader"));
+    report.findings.push(members::quorum_lost().because(evidence));
+    report.skip("all else", format!("the members cannot be listed: {why}"));
+    report
+}

@@ -1,0 +1,142 @@
+//! What must be equal on all members: versions, settings and keys.
+
+use std::collections::BTreeMap;
+
+use go::{format_duration, parse_bool, parse_duration};
+
+use super::words::restart;
+use crate::doctor::evidence::Evidence;
+use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::survey::{Implementation, Member};
+
+/// The flags that should be equal on all members.
+const SHARED: [&str; 9] = [
+    "auto-compaction-mode",
+    "auto-compaction-retention",
+    "election-timeout",
+    "heartbeat-interval",
+    "max-learners",
+    "max-request-bytes",
+    "max-txn-ops",
+    "pre-vote",
+    "quota-backend-bytes",
+];
+
+/// Members, by a value that they have in common.
+#[derive(Default)]
+struct Groups<'a>(BTreeMap<String, Vec<&'a Member>>);
+
+pub(super) fn check(evidence: &Evidence, report: &mut Report) {
+    report.findings.extend(versions(evidence));
+    report.findings.extend(SHARED.into_iter().filter_map(|name| setting(evidence, name)));
+    let runs_etcd = |member: &Member| member.program == Some(Implementation::Etcd);
+    if evidence.now.members.len() > 1 && evidence.now.members.iter().any(runs_etcd) {
+        let why = "etcd shows only its quota and its command line";
+        report.skip("settings from files and variables", why);
+    }
+    hashes(evidence, report);
+}
+
+fn versions(evidence: &Evidence) -> Option<Finding> {
+    let mut groups = Groups::default();
+    evidence.now.up().for_each(|(member, status)| groups.add(status.version.clone(), member));
+    let advice = "finish the upgrade or the downgrade, one member at a time";
+    let finding = groups.finding(Check::VersionsDiffer, "the members run different versions")?;
+    Some(finding.mend(advice, "etcdctl endpoint status --cluster -w table"))
+}
+
+fn setting(evidence: &Evidence, name: &str) -> Option<Finding> {
+    let mut groups = Groups::default();
+    for member in &evidence.now.members {
+        if let Some(value) = evidence.setting(member, name) {
+            groups.add(normalized(evidence, member, name, value), member);
+        }
+    }
+    let finding = groups.finding(Check::SettingsDiffer, &format!("--{name} differs"))?;
+    let value = groups.majority().unwrap_or("VALUE");
+    let command = restart(&evidence.now, &format!("--{name}={value}"));
+    Some(finding.mend("restart the members with the same value, one at a time", command))
+}
+
+/// One spelling for values that mean the same.
+fn normalized(evidence: &Evidence, member: &Member, name: &str, value: String) -> String {
+    let is_periodic =
+        || evidence.setting(member, "auto-compaction-mode").is_none_or(|mode| mode != "revision");
+    match name {
+        "auto-compaction-retention" if value != "0" && is_periodic() => {
+            // A number counts hours.
+            let period = parse_duration(&value).or_else(|_| parse_duration(&format!("{value}h")));
+            period.map_or(value, format_duration)
+        }
+        "pre-vote" => parse_bool(&value).map_or(value, |is_on| is_on.to_string()),
+        _ => value,
+    }
+}
+
+fn hashes(evidence: &Evidence, report: &mut Report) {
+    // Only hashes of the same part of the history can be compared.
+    let mut spans = BTreeMap::<(i64, i64), Groups<'_>>::new();
+    for (id, hashed) in &evidence.hashes {
+        let Some(member) = evidence.now.member(*id) else { continue };
+        match hashed {
+            Ok(hashed) => {
+                let groups = spans.entry((hashed.compacted, hashed.revision)).or_default();
+                groups.add(format!("hash {}", hashed.hash), member);
+            }
+            Err(why) => report.skip(format!("the hash of {}", member.label()), why),
+        }
+    }
+    if spans.len() > 1 {
+        report.skip("some hashes", "the members have compacted different revisions");
+    }
+    for ((_, revision), groups) in spans {
+        let summary = format!("the keys of the members differ at revision {revision}");
+        let Some(finding) = groups.finding(Check::HashesDiffer, &summary) else { continue };
+        let finding = Finding { severity: Severity::Critical, ..finding };
+        // Beside etcd, all members that run one program can be wrong in the same way.
+        let is_closed = matches!(evidence.open_for, Ok(None))
+            && groups.0.values().flatten().all(|one| one.program != Some(Implementation::Etcd));
+        let wrong = groups.majority().and_then(|_| groups.deviating().first().copied());
+        report.findings.push(match wrong.filter(|_| is_closed) {
+            Some(wrong) => finding.mend(
+                "replace the data of each member that differs from the majority",
+                format!("etcdctl member repair {}", wrong.id),
+            ),
+            None => finding.mend(
+                "save a snapshot of each member; then remove the members with wrong data, and add \
+                 them again with empty directories",
+                "etcdctl --endpoints=URL snapshot save FILE",
+            ),
+        });
+    }
+}
+
+impl<'a> Groups<'a> {
+    fn add(&mut self, value: String, member: &'a Member) {
+        self.0.entry(value).or_default().push(member);
+    }
+
+    /// The value that more than half of the members have.
+    fn majority(&self) -> Option<&str> {
+        let all: usize = self.0.values().map(Vec::len).sum();
+        let group = self.0.iter().find(|(_, members)| members.len() * 2 > all);
+        group.map(|(value, _)| value.as_str())
+    }
+
+    /// The members outside of the majority; all if there is none.
+    fn deviating(&self) -> Vec<&'a Member> {
+        let majority = self.majority();
+        let others = self.0.iter().filter(|(value, _)| Some(value.as_str()) != majority);
+        others.flat_map(|(_, members)| members).copied().collect()
+    }
+
+    /// A warning that lists the groups, if there are several.
+    fn finding(&self, id: Check, summary: &str) -> Option<Finding> {
+        let lines = self.0.iter().map(|(value, members)| {
+            let labels: Vec<String> = members.iter().map(|member| member.label()).collect();
+            format!("{}: {value}", labels.join(", "))
+        });
+        let finding = Finding::new(id, Severity::Warning, summary);
+        (self.0.len() > 1).then(|| finding.of(self.deviating()).because(lines))
+    }
+}

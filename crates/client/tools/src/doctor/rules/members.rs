@@ -1,0 +1,185 @@
+//! The quorum, and the state of each member.
+
+use super::words::span;
+use crate::doctor::evidence::Evidence;
+use crate::doctor::options::Thresholds;
+use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::survey::{Member, MemberState, Quorum, Survey};
+
+const ADD: &str = "etcdctl member add NAME --learner --peer-urls=URL";
+
+pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
+    quorum(evidence, report);
+    report.findings.extend(even_voters(&evidence.now));
+    for member in &evidence.now.members {
+        let (label, why) = (member.label(), member.problem.clone().unwrap_or_default());
+        match member.state {
+            MemberState::Down => report.findings.push(down(&evidence.now, member, why)),
+            MemberState::Unknown => report.skip(format!("the state of {label}"), why),
+            MemberState::Unstarted => report.findings.push(unstarted(member)),
+            MemberState::Up => {
+                let found = isolated(evidence, member);
+                report.findings.extend(found.or_else(|| behind(evidence, member, thresholds)));
+            }
+        }
+        if let Some(why) = &member.counters_problem {
+            let topics = "syncs, round trips, elections, clock, disk, history and settings";
+            report.skip(format!("{topics} of {label}"), why);
+        }
+        if member.is_learner {
+            learner(evidence, member, thresholds, report);
+        }
+    }
+}
+
+pub(super) fn quorum_lost() -> Finding {
+    let advice = "start the voters that are down; only if a majority is lost for good, restart one \
+                  member as a new cluster, which loses the writes that it has not received";
+    Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
+        .mend(advice, "etcdd ... --force-new-cluster")
+}
+
+fn quorum(evidence: &Evidence, report: &mut Report) {
+    let now = &evidence.now;
+    let Quorum { voters, needed, available, may_fail, exists } = now.quorum;
+    let count =
+        format!("{available} of {voters} voters are available, and a quorum needs {needed}");
+    let is_absent = |member: &&Member| {
+        !member.is_learner && matches!(member.state, MemberState::Down | MemberState::Unstarted)
+    };
+    let absent = now.members.iter().filter(is_absent);
+    match (exists, &evidence.read) {
+        (false, Err(why)) => {
+            let lines = [count, format!("a linearizable read fails: {why}")];
+            return report.findings.push(quorum_lost().of(absent).because(lines));
+        }
+        (false, Ok(())) => {
+            let why = "a linearizable read succeeds, but too few voters answer or have a leader";
+            return report.skip("how many voters may fail", why);
+        }
+        (true, Err(why)) => report.skip("a linearizable read", why),
+        (true, Ok(())) => {}
+    }
+    let leader = now.members.iter().find(|member| member.is_leader);
+    let leads = leader.map(|leader| format!("{} leads; ", leader.label())).unwrap_or_default();
+    report.facts.push(format!("{leads}{count}: {may_fail} more may fail"));
+    if may_fail == 0 {
+        let summary = "the cluster stops if one more voter fails";
+        let finding = Finding::new(Check::NoFaultTolerance, Severity::Warning, summary);
+        let finding = finding.of(absent).because([count]);
+        report.findings.push(if available < voters {
+            let advice = "stop no voter until the others are back or replaced";
+            finding.mend(advice, "etcdctl endpoint health --cluster")
+        } else {
+            finding.mend("add and promote members until there are three voters", ADD)
+        });
+    }
+}
+
+fn even_voters(now: &Survey) -> Option<Finding> {
+    let Quorum { voters, needed, .. } = now.quorum;
+    let odd = voters.checked_sub(1).filter(|odd| odd % 2 == 1)?;
+    let evidence = format!(
+        "{voters} voters need {needed} for a quorum, and tolerate no more failures than {odd}"
+    );
+    let finding =
+        Finding::new(Check::EvenVoters, Severity::Warning, "the number of voters is even");
+    let finding = finding.because([evidence]);
+    Some(match now.members.iter().find(|member| member.is_learner) {
+        Some(learner) => finding.mend("promote a learner, or remove a voter", promote(learner)),
+        None => finding.mend("add and promote a member, or remove a voter", ADD),
+    })
+}
+
+fn down(now: &Survey, member: &Member, why: String) -> Finding {
+    let severity = if member.is_learner { Severity::Warning } else { Severity::Critical };
+    let id = member.id.to_string();
+    let connected = now.measured().filter(|(_, metrics)| {
+        metrics.labeled("etcd_network_active_peers", "Remote", &id).is_some_and(|is| is > 0.0)
+    });
+    let connected = connected.map(|(peer, _)| {
+        format!(
+            "{} still has a connection to it: it may hang, or be out of reach from here",
+            peer.label()
+        )
+    });
+    let advice = "start it, or add its address to --endpoints; if it is lost for good, replace it";
+    Finding::new(Check::MemberDown, severity, format!("{} does not answer", member.label()))
+        .of([member])
+        .because([format!("{}: {why}", member.client_urls.join(","))])
+        .because(connected.take(1))
+        .mend(advice, remove(member))
+}
+
+fn unstarted(member: &Member) -> Finding {
+    let summary = format!("{} was added, but has never started", member.label());
+    let vote = if member.is_learner { "it is a learner" } else { "it counts as a voter" };
+    Finding::new(Check::MemberUnstarted, Severity::Warning, summary)
+        .of([member])
+        .because([format!("its peer URLs are {}, and {vote}", member.peer_urls.join(","))])
+        .mend("start it with --initial-cluster-state=existing, or remove it", remove(member))
+}
+
+/// Both surveys must agree, because a member has no leader during each election.
+fn isolated(evidence: &Evidence, member: &Member) -> Option<Finding> {
+    let is_isolated = |survey: &Survey| {
+        let status = survey.member(member.id).and_then(|member| member.status.as_ref());
+        survey.quorum.exists && status.is_some_and(|status| status.leader.is_none())
+    };
+    (is_isolated(&evidence.before) && is_isolated(&evidence.now)).then(|| {
+        let summary = format!("{} is cut off from the leader", member.label());
+        let advice = format!(
+            "check the network and the certificates between the members, and correct its peer \
+             URLs if they are not {}",
+            member.peer_urls.join(",")
+        );
+        Finding::new(Check::MemberIsolated, Severity::Critical, summary)
+            .of([member])
+            .because(["it has no leader in both samples, and other members have one".to_owned()])
+            .mend(advice, format!("etcdctl member update {} --peer-urls=URL", member.id))
+    })
+}
+
+/// Under load, statuses of the same moment differ by many entries. So the member's later status is
+/// compared with what was committed at the earlier one.
+fn behind(evidence: &Evidence, member: &Member, thresholds: &Thresholds) -> Option<Finding> {
+    let committed = evidence.before.up().map(|(_, status)| status.index).max()?;
+    let applied = member.status.as_ref()?.applied;
+    let lag = committed.checked_sub(applied).filter(|lag| *lag >= thresholds.lag_entries.max(1))?;
+    let summary = format!("{} is at least {lag} entries behind", member.label());
+    let elapsed = span(evidence.elapsed_s());
+    let line =
+        format!("it has applied index {applied}; {committed} was committed {elapsed} earlier");
+    let advice = "wait if it catches up; otherwise check its disk and its network, or replace it";
+    let finding = Finding::new(Check::MemberBehind, Severity::Warning, summary).of([member]);
+    Some(finding.because([line]).mend(advice, "etcdctl endpoint status --cluster -w table"))
+}
+
+fn learner(evidence: &Evidence, member: &Member, thresholds: &Thresholds, report: &mut Report) {
+    let (id, label) = (member.id.to_string(), member.label());
+    let ages = evidence.now.measured();
+    let ages =
+        ages.filter_map(|(_, metrics)| metrics.labeled("etcdd_learner_seconds", "member", &id));
+    // A voter never becomes a learner, so a learner has been one since its start.
+    let Some(age_s) = ages.chain(evidence.uptime_s(member)).reduce(f64::max) else {
+        return report.skip(format!("the age of the learner {label}"), "no member shows it");
+    };
+    if age_s >= thresholds.learner_age.as_secs_f64() {
+        let summary = format!("{label} has been a learner for at least {}", span(age_s));
+        let lag = member.lag.map_or("it does not answer".to_owned(), |lag| {
+            format!("its applied index is {lag} behind the committed one")
+        });
+        let command = if member.status.is_some() { promote(member) } else { remove(member) };
+        let finding = Finding::new(Check::LearnerForLong, Severity::Warning, summary).of([member]);
+        let advice = "promote it or remove it, because a learner does not count for the quorum";
+        report.findings.push(finding.because([lag]).mend(advice, command));
+    }
+}
+
+fn promote(member: &Member) -> String {
+    format!("etcdctl member promote {}", member.id)
+}
+
+fn remove(member: &Member) -> String {
+    format!("etcdctl member remove {}", member.id)
+}

@@ -1,0 +1,123 @@
+//! Certificates, authentication, backups and migrations.
+
+use go::parse_bool;
+
+use super::words::{restart, shell_word, span};
+use crate::doctor::access::unix_ms;
+use crate::doctor::evidence::{Certificates, Evidence};
+use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
+use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::survey::{Member, Survey};
+use crate::inspect::escape;
+
+pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut Report) {
+    let now = &evidence.now;
+    for certificates in &evidence.certificates {
+        expiry(now, certificates, &options.thresholds, report);
+    }
+    match &evidence.has_auth {
+        Ok(true) => {}
+        Ok(false) => report.findings.push(auth_disabled(evidence)),
+        Err(why) => report.skip("authentication", why),
+    }
+    report.findings.extend(peers_without_tls(now));
+    if let Some(backups) = &options.backups {
+        backup(now, backups, &options.thresholds, report);
+    }
+    match &evidence.open_for {
+        Ok(None) => {}
+        Ok(Some(version)) => {
+            let summary = "the move from etcd is not finished";
+            let advice = "replace the members that run etcd, and run `etcdctl migrate finish`";
+            let line = format!("the cluster is open for etcd {version}, which limits its features");
+            let finding = Finding::new(Check::MigrationUnfinished, Severity::Warning, summary);
+            report.findings.push(finding.because([line]).mend(advice, "etcdctl migrate status"));
+        }
+        Err(why) => report.skip("an unfinished migration", why),
+    }
+}
+
+fn expiry(now: &Survey, certificates: &Certificates, thresholds: &Thresholds, report: &mut Report) {
+    let Certificates { place, member, expiries } = certificates;
+    let expiries = match expiries {
+        Ok(expiries) => expiries,
+        Err(why) => return report.skip(format!("the certificate of {place}"), why),
+    };
+    let Some((name, end_ms)) = expiries.iter().min_by_key(|(_, end_ms)| *end_ms) else { return };
+    let left_s = (end_ms - now.time_ms) as f64 / 1e3;
+    if left_s >= thresholds.certificate_life.as_secs_f64() {
+        return;
+    }
+    let (severity, when) = if left_s < 0.0 {
+        (Severity::Critical, format!("expired {} ago", span(-left_s)))
+    } else {
+        (Severity::Warning, format!("expires in {}", span(left_s)))
+    };
+    let date = jiff::Timestamp::from_millisecond(*end_ms).unwrap_or(jiff::Timestamp::MAX);
+    let finding = Finding::new(
+        Check::CertificateExpiry,
+        severity,
+        format!("a certificate of {place} {when}"),
+    )
+    .of(member.and_then(|id| now.member(id)))
+    .because([format!("the certificate of {name:?} is valid until {date}")]);
+    let advice = "have a new one issued, and replace the files; new connections use it at once";
+    let command = "openssl x509 -req -in REQUEST -CA CA -CAkey CA_KEY -copy_extensions copy \
+                   -days 365 -out CERTIFICATE";
+    report.findings.push(finding.mend(advice, command));
+}
+
+/// Kubernetes protects etcd with client certificates alone.
+fn auth_disabled(evidence: &Evidence) -> Finding {
+    let needs_certificate = |member: &Member| {
+        let flag = evidence.setting(member, "client-cert-auth");
+        flag.is_some_and(|flag| parse_bool(&flag).is_ok_and(|is_on| is_on))
+            && member.client_urls.iter().all(|url| !url.starts_with("http://"))
+    };
+    let (severity, clients) = if evidence.now.up().all(|(member, _)| needs_certificate(member)) {
+        (Severity::Info, "each client with a trusted certificate")
+    } else {
+        (Severity::Warning, "each client that can connect")
+    };
+    let command =
+        "etcdctl user add root && etcdctl user grant-role root root && etcdctl auth enable";
+    Finding::new(Check::AuthDisabled, severity, "authentication is disabled")
+        .because([format!("{clients} may read and change all keys, users and members")])
+        .mend("give each client a user, and then enable authentication", command)
+}
+
+fn peers_without_tls(now: &Survey) -> Option<Finding> {
+    let (mut members, mut lines) = (Vec::new(), Vec::new());
+    for member in &now.members {
+        if let Some(url) = member.peer_urls.iter().find(|url| url.starts_with("http://")) {
+            lines.push(format!("{} has the peer URL {url}", member.label()));
+            members.push(member);
+        }
+    }
+    let flags = "--peer-cert-file=FILE --peer-key-file=FILE --peer-trusted-ca-file=FILE \
+                 --peer-client-cert-auth";
+    let (id, restart) = (members.first()?.id, restart(now, flags));
+    let advice = format!("restart all members as `{restart}`; then move one at a time to https");
+    let summary = "members connect to each other without TLS";
+    let finding = Finding::new(Check::PeersWithoutTls, Severity::Warning, summary).of(members);
+    let command = format!("etcdctl member update {id} --peer-urls=https://HOST:PORT");
+    Some(finding.because(lines).mend(advice, command))
+}
+
+fn backup(now: &Survey, backups: &Backups, thresholds: &Thresholds, report: &mut Report) {
+    let target = escape(backups.target.as_bytes());
+    let finding = match &backups.newest {
+        Err(why) => Finding::new(Check::BackupMissing, Severity::Critical, "there is no backup")
+            .because([format!("{target}: {why}")]),
+        Ok(time) => {
+            let age_s = (now.time_ms - unix_ms(*time)).max(0) as f64 / 1e3;
+            let age = format!("the newest backup in {target} is {} old", span(age_s));
+            if age_s <= thresholds.backup_age.as_secs_f64() {
+                return report.facts.push(age);
+            }
+            Finding::new(Check::BackupOld, Severity::Warning, "the backup is old").because([age])
+        }
+    };
+    let command = format!("etcdctl backup save {}", shell_word(&target));
+    report.findings.push(finding.mend("save a backup, and repeat that with a timer", command));
+}

@@ -1,0 +1,249 @@
+//! Alarms, the quota and the disks, and what fills them.
+
+use std::collections::BTreeSet;
+
+use go::format_size;
+
+use super::words::{counted, label, restart, shell_word, span};
+use crate::doctor::evidence::{Evidence, PrefixSize};
+use crate::doctor::options::Thresholds;
+use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::survey::{Alarm, Implementation, Member, MemberStatus, Survey};
+
+/// The prefixes that a report names. They fit on one line.
+const PREFIXES_MAX: usize = 3;
+
+/// The space that is left on a member, and how fast it is used.
+struct Reserve<'a> {
+    member: &'a Member,
+    free_bytes: u64,
+    bytes_per_s: f64,
+    /// A sentence about the present state.
+    state: String,
+    is_low: bool,
+}
+
+pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
+    let now = &evidence.now;
+    let alarms: BTreeSet<&Alarm> = now.up().flat_map(|(_, status)| &status.alarms).collect();
+    report.findings.extend(alarms.into_iter().filter_map(|one| alarm(now, one)));
+    let quotas = now.up().filter_map(|(member, _)| quota(evidence, member, thresholds));
+    let finding = Finding::new(Check::QuotaFilling, Severity::Warning, "the quota is running out");
+    let advice = "discard the history, delete keys, or raise --quota-backend-bytes";
+    filling(quotas.collect(), finding.mend(advice, compact(now)), thresholds, report);
+    let mut disks = Vec::new();
+    for (member, _) in now.measured() {
+        match disk(evidence, member, thresholds) {
+            Some(disk) => disks.push(disk),
+            None => {
+                report.skip(format!("the disk of {}", member.label()), "it shows no free space")
+            }
+        }
+    }
+    let finding = Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out");
+    let advice = "enlarge the disk, remove other files from it, or discard the history";
+    filling(disks, finding.mend(advice, compact(now)), thresholds, report);
+    report.findings.extend(history(evidence, thresholds));
+    match &evidence.prefixes {
+        Ok(sizes) => prefixes(sizes, thresholds, report),
+        Err(why) => report.skip("the largest prefixes", why),
+    }
+    match &evidence.clients {
+        Ok(rates) => report.findings.extend(dominant_client(rates, thresholds)),
+        Err(why) => report.skip("the busiest clients", why),
+    }
+}
+
+fn alarm(now: &Survey, alarm: &Alarm) -> Option<Finding> {
+    let (id, member) = (alarm.member, now.member(alarm.member));
+    let (check, effect, advice, command) = match alarm.kind.as_str() {
+        "NOSPACE" => (
+            Check::AlarmNospace,
+            "the cluster accepts only reads and deletions",
+            "free space or raise --quota-backend-bytes, and then clear the alarm",
+            format!("{} && etcdctl alarm disarm", compact(now)),
+        ),
+        "CORRUPT" if member.is_some_and(|one| one.program == Some(Implementation::Etcdd)) => (
+            Check::AlarmCorrupt,
+            "the data of a member differs",
+            "replace its data with a copy from the majority",
+            format!("etcdctl member repair {id}"),
+        ),
+        "CORRUPT" => (
+            Check::AlarmCorrupt,
+            "the data of a member differs",
+            "remove each member with a different hash, add it again with an empty directory, and \
+             clear the alarm",
+            "etcdctl endpoint hashkv --cluster".to_owned(),
+        ),
+        _ => return None,
+    };
+    let summary = format!("the alarm {} is active: {effect}", alarm.kind);
+    let whose = if id.0 == 0 { "the whole cluster".to_owned() } else { label(now, id) };
+    let finding = Finding::new(check, Severity::Critical, summary).of(member);
+    Some(finding.because([format!("it was raised for {whose}")]).mend(advice, command))
+}
+
+fn quota<'a>(
+    evidence: &Evidence,
+    member: &'a Member,
+    thresholds: &Thresholds,
+) -> Option<Reserve<'a>> {
+    let status = member.status.as_ref()?;
+    let (quota, used) = (status.quota_bytes?, counted_bytes(member, status));
+    let percent = used.saturating_mul(100) / quota;
+    let (used_text, quota_text) = (format_size(used), format_size(quota));
+    Some(Reserve {
+        member,
+        free_bytes: quota.saturating_sub(used),
+        bytes_per_s: growth(evidence, member),
+        state: format!("uses {used_text} of its quota of {quota_text} ({percent}%)"),
+        is_low: percent >= thresholds.quota_percent,
+    })
+}
+
+/// The growth is that of the database, because other files on the disk come and go.
+fn disk<'a>(
+    evidence: &Evidence,
+    member: &'a Member,
+    thresholds: &Thresholds,
+) -> Option<Reserve<'a>> {
+    let disks = member.metrics.as_ref()?.series("etcdd_disk_free_bytes");
+    let free_bytes = disks.iter().map(|series| series.value as u64).min()?;
+    Some(Reserve {
+        member,
+        free_bytes,
+        bytes_per_s: growth(evidence, member),
+        state: format!("has {} free on its disk", format_size(free_bytes)),
+        is_low: free_bytes < thresholds.disk_free_bytes,
+    })
+}
+
+/// States the smallest reserve, and adds the finding if a reserve is low or ends soon.
+fn filling(
+    mut all: Vec<Reserve<'_>>,
+    finding: Finding,
+    thresholds: &Thresholds,
+    report: &mut Report,
+) {
+    all.sort_by_key(|reserve| reserve.free_bytes);
+    report.facts.extend(all.first().map(Reserve::describe));
+    let is_soon = |seconds: f64| seconds < thresholds.horizon.as_secs_f64();
+    all.retain(|reserve| reserve.is_low || reserve.lasts_s().is_some_and(is_soon));
+    if !all.is_empty() {
+        let finding = finding.of(all.iter().map(|reserve| reserve.member));
+        report.findings.push(finding.because(all.iter().map(Reserve::describe)));
+    }
+}
+
+/// The size that counts toward the quota. etcd also counts the free pages of its file.
+fn counted_bytes(member: &Member, status: &MemberStatus) -> u64 {
+    match member.program {
+        Some(Implementation::Etcdd) => status.used_bytes,
+        _ => status.size_bytes,
+    }
+}
+
+/// The bytes a second by which a database has grown between the surveys.
+fn growth(evidence: &Evidence, member: &Member) -> f64 {
+    let size = |of: &Member| of.status.as_ref().map(|status| counted_bytes(member, status));
+    let sizes = size(member).zip(evidence.before.member(member.id).and_then(size));
+    sizes.map_or(0, |(now, before)| now.saturating_sub(before)) as f64 / evidence.elapsed_s()
+}
+
+/// A client such as Kubernetes may compact instead of the members. It then soon has compacted more
+/// than half of all revisions.
+fn history(evidence: &Evidence, thresholds: &Thresholds) -> Option<Finding> {
+    let now = &evidence.now;
+    let compacts = |member: &Member| {
+        let retention = evidence.setting(member, "auto-compaction-retention");
+        retention
+            .is_some_and(|retention| retention.contains(|digit: char| ('1'..='9').contains(&digit)))
+    };
+    if now.members.iter().any(compacts) {
+        return None;
+    }
+    let (compacted, newest) = (compacted_revision(now)?, newest_revision(now));
+    let kept = newest.saturating_sub(compacted);
+    (kept >= thresholds.history_revisions && kept > compacted).then(|| {
+        let last = match compacted {
+            0 => "the history was never compacted".to_owned(),
+            revision => format!("the last compaction was at revision {revision}"),
+        };
+        let summary = format!("{kept} revisions are kept, and no member compacts them");
+        let restart =
+            restart(now, "--auto-compaction-mode=periodic --auto-compaction-retention=1h");
+        let advice = format!("discard the history, and restart the members as `{restart}`");
+        Finding::new(Check::HistoryUncompacted, Severity::Warning, summary)
+            .because([format!("the newest revision is {newest}, and {last}")])
+            .mend(advice, format!("etcdctl compaction {newest}"))
+    })
+}
+
+fn prefixes(sizes: &[PrefixSize], thresholds: &Thresholds, report: &mut Report) {
+    let amount = |size: &PrefixSize| {
+        let about = if size.is_estimated { "about " } else { "" };
+        format!("{about}{} in {}", format_size(size.bytes), counted(size.keys, "key"))
+    };
+    let largest = &sizes[..sizes.len().min(PREFIXES_MAX)];
+    let named: Vec<_> =
+        largest.iter().map(|one| format!("{} ({})", one.prefix, amount(one))).collect();
+    if !named.is_empty() {
+        report.facts.push(format!("the largest prefixes: {}", named.join(", ")));
+    }
+    for size in largest.iter().filter(|size| size.bytes >= thresholds.prefix_bytes) {
+        let summary = format!("the prefix {} is large", size.prefix);
+        let command = format!("etcdctl du -- {}", shell_word(&size.prefix));
+        let finding = Finding::new(Check::LargePrefix, Severity::Info, summary);
+        let finding = finding.because([format!("it has {}", amount(size))]);
+        report
+            .findings
+            .push(finding.mend("see what it contains, and delete what is unused", command));
+    }
+}
+
+fn dominant_client(rates: &[(String, f64)], thresholds: &Thresholds) -> Option<Finding> {
+    let all: f64 = rates.iter().map(|(_, rate)| rate).sum();
+    let (name, rate) = rates.iter().find(|(name, rate)| !name.is_empty() && *rate > all / 2.0)?;
+    (*rate >= thresholds.client_rate as f64).then(|| {
+        let summary = format!("the client {name} sends most requests");
+        let advice = "see which keys it uses; `etcdctl limit` can limit the rate of its user";
+        Finding::new(Check::DominantClient, Severity::Info, summary)
+            .because([format!("it sends {rate:.0} of {all:.0} requests a second")])
+            .mend(advice, "etcdctl top")
+    })
+}
+
+fn newest_revision(now: &Survey) -> u64 {
+    now.up().map(|(_, status)| status.revision.unsigned_abs()).max().unwrap_or_default()
+}
+
+/// 0 before the first compaction.
+fn compacted_revision(now: &Survey) -> Option<u64> {
+    let name = "etcd_debugging_mvcc_compact_revision";
+    now.measured().filter_map(|(_, metrics)| Some(metrics.value(name)? as u64)).max()
+}
+
+/// The commands that free the space of the history. A second compaction at a revision would fail.
+fn compact(now: &Survey) -> String {
+    let (newest, defrag) = (newest_revision(now), "etcdctl defrag --cluster");
+    match compacted_revision(now) {
+        Some(compacted) if compacted >= newest => defrag.to_owned(),
+        _ => format!("etcdctl compaction --physical {newest} && {defrag}"),
+    }
+}
+
+impl Reserve<'_> {
+    /// `None` if the database does not grow.
+    fn lasts_s(&self) -> Option<f64> {
+        (self.bytes_per_s > 0.0).then(|| self.free_bytes as f64 / self.bytes_per_s)
+    }
+
+    fn describe(&self) -> String {
+        let outlook = self.lasts_s().map_or("its database does not grow".to_owned(), |seconds| {
+            let rate = format_size(self.bytes_per_s.ceil() as u64);
+            format!("at {rate} a second and without a compaction, the rest lasts {}", span(seconds))
+        });
+        format!("{} {}; {outlook}", self.member.label(), self.state)
+    }
+}

@@ -1,0 +1,325 @@
+//! Each test changes the evidence of a healthy cluster, and compares the findings.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use super::report;
+use super::words::{shell_word, span};
+use crate::doctor::evidence::{Certificates, Evidence, Hashed, PrefixSize, parse_flags};
+use crate::doctor::metrics::Metrics;
+use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
+use crate::doctor::report::{Check, Report, Severity};
+use crate::doctor::survey::{
+    Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Survey,
+};
+
+const DAY_MS: i64 = 86_400_000;
+const NOW_MS: i64 = 1_000 * DAY_MS;
+const NONE: [&str; 0] = [];
+
+fn member(id: u64) -> Member {
+    let status = MemberStatus {
+        version: "3.7.1".to_owned(),
+        leader: Some(MemberId(1)),
+        index: 5_000,
+        applied: 5_000,
+        revision: 4_000,
+        used_bytes: 1_000_000,
+        quota_bytes: Some(2_000_000_000),
+        ..MemberStatus::default()
+    };
+    Member {
+        id: MemberId(id),
+        name: format!("m{id}"),
+        peer_urls: vec![format!("https://m{id}:2380")],
+        client_urls: vec![format!("https://m{id}:2379")],
+        state: MemberState::Up,
+        program: Some(Implementation::Etcdd),
+        status: Some(status),
+        metrics: Some(Metrics::parse("etcdd_disk_free_bytes{directory=\"data\"} 9e9")),
+        clock_ms: Some(-500..=500),
+        ..Member::default()
+    }
+}
+
+/// A cluster of three voters that looks the same in both surveys, after this change.
+fn cluster(change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
+    let mut members: Vec<Member> = (1..=3).map(member).collect();
+    change(&mut members);
+    let at = |time_ms| Survey { time_ms, ..Survey::default() }.with(members.clone());
+    let hashed = Hashed { compacted: 0, revision: 4_000, hash: 7 };
+    Evidence {
+        before: at(NOW_MS - 2_000),
+        now: at(NOW_MS),
+        read: Ok(()),
+        hashes: (1..=3).map(|id| (MemberId(id), Ok(hashed))).collect(),
+        flags: BTreeMap::new(),
+        has_auth: Ok(true),
+        open_for: Ok(None),
+        prefixes: Ok(Vec::new()),
+        clients: Ok(Vec::new()),
+        certificates: Vec::new(),
+    }
+}
+
+fn healthy() -> Evidence {
+    cluster(|_| {})
+}
+
+/// A cluster whose second member has these metrics.
+fn showing(page: &str) -> Evidence {
+    cluster(|members| members[1].metrics = Some(Metrics::parse(page)))
+}
+
+fn status(member: &mut Member) -> &mut MemberStatus {
+    member.status.as_mut().unwrap()
+}
+
+fn stop(member: &mut Member, state: MemberState) {
+    (member.state, member.status, member.metrics, member.clock_ms) = (state, None, None, None);
+}
+
+fn judged(evidence: Evidence) -> Report {
+    report(evidence, &DoctorOptions::default())
+}
+
+/// The IDs of the findings, each with the members that it names.
+fn found(evidence: Evidence) -> Vec<String> {
+    let findings = judged(evidence).findings.into_iter();
+    let lines = findings.map(|one| {
+        assert!(!one.evidence.is_empty() && !one.command.is_empty(), "{one:?}");
+        format!("{} {}", one.id, one.members.join(",")).trim().to_owned()
+    });
+    lines.collect()
+}
+
+/// A histogram with `fast` samples up to 64 ms, and `slow` ones above 128 ms.
+fn histogram(name: &str, fast: u64, slow: u64) -> String {
+    let all = fast + slow;
+    format!(
+        "{name}_bucket{{To=\"3\",le=\"0.064\"}} {fast}\n{name}_bucket{{To=\"3\",le=\"0.128\"}} \
+         {fast}\n{name}_bucket{{To=\"3\",le=\"0.512\"}} {all}\n{name}_count{{To=\"3\"}} {all}\n"
+    )
+}
+
+#[test]
+fn a_healthy_cluster_has_facts_and_no_finding() {
+    let report = judged(healthy());
+    assert!(report.findings.is_empty() && report.unchecked.is_empty(), "{report:?}");
+    assert!(
+        report.facts[0].starts_with("m1 leads") && report.facts[0].ends_with("1 more may fail")
+    );
+}
+
+#[test]
+fn lost_voters_cost_the_tolerance_and_then_the_quorum() {
+    let one = cluster(|members| stop(&mut members[2], MemberState::Down));
+    assert_eq!(found(one), ["member-down m3", "no-fault-tolerance m3"]);
+    let two = || cluster(|all| all[1..].iter_mut().for_each(|one| stop(one, MemberState::Down)));
+    let lost = Evidence { read: Err("timeout".to_owned()), ..two() };
+    assert_eq!(found(lost), ["quorum-lost m2,m3", "member-down m2", "member-down m3"]);
+    // A read has succeeded, so the members are only out of reach from here.
+    assert_eq!(found(two()), ["member-down m2", "member-down m3"]);
+}
+
+#[test]
+fn missing_evidence_is_stated_and_is_no_finding() {
+    let evidence = Evidence {
+        has_auth: Err("denied".to_owned()),
+        open_for: Err("denied".to_owned()),
+        prefixes: Err("denied".to_owned()),
+        clients: Err("denied".to_owned()),
+        hashes: vec![(MemberId(1), Err("denied".to_owned()))],
+        ..cluster(|members| stop(&mut members[2], MemberState::Unknown))
+    };
+    let report = judged(evidence);
+    assert_eq!((report.findings.len(), report.unchecked.len()), (0, 6));
+}
+
+#[test]
+fn an_unstarted_voter_counts_against_the_quorum() {
+    let evidence = cluster(|members| {
+        members.push(member(4));
+        stop(&mut members[3], MemberState::Unstarted);
+    });
+    assert_eq!(found(evidence), ["member-unstarted m4", "no-fault-tolerance m4", "even-voters"]);
+}
+
+#[test]
+fn a_member_is_behind_or_isolated_only_if_both_surveys_show_it() {
+    let behind = || cluster(|members| status(&mut members[1]).applied = 4_000);
+    assert_eq!(found(behind()), ["member-behind m2"]);
+    assert_eq!(found(Evidence { now: healthy().now, ..behind() }), NONE);
+    let isolated = || cluster(|members| status(&mut members[1]).leader = None);
+    assert_eq!(found(isolated()), ["member-isolated m2", "no-fault-tolerance"]);
+    assert_eq!(found(Evidence { now: healthy().now, ..isolated() }), NONE);
+}
+
+#[test]
+fn the_age_of_a_learner_comes_from_etcdd_or_from_its_uptime() {
+    let with_learner = |page: &str| {
+        let metrics = Some(Metrics::parse(page));
+        found(cluster(|members| members.push(Member { is_learner: true, metrics, ..member(4) })))
+    };
+    assert_eq!(with_learner("etcdd_learner_seconds{member=\"4\"} 60"), NONE);
+    assert_eq!(with_learner("etcdd_learner_seconds{member=\"4\"} 3600"), ["learner-for-long m4"]);
+    assert_eq!(with_learner("process_start_time_seconds 1"), ["learner-for-long m4"]);
+}
+
+#[test]
+fn changes_of_leader_are_counted_by_the_hour() {
+    assert_eq!(found(showing("etcdd_recent_leader_changes 3")), NONE);
+    assert_eq!(found(showing("etcdd_recent_leader_changes 4")), ["leader-changes m2"]);
+    let etcd = |start_s: i64| {
+        let changes = "etcd_server_leader_changes_seen_total 5";
+        found(showing(&format!("{changes}\nprocess_start_time_seconds {start_s}")))
+    };
+    assert_eq!(etcd(NOW_MS / 1_000 - 60), ["leader-changes m2"]);
+    assert_eq!(etcd(1), NONE);
+}
+
+#[test]
+fn syncs_and_round_trips_are_compared_with_the_heartbeat() {
+    let syncs = |fast, slow| histogram("etcd_disk_wal_fsync_duration_seconds", fast, slow);
+    assert_eq!(found(showing(&syncs(100, 10))), ["slow-syncs m2"]);
+    assert_eq!(found(showing(&syncs(0, 9))), NONE);
+    assert_eq!(found(showing(&syncs(100_000, 10))), NONE);
+    let before = showing(&syncs(100_000, 0)).before;
+    assert_eq!(found(Evidence { before, ..showing(&syncs(100_000, 10)) }), ["slow-syncs m2"]);
+    let trips = |fast, slow| histogram("etcd_network_peer_round_trip_time_seconds", fast, slow);
+    assert_eq!(found(showing(&trips(1, 2))), ["slow-round-trips m2,m3"]);
+    assert_eq!(found(showing(&trips(9, 2))), NONE);
+    let timer = "etcdd_setting{name=\"heartbeat-interval\",value=\"500\"} 1";
+    assert_eq!(found(showing(&format!("{}{}{timer}", syncs(0, 10), trips(0, 2)))), NONE);
+}
+
+#[test]
+fn only_a_certain_difference_of_clocks_counts() {
+    assert_eq!(found(cluster(|members| members[0].clock_ms = Some(1_400..=2_400))), NONE);
+    let ahead = cluster(|members| members[2].clock_ms = Some(1_600..=2_600));
+    assert_eq!(found(ahead), ["clock-skew m3,m1"]);
+}
+
+#[test]
+fn the_minority_is_named_if_versions_settings_or_hashes_differ() {
+    let old = cluster(|members| status(&mut members[0]).version = "3.6.4".to_owned());
+    assert_eq!(found(old), ["versions-differ m1"]);
+    let retaining = |values: [&str; 3]| {
+        let flags =
+            values.map(|value| parse_flags(&["etcd", "--auto-compaction-retention", value]));
+        found(Evidence { flags: (1..=3).map(MemberId).zip(flags).collect(), ..healthy() })
+    };
+    assert_eq!(retaining(["1", "60m", "1h0m0s"]), NONE);
+    assert_eq!(retaining(["1", "2", "1h"]), ["settings-differ m2"]);
+    let hashing = |compacted| {
+        let mut evidence = healthy();
+        evidence.hashes[2].1 = Ok(Hashed { compacted, revision: 4_000, hash: 8 });
+        evidence
+    };
+    assert_eq!(found(hashing(0)), ["hashes-differ m3"]);
+    assert_eq!(judged(hashing(0)).findings[0].command, "etcdctl member repair 3");
+    assert_eq!(found(hashing(9)), NONE);
+}
+
+#[test]
+fn an_alarm_that_all_members_report_is_one_finding() {
+    let alarm = |id, kind: &str| Alarm { member: MemberId(id), kind: kind.to_owned() };
+    let alarms = vec![alarm(1, "NOSPACE"), alarm(2, "CORRUPT")];
+    let evidence =
+        cluster(|all| all.iter_mut().for_each(|one| status(one).alarms = alarms.clone()));
+    assert_eq!(found(evidence), ["alarm-corrupt m2", "alarm-nospace m1"]);
+}
+
+#[test]
+fn space_runs_out_if_it_is_low_or_is_used_quickly() {
+    let using = |bytes| cluster(|members| status(&mut members[0]).used_bytes = bytes);
+    assert_eq!(found(using(1_600_000_000)), ["quota-filling m1"]);
+    assert_eq!(found(showing("etcdd_disk_free_bytes 9e8")), ["disk-filling m2"]);
+    let grown = |bytes| found(Evidence { before: healthy().before, ..using(bytes) });
+    assert_eq!(grown(1_100_000), NONE);
+    assert_eq!(grown(2_000_000), ["quota-filling m1"]);
+    assert_eq!(grown(9_000_000), ["quota-filling m1", "disk-filling m1"]);
+}
+
+#[test]
+fn a_long_history_is_accepted_if_a_member_or_a_client_compacts() {
+    let history = |rest: &str| {
+        found(cluster(|members| {
+            let page = format!("etcd_debugging_mvcc_compact_revision {rest}");
+            members[0].metrics = Some(Metrics::parse(&page));
+            status(&mut members[0]).revision = 500_000;
+        }))
+    };
+    assert_eq!(history("-1"), ["history-uncompacted"]);
+    assert_eq!(history("300000"), NONE);
+    assert_eq!(
+        history("0\netcdd_setting{name=\"auto-compaction-retention\",value=\"1h\"} 1"),
+        NONE
+    );
+}
+
+#[test]
+fn large_prefixes_and_busy_clients_need_no_action() {
+    let size = PrefixSize { prefix: "/a/".to_owned(), keys: 9, bytes: 1 << 30, is_estimated: true };
+    let clients = |rate: f64| Ok(vec![("app".to_owned(), rate), (String::new(), 900.0)]);
+    let report = judged(Evidence { prefixes: Ok(vec![size]), clients: clients(1e3), ..healthy() });
+    let ids: Vec<Check> = report.findings.iter().map(|finding| finding.id).collect();
+    assert_eq!(ids, [Check::LargePrefix, Check::DominantClient]);
+    assert!(!report.needs_action());
+    assert_eq!(found(Evidence { clients: clients(950.0), ..healthy() }), NONE);
+}
+
+#[test]
+fn a_certificate_is_critical_when_it_has_expired() {
+    let severity = |days: i64| {
+        let expiries =
+            Ok(vec![("ca".to_owned(), 2 * NOW_MS), (String::new(), NOW_MS + days * DAY_MS)]);
+        let place = "https://m1:2379".to_owned();
+        let certificates = vec![Certificates { place, member: Some(MemberId(1)), expiries }];
+        judged(Evidence { certificates, ..healthy() }).findings.first().map(|one| one.severity)
+    };
+    assert_eq!(
+        [31, 29, -1].map(severity),
+        [None, Some(Severity::Warning), Some(Severity::Critical)]
+    );
+}
+
+#[test]
+fn open_ports_and_open_clusters_are_found() {
+    let open = || Evidence { has_auth: Ok(false), ..healthy() };
+    assert!(judged(open()).needs_action());
+    let flags = (1..=3).map(|id| (MemberId(id), parse_flags(&["--client-cert-auth", "--name=m"])));
+    let report = judged(Evidence { flags: flags.collect(), ..open() });
+    assert!(report.findings[0].id == Check::AuthDisabled && !report.needs_action());
+    let plain = cluster(|members| members[1].peer_urls = vec!["http://m2:2380".to_owned()]);
+    assert_eq!(found(plain), ["peers-without-tls m2"]);
+    let moving = Evidence { open_for: Ok(Some("3.6".to_owned())), ..healthy() };
+    assert_eq!(found(moving), ["migration-unfinished"]);
+}
+
+#[test]
+fn a_backup_must_exist_and_be_recent() {
+    let check = |newest| {
+        let backups = Some(Backups::new("/backups".to_owned(), newest));
+        let options = DoctorOptions { backups, ..DoctorOptions::default() };
+        report(healthy(), &options).findings.first().map(|finding| finding.id)
+    };
+    let on_day = |day: u64| Ok(SystemTime::UNIX_EPOCH + Duration::from_hours(24 * day));
+    assert_eq!(check(on_day(999)), None);
+    assert_eq!(check(on_day(998)), Some(Check::BackupOld));
+    assert_eq!(check(Err("it is empty".to_owned())), Some(Check::BackupMissing));
+}
+
+#[test]
+fn thresholds_are_set_by_name() {
+    let mut thresholds = Thresholds::default();
+    thresholds.set("disk-free", "2GB").unwrap();
+    assert_eq!(thresholds.disk_free_bytes, 2_000_000_000);
+    assert!(thresholds.set("horizon", "5").is_err() && thresholds.set("other", "5").is_err());
+}
+
+#[test]
+fn times_are_rounded_and_keys_are_quoted_for_a_shell() {
+    assert_eq!([1.0, 119.0, 7_200.0].map(span), ["1 second", "119 seconds", "2 hours"]);
+    assert_eq!(["/a/", "a'; b\\n"].map(shell_word), ["/a/", "$'a\\'; b\\n'"]);
+}

@@ -1,0 +1,158 @@
+//! Elections, and the speed of disks, networks and clocks.
+
+use std::time::Duration;
+
+use go::format_duration;
+
+use super::words::{restart, span};
+use crate::doctor::evidence::Evidence;
+use crate::doctor::metrics::{Histogram, Metrics};
+use crate::doctor::options::Thresholds;
+use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::survey::{Member, Survey};
+
+/// The default of `--heartbeat-interval`.
+const HEARTBEAT: Duration = Duration::from_millis(100);
+
+/// The ratio of the election timeout to the heartbeat interval, by default.
+const ELECTION_HEARTBEATS: u128 = 10;
+
+/// Fewer slow syncs can come from one stall, for example during the start.
+const SLOW_SYNCS_MIN: u64 = 10;
+
+/// The syncs are slow if one in so many is: etcd's advice concerns the 99th percentile.
+const SYNCS_PER_SLOW: u64 = 100;
+
+/// One slow round trip can come from the start of a peer.
+const SLOW_ROUND_TRIPS_MIN: u64 = 2;
+
+const HOUR_S: f64 = 3_600.0;
+
+pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
+    report.findings.extend(leader_changes(evidence, thresholds));
+    for (member, metrics) in evidence.now.measured() {
+        report.findings.extend(syncs(evidence, member, metrics, thresholds));
+        report.findings.extend(round_trips(evidence, member, metrics, thresholds));
+        if member.clock_ms.is_none() {
+            report.skip(format!("the clock of {}", member.label()), "its page has no Date header");
+        }
+    }
+    report.findings.extend(clocks(&evidence.now, thresholds));
+}
+
+fn leader_changes(evidence: &Evidence, thresholds: &Thresholds) -> Option<Finding> {
+    let in_an_hour = |member: &Member, metrics: &Metrics| {
+        if let Some(recent) = metrics.value("etcdd_recent_leader_changes") {
+            return Some((recent, format!("{recent} in the last hour")));
+        }
+        // The first leader after a start is no change.
+        let changes = metrics.value("etcd_server_leader_changes_seen_total")? - 1.0;
+        let uptime_s = evidence.uptime_s(member)?;
+        Some((changes / (uptime_s / HOUR_S).max(1.0), format!("{changes} in {}", span(uptime_s))))
+    };
+    let (mut members, mut lines) = (Vec::new(), Vec::new());
+    for (member, metrics) in evidence.now.measured() {
+        let Some((rate, words)) = in_an_hour(member, metrics) else { continue };
+        if rate >= thresholds.leader_changes.max(1) as f64 {
+            lines.push(format!("{} has seen {words}", member.label()));
+            members.push(member);
+        }
+    }
+    let command = slower_timers(&evidence.now, heartbeat(evidence, members.first()?) * 2);
+    let advice = "look for restarts, slow disks and lost packets; if they remain, raise the timers \
+                  of all members";
+    let finding = Finding::new(Check::LeaderChanges, Severity::Warning, "the leader changes often");
+    Some(finding.of(members).because(lines).mend(advice, command))
+}
+
+/// The syncs since the start are examined, and so are those between the surveys, because a long
+/// uptime hides a disk that has just become slow.
+fn syncs(
+    evidence: &Evidence,
+    member: &Member,
+    metrics: &Metrics,
+    thresholds: &Thresholds,
+) -> Option<Finding> {
+    let heartbeat = heartbeat(evidence, member);
+    let limit = thresholds.sync_time.unwrap_or(heartbeat);
+    let counts = |syncs: &Histogram| (syncs.above(limit.as_secs_f64()), syncs.count);
+    let syncs = metrics.syncs()?;
+    let (slow, all) = counts(&syncs);
+    let earlier = evidence.before.member(member.id).and_then(|one| one.metrics.as_ref()?.syncs());
+    let (slow_before, all_before) = earlier.as_ref().map_or((slow, all), counts);
+    let recent = (slow.saturating_sub(slow_before), all.saturating_sub(all_before));
+    let ((slow, all), when) = [(recent, "between the samples"), ((slow, all), "since its start")]
+        .into_iter()
+        .find(|((slow, all), _)| *slow >= SLOW_SYNCS_MIN && *slow >= all / SYNCS_PER_SLOW)?;
+    let lines = [
+        format!("{slow} of {all} syncs {when} took more than {}", format_duration(limit)),
+        compared(&syncs, heartbeat),
+    ];
+    let summary = format!("the disk of {} is slow", member.label());
+    let advice = "give its raft log a faster disk of its own, or raise the timers of all members";
+    let finding = Finding::new(Check::SlowSyncs, Severity::Warning, summary).of([member]);
+    Some(finding.because(lines).mend(advice, restart(&evidence.now, "--wal-dir=DIRECTORY")))
+}
+
+fn round_trips(
+    evidence: &Evidence,
+    member: &Member,
+    metrics: &Metrics,
+    thresholds: &Thresholds,
+) -> Option<Finding> {
+    let heartbeat = heartbeat(evidence, member);
+    let limit = thresholds.round_trip_time.unwrap_or(heartbeat);
+    let all = metrics.round_trips();
+    let (mut peers, mut lines, mut slowest_ms) = (Vec::new(), Vec::new(), 0.0_f64);
+    // The metrics also have members that were removed.
+    for peer in &evidence.now.members {
+        let Some(trips) = all.get(&peer.id.to_string()) else { continue };
+        let (slow, count) = (trips.above(limit.as_secs_f64()), trips.count);
+        if slow >= SLOW_ROUND_TRIPS_MIN && slow >= count.div_ceil(2) {
+            let (label, limit) = (peer.label(), format_duration(limit));
+            lines.push(format!("{slow} of {count} round trips to {label} took more than {limit}"));
+            lines.push(compared(trips, heartbeat));
+            slowest_ms = slowest_ms.max(trips.mean_ms());
+            peers.push(peer);
+        }
+    }
+    (!peers.is_empty()).then(|| {
+        let summary = format!("the round trips from {} are slow", member.label());
+        // etcd advises up to one and a half round trips.
+        let fitting = Duration::from_millis((slowest_ms * 1.5) as u64).max(heartbeat);
+        let advice = "check the network, or raise the timers of all members";
+        let finding = Finding::new(Check::SlowRoundTrips, Severity::Warning, summary).of([member]);
+        finding.of(peers).because(lines).mend(advice, slower_timers(&evidence.now, fitting))
+    })
+}
+
+/// Each clock is known within bounds, so only a certain difference counts.
+fn clocks(now: &Survey, thresholds: &Thresholds) -> Option<Finding> {
+    let clocks = || now.members.iter().filter_map(|one| Some((one, one.clock_ms.as_ref()?)));
+    let (ahead, highest) = clocks().max_by_key(|(_, bounds)| *bounds.start())?;
+    let (behind, lowest) = clocks().min_by_key(|(_, bounds)| *bounds.end())?;
+    let skew = Duration::from_millis((highest.start() - lowest.end()).try_into().ok()?);
+    (skew > thresholds.clock_skew).then(|| {
+        let (first, second, skew) = (ahead.label(), behind.label(), format_duration(skew));
+        Finding::new(Check::ClockSkew, Severity::Warning, "the clocks of the members differ")
+            .of([ahead, behind])
+            .because([format!("{first} is at least {skew} ahead of {second}")])
+            .mend("synchronize the clock of each machine", "timedatectl set-ntp true")
+    })
+}
+
+fn heartbeat(evidence: &Evidence, member: &Member) -> Duration {
+    let ms = evidence.setting(member, "heartbeat-interval").and_then(|ms| ms.parse::<u32>().ok());
+    ms.map_or(HEARTBEAT, |ms| Duration::from_millis(ms.into()))
+}
+
+fn compared(times: &Histogram, heartbeat: Duration) -> String {
+    let (mean_ms, heartbeat) = (times.mean_ms(), format_duration(heartbeat));
+    format!("the mean is {mean_ms:.1}ms, and the heartbeat interval is {heartbeat}")
+}
+
+fn slower_timers(survey: &Survey, heartbeat: Duration) -> String {
+    let ms = heartbeat.as_millis();
+    let election_ms = ms * ELECTION_HEARTBEATS;
+    restart(survey, &format!("--heartbeat-interval={ms} --election-timeout={election_ms}"))
+}

@@ -1,0 +1,37 @@
+//! Numbers and names in the texts of findings.
+
+use crate::doctor::survey::{Implementation, Member, MemberId, Survey};
+
+/// A time in the largest unit of which it has two, such as `90 minutes`.
+pub(super) fn span(seconds: f64) -> String {
+    let units = [(86_400.0, "day"), (3_600.0, "hour"), (60.0, "minute")];
+    let unit = units.into_iter().find(|(length, _)| seconds >= 2.0 * length);
+    let (length, unit) = unit.unwrap_or((1.0, "second"));
+    counted((seconds / length) as u64, unit)
+}
+
+/// A number with a noun, such as `1 voter` or `3 voters`.
+pub(super) fn counted(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The label of a member that may not be listed.
+pub(super) fn label(survey: &Survey, id: MemberId) -> String {
+    survey.member(id).map_or_else(|| id.to_string(), Member::label)
+}
+
+/// The command that starts a member of this cluster with further flags.
+pub(super) fn restart(survey: &Survey, flags: &str) -> String {
+    let runs = |program| survey.members.iter().any(|member| member.program == Some(program));
+    let is_etcd = runs(Implementation::Etcd) && !runs(Implementation::Etcdd);
+    format!("{} ... {flags}", if is_etcd { "etcd" } else { "etcdd" })
+}
+
+/// A text with Go's escapes as one word for a shell.
+pub(super) fn shell_word(escaped: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-:".contains(letter);
+    match escaped.chars().all(is_plain) {
+        true => escaped.to_owned(),
+        false => format!("$'{}'", escaped.replace('\'', "\\'")),
+    }
+}

@@ -1,0 +1,393 @@
+//! The members of a cluster at one time, with their states and counters.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use client::{Consistency, Error};
+use futures_util::future::join_all;
+use proto::etcdserverpb::{self, StatusResponse};
+use serde::{Serialize, Serializer};
+
+use super::access::{Access, Contact, Miss, Sample, now_ms};
+use super::metrics::{Counters, Metrics};
+
+/// The members of a cluster at one time.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+#[serde(rename_all = "camelCase")]
+pub struct Survey {
+    /// When the members were asked, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// The ID of the cluster, in hexadecimal.
+    pub cluster_id: String,
+    /// The member that has listed the members.
+    pub answered_by: MemberId,
+    /// The leader of the highest term in which a member knows one.
+    pub leader: Option<MemberId>,
+    /// How many voters are needed and available.
+    pub quorum: Quorum,
+    /// The members, in the order of their names.
+    pub members: Vec<Member>,
+}
+
+/// The ID of a member. It is shown and serialized in hexadecimal.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct MemberId(pub u64);
+
+/// How many voters are needed and available.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+#[serde(rename_all = "camelCase")]
+pub struct Quorum {
+    /// The number of voters.
+    pub voters: usize,
+    /// Their majority.
+    pub needed: usize,
+    /// The voters that are not known to be down, unstarted or cut off from the leader.
+    pub available: usize,
+    /// How many more voters may fail.
+    pub may_fail: usize,
+    /// Whether enough voters are available, and no answer says that they lack a leader.
+    pub exists: bool,
+}
+
+/// A member, and what it has answered.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+#[serde(rename_all = "camelCase")]
+pub struct Member {
+    /// Its ID.
+    pub id: MemberId,
+    /// Its name; empty if it has never started.
+    pub name: String,
+    /// The URLs at which its peers reach it.
+    pub peer_urls: Vec<String>,
+    /// The URLs that it advertises to clients.
+    pub client_urls: Vec<String>,
+    /// Whether it is a learner.
+    pub is_learner: bool,
+    /// Whether it is [`Survey::leader`].
+    pub is_leader: bool,
+    /// Whether it answers.
+    pub state: MemberState,
+    /// Why it is down, or why its state is unknown.
+    pub problem: Option<String>,
+    /// The endpoint at which it has answered.
+    pub endpoint: Option<String>,
+    /// The program that it runs, if its metrics can be read.
+    pub program: Option<Implementation>,
+    /// The committed entries that it has not applied.
+    pub lag: Option<u64>,
+    /// How long its status has taken, including the connection.
+    pub response_ms: Option<f64>,
+    /// Its status, if it is up.
+    pub status: Option<MemberStatus>,
+    /// Figures from its metrics.
+    pub counters: Option<Counters>,
+    /// Why a member that is up has no counters.
+    pub counters_problem: Option<String>,
+    #[serde(skip)]
+    pub(super) contact: Option<Contact>,
+    #[serde(skip)]
+    pub(super) metrics: Option<Metrics>,
+    /// The bounds of the time by which its clock is ahead of this machine's.
+    #[serde(skip)]
+    pub(super) clock_ms: Option<RangeInclusive<i64>>,
+}
+
+/// Whether a member answers.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+#[serde(rename_all = "lowercase")]
+pub enum MemberState {
+    /// It has given its status.
+    Up,
+    /// It refuses connections, or does not answer in time.
+    Down,
+    /// It was added, and has never joined.
+    Unstarted,
+    /// It cannot be asked from here, or not by this user. It may be healthy.
+    #[default]
+    Unknown,
+}
+
+/// The program that a member runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+#[serde(rename_all = "lowercase")]
+pub enum Implementation {
+    /// etcd.
+    Etcd,
+    /// etcdd.
+    Etcdd,
+}
+
+/// The status of a member.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+#[serde(rename_all = "camelCase")]
+pub struct MemberStatus {
+    /// The version of etcd that it is, or that it can replace.
+    pub version: String,
+    /// The leader that it knows.
+    pub leader: Option<MemberId>,
+    /// Its term.
+    pub term: u64,
+    /// The last index that it knows to be committed.
+    pub index: u64,
+    /// The last index that it has applied.
+    pub applied: u64,
+    /// Its newest revision.
+    pub revision: i64,
+    /// The size of its database.
+    pub size_bytes: u64,
+    /// The part of that size that is in use.
+    pub used_bytes: u64,
+    /// The quota of its database, if it has one and says so.
+    pub quota_bytes: Option<u64>,
+    /// The alarms of the whole cluster.
+    pub alarms: Vec<Alarm>,
+    /// Its alarms and other problems, in its own words.
+    pub errors: Vec<String>,
+}
+
+/// An active alarm.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[non_exhaustive]
+pub struct Alarm {
+    /// The member that it concerns; 0 if it names none.
+    pub member: MemberId,
+    /// `NOSPACE` or `CORRUPT`.
+    pub kind: String,
+}
+
+/// Lists the members, and asks all of them at once for their status and their metrics.
+///
+/// # Errors
+///
+/// If the members cannot be listed.
+pub async fn survey(access: &Access) -> Result<Survey, Error> {
+    let client = access.client();
+    // This list needs no quorum.
+    let list = client.members(Consistency::Serializable).await?;
+    let header = list.header.unwrap_or_default();
+    let endpoints = endpoints(&list.members, client.endpoints());
+    let time_ms = now_ms();
+    let asking: Vec<_> = endpoints.iter().map(|one| access.sample_at(one.clone())).collect();
+    let answers = join_all(asking).await;
+    let answers: Vec<_> = endpoints.into_iter().zip(answers).collect();
+    let mut members: Vec<Member> = Vec::new();
+    for listed in list.members {
+        let answer = answer_of(&listed, header.cluster_id, &answers);
+        members.push(Member::listed(listed).answering(answer));
+    }
+    members.sort_by_key(|member| (member.name.is_empty(), member.name.clone(), member.id));
+    let (cluster_id, answered_by) =
+        (format!("{:x}", header.cluster_id), MemberId(header.member_id));
+    Ok(Survey { time_ms, cluster_id, answered_by, ..Survey::default() }.with(members))
+}
+
+impl Survey {
+    /// Asks the members that are up again. The others cost no second timeout.
+    pub(super) async fn repeat(&self, access: &Access) -> Self {
+        let time_ms = now_ms();
+        let asking: Vec<_> = self.members.iter().map(|member| member.repeat(access)).collect();
+        let members = join_all(asking).await;
+        let (cluster_id, answered_by) = (self.cluster_id.clone(), self.answered_by);
+        Self { time_ms, cluster_id, answered_by, ..Self::default() }.with(members)
+    }
+
+    /// Sets the members, and all that follows from their answers.
+    pub(super) fn with(self, mut members: Vec<Member>) -> Self {
+        let statuses = || members.iter().filter_map(|member| member.status.as_ref());
+        let leaders = statuses().filter_map(|status| Some((status.term, status.leader?)));
+        let leader = leaders.max().map(|(_, leader)| leader);
+        let committed = statuses().map(|status| status.index).max();
+        for member in &mut members {
+            member.is_leader = leader == Some(member.id);
+            let applied = member.status.as_ref().map(|status| status.applied);
+            member.lag = committed.zip(applied).map(|(all, own)| all.saturating_sub(own));
+        }
+        let is_available = |member: &&Member| match &member.status {
+            Some(status) => status.leader.is_some() || leader.is_none(),
+            None => member.state == MemberState::Unknown,
+        };
+        let voters = || members.iter().filter(|member| !member.is_learner);
+        let (needed, available) = (voters().count() / 2 + 1, voters().filter(is_available).count());
+        let quorum = Quorum {
+            voters: voters().count(),
+            needed,
+            available,
+            may_fail: available.saturating_sub(needed),
+            exists: available >= needed && (leader.is_some() || committed.is_none()),
+        };
+        Self { leader, quorum, members, ..self }
+    }
+
+    /// The members that are up, with their statuses.
+    pub(super) fn up(&self) -> impl Iterator<Item = (&Member, &MemberStatus)> {
+        self.members.iter().filter_map(|member| Some((member, member.status.as_ref()?)))
+    }
+
+    /// The members whose metrics are known.
+    pub(super) fn measured(&self) -> impl Iterator<Item = (&Member, &Metrics)> {
+        self.members.iter().filter_map(|member| Some((member, member.metrics.as_ref()?)))
+    }
+
+    pub(super) fn member(&self, id: MemberId) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+}
+
+impl Member {
+    /// Its name, or its ID if it has no name.
+    pub fn label(&self) -> String {
+        if self.name.is_empty() { self.id.to_string() } else { self.name.clone() }
+    }
+
+    fn listed(listed: etcdserverpb::Member) -> Self {
+        let etcdserverpb::Member { id, name, peer_urls, client_urls, is_learner } = listed;
+        Self { id: MemberId(id), name, peer_urls, client_urls, is_learner, ..Self::default() }
+    }
+
+    async fn repeat(&self, access: &Access) -> Self {
+        let Some(contact) = self.contact.clone() else { return self.clone() };
+        let answer = access.sample(contact).await.and_then(|sample| {
+            let is_same = sample.status.header.unwrap_or_default().member_id == self.id.0;
+            let why = "its endpoint leads to several members";
+            if is_same { Ok(sample) } else { Err(Miss::Unasked(why.to_owned())) }
+        });
+        self.answering(answer)
+    }
+
+    /// The same member, with only this answer.
+    fn answering(&self, answer: Result<Sample, Miss>) -> Self {
+        let listed = Self {
+            id: self.id,
+            name: self.name.clone(),
+            peer_urls: self.peer_urls.clone(),
+            client_urls: self.client_urls.clone(),
+            is_learner: self.is_learner,
+            ..Self::default()
+        };
+        let Sample { contact, status, took, metrics, clock_ms } = match answer {
+            Ok(sample) => sample,
+            // A member publishes its client URLs when it has joined.
+            Err(_) if self.client_urls.is_empty() => {
+                return Self { state: MemberState::Unstarted, ..listed };
+            }
+            Err(Miss::Unasked(why)) => return Self { problem: Some(why), ..listed },
+            Err(Miss::Down(why)) => {
+                return Self { state: MemberState::Down, problem: Some(why), ..listed };
+            }
+        };
+        let (counters_problem, metrics) = (metrics.as_ref().err().cloned(), metrics.ok());
+        let program = metrics.as_ref().map(|metrics| {
+            if metrics.is_of_etcdd() { Implementation::Etcdd } else { Implementation::Etcd }
+        });
+        Self {
+            state: MemberState::Up,
+            endpoint: contact.endpoint.clone(),
+            program,
+            response_ms: Some(took.as_secs_f64() * 1e3),
+            status: Some(MemberStatus::of(status, metrics.as_ref())),
+            counters: metrics.as_ref().map(Metrics::counters),
+            counters_problem,
+            contact: Some(contact),
+            metrics,
+            clock_ms,
+            ..listed
+        }
+    }
+}
+
+impl MemberStatus {
+    fn of(status: StatusResponse, metrics: Option<&Metrics>) -> Self {
+        // The status of etcd has the quota from version 3.6.
+        let quota = metrics.and_then(|metrics| metrics.value("etcd_server_quota_backend_bytes"));
+        let quota = quota.map_or(status.db_size_quota, |quota| quota as i64);
+        Self {
+            version: status.version,
+            leader: (status.leader != 0).then_some(MemberId(status.leader)),
+            term: status.raft_term,
+            index: status.raft_index,
+            applied: status.raft_applied_index,
+            revision: status.header.unwrap_or_default().revision,
+            size_bytes: status.db_size.unsigned_abs(),
+            used_bytes: status.db_size_in_use.unsigned_abs(),
+            quota_bytes: (quota > 0).then_some(quota.unsigned_abs()),
+            alarms: status.errors.iter().filter_map(|error| Alarm::parse(error)).collect(),
+            errors: status.errors,
+        }
+    }
+}
+
+impl Alarm {
+    /// Reads an error of a status, such as `memberID:10 alarm:NOSPACE`. The call that lists alarms
+    /// would need a quorum, and would append an entry to the log.
+    fn parse(error: &str) -> Option<Self> {
+        let field = |name: &str| error.split_once(name)?.1.split_whitespace().next();
+        let member = field("memberID:").and_then(|id| id.parse().ok()).unwrap_or_default();
+        Some(Self { member: MemberId(member), kind: field("alarm:")?.to_owned() })
+    }
+}
+
+impl fmt::Display for MemberId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}", self.0)
+    }
+}
+
+impl Serialize for MemberId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// The endpoints to ask. The client's own come last, because a proxy can stand for several members.
+/// `None` stands for a client without a socket.
+fn endpoints(members: &[etcdserverpb::Member], own: &[String]) -> Vec<Option<String>> {
+    let mut endpoints = Vec::new();
+    for endpoint in members.iter().flat_map(|member| &member.client_urls).chain(own) {
+        let endpoint = Some(endpoint.clone());
+        if !endpoints.contains(&endpoint) {
+            endpoints.push(endpoint);
+        }
+    }
+    endpoints.extend(own.is_empty().then_some(None));
+    endpoints
+}
+
+/// The first answer that this member has given, or the reason why its own URLs have given none.
+fn answer_of(
+    listed: &etcdserverpb::Member,
+    cluster_id: u64,
+    answers: &[(Option<String>, Result<Sample, Miss>)],
+) -> Result<Sample, Miss> {
+    let mut miss = None;
+    for (endpoint, answer) in answers {
+        let url = endpoint.as_ref().filter(|url| listed.client_urls.contains(url));
+        let header = answer.as_ref().ok().and_then(|sample| sample.status.header);
+        if header.is_some_and(|one| one.cluster_id == cluster_id && one.member_id == listed.id) {
+            return answer.clone();
+        }
+        if let Some(url) = url.filter(|_| !matches!(miss, Some(Miss::Unasked(_)))) {
+            let other = || Miss::Unasked(format!("{url} leads to another member"));
+            miss = Some(answer.as_ref().err().cloned().unwrap_or_else(other));
+        }
+    }
+    Err(miss.unwrap_or_else(|| Miss::Unasked("it has no client URL".to_owned())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Alarm, MemberId};
+
+    #[test]
+    fn alarms_are_read_from_the_errors_of_a_status() {
+        let alarm = |id, kind: &str| Some(Alarm { member: MemberId(id), kind: kind.to_owned() });
+        assert_eq!(Alarm::parse("memberID:10 alarm:NOSPACE "), alarm(10, "NOSPACE"));
+        assert_eq!(Alarm::parse("alarm:CORRUPT"), alarm(0, "CORRUPT"));
+        assert_eq!(Alarm::parse("etcdserver: no leader"), None);
+    }
+}
