@@ -207,7 +207,8 @@ static CLUSTER: [Command; 10] = [
     )
     .flags(&doctor::FLAGS)
     .shared(&backup::S3_FLAGS),
-    Command::group("downgrade", "Lowers the cluster's version.", &[("Commands:", &DOWNGRADE)]),
+    Command::group("downgrade", "Lowers the cluster's version.", &[("Commands:", &DOWNGRADE)])
+        .short("do"),
     Command::group(
         "endpoint",
         "Shows the status, the health or the data hash of each endpoint.",
