@@ -18,16 +18,17 @@ const LOW_THRESHOLDS: &str = "--threshold=history-revisions=10,prefix-size=500kB
 fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
     let cluster = Cluster::start_with(1, &[QUOTA]);
     let (etcdctl, mut client) = (cluster.own_etcdctl(), cluster.client());
-    let setup = ["auth-disabled", "no-fault-tolerance"];
+    let setup = ["auth-disabled", "no-fault-tolerance", "!dominant-client"];
     Report::wait_for(&etcdctl, &[], &setup);
-    let idle = ["!quota-filling", "!history-uncompacted", "!large-prefix", "!dominant-client"];
+    let idle = ["!quota-filling", "!history-uncompacted", "!large-prefix"];
     Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &idle);
 
     // The quota is nearly empty, so only the growth can cause its finding.
     let load = Load::start("load", cluster.endpoints(), 1);
     load.wait_for_more(20);
     let busy = ["quota-filling", "history-uncompacted", "dominant-client"];
-    Report::wait_for(&etcdctl, &[LOW_THRESHOLDS, "--interval=500ms"], &busy);
+    let report = Report::wait_for(&etcdctl, &[LOW_THRESHOLDS, "--interval=500ms"], &busy);
+    assert_eq!(report.finding("quota-filling")["severity"], "info", "{:#}", report.0);
     load.finish();
 
     put_large(&mut client);
@@ -80,6 +81,7 @@ fn a_member_with_other_data_is_found_and_repaired() {
     // So far, the history of the others is the beginning of the first member's.
     eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "other", "value"]));
     Report::wait_for(&etcdctl, &[], &["hashes-differ m0", "!hashes-differ m1", "!alarm-corrupt"]);
+    Report::wait_for(&etcdctl, &["--threshold=hash-size=1B"], &["!hashes-differ"]);
 
     cluster.members[0].add_flag(CHECK.to_owned());
     cluster.members[0].restart();

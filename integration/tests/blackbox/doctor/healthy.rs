@@ -10,6 +10,9 @@ use crate::secured::{Certificates, prepare_of};
 const FLAGS: [&str; 3] =
     ["--auto-compaction-retention=1h", "--heartbeat-interval=500", "--election-timeout=2500"];
 
+/// Other tests can also stall the disk, and fill most of it.
+const SHARED_DISK: &str = "--threshold=sync-time=4s,disk-free=1MB";
+
 /// The certificates of tests are valid for one day.
 const SHORT_LIFE: &str = "--threshold=certificate-life=1h";
 
@@ -78,7 +81,7 @@ fn check_healthy_and_unchanged(etcdctl: &Etcdctl, flags: &[&str]) -> Report {
 }
 
 fn without_findings(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Report, String> {
-    let report = Report::of(etcdctl, flags)?;
+    let report = Report::of(etcdctl, &[&[SHARED_DISK], flags].concat())?;
     if report.findings().is_empty() { Ok(report) } else { Err(format!("{:#}", report.0)) }
 }
 

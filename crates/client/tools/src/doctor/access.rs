@@ -11,6 +11,7 @@ use hyper::{StatusCode, header};
 use jiff::fmt::rfc2822::DateTimeParser;
 use proto::etcdserverpb::StatusResponse;
 use tokio::time::Instant;
+use urls::Target;
 
 use super::metrics::Metrics;
 use crate::page;
@@ -88,6 +89,18 @@ impl Access {
         self.client.with_timeout(Some(self.timeout))
     }
 
+    pub(super) fn is_encrypted(&self, endpoint: &str) -> bool {
+        let target = Target::parse(endpoint, self.tls.is_some());
+        target.is_ok_and(|target| target.uri.starts_with("https://"))
+    }
+
+    /// Whether the login may be sent to a URL: not without TLS, if all endpoints of the client use
+    /// TLS.
+    pub(super) fn may_ask(&self, url: &str) -> bool {
+        let own = self.client.endpoints();
+        own.is_empty() || self.is_encrypted(url) || !own.iter().all(|one| self.is_encrypted(one))
+    }
+
     /// Asks the member at an endpoint, or the member that the client reaches without a socket.
     pub(super) async fn sample_at(&self, endpoint: Option<String>) -> Result<Sample, Miss> {
         let client = match (&endpoint, &self.connect) {
@@ -122,6 +135,12 @@ impl Access {
             }
         };
         let ((status, took), page) = try_join(status, page).await?;
+        // The page has a connection of its own, which a load balancer can give to another member.
+        let id = status.header.unwrap_or_default().member_id;
+        let page = page.and_then(|(metrics, clock_ms)| match metrics.may_be_of(id) {
+            true => Ok((metrics, clock_ms)),
+            false => Err("its endpoint leads to several members".to_owned()),
+        });
         let clock_ms = page.as_ref().ok().and_then(|(_, clock_ms)| clock_ms.clone());
         let metrics = page.map(|(metrics, _)| metrics);
         Ok(Sample { contact, status, took, metrics, clock_ms })

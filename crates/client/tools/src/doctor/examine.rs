@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use client::{Client, Error, Get, Reason};
 use futures_util::future::{join, join_all, join3, join4};
+use go::format_size;
 use hyper::Uri;
 use proto::MigrationAction;
 use serde_json::Value;
@@ -22,7 +23,7 @@ use crate::page;
 const HTTPS_PORT: u16 = 443;
 
 /// Examines a cluster. This takes at least [`DoctorOptions::interval`], and each voter hashes its
-/// keys.
+/// keys, unless they are too many.
 ///
 /// # Errors
 ///
@@ -38,10 +39,11 @@ pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report,
     let later = async {
         sleep(options.interval).await;
         let now = before.repeat(access).await;
+        let hashing = hashes(&before, &now, options.thresholds.hash_bytes);
         let (hashes, prefixes) = if now.quorum.exists {
-            join(hashes(&before, &now), keyspace::prefixes(&voter, access.timeout)).await
+            join(hashing, keyspace::prefixes(&voter, access.timeout)).await
         } else {
-            (hashes(&before, &now).await, Err("there is no quorum".to_owned()))
+            (hashing.await, Err("there is no quorum".to_owned()))
         };
         (now, hashes, prefixes)
     };
@@ -105,7 +107,11 @@ async fn read(client: &Client) -> Result<(), String> {
 }
 
 /// The hashes at the newest revision of the first survey. Learners refuse to hash.
-async fn hashes(before: &Survey, now: &Survey) -> Vec<(MemberId, Result<Hashed, String>)> {
+async fn hashes(
+    before: &Survey,
+    now: &Survey,
+    bytes_max: u64,
+) -> Vec<(MemberId, Result<Hashed, String>)> {
     let revision = before.up().map(|(_, status)| status.revision).max().unwrap_or_default();
     let (mut ids, mut asking) = (Vec::new(), Vec::new());
     for member in &now.members {
@@ -116,6 +122,10 @@ async fn hashes(before: &Survey, now: &Survey) -> Vec<(MemberId, Result<Hashed, 
     }
     if asking.len() < 2 {
         return Vec::new();
+    }
+    if now.up().any(|(_, status)| status.used_bytes > bytes_max) {
+        let why = format!("a database exceeds the threshold hash-size={}", format_size(bytes_max));
+        return ids.into_iter().map(|id| (id, Err(why.clone()))).collect();
     }
     let hashes = join_all(asking).await;
     ids.into_iter().zip(hashes).collect()
@@ -164,14 +174,40 @@ async fn flags(access: &Access, survey: &Survey) -> BTreeMap<MemberId, Flags> {
     join_all(asking).await.into_iter().flatten().collect()
 }
 
-/// `None` if the member does not show its command line. The rules then say what they cannot check.
+/// The command line of a member that is up. `--client-cert-auth` often comes from a file or from a
+/// variable, so it is also concluded from the member's behavior.
 async fn flags_of(access: &Access, member: &Member) -> Option<(MemberId, Flags)> {
     let endpoint = member.endpoint.as_ref()?;
+    let mut flags = command_line(access, endpoint).await.unwrap_or_default();
+    let name = "client-cert-auth";
+    if !flags.contains_key(name)
+        && member.metrics.is_some()
+        && needs_certificate(access, endpoint).await
+    {
+        flags.insert(name.to_owned(), "true".to_owned());
+    }
+    Some((member.id, flags))
+}
+
+/// Whether an endpoint whose pages this client can read rejects a client without a certificate.
+async fn needs_certificate(access: &Access, endpoint: &str) -> bool {
+    let Some(mut settings) = access.tls.clone() else { return false };
+    let pairs = [settings.client.take(), settings.own.take()];
+    if pairs.iter().all(Option::is_none) || !access.is_encrypted(endpoint) {
+        return false;
+    }
+    // A rejection can arrive as an alert or as a closed connection. Silence is none.
+    let page = page::get(endpoint, "/version", Some(&settings), access.timeout.saturating_mul(2));
+    matches!(timeout(access.timeout, page).await, Ok(Err(_)))
+}
+
+/// `None` if the member does not show it. The rules then say what they cannot check.
+async fn command_line(access: &Access, endpoint: &str) -> Option<Flags> {
     let page = page::get(endpoint, "/debug/vars", access.tls.as_ref(), access.timeout).await;
     let vars: Value = serde_json::from_str(&page.ok()?.1).ok()?;
     let arguments: Vec<&str> =
         vars["cmdline"].as_array()?.iter().filter_map(Value::as_str).collect();
-    Some((member.id, parse_flags(&arguments)))
+    Some(parse_flags(&arguments))
 }
 
 /// The certificates at all URLs of the members that may run, and in this client's files.

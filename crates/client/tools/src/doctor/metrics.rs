@@ -75,6 +75,14 @@ impl Metrics {
         self.0.keys().any(|name| name.starts_with("etcdd_"))
     }
 
+    /// Whether the page names this member, or none.
+    pub(super) fn may_be_of(&self, id: u64) -> bool {
+        let named = self.series("etcd_server_id");
+        let is_same =
+            |series: &Series| u64::from_str_radix(series.label("server_id"), 16) == Ok(id);
+        named.is_empty() || named.iter().any(is_same)
+    }
+
     pub(super) fn syncs(&self) -> Option<Histogram> {
         self.histogram("etcd_disk_wal_fsync_duration_seconds", |_| true)
     }
@@ -184,6 +192,13 @@ mod tests {
         assert_eq!(metrics.value("a"), Some(13.0));
         assert_eq!(metrics.labeled("a", "x", "1,\"} "), Some(3.0));
         assert_eq!(metrics.value("b"), None);
+    }
+
+    #[test]
+    fn the_page_of_another_member_is_recognized() {
+        let metrics = Metrics::parse("etcd_server_id{server_id=\"a\"} 1");
+        assert!(metrics.may_be_of(10) && !metrics.may_be_of(11));
+        assert!(Metrics::default().may_be_of(11));
     }
 
     #[test]

@@ -51,6 +51,9 @@ pub struct Thresholds {
     pub clock_skew: Duration,
     /// The free bytes of a disk. The default of 1 GB is about twice what etcdd keeps free.
     pub disk_free_bytes: u64,
+    /// The largest database that is hashed. A member reads all of it, also after a timeout. The
+    /// default of 1 GB takes seconds.
+    pub hash_bytes: u64,
     /// The revisions that are kept without automatic compaction. Kubernetes compacts long before
     /// the default of 100,000 is half of its history.
     pub history_revisions: u64,
@@ -82,6 +85,7 @@ impl Default for Thresholds {
             client_rate: 1_000,
             clock_skew: Duration::from_secs(1),
             disk_free_bytes: 1_000_000_000,
+            hash_bytes: 1_000_000_000,
             history_revisions: 100_000,
             horizon: Duration::from_hours(4),
             lag_entries: 1_000,
@@ -135,6 +139,7 @@ impl Thresholds {
             "client-rate" => self.client_rate = number()?,
             "clock-skew" => self.clock_skew = duration()?,
             "disk-free" => self.disk_free_bytes = size()?,
+            "hash-size" => self.hash_bytes = size()?,
             "history-revisions" => self.history_revisions = number()?,
             "horizon" => self.horizon = duration()?,
             "lag-entries" => self.lag_entries = number()?,

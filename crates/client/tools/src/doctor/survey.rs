@@ -171,7 +171,8 @@ pub async fn survey(access: &Access) -> Result<Survey, Error> {
     // This list needs no quorum.
     let list = client.members(Consistency::Serializable).await?;
     let header = list.header.unwrap_or_default();
-    let endpoints = endpoints(&list.members, client.endpoints());
+    let mut endpoints = endpoints(&list.members, client.endpoints());
+    endpoints.retain(|endpoint| endpoint.as_ref().is_none_or(|url| access.may_ask(url)));
     let time_ms = now_ms();
     let asking: Vec<_> = endpoints.iter().map(|one| access.sample_at(one.clone())).collect();
     let answers = join_all(asking).await;
@@ -376,7 +377,7 @@ fn answer_of(
             miss = Some(answer.as_ref().err().cloned().unwrap_or_else(other));
         }
     }
-    Err(miss.unwrap_or_else(|| Miss::Unasked("it has no client URL".to_owned())))
+    Err(miss.unwrap_or_else(|| Miss::Unasked("it has no client URL with TLS".to_owned())))
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use go::{format_duration, parse_bool, parse_duration};
 
-use super::words::restart;
+use super::words::{restart, shell_word};
 use crate::doctor::evidence::Evidence;
 use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::doctor::survey::{Implementation, Member};
+use crate::inspect::escape;
 
 /// The flags that should be equal on all members.
 const SHARED: [&str; 9] = [
@@ -53,7 +54,7 @@ fn setting(evidence: &Evidence, name: &str) -> Option<Finding> {
         }
     }
     let finding = groups.finding(Check::SettingsDiffer, &format!("--{name} differs"))?;
-    let value = groups.majority().unwrap_or("VALUE");
+    let value = shell_word(&escape(groups.majority().unwrap_or("VALUE").as_bytes()));
     let command = restart(&evidence.now, &format!("--{name}={value}"));
     Some(finding.mend("restart the members with the same value, one at a time", command))
 }

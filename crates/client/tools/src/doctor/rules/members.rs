@@ -7,6 +7,7 @@ use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::doctor::survey::{Member, MemberState, Quorum, Survey};
 
 const ADD: &str = "etcdctl member add NAME --learner --peer-urls=URL";
+const HEALTH: &str = "etcdctl endpoint health --cluster";
 
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
     quorum(evidence, report);
@@ -14,9 +15,9 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     for member in &evidence.now.members {
         let (label, why) = (member.label(), member.problem.clone().unwrap_or_default());
         match member.state {
-            MemberState::Down => report.findings.push(down(&evidence.now, member, why)),
+            MemberState::Down => down(evidence, member, &why, report),
             MemberState::Unknown => report.skip(format!("the state of {label}"), why),
-            MemberState::Unstarted => report.findings.push(unstarted(member)),
+            MemberState::Unstarted => report.findings.push(unstarted(evidence, member)),
             MemberState::Up => {
                 let found = isolated(evidence, member);
                 report.findings.extend(found.or_else(|| behind(evidence, member, thresholds)));
@@ -33,10 +34,11 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
 }
 
 pub(super) fn quorum_lost() -> Finding {
-    let advice = "start the voters that are down; only if a majority is lost for good, restart one \
-                  member as a new cluster, which loses the writes that it has not received";
+    let advice = "start the voters that are down, and check their network; only if a majority is \
+                  lost for good, stop all members and restart one with --force-new-cluster, which \
+                  loses the writes that it has not received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
-        .mend(advice, "etcdd ... --force-new-cluster")
+        .mend(advice, "etcdctl endpoint status --cluster -w table")
 }
 
 fn quorum(evidence: &Evidence, report: &mut Report) {
@@ -65,11 +67,13 @@ fn quorum(evidence: &Evidence, report: &mut Report) {
     report.facts.push(format!("{leads}{count}: {may_fail} more may fail"));
     if may_fail == 0 {
         let summary = "the cluster stops if one more voter fails";
-        let finding = Finding::new(Check::NoFaultTolerance, Severity::Warning, summary);
+        // A single voter is a choice, and no failure.
+        let severity = if voters == 1 { Severity::Info } else { Severity::Warning };
+        let finding = Finding::new(Check::NoFaultTolerance, severity, summary);
         let finding = finding.of(absent).because([count]);
         report.findings.push(if available < voters {
             let advice = "stop no voter until the others are back or replaced";
-            finding.mend(advice, "etcdctl endpoint health --cluster")
+            finding.mend(advice, HEALTH)
         } else {
             finding.mend("add and promote members until there are three voters", ADD)
         });
@@ -85,18 +89,25 @@ fn even_voters(now: &Survey) -> Option<Finding> {
     let finding =
         Finding::new(Check::EvenVoters, Severity::Warning, "the number of voters is even");
     let finding = finding.because([evidence]);
-    Some(match now.members.iter().find(|member| member.is_learner) {
+    Some(match now.members.iter().find(|member| member.is_learner && member.status.is_some()) {
         Some(learner) => finding.mend("promote a learner, or remove a voter", promote(learner)),
         None => finding.mend("add and promote a member, or remove a voter", ADD),
     })
 }
 
-fn down(now: &Survey, member: &Member, why: String) -> Finding {
+fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
     let severity = if member.is_learner { Severity::Warning } else { Severity::Critical };
-    let id = member.id.to_string();
-    let connected = now.measured().filter(|(_, metrics)| {
+    let (now, id) = (&evidence.now, member.id.to_string());
+    let connected = now.measured().find(|(_, metrics)| {
         metrics.labeled("etcd_network_active_peers", "Remote", &id).is_some_and(|is| is > 0.0)
     });
+    // Behind a load balancer, a quorum answers the read although few members can be reached.
+    if connected.is_some() && evidence.read.is_ok() && !now.quorum.exists {
+        let why = format!("its peers reach it, but this machine does not: {why}");
+        return report.skip(format!("the state of {}", member.label()), why);
+    }
+    // A removal needs a quorum, and a member that its peers reach may be part of that quorum.
+    let is_removable = connected.is_none() && now.quorum.exists;
     let connected = connected.map(|(peer, _)| {
         format!(
             "{} still has a connection to it: it may hang, or be out of reach from here",
@@ -104,17 +115,22 @@ fn down(now: &Survey, member: &Member, why: String) -> Finding {
         )
     });
     let advice = "start it, or add its address to --endpoints; if it is lost for good, replace it";
-    Finding::new(Check::MemberDown, severity, format!("{} does not answer", member.label()))
+    let summary = format!("{} does not answer", member.label());
+    let finding = Finding::new(Check::MemberDown, severity, summary)
         .of([member])
         .because([format!("{}: {why}", member.client_urls.join(","))])
-        .because(connected.take(1))
-        .mend(advice, remove(member))
+        .because(connected)
+        .mend(advice, if is_removable { remove(member) } else { HEALTH.to_owned() });
+    report.findings.push(finding);
 }
 
-fn unstarted(member: &Member) -> Finding {
+/// A learner needs time to join. If its age is known, `learner-for-long` says when that is over.
+fn unstarted(evidence: &Evidence, member: &Member) -> Finding {
+    let may_wait = member.is_learner && learner_age_s(evidence, member).is_some();
+    let severity = if may_wait { Severity::Info } else { Severity::Warning };
     let summary = format!("{} was added, but has never started", member.label());
     let vote = if member.is_learner { "it is a learner" } else { "it counts as a voter" };
-    Finding::new(Check::MemberUnstarted, Severity::Warning, summary)
+    Finding::new(Check::MemberUnstarted, severity, summary)
         .of([member])
         .because([format!("its peer URLs are {}, and {vote}", member.peer_urls.join(","))])
         .mend("start it with --initial-cluster-state=existing, or remove it", remove(member))
@@ -133,7 +149,8 @@ fn isolated(evidence: &Evidence, member: &Member) -> Option<Finding> {
              URLs if they are not {}",
             member.peer_urls.join(",")
         );
-        Finding::new(Check::MemberIsolated, Severity::Critical, summary)
+        let severity = if member.is_learner { Severity::Warning } else { Severity::Critical };
+        Finding::new(Check::MemberIsolated, severity, summary)
             .of([member])
             .because(["it has no leader in both samples, and other members have one".to_owned()])
             .mend(advice, format!("etcdctl member update {} --peer-urls=URL", member.id))
@@ -151,17 +168,24 @@ fn behind(evidence: &Evidence, member: &Member, thresholds: &Thresholds) -> Opti
     let line =
         format!("it has applied index {applied}; {committed} was committed {elapsed} earlier");
     let advice = "wait if it catches up; otherwise check its disk and its network, or replace it";
-    let finding = Finding::new(Check::MemberBehind, Severity::Warning, summary).of([member]);
+    // A learner exists to catch up.
+    let severity = if member.is_learner { Severity::Info } else { Severity::Warning };
+    let finding = Finding::new(Check::MemberBehind, severity, summary).of([member]);
     Some(finding.because([line]).mend(advice, "etcdctl endpoint status --cluster -w table"))
 }
 
-fn learner(evidence: &Evidence, member: &Member, thresholds: &Thresholds, report: &mut Report) {
-    let (id, label) = (member.id.to_string(), member.label());
+fn learner_age_s(evidence: &Evidence, member: &Member) -> Option<f64> {
+    let id = member.id.to_string();
     let ages = evidence.now.measured();
     let ages =
         ages.filter_map(|(_, metrics)| metrics.labeled("etcdd_learner_seconds", "member", &id));
     // A voter never becomes a learner, so a learner has been one since its start.
-    let Some(age_s) = ages.chain(evidence.uptime_s(member)).reduce(f64::max) else {
+    ages.chain(evidence.uptime_s(member)).reduce(f64::max)
+}
+
+fn learner(evidence: &Evidence, member: &Member, thresholds: &Thresholds, report: &mut Report) {
+    let label = member.label();
+    let Some(age_s) = learner_age_s(evidence, member) else {
         return report.skip(format!("the age of the learner {label}"), "no member shows it");
     };
     if age_s >= thresholds.learner_age.as_secs_f64() {

@@ -1,6 +1,9 @@
 //! Certificates, authentication, backups and migrations.
 
+use std::net::IpAddr;
+
 use go::parse_bool;
+use hyper::Uri;
 
 use super::words::{restart, shell_word, span};
 use crate::doctor::access::unix_ms;
@@ -79,11 +82,11 @@ fn auth_disabled(evidence: &Evidence) -> Finding {
     } else {
         (Severity::Warning, "each client that can connect")
     };
-    let command =
-        "etcdctl user add root && etcdctl user grant-role root root && etcdctl auth enable";
+    let advice = "add root, and a user with a role for each client; only then run `etcdctl auth \
+                  enable`, because it locks out all other clients";
     Finding::new(Check::AuthDisabled, severity, "authentication is disabled")
         .because([format!("{clients} may read and change all keys, users and members")])
-        .mend("give each client a user, and then enable authentication", command)
+        .mend(advice, "etcdctl user add root && etcdctl user grant-role root root")
 }
 
 fn peers_without_tls(now: &Survey) -> Option<Finding> {
@@ -99,9 +102,17 @@ fn peers_without_tls(now: &Survey) -> Option<Finding> {
     let (id, restart) = (members.first()?.id, restart(now, flags));
     let advice = format!("restart all members as `{restart}`; then move one at a time to https");
     let summary = "members connect to each other without TLS";
-    let finding = Finding::new(Check::PeersWithoutTls, Severity::Warning, summary).of(members);
+    let is_local = members.iter().flat_map(|member| &member.peer_urls).all(|url| is_loopback(url));
+    let severity = if is_local { Severity::Info } else { Severity::Warning };
+    let finding = Finding::new(Check::PeersWithoutTls, severity, summary).of(members);
     let command = format!("etcdctl member update {id} --peer-urls=https://HOST:PORT");
     Some(finding.because(lines).mend(advice, command))
+}
+
+fn is_loopback(url: &str) -> bool {
+    let Ok(uri) = url.parse::<Uri>() else { return false };
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 fn backup(now: &Survey, backups: &Backups, thresholds: &Thresholds, report: &mut Report) {

@@ -13,6 +13,13 @@ use crate::doctor::survey::{Alarm, Implementation, Member, MemberStatus, Survey}
 /// The prefixes that a report names. They fit on one line.
 const PREFIXES_MAX: usize = 3;
 
+/// The shortest time between the samples from which a forecast is a warning. A shorter one can see
+/// a burst, and misses compactions: Kubernetes compacts every five minutes.
+const FORECAST_MIN_S: f64 = 600.0;
+
+/// The recent revisions that an advised compaction leaves for watchers and paginated reads.
+const SPARED_REVISIONS_MAX: u64 = 10_000;
+
 /// The space that is left on a member, and how fast it is used.
 struct Reserve<'a> {
     member: &'a Member,
@@ -29,8 +36,10 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     report.findings.extend(alarms.into_iter().filter_map(|one| alarm(now, one)));
     let quotas = now.up().filter_map(|(member, _)| quota(evidence, member, thresholds));
     let finding = Finding::new(Check::QuotaFilling, Severity::Warning, "the quota is running out");
-    let advice = "discard the history, delete keys, or raise --quota-backend-bytes";
-    filling(quotas.collect(), finding.mend(advice, compact(now)), thresholds, report);
+    let advice = "discard old history for good, delete keys, or raise --quota-backend-bytes; a \
+                  member of etcd pauses while it is defragmented";
+    let command = compact(now, sparing_revision(now));
+    filling(evidence, quotas.collect(), finding.mend(advice, &command), thresholds, report);
     let mut disks = Vec::new();
     for (member, _) in now.measured() {
         match disk(evidence, member, thresholds) {
@@ -41,8 +50,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
         }
     }
     let finding = Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out");
-    let advice = "enlarge the disk, remove other files from it, or discard the history";
-    filling(disks, finding.mend(advice, compact(now)), thresholds, report);
+    let advice = "enlarge the disk, remove other files from it, or discard old history for good";
+    filling(evidence, disks, finding.mend(advice, command), thresholds, report);
     report.findings.extend(history(evidence, thresholds));
     match &evidence.prefixes {
         Ok(sizes) => prefixes(sizes, thresholds, report),
@@ -60,8 +69,9 @@ fn alarm(now: &Survey, alarm: &Alarm) -> Option<Finding> {
         "NOSPACE" => (
             Check::AlarmNospace,
             "the cluster accepts only reads and deletions",
-            "free space or raise --quota-backend-bytes, and then clear the alarm",
-            format!("{} && etcdctl alarm disarm", compact(now)),
+            "discard all history for good, delete keys, or raise --quota-backend-bytes; then \
+             clear the alarm",
+            format!("{} && etcdctl alarm disarm", compact(now, newest_revision(now))),
         ),
         "CORRUPT" if member.is_some_and(|one| one.program == Some(Implementation::Etcdd)) => (
             Check::AlarmCorrupt,
@@ -121,8 +131,9 @@ fn disk<'a>(
 
 /// States the smallest reserve, and adds the finding if a reserve is low or ends soon.
 fn filling(
+    evidence: &Evidence,
     mut all: Vec<Reserve<'_>>,
-    finding: Finding,
+    mut finding: Finding,
     thresholds: &Thresholds,
     report: &mut Report,
 ) {
@@ -130,10 +141,17 @@ fn filling(
     report.facts.extend(all.first().map(Reserve::describe));
     let is_soon = |seconds: f64| seconds < thresholds.horizon.as_secs_f64();
     all.retain(|reserve| reserve.is_low || reserve.lasts_s().is_some_and(is_soon));
-    if !all.is_empty() {
-        let finding = finding.of(all.iter().map(|reserve| reserve.member));
-        report.findings.push(finding.because(all.iter().map(Reserve::describe)));
+    if all.is_empty() {
+        return;
     }
+    finding.evidence.extend(all.iter().map(Reserve::describe));
+    if evidence.elapsed_s() < FORECAST_MIN_S && !all.iter().any(|reserve| reserve.is_low) {
+        finding.severity = Severity::Info;
+        finding.summary.push_str(", if the present growth lasts");
+        let advice = format!("{} can be a burst; measure for longer", span(evidence.elapsed_s()));
+        finding = finding.mend(advice, format!("etcdctl doctor --interval={FORECAST_MIN_S}s"));
+    }
+    report.findings.push(finding.of(all.iter().map(|reserve| reserve.member)));
 }
 
 /// The size that counts toward the quota. etcd also counts the free pages of its file.
@@ -173,10 +191,11 @@ fn history(evidence: &Evidence, thresholds: &Thresholds) -> Option<Finding> {
         let summary = format!("{kept} revisions are kept, and no member compacts them");
         let restart =
             restart(now, "--auto-compaction-mode=periodic --auto-compaction-retention=1h");
-        let advice = format!("discard the history, and restart the members as `{restart}`");
+        let advice =
+            format!("discard old history for good, and restart the members as `{restart}`");
         Finding::new(Check::HistoryUncompacted, Severity::Warning, summary)
             .because([format!("the newest revision is {newest}, and {last}")])
-            .mend(advice, format!("etcdctl compaction {newest}"))
+            .mend(advice, format!("etcdctl compaction {}", sparing_revision(now)))
     })
 }
 
@@ -224,12 +243,20 @@ fn compacted_revision(now: &Survey) -> Option<u64> {
     now.measured().filter_map(|(_, metrics)| Some(metrics.value(name)? as u64)).max()
 }
 
+/// The revision up to which a compaction leaves a tenth of the history, or
+/// [`SPARED_REVISIONS_MAX`] if that is less.
+fn sparing_revision(now: &Survey) -> u64 {
+    let newest = newest_revision(now);
+    let kept = newest.saturating_sub(compacted_revision(now).unwrap_or_default());
+    newest - (kept / 10).min(SPARED_REVISIONS_MAX)
+}
+
 /// The commands that free the space of the history. A second compaction at a revision would fail.
-fn compact(now: &Survey) -> String {
-    let (newest, defrag) = (newest_revision(now), "etcdctl defrag --cluster");
+fn compact(now: &Survey, revision: u64) -> String {
+    let defrag = "etcdctl defrag --cluster";
     match compacted_revision(now) {
-        Some(compacted) if compacted >= newest => defrag.to_owned(),
-        _ => format!("etcdctl compaction --physical {newest} && {defrag}"),
+        Some(compacted) if compacted >= revision => defrag.to_owned(),
+        _ => format!("etcdctl compaction --physical {revision} && {defrag}"),
     }
 }
 

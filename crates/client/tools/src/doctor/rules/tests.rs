@@ -123,6 +123,54 @@ fn lost_voters_cost_the_tolerance_and_then_the_quorum() {
 }
 
 #[test]
+fn a_member_that_its_peers_reach_is_not_to_be_removed() {
+    let out_of_reach = |first: usize| {
+        cluster(|all| {
+            let page = [2, 3].map(|id| format!("etcd_network_active_peers{{Remote=\"{id}\"}} 1\n"));
+            all[0].metrics = Some(Metrics::parse(&page.concat()));
+            all[first..].iter_mut().for_each(|one| stop(one, MemberState::Down));
+        })
+    };
+    assert_eq!(judged(out_of_reach(2)).findings[0].command, "etcdctl endpoint health --cluster");
+    assert_eq!(found(out_of_reach(1)), NONE);
+}
+
+#[test]
+fn a_single_local_member_and_a_new_learner_need_no_action() {
+    let single = cluster(|members| {
+        members.truncate(1);
+        members[0].peer_urls = vec!["http://localhost:2380".to_owned()];
+    });
+    let joining = |change: fn(&mut Member)| {
+        cluster(|members| {
+            members[0].metrics = Some(Metrics::parse("etcdd_learner_seconds{member=\"4\"} 9"));
+            members.push(Member { is_learner: true, ..member(4) });
+            change(&mut members[3]);
+        })
+    };
+    let unstarted = joining(|learner| stop(learner, MemberState::Unstarted));
+    for evidence in [single, unstarted, joining(|learner| status(learner).applied = 1)] {
+        let report = judged(evidence);
+        assert!(!report.findings.is_empty() && !report.needs_action(), "{report:?}");
+    }
+}
+
+#[test]
+fn a_forecast_needs_action_only_after_a_long_interval() {
+    let grown_in = |ms: i64| {
+        let before = Survey { time_ms: NOW_MS - ms, ..healthy().before };
+        let grown = cluster(|members| status(&mut members[0]).used_bytes = 200_000_000);
+        judged(Evidence { before, ..grown })
+    };
+    assert!(!grown_in(2_000).needs_action());
+    assert_eq!(
+        grown_in(600_000).findings[0].command,
+        "etcdctl compaction --physical 3600 && etcdctl defrag --cluster"
+    );
+    assert!(grown_in(600_000).needs_action());
+}
+
+#[test]
 fn missing_evidence_is_stated_and_is_no_finding() {
     let evidence = Evidence {
         has_auth: Err("denied".to_owned()),
