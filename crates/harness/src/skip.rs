@@ -19,6 +19,8 @@ pub enum Missing {
     Jetcd,
     /// A real S3 server.
     Seaweedfs,
+    /// A browser for the console.
+    Chromium,
 }
 
 impl Missing {
@@ -30,6 +32,7 @@ impl Missing {
             Self::DiskStatistics => "the kernel has no statistics for the disk of /var/tmp",
             Self::Jetcd => "on demand: run integration/setup java, and set ETCDD_JETCD=1",
             Self::Seaweedfs => "on demand: set ETCDD_SEAWEEDFS to the program weed",
+            Self::Chromium => "no browser: install chromium, or set ETCDD_CHROMIUM",
         }
     }
 

@@ -1,5 +1,7 @@
 //! The HTTP side of the console: in a member, and by `etcdctl console` for a cluster or a file.
 
+mod browser;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::process::Command;

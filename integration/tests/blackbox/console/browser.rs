@@ -1,0 +1,91 @@
+//! The console's pages in headless Chromium. The tests are in `crates/api/console/pages/browser`,
+//! and this file starts a cluster for each of their suites.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use harness::installed;
+use integration::{
+    Cluster, Missing, Server, Tools, User, repeat_if_spoiled, run_script, skip, succeed,
+};
+
+use super::ENABLE;
+
+const FLAGS: [&str; 2] = [ENABLE, "--bcrypt-cost=4"];
+
+#[test]
+fn the_pages_work_without_authentication() {
+    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start_with(3, &FLAGS);
+        let mut command = suite("members", &chromium, &cluster);
+        println!("{}", run_script(&mut cluster, &mut command).join("\n"));
+    });
+}
+
+#[test]
+fn the_pages_work_with_authentication() {
+    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start_with(3, &FLAGS);
+        let ctl = cluster.own_etcdctl();
+        ctl.run(&["user", "add", "root:root"]);
+        ctl.run(&["user", "grant-role", "root", "root"]);
+        ctl.run(&["auth", "enable"]);
+        cluster.user = Some(User("root"));
+        let mut command = suite("members", &chromium, &cluster);
+        command.env("ROOT_PASSWORD", "root");
+        println!("{}", run_script(&mut cluster, &mut command).join("\n"));
+    });
+}
+
+/// The variable `ETCDD_KEYS` sets their number.
+#[test]
+fn the_pages_read_little_of_many_keys() {
+    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
+    run("many-keys", &chromium, || Cluster::start_with(3, &FLAGS));
+}
+
+#[test]
+fn etcdctl_serves_the_pages_for_etcd() {
+    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
+    let etcd = Server::at(Tools::installed().etcd_3_7());
+    run("etcd", &chromium, || Cluster::start_of(&etcd, 3, &[]));
+}
+
+#[test]
+fn etcdctl_serves_the_pages_for_a_snapshot() {
+    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
+    run("snapshot", &chromium, || Cluster::start_with(1, &FLAGS));
+}
+
+/// The program that `ETCDD_CHROMIUM` names, or else `chromium` in the search path.
+fn chromium() -> Option<PathBuf> {
+    env::var_os("ETCDD_CHROMIUM").map(PathBuf::from).or_else(|| {
+        let folders = env::var_os("PATH")?;
+        env::split_paths(&folders).map(|folder| folder.join("chromium")).find(|path| path.is_file())
+    })
+}
+
+/// Runs a suite that asks for no fault.
+fn run(name: &str, chromium: &Path, start: impl Fn() -> Cluster) {
+    repeat_if_spoiled(|| {
+        let cluster = start();
+        print!("{}", succeed(&mut suite(name, chromium, &cluster)));
+    });
+}
+
+fn suite(name: &str, chromium: &Path, cluster: &Cluster) -> Command {
+    let script =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/api/console/pages/browser/main.mjs");
+    let mut command = Command::new("node");
+    command
+        .args([script, name])
+        .env("NODE_PATH", installed("playwright/node_modules"))
+        .env("CHROMIUM", chromium)
+        .env("ETCDCTL", cluster.own_etcdctl().path)
+        .env("ENDPOINTS", cluster.endpoints().join(","))
+        .env("TMPDIR", cluster.path());
+    command
+}
