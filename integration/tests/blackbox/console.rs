@@ -201,6 +201,8 @@ fn a_page_of_another_origin_cannot_make_a_call() {
     page.with("Sec-Fetch-Site", "same-site").fails("v3/kv/put", &put("a"), "another origin");
     page.without("X-Console").fails("v3/kv/put", &put("a"), "X-Console");
     assert_eq!(page.send("GET", "/console/api/v3/watch", "").code, 403);
+    let renamed = Page { host: "other.example".to_owned(), ..page.without("Origin") };
+    renamed.fails("v3/kv/put", &put("a"), "the host must be");
     let preflight = foreign.send("OPTIONS", "/console/api/v3/kv/put", "").head;
     assert!(!preflight.contains("access-control-"), "{preflight}");
     assert_eq!(cluster.own_etcdctl().run(&["get", "a"]), "");
@@ -335,6 +337,14 @@ fn etcdctl_shows_a_cluster_of_etcd() {
     eventually(PATIENCE, "the counters", || {
         let survey = page.attempt("survey", &json!({}))?;
         if survey["members"][0]["counters"].is_object() { Ok(()) } else { Err(survey) }
+    });
+    // The calls that the pages repeat append nothing to the log.
+    let index = || page.call("v3/maintenance/status", &json!({}))["raftIndex"].clone();
+    eventually(PATIENCE, "an unchanged log", || {
+        let before = index();
+        assert_eq!(page.call("ping", &json!({}))["needs_login"], false);
+        page.call("survey", &json!({}));
+        if before.is_string() && index() == before { Ok(()) } else { Err(before) }
     });
     page.fails("top", &json!({}), "\"code\":12");
     page.fails("quotas", &json!({}), "\"code\":12");

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use client::Credentials;
 use console::{LocalConsole, Source};
 use tls::Expiry;
@@ -54,8 +56,16 @@ fn user(settings: &Settings) -> Result<Option<String>, Failure> {
             let own = Expiry::of_file(&pair.certificate)?.into_iter().next();
             own.map(|own| own.common_name).filter(|name| !name.is_empty())
         }
-        (Some(Credentials::Token(_)), _) | (None, None) => None,
+        (Some(Credentials::Token(token)), _) => user_of_jwt(token),
+        (None, None) => None,
     })
+}
+
+/// The name in a signed token. It only selects the roles to ask for; the members check the token.
+fn user_of_jwt(token: &str) -> Option<String> {
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
+    claims["username"].as_str().map(str::to_owned)
 }
 
 /// The flags with which another command reaches the same source. They contain no password.
@@ -85,4 +95,16 @@ fn shown_flags(settings: &Settings) -> Vec<String> {
         flags.push(format!("--user={name}"));
     }
     flags
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_signed_token_tells_its_user() {
+        let claims = URL_SAFE_NO_PAD.encode(r#"{"revision":3,"username":"ann"}"#);
+        assert_eq!(user_of_jwt(&format!("a.{claims}.b")).as_deref(), Some("ann"));
+        assert_eq!(user_of_jwt("abcdefgh.12"), None);
+    }
 }

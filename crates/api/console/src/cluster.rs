@@ -150,7 +150,7 @@ pub(crate) async fn snapshot(login: &Login) -> Result<Response, CallError> {
 pub(crate) fn refuse_file(login: &Login) -> Result<(), Status> {
     match login.source.kind {
         SourceKind::File => Err(Status::unimplemented("console: this call needs a cluster")),
-        SourceKind::Cluster(_) | SourceKind::Member(_) => Ok(()),
+        SourceKind::Cluster(_) | SourceKind::Member(..) => Ok(()),
     }
 }
 
@@ -171,12 +171,18 @@ async fn reach(
     member: &Member,
 ) -> Result<Client, String> {
     let has_listed = list.header.as_ref().is_some_and(|header| header.member_id == member.id);
-    if has_listed && matches!(login.source.kind, SourceKind::Member(_)) {
+    if has_listed && matches!(login.source.kind, SourceKind::Member(..)) {
         return Ok(login.client.clone());
     }
     let mut why = "the member has not started".to_owned();
     for url in &member.client_urls {
-        let client = login.client_at(url)?;
+        let client = match login.client_at(url) {
+            Ok(client) => client,
+            Err(refusal) => {
+                why = refusal;
+                continue;
+            }
+        };
         let status = client.with_timeout(Some(MEMBER_TIMEOUT)).status().await;
         match status {
             // A URL such as `http://localhost:2379` can lead to another member.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use gateway::{Gateway, refusal};
 use grpc::Grpc;
 use port::{FrontEnd, JSON, failure, not_found, redirect, skip_body};
 use serde::de::DeserializeOwned;
-use services::{Caller, Connection, Status, async_trait};
+use services::{Caller, Connection, PayloadKind, Status, Unsent, async_trait};
 
 use crate::guard::{Guard, HEADERS};
 use crate::json::CallError;
@@ -54,10 +55,11 @@ impl FrontEnd for Console {
 }
 
 impl Console {
-    /// The console of a member. `calls` and `source` serve the same member.
+    /// The console of a member. `calls` and `source` serve the same member. `hosts` are the URLs or
+    /// the names with which a browser may address it without TLS, beside IP addresses.
     #[must_use]
-    pub fn new(calls: Grpc, source: Source) -> Self {
-        Self::guarded(calls, source, Guard::Member)
+    pub fn new(calls: Grpc, source: Source, hosts: &[String]) -> Self {
+        Self::guarded(calls, source, Guard::member(hosts))
     }
 
     pub(crate) fn guarded(calls: Grpc, source: Source, guard: Guard) -> Self {
@@ -67,7 +69,7 @@ impl Console {
     async fn route(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
         let path = request.uri().path().strip_prefix(ROOT).map(str::to_owned);
         let call = path.as_deref().and_then(|path| path.strip_prefix("api/"));
-        let mut checked = self.guard.check_host(&request);
+        let mut checked = self.guard.check_host(&request, connection.is_secure);
         if checked.is_ok() && call.is_some() {
             checked = self.guard.check_call(&request);
         }
@@ -103,15 +105,20 @@ impl Console {
         request: Request<Body>,
     ) -> Result<Response, CallError> {
         let token = Caller::new(connection, request.headers()).token;
+        // The size of the body is not known yet, so its room is that of the longest one.
+        let room = connection.budget.for_a_message(REQUEST_BYTES_MAX).await?;
         let text = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await.map_err(|error| {
             Status::invalid_argument(format!("console: cannot read the request: {error}"))
         })?;
-        let login = Login::new(&self.source, token)?;
+        drop(room);
+        connection.budget.to_send(PayloadKind::Answer).await;
+        let login = Login::new(&self.source, connection, token)?;
         let answer = match name {
             "doctor" => health::doctor(&login).await?,
             "info" => info::info(&login, parse(&text)?).await?,
             "move-leader" => cluster::move_leader(&login, parse(&text)?).await?,
             "object" => keys::object(&login.client, parse(&text)?).await?,
+            "ping" => info::ping(&login).await?,
             "quotas" => cluster::quotas(&login).await?,
             "sizes" => keys::sizes(&login.client, parse(&text)?).await?,
             "snapshot" => return cluster::snapshot(&login).await,
@@ -121,7 +128,22 @@ impl Console {
             "usage" => keys::usage(&login.client, parse(&text)?).await?,
             _ => return Err(unknown_call(name).into()),
         };
-        Ok(([(header::CONTENT_TYPE, JSON)], answer.to_string()).into_response())
+        let text = answer.to_string();
+        let unsent = Unsent::new(connection, PayloadKind::Answer, text.len());
+        let body = Bytes::from_owner(Counted { text, _unsent: unsent });
+        Ok(([(header::CONTENT_TYPE, JSON)], body).into_response())
+    }
+}
+
+/// An answer that counts against the budget of its connection until it is sent.
+struct Counted {
+    text: String,
+    _unsent: Option<Unsent>,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
     }
 }
 

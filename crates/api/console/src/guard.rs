@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use axum::http::uri::Authority;
-use axum::http::{HeaderName, HeaderValue, Method, Request, header};
+use axum::http::{HeaderName, HeaderValue, Method, Request, Uri, header};
 use services::Status;
 
 /// The header of each call. A page of another origin can send it only after a preflight request,
@@ -36,24 +36,45 @@ pub(crate) const HEADERS: [(HeaderName, HeaderValue); 7] = [
 
 /// Which requests a console answers.
 pub(crate) enum Guard {
-    /// Calls of its own pages. The port checks the host.
-    Member,
+    /// Calls of its own pages. Without TLS, only requests for an address or for these hosts.
+    Member { hosts: Vec<String> },
     /// Only requests for a loopback address, and only calls that also have the secret.
     Local { secret: String },
 }
 
 impl Guard {
+    /// The guard of a member with these URLs or host names. `*` names no host.
+    pub(crate) fn member(names: &[String]) -> Self {
+        let host = |name: &String| Some(name.parse::<Uri>().ok()?.host()?.to_owned());
+        Self::Member { hosts: names.iter().filter_map(host).collect() }
+    }
+
     /// Refuses a name that another site controls. That site could make the name refer to this
     /// machine, and its pages would then have the same origin as the console.
-    pub(crate) fn check_host<B>(&self, request: &Request<B>) -> Result<(), Status> {
-        match self {
-            Self::Local { .. } if !authority(request).is_some_and(is_loopback) => {
-                Err(Status::permission_denied(
-                    "console: the host must be localhost or a loopback address",
-                ))
+    pub(crate) fn check_host<B>(
+        &self,
+        request: &Request<B>,
+        is_secure: bool,
+    ) -> Result<(), Status> {
+        // Any port is accepted, because a tunnel can have another one than the console.
+        let given = authority(request).and_then(|text| text.parse::<Authority>().ok());
+        let host = given.as_ref().map_or("", Authority::host);
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+        let is_local = host == "localhost" || address.is_some_and(|one| one.is_loopback());
+        let (is_accepted, text) = match self {
+            Self::Local { .. } => {
+                (is_local, "console: the host must be localhost or a loopback address")
             }
-            Self::Local { .. } | Self::Member => Ok(()),
-        }
+            Self::Member { hosts } => {
+                let is_known = hosts.iter().any(|known| known.eq_ignore_ascii_case(host));
+                (
+                    is_secure || is_local || is_known || address.is_some(),
+                    "console: without TLS, the host must be an IP address, localhost, or a name in \
+                     --advertise-client-urls or --host-whitelist",
+                )
+            }
+        };
+        if is_accepted { Ok(()) } else { Err(Status::permission_denied(text)) }
     }
 
     pub(crate) fn check_call<B>(&self, request: &Request<B>) -> Result<(), Status> {
@@ -66,7 +87,7 @@ impl Guard {
             return Err(Status::permission_denied("console: the call is from another origin"));
         }
         match self {
-            Self::Member => Ok(()),
+            Self::Member { .. } => Ok(()),
             Self::Local { secret } => verify_slices_are_equal(given.as_bytes(), secret.as_bytes())
                 .map_err(|_| Status::permission_denied("console: wrong secret")),
         }
@@ -77,13 +98,6 @@ impl Guard {
 fn authority<B>(request: &Request<B>) -> Option<&str> {
     let named = || request.headers().get(header::HOST)?.to_str().ok();
     request.uri().authority().map(Authority::as_str).or_else(named)
-}
-
-/// Any port is accepted, because a tunnel can have another one than the console.
-fn is_loopback(authority: &str) -> bool {
-    let Ok(authority) = authority.parse::<Authority>() else { return false };
-    let host = authority.host().trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 /// `Sec-Fetch-Site` decides, because it is also right behind a proxy that changes the host.
@@ -115,12 +129,23 @@ mod tests {
     fn a_local_console_accepts_only_loopback_hosts() {
         let local = Guard::Local { secret: "s".to_owned() };
         for host in ["127.0.0.1:80", "127.1.2.3", "[::1]:80", "localhost:9"] {
-            assert!(local.check_host(&post(host, &[])).is_ok(), "{host}");
+            assert!(local.check_host(&post(host, &[]), false).is_ok(), "{host}");
         }
         for host in ["", "a.example", "127.0.0.1.a.example:80", "localhost.a.example", "192.0.2.1"]
         {
-            assert!(local.check_host(&post(host, &[])).is_err(), "{host}");
-            assert!(Guard::Member.check_host(&post(host, &[])).is_ok(), "{host}");
+            assert!(local.check_host(&post(host, &[]), false).is_err(), "{host}");
+        }
+    }
+
+    #[test]
+    fn without_tls_a_member_accepts_only_addresses_and_its_own_names() {
+        let member = Guard::member(&["http://a.example:1", "b.example", "*"].map(String::from));
+        for host in ["A.example:2", "b.example", "localhost:1", "192.0.2.1:1", "[2001:db8::1]:1"] {
+            assert!(member.check_host(&post(host, &[]), false).is_ok(), "{host}");
+        }
+        for host in ["", "*", "c.example", "a.example.c.example:1"] {
+            assert!(member.check_host(&post(host, &[]), false).is_err(), "{host}");
+            assert!(member.check_host(&post(host, &[]), true).is_ok(), "{host}");
         }
     }
 
@@ -136,7 +161,7 @@ mod tests {
             (("sec-fetch-site", "cross-site"), false),
         ] {
             let request = post("a.example:1", &[(CALL_HEADER, "1"), header]);
-            assert_eq!(Guard::Member.check_call(&request).is_ok(), is_accepted, "{header:?}");
+            assert_eq!(Guard::member(&[]).check_call(&request).is_ok(), is_accepted, "{header:?}");
         }
     }
 
@@ -148,7 +173,7 @@ mod tests {
         for secret in ["", "ab", "abd", "abcd"] {
             assert!(local.check_call(&with(secret)).is_err(), "{secret}");
         }
-        assert!(Guard::Member.check_call(&post("localhost", &[])).is_err());
+        assert!(Guard::member(&[]).check_call(&post("localhost", &[])).is_err());
         let mut get = with("abc");
         *get.method_mut() = Method::GET;
         assert!(local.check_call(&get).is_err());

@@ -41,10 +41,14 @@ fn access(login: &Login) -> Result<Access, CallError> {
     refuse_file(login)?;
     let tls = match &login.source.kind {
         SourceKind::Cluster(tls) => tls.as_deref().cloned(),
-        SourceKind::File | SourceKind::Member(_) => None,
+        SourceKind::File | SourceKind::Member(..) => None,
     };
+    let mut access = Access::new(login.client.clone(), tls);
+    if let Some(page) = login.source.metrics.clone() {
+        access = access.with_own_metrics(move || page());
+    }
     let login = login.clone();
-    Ok(Access::new(login.client.clone(), tls).with_connect(move |url| login.client_at(url)))
+    Ok(access.with_connect(move |url| login.client_at(url)))
 }
 
 fn member(member: &Member) -> Value {

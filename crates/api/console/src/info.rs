@@ -1,4 +1,4 @@
-//! The call `info`: what the console shows, and what its user may do.
+//! The calls `info` and `ping`: what the console shows, and what its user may do.
 
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ struct Rights {
     auth_enabled: bool,
     needs_login: bool,
     is_root: bool,
+    /// Whether the cluster has not answered the questions about the user.
+    is_guess: bool,
     readable: KeySet,
     writable: KeySet,
 }
@@ -33,7 +35,7 @@ pub(crate) async fn info(login: &Login, request: InfoRequest) -> Result<Value, C
     let source = &login.source;
     let user = if login.token.is_some() { request.user } else { source.user.clone() };
     let (mode, rights) = match source.kind {
-        SourceKind::Member(_) => ("member", rights(&login.client, user.as_deref()).await?),
+        SourceKind::Member(..) => ("member", rights(&login.client, user.as_deref()).await?),
         SourceKind::Cluster(_) => ("cluster", rights(&login.client, user.as_deref()).await?),
         SourceKind::File => {
             ("snapshot", Rights { is_root: true, writable: no_keys(), ..Rights::default() })
@@ -47,34 +49,46 @@ pub(crate) async fn info(login: &Login, request: InfoRequest) -> Result<Value, C
         "needs_login": rights.needs_login,
         "user": user.filter(|_| rights.auth_enabled && !rights.needs_login),
         "is_root": rights.is_root,
+        "is_guess": rights.is_guess,
         "readable": rights.readable.to_json(),
         "writable": rights.writable.to_json(),
     }))
 }
 
-async fn rights(client: &Client, user: Option<&str>) -> Result<Rights, Error> {
-    // Each member answers this read alone, also a learner.
-    let reads_first_key = match client.get(Get::new("\0").serializable().count_only()).await {
-        Ok(_) => true,
+/// Unlike `info`, it appends nothing to the log of etcd, so the pages may repeat it.
+pub(crate) async fn ping(login: &Login) -> Result<Value, CallError> {
+    Ok(json!({"needs_login": read_first_key(&login.client).await?.is_none()}))
+}
+
+/// Whether the user may read the first key; `None` without a valid login. Each member answers this
+/// read alone, also a learner.
+async fn read_first_key(client: &Client) -> Result<Option<bool>, Error> {
+    match client.get(Get::new("\0").serializable().count_only()).await {
+        Ok(_) => Ok(Some(true)),
         Err(error) => match error.reason() {
-            Reason::PermissionDenied => false,
-            Reason::AuthOldRevision | Reason::InvalidAuthToken | Reason::UserEmpty => {
-                return Ok(Rights {
-                    auth_enabled: true,
-                    needs_login: true,
-                    is_root: false,
-                    readable: no_keys(),
-                    writable: no_keys(),
-                });
-            }
-            _ => return Err(error),
+            Reason::PermissionDenied => Ok(Some(false)),
+            Reason::AuthOldRevision | Reason::InvalidAuthToken | Reason::UserEmpty => Ok(None),
+            _ => Err(error),
         },
+    }
+}
+
+async fn rights(client: &Client, user: Option<&str>) -> Result<Rights, Error> {
+    let Some(reads_first_key) = read_first_key(client).await? else {
+        return Ok(Rights {
+            auth_enabled: true,
+            needs_login: true,
+            readable: no_keys(),
+            writable: no_keys(),
+            ..Rights::default()
+        });
     };
     match asked_rights(&client.with_timeout(Some(QUESTION_TIMEOUT)), user).await {
         // Without an answer, the read decides: few users other than root may read that key.
         Err(error) if is_unanswered(&error) => Ok(Rights {
             auth_enabled: user.is_some() || !reads_first_key,
             is_root: reads_first_key,
+            is_guess: true,
             ..Rights::default()
         }),
         outcome => outcome,

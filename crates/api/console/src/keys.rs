@@ -22,9 +22,19 @@ use crate::ranges::{KeyRange, KeySet};
 const ENTRIES_DEFAULT: usize = 200;
 const ENTRIES_MAX: usize = 1_000;
 
-/// After this time, a listing returns the entries that it has. etcd counts all keys of a range for
-/// each read, which takes a second for ten million.
+/// This time after its first read, a listing returns the entries that it has.
 const LISTING_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// A page also ends when its names have this many bytes, because a key can have a megabyte.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// etcd counts all keys of a range for each read, which takes a second for ten million. After a
+/// read with this count and this duration, a listing reads short ranges.
+const SLOW_READ_KEYS: i64 = 200_000;
+const SLOW_READ_TIME: Duration = Duration::from_millis(20);
+
+/// How many bytes of a name the shortest range keeps. Each one can cost an empty read.
+const DEPTH_MAX: usize = 24;
 
 /// The fewest keys of a read. They cost little more than one, and often span small prefixes.
 const READ_KEYS_MIN: usize = 16;
@@ -35,8 +45,8 @@ const SIZES_MAX: usize = 100;
 /// The entries that are measured at the same time. More would delay other clients.
 const MEASURED_AT_ONCE: usize = 8;
 
-/// How many keys of a range are read from etcd to estimate its bytes. Their values fit into 100 MB.
-const SAMPLE_KEYS: i64 = 64;
+/// How many keys of a range are read from etcd to estimate its bytes. They have at most 24 MiB.
+const SAMPLE_KEYS: i64 = 16;
 
 #[derive(Deserialize)]
 pub(crate) struct TreeRequest {
@@ -173,33 +183,48 @@ async fn list(client: &Client, request: &TreeRequest) -> Result<Page, CallError>
     let limit = request.limit.unwrap_or(ENTRIES_DEFAULT).clamp(1, ENTRIES_MAX);
     let mut unread = KeyRange::prefix(request.prefix.clone());
     unread.start = request.from.clone().unwrap_or_default().max(request.prefix.clone());
-    let (began, mut page, mut keys) = (Instant::now(), Page::default(), limit + 1);
+    let (mut page, mut keys, mut bytes, mut depth) = (Page::default(), limit + 1, 0, 0);
+    let mut first_answer: Option<Instant> = None;
     loop {
         let Some(range) = request.within.clip(&unread).into_iter().next() else { return Ok(page) };
-        if began.elapsed() > LISTING_TIME_MAX {
+        if first_answer.is_some_and(|time| time.elapsed() > LISTING_TIME_MAX) {
             return Ok(Page { next: Some(unread.start), ..page });
         }
+        depth = range.start.len().saturating_sub(request.prefix.len()).min(depth);
+        let range = if depth > 0 { range.shortened(request.prefix.len() + depth) } else { range };
         let get = Get::new(range.keys()).keys_only().limit(i64::try_from(keys).unwrap_or(1));
+        let sent = Instant::now();
         let response = client.get(get).await?;
+        let is_slow = response.count >= SLOW_READ_KEYS && sent.elapsed() >= SLOW_READ_TIME;
+        first_answer = first_answer.or_else(|| Some(Instant::now()));
         page.revision = response.header.unwrap_or_default().revision;
         let listed = page.entries.len();
         for record in &response.kvs {
             if record.key < unread.start {
                 continue;
             }
-            if page.entries.len() == limit {
+            if page.entries.len() == limit || bytes > PAGE_BYTES_MAX {
                 return Ok(Page { next: Some(unread.start), ..page });
             }
             let entry = Entry::of(&record.key, request.prefix.len(), separator);
             unread.start = entry.range().end.expect("a key or an ASCII byte has a successor");
+            bytes += entry.name.len();
             page.entries.push(entry);
         }
         if !response.more {
             let Some(end) = range.end else { return Ok(page) };
             unread.start = end.max(unread.start);
         }
+        let found = page.entries.len() - listed;
+        // An empty range is followed by a longer one.
+        depth = match (depth, found) {
+            _ if is_slow => DEPTH_MAX,
+            (0, _) => 0,
+            (_, 0) => depth - 1,
+            _ => depth + 1,
+        };
         // A read that was all in one prefix is followed by a short one.
-        keys = (2 * (page.entries.len() - listed)).max(READ_KEYS_MIN).min(limit + 1);
+        keys = (2 * found).max(READ_KEYS_MIN).min(limit + 1);
     }
 }
 

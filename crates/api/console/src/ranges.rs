@@ -36,6 +36,15 @@ impl KeyRange {
         Self::of(prefix, end)
     }
 
+    /// The beginning of this range. Its keys share `bytes - 1` bytes with `start`, and their next
+    /// byte is the same or one more. If there is no such end, it is the whole range.
+    pub(crate) fn shortened(self, bytes: usize) -> Self {
+        let near = self.start.get(..bytes).and_then(<[u8]>::split_last).and_then(|(last, rest)| {
+            Some(rest.iter().copied().chain([last.checked_add(2)?]).collect::<Bytes>())
+        });
+        Self { start: self.start, end: self.end.into_iter().chain(near).min() }
+    }
+
     pub(crate) fn keys(&self) -> Keys {
         match &self.end {
             Some(end) => Keys::range(self.first_key(), end.clone()),
@@ -125,6 +134,15 @@ mod tests {
         assert_eq!(below("/a/b"), [range("/a/b", "/a/c")]);
         assert_eq!(below("y"), [range("y", "z")]);
         assert!(below("/c").is_empty());
+    }
+
+    #[test]
+    fn a_shortened_range_has_the_next_names() {
+        assert_eq!(range("/420", "0").shortened(3), range("/420", "/44"));
+        assert_eq!(range("/420", "\0").shortened(2), range("/420", "/6"));
+        assert_eq!(range("/420", "/43").shortened(2), range("/420", "/43"));
+        let last = KeyRange { start: Bytes::from_static(&[1, 0xfe]), end: None };
+        assert_eq!(last.clone().shortened(2), last);
     }
 
     #[test]

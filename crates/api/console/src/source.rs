@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::{Client, Credentials, Error, Options};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use services::Services;
+use services::{Connection, Services};
 use tokio::runtime::Handle;
 
 /// The most client URLs whose connections are kept. Clusters have fewer members, so only the URLs
@@ -16,6 +17,11 @@ const CONNECTIONS_MAX: usize = 32;
 const NO_CERTIFICATE: &str = "the members require client certificates, and a member's console has \
                               none; use etcdctl console";
 
+/// Why a token that has arrived with TLS is not sent to a client URL without it.
+const NO_TLS: &str = "this URL has no TLS, so the console does not send your token to it";
+
+type MetricsPage = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
+
 /// The member, the cluster or the file that a console shows. Create it on a Tokio runtime.
 pub struct Source {
     pub(crate) kind: SourceKind,
@@ -25,6 +31,8 @@ pub struct Source {
     pub(crate) user: Option<String>,
     /// For requests without a token.
     pub(crate) client: Client,
+    /// The metrics of the member in this process.
+    pub(crate) metrics: Option<Arc<MetricsPage>>,
     /// The clients of single members, by their URLs. They never have the token of a request.
     members: Mutex<BTreeMap<String, Client>>,
     /// Runs the connections of these clients, which outlive the request that has opened them.
@@ -41,7 +49,7 @@ pub enum ClientCertificates {
 }
 
 pub(crate) enum SourceKind {
-    Member(ClientCertificates),
+    Member(Services, ClientCertificates),
     Cluster(Option<Box<tls::Settings>>),
     File,
 }
@@ -50,7 +58,8 @@ impl Source {
     /// The member with this name, in this process.
     #[must_use]
     pub fn member(name: &str, services: Services, certificates: ClientCertificates) -> Self {
-        Self::new(SourceKind::Member(certificates), name, Client::over(services))
+        let client = Client::over(services.clone());
+        Self::new(SourceKind::Member(services, certificates), name, client)
     }
 
     /// The cluster of a client, its TLS settings, and the name of its user if that is known.
@@ -73,6 +82,16 @@ impl Source {
         Self { etcdctl_flags, ..self }
     }
 
+    /// Lets `page` supply the text of the member's `/metrics`. The plots then have this member even
+    /// if its client URLs do not accept the console.
+    #[must_use]
+    pub fn with_metrics(
+        self,
+        page: impl Fn() -> BoxFuture<'static, String> + Send + Sync + 'static,
+    ) -> Self {
+        Self { metrics: Some(Arc::new(page)), ..self }
+    }
+
     fn new(kind: SourceKind, name: &str, client: Client) -> Self {
         Self {
             kind,
@@ -80,6 +99,7 @@ impl Source {
             etcdctl_flags: Vec::new(),
             user: None,
             client,
+            metrics: None,
             members: Mutex::default(),
             runtime: Handle::current(),
         }
@@ -93,11 +113,11 @@ impl Source {
         let _on_runtime = self.runtime.enter();
         let is_secure = url.starts_with("https://") || url.starts_with("unixs://");
         let client = match self.kind {
-            SourceKind::Member(ClientCertificates::Required) if is_secure => {
+            SourceKind::Member(_, ClientCertificates::Required) if is_secure => {
                 return Err(NO_CERTIFICATE.to_owned());
             }
             // The member's own certificate would give the caller the rights of its common name.
-            SourceKind::Member(_) => Client::new(Options::new([url])),
+            SourceKind::Member(..) => Client::new(Options::new([url])),
             SourceKind::Cluster(_) | SourceKind::File => self.client.separate(vec![url.to_owned()]),
         };
         let client = client.map_err(|error| error.to_string())?;
@@ -115,16 +135,29 @@ pub(crate) struct Login {
     pub(crate) source: Arc<Source>,
     pub(crate) token: Option<Arc<str>>,
     pub(crate) client: Client,
+    /// Whether the request has arrived with TLS.
+    is_secure: bool,
 }
 
 impl Login {
-    pub(crate) fn new(source: &Arc<Source>, token: Option<Arc<str>>) -> Result<Self, Error> {
-        let client = with_token(source.client.clone(), token.as_deref())?;
-        Ok(Self { source: Arc::clone(source), token, client })
+    pub(crate) fn new(
+        source: &Arc<Source>,
+        connection: &Arc<Connection>,
+        token: Option<Arc<str>>,
+    ) -> Result<Self, Error> {
+        let client = match &source.kind {
+            SourceKind::Member(own, _) => Client::over_connection(own.clone(), connection),
+            SourceKind::Cluster(_) | SourceKind::File => source.client.clone(),
+        };
+        let client = with_token(client, token.as_deref())?;
+        Ok(Self { source: Arc::clone(source), token, client, is_secure: connection.is_secure })
     }
 
     /// A client of the member at this client URL, or why there is none.
     pub(crate) fn client_at(&self, url: &str) -> Result<Client, String> {
+        if self.is_secure && self.token.is_some() && url.starts_with("http://") {
+            return Err(NO_TLS.to_owned());
+        }
         let client = self.source.client_at(url)?;
         with_token(client, self.token.as_deref()).map_err(|error| error.to_string())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use locks::Unfinished;
-use services::{Caller, Services};
+use services::{Caller, Connection, Services};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -102,6 +102,16 @@ impl Client {
     /// See [`Client::with_credentials`] and [`Client::with_timeout`].
     pub fn over(services: Services) -> Self {
         Self::of(Arc::new(Pool::over(services)), Options::new(Vec::<String>::new()))
+            .expect("only credentials can be invalid, and there are none")
+    }
+
+    /// The same as [`Client::over`], for a front end that answers a request. Its calls use the
+    /// budget and the queues of the request's connection, whose certificate identifies no user.
+    pub fn over_connection(services: Services, connection: &Arc<Connection>) -> Self {
+        let mut caller = Caller::default();
+        (caller.connection, caller.is_forwarded) = (Arc::clone(connection), true);
+        let pool = Pool::over(services).calling_as(caller);
+        Self::of(Arc::new(pool), Options::new(Vec::<String>::new()))
             .expect("only credentials can be invalid, and there are none")
     }
 

@@ -119,6 +119,11 @@ impl Pool {
         Self::of(vec![Arc::new(link)], CommonName::Allowed)
     }
 
+    /// The same pool, whose calls begin with this caller.
+    pub(crate) fn calling_as(self, anonymous: Caller) -> Self {
+        Self { anonymous, ..self }
+    }
+
     /// A pool of several implementations of the contract.
     #[cfg(test)]
     pub(crate) fn over_each(members: impl Iterator<Item = Services>) -> Self {

@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::calls::{Origin, Table};
 use crate::identify::Logins;
-use crate::metrics_page::ProgramInfo;
+use crate::metrics_page::{ProgramInfo, metrics_text};
 use crate::raft_status::raft_status;
 use crate::service::{Options, Service};
 use crate::v2::MemberStore;
@@ -92,6 +92,11 @@ impl Api {
     /// The pages for other members. The transport's own services are separate.
     pub fn peers(&self) -> Router {
         http::peer_pages(self.0.clone())
+    }
+
+    /// The text of the page `/metrics`.
+    pub async fn metrics_text(&self) -> String {
+        metrics_text(&self.0).await
     }
 
     /// The value of `raft.status` in `/debug/vars`. It is `null` if the node does not answer.

@@ -58,10 +58,10 @@ impl Drop for Scrape<'_> {
     }
 }
 
-/// Answers with all metrics of the member, the API and the process.
-pub(crate) async fn metrics(State(service): State<Service>, headers: HeaderMap) -> Response {
+/// All metrics of the member, the API and the process.
+pub(crate) async fn metrics_text(service: &Service) -> String {
     service.monitor.scraping.add(1);
-    let scrape = Scrape(&service);
+    let scrape = Scrape(service);
     let mut page = Page::default();
     service.handle.show(&mut page).await;
     for (reason, count) in service.handle.metrics().promotions_failed() {
@@ -76,7 +76,12 @@ pub(crate) async fn metrics(State(service): State<Service>, headers: HeaderMap) 
     add_process(&mut page);
     drop(scrape);
     service.monitor.scrapes.add(1);
-    let (format, text) = ([(header::CONTENT_TYPE, FORMAT)], page.finish());
+    page.finish()
+}
+
+pub(crate) async fn metrics(State(service): State<Service>, headers: HeaderMap) -> Response {
+    let text = metrics_text(&service).await;
+    let format = [(header::CONTENT_TYPE, FORMAT)];
     if !prefers_gzip(&headers) {
         return (format, text).into_response();
     }

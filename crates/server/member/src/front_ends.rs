@@ -50,14 +50,14 @@ impl FrontEnds<'_> {
             port
         };
         #[cfg(feature = "front-console")]
-        let port = if config.cluster.enable_console {
-            tracing::info!("path" = "/console/", "serving the console at the client URLs");
-            port.with(console::Console::new(calls.clone(), console_source(&api, config)))
-        } else {
-            port
-        };
+        let console_calls = config.cluster.enable_console.then(|| calls.clone());
         #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
         let api = api.with_metrics(move |page| calls.show(page));
+        #[cfg(feature = "front-console")]
+        let port = match console_calls {
+            Some(calls) => port.with(console_of(calls, api.clone(), config)),
+            None => port,
+        };
         #[cfg(feature = "front-v2")]
         let port = match v2 {
             Some(v2) => port.with(v2),
@@ -75,15 +75,23 @@ impl FrontEnds<'_> {
 }
 
 #[cfg(feature = "front-console")]
-fn console_source(api: &Api, config: &Config) -> console::Source {
+fn console_of(calls: grpc::Grpc, api: Api, config: &Config) -> console::Console {
+    tracing::info!("path" = "/console/", "serving the console at the client URLs");
     let certificates = if config.client_tls.asks_clients || config.client_tls.trusted.is_some() {
         console::ClientCertificates::Required
     } else {
         console::ClientCertificates::Optional
     };
-    let endpoints = format!("--endpoints={}", config.advertise_client_urls.to_strings().join(","));
-    console::Source::member(&config.name, api.services(), certificates)
+    let mut hosts = config.advertise_client_urls.to_strings();
+    let endpoints = format!("--endpoints={}", hosts.join(","));
+    hosts.extend(config.http.host_whitelist.iter().cloned());
+    let source = console::Source::member(&config.name, api.services(), certificates)
         .with_etcdctl_flags(vec![endpoints])
+        .with_metrics(move || {
+            let api = api.clone();
+            Box::pin(async move { api.metrics_text().await })
+        });
+    console::Console::new(calls, source, &hosts)
 }
 
 #[cfg(feature = "front-debug")]

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use client::{Client, Error};
-use futures_util::future::try_join;
+use futures_util::future::{BoxFuture, try_join};
 use hyper::{StatusCode, header};
 use jiff::fmt::rfc2822::DateTimeParser;
 use proto::etcdserverpb::StatusResponse;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use urls::Target;
 
 use super::metrics::Metrics;
@@ -23,12 +23,14 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const TLS_WORDS: [&str; 3] = ["authentication handshake failed", "tls: ", "x509: "];
 
 type Connect = dyn Fn(&str) -> Result<Client, String> + Send + Sync;
+type OwnMetrics = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
 
 /// The way to the members of a cluster, with the login of one user.
 #[derive(Clone)]
 pub struct Access {
     client: Client,
     connect: Option<Arc<Connect>>,
+    own_metrics: Option<Arc<OwnMetrics>>,
     pub(super) tls: Option<tls::Settings>,
     pub(super) timeout: Duration,
 }
@@ -65,7 +67,7 @@ impl Access {
     /// `client` lists the members. Each member is then asked at its client URLs, with the options
     /// and the login of `client`. The settings `tls` are for pages and certificates.
     pub fn new(client: Client, tls: Option<tls::Settings>) -> Self {
-        Self { client, connect: None, tls, timeout: TIMEOUT }
+        Self { client, connect: None, own_metrics: None, tls, timeout: TIMEOUT }
     }
 
     /// Lets `connect` supply the client of each URL. If it returns an error, the state of that
@@ -76,6 +78,15 @@ impl Access {
         connect: impl Fn(&str) -> Result<Client, String> + Send + Sync + 'static,
     ) -> Self {
         Self { connect: Some(Arc::new(connect)), ..self }
+    }
+
+    /// Lets `page` supply the metrics of the member that a client from [`Client::over`] calls.
+    #[must_use]
+    pub fn with_own_metrics(
+        self,
+        page: impl Fn() -> BoxFuture<'static, String> + Send + Sync + 'static,
+    ) -> Self {
+        Self { own_metrics: Some(Arc::new(page)), ..self }
     }
 
     /// Limits the time of each call and of each page. The default is five seconds.
@@ -127,7 +138,7 @@ impl Access {
         // A client repeats a refused connection until its timeout. The page ends that wait.
         let page = async {
             match &contact.endpoint {
-                None => Ok(Err("it answers at none of its client URLs".to_owned())),
+                None => Ok(self.read_own_metrics().await.map(|metrics| (metrics, Some(0..=0)))),
                 Some(endpoint) => match self.metrics(endpoint).await {
                     Err(why) if why.contains("connection refused") => Err(Miss::Down(why)),
                     page => Ok(page),
@@ -144,6 +155,12 @@ impl Access {
         let clock_ms = page.as_ref().ok().and_then(|(_, clock_ms)| clock_ms.clone());
         let metrics = page.map(|(metrics, _)| metrics);
         Ok(Sample { contact, status, took, metrics, clock_ms })
+    }
+
+    async fn read_own_metrics(&self) -> Result<Metrics, String> {
+        let page = self.own_metrics.as_ref().ok_or("it answers at none of its client URLs")?;
+        let text = timeout(self.timeout, page()).await;
+        Ok(Metrics::parse(&text.map_err(|_| "no answer within the timeout")?))
     }
 
     /// The metrics at an endpoint, and the bounds of the offset of its clock.

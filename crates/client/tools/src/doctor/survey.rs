@@ -200,6 +200,7 @@ impl Survey {
 
     /// Sets the members, and all that follows from their answers.
     pub(super) fn with(self, mut members: Vec<Member>) -> Self {
+        mark_disconnected(&mut members);
         let statuses = || members.iter().filter_map(|member| member.status.as_ref());
         let leaders = statuses().filter_map(|status| Some((status.term, status.leader?)));
         let leader = leaders.max().map(|(_, leader)| leader);
@@ -345,6 +346,19 @@ impl Serialize for MemberId {
     }
 }
 
+/// A member that cannot be asked is down if the member in this process has no connection to it.
+fn mark_disconnected(members: &mut [Member]) {
+    let own = members.iter().find(|member| member.endpoint.is_none() && member.metrics.is_some());
+    let Some(Member { name, metrics: Some(metrics), .. }) = own.cloned() else { return };
+    for member in members.iter_mut().filter(|member| member.state == MemberState::Unknown) {
+        let active = metrics.labeled("etcd_network_active_peers", "Remote", &member.id.to_string());
+        if active.is_some_and(|connections| connections < 1.0) {
+            member.state = MemberState::Down;
+            member.problem = Some(format!("{name} has no connection to it"));
+        }
+    }
+}
+
 /// The endpoints to ask. The client's own come last, because a proxy can stand for several members.
 /// `None` stands for a client without a socket.
 fn endpoints(members: &[etcdserverpb::Member], own: &[String]) -> Vec<Option<String>> {
@@ -382,7 +396,18 @@ fn answer_of(
 
 #[cfg(test)]
 mod tests {
-    use super::{Alarm, MemberId};
+    use super::{Alarm, Member, MemberId, MemberState, Metrics, mark_disconnected};
+
+    #[test]
+    fn a_member_that_cannot_be_asked_is_down_without_a_connection() {
+        let page = "etcd_network_active_peers{Remote=\"2\"} 1\n\
+                    etcd_network_active_peers{Remote=\"3\"} 0\n";
+        let mut members = [1, 2, 3].map(|id| Member { id: MemberId(id), ..Member::default() });
+        (members[0].state, members[0].metrics) = (MemberState::Up, Some(Metrics::parse(page)));
+        mark_disconnected(&mut members);
+        let states = members.map(|member| member.state);
+        assert_eq!(states, [MemberState::Up, MemberState::Unknown, MemberState::Down]);
+    }
 
     #[test]
     fn alarms_are_read_from_the_errors_of_a_status() {

@@ -48,8 +48,13 @@ export function call<Name extends keyof Calls>(
 
 /** Makes one of etcd's calls, such as `kv/range`. The answer omits fields with default values. */
 export function etcd<T = unknown>(path: string, request: object, signal?: AbortSignal): Promise<T> {
-  return unary(`v3/${path}`, request, signal);
+  return unary<T>(`v3/${path}`, request, signal).finally(() => {
+    if (path.startsWith("auth/") && !/\/(get|list)$/.test(path)) authChanges += 1;
+  });
 }
+
+/** How often this page has logged in, or has tried to change users or roles. */
+export let authChanges = 0;
 
 /**
  * The messages of one of etcd's streams, such as `watch`. An array is sent as several requests. The

@@ -33,6 +33,8 @@ export interface Failure {
 /** The request and the answer of each call. */
 export interface Calls {
   info: [InfoRequest, Info];
+  /** Unlike `info`, it appends nothing to the log of etcd. */
+  ping: [Record<string, never>, Pick<Info, "needs_login">];
   tree: [TreeRequest, Tree];
   sizes: [SizesRequest, Sizes];
   usage: [UsageRequest, Usage];
@@ -68,6 +70,8 @@ export interface Info {
   user: string | null;
   /** Whether the user has the role `root`, or authentication is off. */
   is_root: boolean;
+  /** Whether the rights are guessed, because the cluster has no quorum or does not tell them. */
+  is_guess: boolean;
   /** What the user may read and write: sorted, without overlaps. */
   readable: KeyRange[];
   writable: KeyRange[];

@@ -3,7 +3,15 @@
 import "./frame.css";
 import type { ComponentChildren } from "preact";
 import { useEffect, useErrorBoundary, useMemo } from "preact/hooks";
-import { call, loginName, logOut, renewLogin, toApiError, within } from "../api/client";
+import {
+  authChanges,
+  call,
+  loginName,
+  logOut,
+  renewLogin,
+  toApiError,
+  within,
+} from "../api/client";
 import type { Info } from "../api/types";
 import { ClusterState, useCluster } from "../cluster/state";
 import { type Load, useLoad } from "../hooks";
@@ -15,7 +23,7 @@ import { Shortcuts } from "./shortcuts";
 import { ThemeSwitch } from "./theme";
 import { firstView, offeredViews, type View } from "./views";
 
-/** `info` is also the heartbeat. With these times, the banner appears within about ten seconds. */
+/** With these times, the banner appears within about ten seconds. */
 const HEARTBEAT_MS = 3000;
 const HEARTBEAT_TIMEOUT_MS = 8000;
 
@@ -46,8 +54,24 @@ export function App() {
   );
 }
 
+/** The last answer of `info`, and the value of `authChanges` before it was asked for. */
+let known: { info: Info; changes: number } | undefined;
+
+/**
+ * etcd appends an entry to its log for each question about users. So for a cluster that may run
+ * etcd, they are repeated only after a login, or after a change by this page.
+ */
 async function loadInfo(signal: AbortSignal): Promise<Info> {
-  const ask = () => call("info", { user: loginName() }, within(HEARTBEAT_TIMEOUT_MS, signal));
+  const limit = () => within(HEARTBEAT_TIMEOUT_MS, signal);
+  const last = known?.changes === authChanges ? known.info : undefined;
+  if (last?.mode === "cluster" && !last.is_guess && !last.needs_login) {
+    if (!(await call("ping", {}, limit())).needs_login) return last;
+  }
+  const ask = async () => {
+    const changes = authChanges;
+    known = { info: await call("info", { user: loginName() }, limit()), changes };
+    return known.info;
+  };
   const info = await ask();
   if (!info.auth_enabled) logOut();
   return info.needs_login && (await renewLogin()) ? ask() : info;
