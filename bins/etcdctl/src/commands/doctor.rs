@@ -3,9 +3,10 @@
 use std::time::SystemTime;
 
 use backup::Store;
+use client::{Error, Reason};
 use tools::doctor::{self, Access, Backups, Check, DoctorOptions, Report, Severity};
 
-use crate::call::{Call, no_answer};
+use crate::call::Call;
 use crate::commands::backup::store;
 use crate::failure::{Exit, Failure, write_out};
 use crate::features::{BACKUP, DOCTOR};
@@ -39,8 +40,7 @@ fn run(call: &Call) -> Result<(), Failure> {
     let access = Access::new(call.idle_client()?, settings.tls.clone());
     let access = access.with_timeout(settings.command_timeout);
     let report = call.wait(doctor::examine(&access, &options))?;
-    let mut report =
-        report.map_err(|error| Failure { exit: Exit::BadConnection, ..no_answer(error) })?;
+    let mut report = report.map_err(|error| unlisted(&error))?;
     report.findings.retain(|finding| !ignored.contains(&finding.id));
     let text = if settings.format == Format::Json { as_json(&report) } else { as_text(&report) };
     write_out((text + "\n").as_bytes())?;
@@ -53,6 +53,16 @@ fn run(call: &Call) -> Result<(), Failure> {
         true => Ok(()),
         false => Err(Failure::new(Exit::BadConnection, "no member could be examined")),
     }
+}
+
+fn unlisted(error: &Error) -> Failure {
+    let why = match error.reason() {
+        Reason::NotSupportedForLearner => {
+            "a learner does not list them; add a voter to --endpoints".to_owned()
+        }
+        _ => doctor::in_words(error),
+    };
+    Failure::new(Exit::BadConnection, format!("the members cannot be listed: {why}"))
 }
 
 fn options(call: &Call) -> Result<DoctorOptions, Failure> {
@@ -120,7 +130,8 @@ fn as_text(report: &Report) -> String {
     let [critical, warning, info] =
         [Severity::Critical, Severity::Warning, Severity::Info].map(count);
     let verdict = if report.needs_action() { "action needed" } else { "no action needed" };
-    lines.push(format!("{verdict}: {critical} critical, {warning} warning, {info} info"));
+    let plural = if warning == 1 { "" } else { "s" };
+    lines.push(format!("{verdict}: {critical} critical, {warning} warning{plural}, {info} info"));
     // Names and errors come from the members, and must not control the terminal.
     let lines: Vec<String> =
         lines.iter().map(|line| line.replace(char::is_control, "\u{fffd}")).collect();

@@ -21,7 +21,7 @@ mod report;
 mod rules;
 mod survey;
 
-pub use self::access::Access;
+pub use self::access::{Access, in_words};
 pub use self::examine::examine;
 pub use self::metrics::{Counters, Histogram};
 pub use self::options::{Backups, DoctorOptions, ThresholdError, Thresholds};

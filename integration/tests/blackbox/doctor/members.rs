@@ -23,6 +23,9 @@ fn learners_an_even_number_of_voters_and_lost_members_are_found() {
     Report::wait_for(&etcdctl, &[], &["member-unstarted", "!member-down"]);
     cluster.members[learner].start();
     Report::wait_for(&etcdctl, &[], &["!member-unstarted", "!learner-for-long", "!even-voters"]);
+    let output = cluster.own_etcdctl().to(&cluster.endpoints()[learner..]).output(&["doctor"], "");
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("add a voter"), "{output:?}");
     Report::wait_for(&etcdctl, &young, &["learner-for-long m3"]).mend(&etcdctl, "learner-for-long");
     Report::wait_for(&etcdctl, &young, &["even-voters", "!learner-for-long"]);
 
@@ -34,6 +37,14 @@ fn learners_an_even_number_of_voters_and_lost_members_are_found() {
     let two_lost = ["member-down m2", "member-down m3", "quorum-lost"];
     let report = Report::wait_for(&etcdctl, &[IMPATIENT], &two_lost);
     assert_eq!(report.findings()[0]["severity"], "critical", "{:#}", report.0);
+    // The advised command must work without a quorum.
+    let command = report.finding("quorum-lost")["command"].as_str().expect("it is a text");
+    let words: Vec<&str> = command.split(' ').skip(1).chain([IMPATIENT]).collect();
+    eventually(PATIENCE, command, || {
+        let output = etcdctl.output(&words, "");
+        let has_row = String::from_utf8_lossy(&output.stdout).contains(&cluster.endpoints()[0]);
+        if has_row { Ok(()) } else { Err(format!("{output:?}")) }
+    });
 
     cluster.members[0].kill();
     let output = etcdctl.output(&["doctor", INTERVAL, IMPATIENT, "--dial-timeout=1s"], "");

@@ -205,9 +205,12 @@ impl Miss {
 }
 
 /// The text of an error. For a timeout, it is that of the last attempt.
-pub(super) fn in_words(error: &Error) -> String {
+pub fn in_words(error: &Error) -> String {
     match cause(error) {
         Error::Deadline { .. } => "no answer within the timeout".to_owned(),
+        Error::Connect { message } if message.ends_with("server preface: i/o timeout") => {
+            "it accepts connections, but does not answer".to_owned()
+        }
         Error::Connect { message }
         | Error::Refused { message, .. }
         | Error::Transport { message } => message.clone(),

@@ -1,6 +1,7 @@
 //! Gathers the evidence about a cluster, from all members at once.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use client::{Client, Error, Get, Reason};
 use futures_util::future::{join, join_all, join3, join4};
@@ -9,7 +10,7 @@ use hyper::Uri;
 use proto::MigrationAction;
 use serde_json::Value;
 use tls::Expiry;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::access::{Access, in_words, unix_ms};
 use super::evidence::{Certificates, Evidence, Flags, Hashed, parse_flags};
@@ -22,6 +23,9 @@ use crate::page;
 /// The default port of `https`.
 const HTTPS_PORT: u16 = 443;
 
+/// After a wait for silent members, a further wait is shortened, but at most by this factor.
+const SHORTENING_MAX: u32 = 4;
+
 /// Examines a cluster. This takes at least [`DoctorOptions::interval`], and each voter hashes its
 /// keys, unless they are too many.
 ///
@@ -30,14 +34,26 @@ const HTTPS_PORT: u16 = 443;
 /// If the members cannot be listed, unless the pages of the endpoints show that the reason is a
 /// lost quorum.
 pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report, Error> {
+    let start = Instant::now();
     let before = match survey(access).await {
         Ok(before) => before,
-        Err(error) => return without_members(access, &error).await.ok_or(error),
+        // A learner without a leader says nothing about the quorum.
+        Err(error) if error.reason() == Reason::NotSupportedForLearner => return Err(error),
+        Err(error) => {
+            let access = access.clone().with_timeout(rest_of(access.timeout, start.elapsed()));
+            return without_members(&access, &error).await.ok_or(error);
+        }
     };
+    // The time since the last answer was spent waiting for silent members.
+    let waited = before.age_of_last_answer();
+    let interval = rest_of(options.interval, waited);
     let voter = voter(&before).map_or_else(|| access.client(), |(_, client)| client.clone());
+    // Without enough voters, the calls that need a quorum are expected to time out as well.
+    let has_voters = before.quorum.available >= before.quorum.needed;
+    let patience = if has_voters { access.timeout } else { rest_of(access.timeout, waited) };
     // The second sample comes before the hashes and the sizes, so that it does not measure them.
     let later = async {
-        sleep(options.interval).await;
+        sleep(interval).await;
         let now = before.repeat(access).await;
         let hashing = hashes(&before, &now, options.thresholds.hash_bytes);
         let (hashes, prefixes) = if now.quorum.exists {
@@ -47,8 +63,9 @@ pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report,
         };
         (now, hashes, prefixes)
     };
-    let clients = keyspace::clients(access, &before, options.interval);
-    let calls = join3(read(&voter), has_auth(&before), open_for(&before));
+    let clients = keyspace::clients(access, &before, interval);
+    let calls =
+        join3(read(&voter, patience), has_auth(&before, patience), open_for(&before, patience));
     let pages = join(flags(access, &before), certificates(access, &before));
     let ((now, hashes, prefixes), clients, (read, has_auth, open_for), (flags, certificates)) =
         Box::pin(join4(later, clients, calls, pages)).await;
@@ -65,6 +82,11 @@ pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report,
         certificates,
     };
     Ok(rules::report(evidence, options))
+}
+
+/// What remains of a wait, if this time counts toward it.
+fn rest_of(whole: Duration, waited: Duration) -> Duration {
+    whole.saturating_sub(waited).max(whole / SHORTENING_MAX)
 }
 
 /// Without a quorum, no user can log in to list the members. The metrics need no login.
@@ -99,8 +121,8 @@ fn etcdd(survey: &Survey) -> Option<&Client> {
 }
 
 /// The same read as in `etcdctl endpoint health`. Permissions are checked after the read index.
-async fn read(client: &Client) -> Result<(), String> {
-    match client.get(Get::new("health").count_only()).await {
+async fn read(client: &Client, within: Duration) -> Result<(), String> {
+    match client.with_timeout(Some(within)).get(Get::new("health").count_only()).await {
         Err(error) if error.reason() != Reason::PermissionDenied => Err(in_words(&error)),
         _ => Ok(()),
     }
@@ -143,8 +165,9 @@ async fn hash(client: &Client, asked: i64) -> Result<Hashed, String> {
     Ok(Hashed { compacted: answer.compact_revision.max(0), revision, hash: answer.hash })
 }
 
-async fn has_auth(survey: &Survey) -> Result<bool, String> {
+async fn has_auth(survey: &Survey, within: Duration) -> Result<bool, String> {
     let (member, client) = voter(survey).ok_or("no voter answers")?;
+    let client = client.with_timeout(Some(within));
     // etcd sends `AuthStatus` through its log. A login without a name fails before it is proposed.
     let answer = if member.program == Some(Implementation::Etcdd) {
         client.auth_status().await.map(|status| status.enabled)
@@ -158,12 +181,12 @@ async fn has_auth(survey: &Survey) -> Result<bool, String> {
     })
 }
 
-async fn open_for(survey: &Survey) -> Result<Option<String>, String> {
+async fn open_for(survey: &Survey, within: Duration) -> Result<Option<String>, String> {
     let Some(client) = etcdd(survey) else {
         // A cluster of etcd alone has not begun to move.
         return survey.up().next().map(|_| None).ok_or_else(|| "no member answers".to_owned());
     };
-    let answer = client.migrate(MigrationAction::Status, "").await;
+    let answer = client.with_timeout(Some(within)).migrate(MigrationAction::Status, "").await;
     let answer = answer.map_err(|error| in_words(&error))?;
     let answer: Value = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
     Ok(answer["open"].as_str().map(str::to_owned))

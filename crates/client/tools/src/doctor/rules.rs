@@ -30,7 +30,7 @@ pub(super) fn report(evidence: Evidence, options: &DoctorOptions) -> Report {
 pub(super) fn without_members(endpoints: &[String], why: &str) -> Report {
     let mut report = Report::default();
     let evidence = endpoints.iter().map(|endpoint| format!("{endpoint} has no leader"));
-    report.findings.push(members::quorum_lost().because(evidence));
+    report.findings.push(members::quorum_lost(endpoints).because(evidence));
     report.skip("all else", format!("the members cannot be listed: {why}"));
     report
 }

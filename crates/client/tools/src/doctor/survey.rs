@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use client::{Consistency, Error};
 use futures_util::future::join_all;
@@ -224,6 +225,13 @@ impl Survey {
             exists: available >= needed && (leader.is_some() || committed.is_none()),
         };
         Self { leader, quorum, members, ..self }
+    }
+
+    /// The time since the slowest member that is up has answered.
+    pub(super) fn age_of_last_answer(&self) -> Duration {
+        let slowest_ms = self.members.iter().filter_map(|one| one.response_ms).fold(0.0, f64::max);
+        let age_ms = now_ms() - self.time_ms - slowest_ms.ceil() as i64;
+        Duration::from_millis(age_ms.try_into().unwrap_or_default())
     }
 
     /// The members that are up, with their statuses.

@@ -1,10 +1,11 @@
 //! The quorum, and the state of each member.
 
-use super::words::span;
+use super::words::{shell_word, span};
 use crate::doctor::evidence::Evidence;
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::doctor::survey::{Member, MemberState, Quorum, Survey};
+use crate::inspect::escape;
 
 const ADD: &str = "etcdctl member add NAME --learner --peer-urls=URL";
 const HEALTH: &str = "etcdctl endpoint health --cluster";
@@ -33,12 +34,18 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     }
 }
 
-pub(super) fn quorum_lost() -> Finding {
+pub(super) fn quorum_lost<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
     let advice = "start the voters that are down, and check their network; only if a majority is \
                   lost for good, stop all members and restart one with --force-new-cluster, which \
                   loses the writes that it has not received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
-        .mend(advice, "etcdctl endpoint status --cluster -w table")
+        .mend(advice, status_at(urls))
+}
+
+/// The command that asks these URLs. `--cluster` would need a quorum.
+fn status_at<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
+    let urls: Vec<_> = urls.into_iter().map(|url| shell_word(&escape(url.as_bytes()))).collect();
+    format!("etcdctl endpoint status -w table --endpoints={}", urls.join(","))
 }
 
 fn quorum(evidence: &Evidence, report: &mut Report) {
@@ -53,7 +60,8 @@ fn quorum(evidence: &Evidence, report: &mut Report) {
     match (exists, &evidence.read) {
         (false, Err(why)) => {
             let lines = [count, format!("a linearizable read fails: {why}")];
-            return report.findings.push(quorum_lost().of(absent).because(lines));
+            let urls = now.members.iter().flat_map(|member| &member.client_urls);
+            return report.findings.push(quorum_lost(urls).of(absent).because(lines));
         }
         (false, Ok(())) => {
             let why = "a linearizable read succeeds, but too few voters answer or have a leader";
@@ -107,20 +115,24 @@ fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
         return report.skip(format!("the state of {}", member.label()), why);
     }
     // A removal needs a quorum, and a member that its peers reach may be part of that quorum.
-    let is_removable = connected.is_none() && now.quorum.exists;
+    let command = match (now.quorum.exists, connected) {
+        (true, None) => remove(member),
+        (true, Some(_)) => HEALTH.to_owned(),
+        (false, _) => status_at(&member.client_urls),
+    };
     let connected = connected.map(|(peer, _)| {
         format!(
             "{} still has a connection to it: it may hang, or be out of reach from here",
             peer.label()
         )
     });
-    let advice = "start it, or add its address to --endpoints; if it is lost for good, replace it";
+    let advice = "restart it, or add its address to --endpoints; replace it if it is lost for good";
     let summary = format!("{} does not answer", member.label());
     let finding = Finding::new(Check::MemberDown, severity, summary)
         .of([member])
         .because([format!("{}: {why}", member.client_urls.join(","))])
         .because(connected)
-        .mend(advice, if is_removable { remove(member) } else { HEALTH.to_owned() });
+        .mend(advice, command);
     report.findings.push(finding);
 }
 

@@ -40,14 +40,16 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
                   member of etcd pauses while it is defragmented";
     let command = compact(now, sparing_revision(now));
     filling(evidence, quotas.collect(), finding.mend(advice, &command), thresholds, report);
-    let mut disks = Vec::new();
+    let (mut disks, mut unknown) = (Vec::new(), Vec::new());
     for (member, _) in now.measured() {
         match disk(evidence, member, thresholds) {
             Some(disk) => disks.push(disk),
-            None => {
-                report.skip(format!("the disk of {}", member.label()), "it shows no free space")
-            }
+            None => unknown.push(member.label()),
         }
+    }
+    if !unknown.is_empty() {
+        let check = format!("the free disk space of {}", unknown.join(", "));
+        report.skip(check, "it is not among the metrics");
     }
     let finding = Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out");
     let advice = "enlarge the disk, remove other files from it, or discard old history for good";

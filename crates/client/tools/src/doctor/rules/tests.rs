@@ -235,10 +235,16 @@ fn syncs_and_round_trips_are_compared_with_the_heartbeat() {
     let before = showing(&syncs(100_000, 0)).before;
     assert_eq!(found(Evidence { before, ..showing(&syncs(100_000, 10)) }), ["slow-syncs m2"]);
     let trips = |fast, slow| histogram("etcd_network_peer_round_trip_time_seconds", fast, slow);
-    assert_eq!(found(showing(&trips(1, 2))), ["slow-round-trips m2,m3"]);
-    assert_eq!(found(showing(&trips(9, 2))), NONE);
+    assert_eq!(found(showing(&trips(1, 3))), ["slow-round-trips m2,m3"]);
+    assert_eq!(found(showing(&trips(9, 3))), NONE);
+    assert_eq!(found(showing(&trips(0, 2))), NONE);
+    let to_a_lost_peer = cluster(|members| {
+        members[1].metrics = Some(Metrics::parse(&trips(1, 3)));
+        stop(&mut members[2], MemberState::Down);
+    });
+    assert_eq!(found(to_a_lost_peer), ["member-down m3", "no-fault-tolerance m3"]);
     let timer = "etcdd_setting{name=\"heartbeat-interval\",value=\"500\"} 1";
-    assert_eq!(found(showing(&format!("{}{}{timer}", syncs(0, 10), trips(0, 2)))), NONE);
+    assert_eq!(found(showing(&format!("{}{}{timer}", syncs(0, 10), trips(0, 3)))), NONE);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::doctor::evidence::Evidence;
 use crate::doctor::metrics::{Histogram, Metrics};
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
-use crate::doctor::survey::{Member, Survey};
+use crate::doctor::survey::{Member, MemberState, Survey};
 
 /// The default of `--heartbeat-interval`.
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -23,8 +23,14 @@ const SLOW_SYNCS_MIN: u64 = 10;
 /// The syncs are slow if one in so many is: etcd's advice concerns the 99th percentile.
 const SYNCS_PER_SLOW: u64 = 100;
 
-/// One slow round trip can come from the start of a peer.
-const SLOW_ROUND_TRIPS_MIN: u64 = 2;
+/// One stall of a peer can cause two slow round trips, because etcd has two probes for each peer.
+const SLOW_ROUND_TRIPS_MIN: u64 = 3;
+
+/// An advised heartbeat interval is a multiple of this.
+const HEARTBEAT_STEP_MS: u128 = 50;
+
+/// Members refuse a longer `--election-timeout`.
+const ELECTION_MS_MAX: u128 = 50_000;
 
 const HOUR_S: f64 = 3_600.0;
 
@@ -104,8 +110,8 @@ fn round_trips(
     let limit = thresholds.round_trip_time.unwrap_or(heartbeat);
     let all = metrics.round_trips();
     let (mut peers, mut lines, mut slowest_ms) = (Vec::new(), Vec::new(), 0.0_f64);
-    // The metrics also have members that were removed.
-    for peer in &evidence.now.members {
+    // The metrics also have members that were removed. One that is down has its own finding.
+    for peer in evidence.now.members.iter().filter(|peer| peer.state != MemberState::Down) {
         let Some(trips) = all.get(&peer.id.to_string()) else { continue };
         let (slow, count) = (trips.above(limit.as_secs_f64()), trips.count);
         if slow >= SLOW_ROUND_TRIPS_MIN && slow >= count.div_ceil(2) {
@@ -152,7 +158,8 @@ fn compared(times: &Histogram, heartbeat: Duration) -> String {
 }
 
 fn slower_timers(survey: &Survey, heartbeat: Duration) -> String {
-    let ms = heartbeat.as_millis();
+    let ms = heartbeat.as_millis().next_multiple_of(HEARTBEAT_STEP_MS);
+    let ms = ms.min(ELECTION_MS_MAX / ELECTION_HEARTBEATS);
     let election_ms = ms * ELECTION_HEARTBEATS;
     restart(survey, &format!("--heartbeat-interval={ms} --election-timeout={election_ms}"))
 }
