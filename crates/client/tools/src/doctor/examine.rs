@@ -128,13 +128,23 @@ async fn read(client: &Client, within: Duration) -> Result<(), String> {
     }
 }
 
-/// The hashes at the newest revision of the first survey. Learners refuse to hash.
+/// The newest revision of the first survey, or the lowest one of the voters that have since applied
+/// its entries. A member with other data can be at another revision after the same entries.
+fn common_revision(before: &Survey, now: &Survey) -> i64 {
+    let newest = before.up().map(|(_, status)| status.revision).max().unwrap_or_default();
+    let committed = before.up().map(|(_, status)| status.index).max().unwrap_or_default();
+    let current =
+        now.up().filter(|(member, status)| !member.is_learner && status.applied >= committed);
+    current.map(|(_, status)| status.revision).fold(newest, i64::min)
+}
+
+/// The hashes at a common revision. Learners refuse to hash.
 async fn hashes(
     before: &Survey,
     now: &Survey,
     bytes_max: u64,
 ) -> Vec<(MemberId, Result<Hashed, String>)> {
-    let revision = before.up().map(|(_, status)| status.revision).max().unwrap_or_default();
+    let revision = common_revision(before, now);
     let (mut ids, mut asking) = (Vec::new(), Vec::new());
     for member in &now.members {
         if let Some(contact) = member.contact.as_ref().filter(|_| !member.is_learner) {
