@@ -2,7 +2,7 @@
 
 import { type ComponentChildren, createContext } from "preact";
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import { call, within } from "../api/client";
+import { call, renewLogin, within } from "../api/client";
 import type { Report, Survey } from "../api/types";
 import { type Load, useLoad } from "../hooks";
 import { useRoute } from "../router";
@@ -38,13 +38,13 @@ export function useCluster(): Cluster {
 
 export function ClusterState(props: { children: ComponentChildren }) {
   const live = useInfo().mode !== "snapshot";
-  const survey = useLoad(
-    async (signal) => (live ? call("survey", {}, within(SURVEY_TIMEOUT_MS, signal)) : undefined),
+  const survey = useLoad<Survey | undefined>(
+    async (signal) => (live ? loadSurvey(latest.current, signal) : undefined),
     [live],
     live ? SURVEY_MS : undefined,
   );
   const { data, loadedAt } = survey;
-  const latest = useRef(data);
+  const latest: { current: Survey | undefined } = useRef(data);
   latest.current = data;
 
   const [history, setHistory] = useState<History>({ samples: [] });
@@ -73,4 +73,19 @@ export function ClusterState(props: { children: ComponentChildren }) {
       {props.children}
     </ClusterContext.Provider>
   );
+}
+
+/**
+ * A member forgets simple tokens when it restarts, while the page's member still accepts them. The
+ * page then logs in again. It does so once, because another token may not help either.
+ */
+async function loadSurvey(previous: Survey | undefined, signal: AbortSignal): Promise<Survey> {
+  const ask = () => call("survey", {}, within(SURVEY_TIMEOUT_MS, signal));
+  const rejecting = (survey?: Survey) =>
+    (survey?.members ?? []).flatMap(({ id, error }) =>
+      error?.includes("invalid auth token") ? [id] : [],
+    );
+  const survey = await ask();
+  const isNew = rejecting(survey).some((id) => !rejecting(previous).includes(id));
+  return isNew && (await renewLogin()) ? ask() : survey;
 }

@@ -29,7 +29,14 @@ const VIEWS: View[] = [
     needsCluster: true,
     needsRoot: true,
   },
-  { name: "users", title: "Users and roles", key: "a", component: UsersView, needsRoot: true },
+  {
+    name: "users",
+    title: "Users and roles",
+    key: "a",
+    component: UsersView,
+    needsCluster: true,
+    needsRoot: true,
+  },
 ];
 
 /** The views that can work for this user. The server checks the permissions of each call. */

@@ -1,9 +1,8 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { useInfo } from "../session";
 import { Button } from "../ui";
 
-/** A button that opens a dialog. It is missing for a file, because a file cannot change. */
+/** A button that opens a dialog. */
 export function ChangeButton(props: {
   text: string;
   /** What the change applies to, for screen readers. */
@@ -11,7 +10,6 @@ export function ChangeButton(props: {
   children: (close: () => void) => ComponentChildren;
 }) {
   const [open, setOpen] = useState(false);
-  if (useInfo().mode === "snapshot") return null;
   const label = props.subject === undefined ? undefined : `${props.text}: ${props.subject}`;
   return (
     <>

@@ -102,8 +102,7 @@ function Names(props: {
 }
 
 function Authentication() {
-  const { auth_enabled: enabled, mode } = useInfo();
-  if (mode === "snapshot") return null;
+  const { auth_enabled: enabled } = useInfo();
   const verb = enabled ? "Disable" : "Enable";
   const command = verb.toLowerCase();
   const button = (
