@@ -1,5 +1,6 @@
 //! The console's pages in headless Chromium. The tests are in `crates/api/console/pages/browser`,
-//! and this file starts a cluster for each of their suites.
+//! and this file starts a cluster for each of their suites. The variable `ETCDD_KEYS` sets the
+//! number of keys that the first two browse.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ fn the_pages_work_without_authentication() {
     let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
     repeat_if_spoiled(|| {
         let mut cluster = Cluster::start_with(3, &FLAGS);
-        let mut command = suite("members", &chromium, &cluster);
+        let mut command = suite("without-login", &chromium, &cluster);
         println!("{}", run_script(&mut cluster, &mut command).join("\n"));
     });
 }
@@ -34,17 +35,10 @@ fn the_pages_work_with_authentication() {
         ctl.run(&["user", "grant-role", "root", "root"]);
         ctl.run(&["auth", "enable"]);
         cluster.user = Some(User("root"));
-        let mut command = suite("members", &chromium, &cluster);
+        let mut command = suite("with-login", &chromium, &cluster);
         command.env("ROOT_PASSWORD", "root");
         println!("{}", run_script(&mut cluster, &mut command).join("\n"));
     });
-}
-
-/// The variable `ETCDD_KEYS` sets their number.
-#[test]
-fn the_pages_read_little_of_many_keys() {
-    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
-    run("many-keys", &chromium, || Cluster::start_with(3, &FLAGS));
 }
 
 #[test]

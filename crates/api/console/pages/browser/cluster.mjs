@@ -23,7 +23,8 @@ export function variable(name) {
 export function start(args) {
   const flags = [`--endpoints=${ENDPOINTS}`, "--dial-timeout=30s", "--command-timeout=30s"];
   if (ROOT_PASSWORD) flags.push(`--user=root:${ROOT_PASSWORD}`);
-  return spawn(variable("ETCDCTL"), [...flags, ...args]);
+  const readsFile = args.some((arg) => arg.startsWith("--snapshot="));
+  return spawn(variable("ETCDCTL"), readsFile ? args : [...flags, ...args]);
 }
 
 /**

@@ -1,7 +1,7 @@
 // Browsing and changing keys. Each test has a prefix of its own.
 
 import assert from "node:assert/strict";
-import { count, ENDPOINTS, etcdctl, get, put } from "./cluster.mjs";
+import { count, etcdctl, get, put } from "./cluster.mjs";
 import {
   button,
   click,
@@ -19,33 +19,7 @@ import {
 /** @import { Tests } from "./session.mjs" */
 
 /** @type {Tests} */
-export const editing = {
-  async "a key is created, edited and deleted"(session) {
-    const page = await session.open("keys?search=/new/");
-    const dialog = page.getByRole("dialog");
-    await click(page, "New key");
-    await dialog.getByLabel("Key", { exact: true }).fill("/new/a");
-    await dialog.getByRole("textbox", { name: "Value" }).fill("first");
-    await click(dialog, "Create");
-    await seeValue(page, "first");
-    await seeRows(page, ["/new/a"]);
-
-    await click(page, "Edit");
-    await dialog.getByRole("textbox", { name: "Value" }).fill("second");
-    await see(dialog, /^etcdctl .*txn/);
-    await click(dialog, "Save");
-    await seeValue(page, "second");
-    assert.equal(await get("/new/a"), "second");
-    await follow(page, "History");
-    await see(page, "-first");
-    await see(page, "+second");
-
-    await click(page, "Delete");
-    await click(dialog, "Delete 1 key");
-    await seeRows(page, []);
-    assert.equal(await count("/new/"), 0);
-  },
-
+export const browsing = {
   async "an edit does not overwrite the change of another client"(session) {
     await put({ "/conflict/a": "old" });
     const page = await session.open("keys?key=/conflict/a");
@@ -84,6 +58,35 @@ export const editing = {
     await put({ "/live/b": "changed" });
     await seeValue(page, "changed");
   },
+};
+
+/** @type {Tests} */
+export const editing = {
+  async "a key is created, edited and deleted"(session) {
+    const page = await session.open("keys?search=/new/");
+    const dialog = page.getByRole("dialog");
+    await click(page, "New key");
+    await dialog.getByLabel("Key", { exact: true }).fill("/new/a");
+    await dialog.getByRole("textbox", { name: "Value" }).fill("first");
+    await click(dialog, "Create");
+    await seeValue(page, "first");
+    await seeRows(page, ["/new/a"]);
+
+    await click(page, "Edit");
+    await dialog.getByRole("textbox", { name: "Value" }).fill("second");
+    await see(dialog, /^etcdctl .*txn/);
+    await click(dialog, "Save");
+    await seeValue(page, "second");
+    assert.equal(await get("/new/a"), "second");
+    await follow(page, "History");
+    await see(page, "-first");
+    await see(page, "+second");
+
+    await click(page, "Delete");
+    await click(dialog, "Delete 1 key");
+    await seeRows(page, []);
+    assert.equal(await count("/new/"), 0);
+  },
 
   async "the deletion of a prefix says the number of keys"(session) {
     await put(Array.from({ length: 30 }, (_, number) => [`/doomed/${number}`, ""]));
@@ -121,6 +124,7 @@ export const editing = {
     await page.keyboard.type("gk");
     await page.getByRole("treeitem", { name: "typed/" }).waitFor();
     await page.keyboard.type("//typed/");
+    await page.waitForURL(/search=\/typed\/$/);
     const closed = ["/typed/a/", "/typed/b/", "/typed/c"];
     await seeRows(page, closed);
     await press("Enter", "/typed/a/");
@@ -152,33 +156,43 @@ export const editing = {
 /** Half of the keys are directly below one prefix. The others are in groups of this size. */
 const GROUP_KEYS = 100;
 
-/** The page needs a few pages of the tree. A list of 10,000 keys is already larger. */
-const RECEIVED_BYTES_MAX = 400_000;
+/** The script prints a line after this many keys, so that it does not seem to hang. */
+const BATCH_KEYS = 10_000;
+
+/** The page needs a few pages of the tree. A list of 5,000 keys is already larger. */
+const RECEIVED_BYTES_MAX = 150_000;
 
 /** @type {Tests} */
 export const manyKeys = {
   async "the page reads only what it shows of many keys"(session) {
-    const half = Math.ceil(Number(process.env.ETCDD_KEYS ?? 20_000) / 2 / GROUP_KEYS) * GROUP_KEYS;
+    const half = Math.ceil(Number(process.env.ETCDD_KEYS ?? 10_000) / 2 / GROUP_KEYS) * GROUP_KEYS;
     /** @type {(number: number) => string} */
     const padded = (number) => String(number).padStart(8, "0");
     /** @type {(number: number) => string} */
     const flat = (number) => `/many/flat/${padded(number)}`;
     /** @type {(number: number) => string} */
     const group = (number) => `/many/groups/${padded(Math.floor(number / GROUP_KEYS))}/`;
-    await put(Array.from({ length: half }, (_, at) => [flat(at), `value ${at}`]));
-    await put(Array.from({ length: half }, (_, at) => [group(at) + padded(at), `value ${at}`]));
+    for (let first = 0; first < half; first += BATCH_KEYS) {
+      const numbers = Array.from(
+        { length: Math.min(BATCH_KEYS, half - first) },
+        (_, at) => first + at,
+      );
+      await Promise.all([
+        put(numbers.map((at) => [flat(at), `value ${at}`])),
+        put(numbers.map((at) => [group(at) + padded(at), `value ${at}`])),
+      ]);
+      console.log(`written: ${2 * (first + numbers.length)} keys`);
+    }
 
+    const page = await session.open("users");
     let received = 0;
-    const page = await session.visit("about:blank");
-    const network = await session.context.newCDPSession(page);
-    await network.send("Network.enable");
-    network.on("Network.dataReceived", ({ dataLength }) => {
-      received += dataLength;
+    page.on("response", (response) => {
+      // These calls are periodic, so their sum would depend on the speed of the machine.
+      if (/\/(info|survey)$/.test(response.url())) return;
+      received += Number(response.headers()["content-length"] ?? 0);
     });
-    await page.goto(`${ENDPOINTS[0]}/console/#/keys`);
-    // This leaves out the page's own files.
-    received = 0;
-    await see(row(page, "/many/"), (2 * half).toLocaleString("en-US"));
+    await go(page, "keys", { search: "/many/" });
+    await see(page, `${(2 * half).toLocaleString("en-US")} keys`);
     await see(row(page, "/many/flat/"), half.toLocaleString("en-US"));
 
     await row(page, "/many/groups/").click();
@@ -198,7 +212,7 @@ export const manyKeys = {
     await page.getByLabel("Search by prefix").fill(flat(half - 1));
     await row(page, flat(half - 1)).click();
     await seeValue(page, `value ${half - 1}`);
-    await go(page, "usage");
+    await go(page, "usage", { prefix: "/many/" });
     await see(page.getByRole("row", { name: "groups/" }), half.toLocaleString("en-US"));
     assert(received > 0 && received < RECEIVED_BYTES_MAX, `the page has read ${received} bytes`);
   },

@@ -3,10 +3,11 @@
 
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
-import { ROOT_PASSWORD, variable } from "./cluster.mjs";
-import { editing, manyKeys } from "./keys.mjs";
-import { logins, safety } from "./safety.mjs";
+import { variable } from "./cluster.mjs";
+import { browsing, editing, manyKeys } from "./keys.mjs";
+import { logins, markup, safety } from "./safety.mjs";
 import { Session } from "./session.mjs";
+import { upkeep } from "./upkeep.mjs";
 import { etcd, failover, snapshot, views } from "./views.mjs";
 
 /**
@@ -17,8 +18,24 @@ const { chromium } = createRequire(import.meta.url)("playwright-core");
 
 /** @type {Record<string, import("./session.mjs").Tests>} */
 const SUITES = {
-  members: { ...(ROOT_PASSWORD ? logins : {}), ...editing, ...safety, ...views, ...failover },
-  "many-keys": manyKeys,
+  "without-login": {
+    ...browsing,
+    ...editing,
+    ...markup,
+    ...safety,
+    ...views,
+    ...failover,
+    ...manyKeys,
+  },
+  "with-login": {
+    ...logins,
+    ...browsing,
+    ...markup,
+    ...views,
+    ...upkeep,
+    ...failover,
+    ...manyKeys,
+  },
   etcd,
   snapshot,
 };

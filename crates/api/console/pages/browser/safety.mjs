@@ -1,8 +1,6 @@
 // Logins, permissions, markup, secrets, and pages of other origins.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { createServer } from "node:http";
 import { addUser, count, ENDPOINTS, get, put, variable } from "./cluster.mjs";
 import {
   button,
@@ -20,7 +18,6 @@ import {
   tour,
 } from "./session.mjs";
 
-/** @import { AddressInfo } from "node:net" */
 /** @import { Tests } from "./session.mjs" */
 
 const CONSOLE = `${ENDPOINTS[0]}/console/`;
@@ -83,7 +80,7 @@ export const logins = {
 const MARKUP = `"'><b class=injected>bold<img src=x onerror=alert(1)>`;
 
 /** @type {Tests} */
-export const safety = {
+export const markup = {
   async "keys, values and names with HTML stay text"(session) {
     const [prefix, key] = [`/html/${MARKUP}/`, `/html/${MARKUP}/${MARKUP}`];
     await put({ [key]: "plain" });
@@ -118,7 +115,10 @@ export const safety = {
     await go(page, "users", { role: MARKUP });
     await check(page.getByRole("table", { name: "Permissions of the role" }));
   },
+};
 
+/** @type {Tests} */
+export const safety = {
   async "a secret of Kubernetes is hidden until the user asks for it"(session) {
     const key = "/registry/secrets/shop/database";
     /** @type {(password: string) => string} */
@@ -162,15 +162,9 @@ export const safety = {
   },
 
   async "a page of another origin cannot frame the console or make it act"(session) {
-    const server = createServer((_, response) => {
-      response.setHeader("Content-Type", "text/html").end("<!doctype html><body>Another site");
-    });
-    session.cleanups.push(() => server.close());
-    await once(server.listen(0, "127.0.0.1"), "listening");
-    const { port } = /** @type {AddressInfo} */ (server.address());
     // The user has the console open in another tab.
     await seeLoaded(await session.open("keys"));
-    const page = await session.visit(`http://127.0.0.1:${port}/`);
+    const page = await session.visit(await session.otherSite());
 
     session.expect(/frame-ancestors/);
     await page.setContent(`<iframe src="${CONSOLE}"></iframe>`);

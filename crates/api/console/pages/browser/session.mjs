@@ -1,10 +1,13 @@
 // The tabs and programs of one test, and the ways to find things in a page.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
 import { ENDPOINTS, ROOT_PASSWORD, start } from "./cluster.mjs";
 
+/** @import { AddressInfo } from "node:net" */
 /** @import { BrowserContext, Locator, Page } from "playwright-core" */
 /** @typedef {Record<string, (session: Session) => Promise<void>>} Tests */
 
@@ -73,6 +76,16 @@ export class Session {
       if (line.includes("#secret=")) return line.trim();
     }
     return assert.fail("etcdctl console has printed no URL");
+  }
+
+  /** Starts a server with an empty page on a loopback address. Returns its URL. */
+  async otherSite() {
+    const server = createServer((_, response) => {
+      response.setHeader("Content-Type", "text/html").end("<!doctype html>");
+    });
+    this.cleanups.push(() => server.close().closeAllConnections());
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    return `http://127.0.0.1:${/** @type {AddressInfo} */ (server.address()).port}`;
   }
 
   async close() {

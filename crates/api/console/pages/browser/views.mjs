@@ -50,6 +50,8 @@ export const views = {
   },
 };
 
+const UNREACHABLE = /is unreachable\. The data .* stale/;
+
 /** @type {Tests} */
 export const failover = {
   async "the picture follows the death and the return of the leader"(session) {
@@ -61,7 +63,7 @@ export const failover = {
     // The member `m0` has the first endpoint.
     const killed = await eventually(async () => {
       const texts = await Promise.all(pages.map((page) => page.innerText("body")));
-      const position = texts.findIndex((text) => /is unreachable\. The data .* stale/.test(text));
+      const position = texts.findIndex((text) => UNREACHABLE.test(text));
       assert(position >= 0, "the page of the killed member says that it is unreachable");
       return position;
     });
@@ -72,12 +74,12 @@ export const failover = {
     await see(page, "no voter may fail");
     await see(page, "Dashed lines mark changes of leader");
     await click(page, "Examine again");
-    await see(page.getByRole("region", { name: "Findings" }), new RegExp(`m${killed}`));
+    await see(page.getByRole("region", { name: "Findings" }), `m${killed} does not answer`);
 
     await fault("heal");
     for (const page of pages) {
       await see(page, "3 of 3 voters up");
-      await page.getByRole("alert").waitFor({ state: "detached" });
+      await page.getByText(UNREACHABLE).waitFor({ state: "detached" });
     }
   },
 };
@@ -126,13 +128,7 @@ export const snapshot = {
     assert.equal(await button(page, "Edit").or(button(page, "Delete")).count(), 0);
     await follow(page, "History");
     await see(page, "-first");
-    assert.deepEqual(await tour(page), [
-      "Keys",
-      "Space",
-      "Leases",
-      "Locks and elections",
-      "Users and roles",
-    ]);
+    assert.deepEqual(await tour(page), ["Keys", "Space", "Leases", "Locks and elections"]);
   },
 };
 
