@@ -32,12 +32,12 @@ const RETRY_MS = 2000;
 /**
  * Calls `load` at first and whenever one of `inputs` changes. Data of earlier inputs is never
  * returned. Inputs are compared by identity, so pass bytes as text. With `everyMs`, the call is
- * repeated while the page is visible.
+ * repeated while the page is visible. A function that chooses the pause must keep its identity.
  */
 export function useLoad<T>(
   load: (signal: AbortSignal) => Promise<T>,
   inputs: readonly unknown[],
-  everyMs?: number,
+  everyMs?: number | ((data: T | undefined) => number),
 ): Load<T> {
   const identity = useMemo(() => ({}), inputs);
   const latest = useRef(load);
@@ -62,7 +62,8 @@ export function useLoad<T>(
       if (abort.signal.aborted) return;
       const id = { inputs: identity, attempt };
       setOutcome((old) => ({ ...(old?.inputs === identity ? old : {}), ...update, ...id }));
-      const delayMs = everyMs ?? (update.error?.unavailable ? RETRY_MS : undefined);
+      const pauseMs = typeof everyMs === "function" ? everyMs(update.data) : everyMs;
+      const delayMs = pauseMs ?? (update.error?.unavailable ? RETRY_MS : undefined);
       if (delayMs !== undefined) repeat(delayMs);
     };
     run();

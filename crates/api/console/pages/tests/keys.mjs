@@ -9,7 +9,8 @@ import { isSecret } from "../src/keys/kubernetes";
 import { swapScript } from "../src/keys/kv";
 import { levelsOf } from "../src/keys/place";
 import { clip, covers, ofKey, ofPrefix, rangeFields } from "../src/keys/ranges";
-import { queueNames } from "../src/usage/lease";
+import { commandLine, withFlags } from "../src/ui/command";
+import { pauseAfter, queueNames } from "../src/usage/lease";
 
 const encoded = (text) => toBase64(fromText(text));
 const range = (start, end) => ({ start: encoded(start), end: end === null ? null : encoded(end) });
@@ -82,4 +83,29 @@ test("a queue is found by keys that end with their own lease", () => {
     { id: "-1", keys: ["/lock/-1", "/vote/-1"].map(encoded) },
   ];
   assert.deepEqual(queueNames(leases).map(display), ["/lock", "/vote"]);
+});
+
+test("only the format YAML shows the managed fields of an object", () => {
+  const fields = "  managedFields:\n  - manager: a\n    time: b\n";
+  const yaml = `metadata:\n  labels:\n    a: b\n${fields}  name: c\nspec:\n${fields}`;
+  const content = { value: new Uint8Array(), object: { yaml } };
+  const note = "  # The format YAML shows managedFields.\n";
+  assert.equal(render(content, "kubernetes"), yaml.replace(fields, note).trimEnd());
+  assert.equal(render(content, "yaml"), yaml.trimEnd());
+});
+
+test("leases with many keys are read less often", () => {
+  assert.deepEqual(
+    [undefined, { cost: 10 }, { cost: 25_000 }].map(pauseAfter),
+    [5000, 5000, 500_000],
+  );
+});
+
+test("commands get the flags of the cluster, but keep their own endpoints", () => {
+  const flags = ["--endpoints=a,b", "--user=u"];
+  const start = "etcdctl --endpoints=a,b --user=u";
+  assert.equal(commandLine(flags, ["--endpoints=c", "x"]), "etcdctl --user=u --endpoints=c x");
+  assert.equal(withFlags(flags, "etcdctl x --endpoints=c"), "etcdctl --user=u x --endpoints=c");
+  assert.equal(withFlags(flags, "etcdctl x && etcdctl y"), `${start} x && ${start} y`);
+  assert.equal(withFlags(flags, "etcdctl du '&& etcdctl '"), `${start} du '&& etcdctl '`);
 });

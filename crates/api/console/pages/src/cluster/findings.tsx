@@ -11,6 +11,8 @@ import {
   Panel,
   plural,
   type Tone,
+  useFlags,
+  withFlags,
 } from "../ui";
 import { fingerprint } from "./health";
 import { type Examination, useCluster } from "./state";
@@ -46,6 +48,7 @@ export function Findings() {
 
 function Report({ report: { findings, facts, unchecked }, cluster }: Examination) {
   const survey = useCluster().survey.data;
+  const flags = useFlags();
   const outdated = survey && cluster !== undefined && cluster !== fingerprint(survey);
   return (
     <>
@@ -58,7 +61,7 @@ function Report({ report: { findings, facts, unchecked }, cluster }: Examination
           </summary>
           <Lines lines={finding.evidence} />
           <p>{finding.advice}</p>
-          {finding.remedy !== "" && <Copyable text={finding.remedy} />}
+          {finding.remedy !== "" && <Copyable text={withFlags(flags, finding.remedy)} />}
         </details>
       ))}
       {facts.length > 0 && (

@@ -38,10 +38,14 @@ export function Plot(props: PlotProps) {
       created.setSize({ width: element.clientWidth, height: HEIGHT });
     });
     resizes.observe(element);
-    const themes = new MutationObserver(() => created.redraw());
+    const redraw = () => created.redraw();
+    const system = matchMedia("(prefers-color-scheme: dark)");
+    system.addEventListener("change", redraw);
+    const themes = new MutationObserver(redraw);
     themes.observe(document.documentElement, { attributeFilter: ["data-theme"] });
     return () => {
       resizes.disconnect();
+      system.removeEventListener("change", redraw);
       themes.disconnect();
       created.destroy();
     };
@@ -59,8 +63,7 @@ export function Plot(props: PlotProps) {
     );
   });
   return (
-    <Panel title={props.title}>
-      <div class="row plot-values">{legend}</div>
+    <Panel title={props.title} actions={legend}>
       <div ref={box} class="plot" role="img" aria-label={`Plot: ${props.title}`} />
     </Panel>
   );
@@ -88,7 +91,7 @@ function options(
   return {
     width: element.clientWidth,
     height: HEIGHT,
-    padding: [8, 26, 0, 0],
+    padding: [14, 26, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, sync: { key: "cluster" } },
     scales: {

@@ -33,9 +33,10 @@ export function Changes(props: { prefix: Uint8Array; onEvents: (events: WatchEve
       <div class="changes">
         <Table
           label="Live changes"
+          stacks
           rows={changes}
           rowKey={({ revision, key }) => `${revision} ${key}`}
-          empty="No key has changed since you selected this prefix."
+          empty="No change has arrived since you selected this prefix."
           columns={[
             { title: "Received", cell: ({ at }) => <span class="muted">{formatTime(at)}</span> },
             { title: "Revision", right: true, cell: ({ revision }) => revision },

@@ -151,7 +151,8 @@ function Details({ name, current }: { name: string; current: Version | null }) {
           args={[
             "get",
             rev !== undefined && `--rev=${rev}`,
-            format === "kubernetes" && "--write-out=yaml",
+            (format === "kubernetes" || (format === "yaml" && !!shown?.object?.yaml)) &&
+              "--write-out=yaml",
             format === "hex" && "--hex",
             ...operands(key),
           ]}
@@ -172,7 +173,7 @@ function Facts({ version }: { version: Version }) {
   const lease = version.lease && formatId(version.lease);
   const description = version.object?.description;
   const facts = [
-    ["Size", formatBytes(version.value.length)],
+    ["Size of value", formatBytes(version.value.length)],
     ["Version", formatCount(version.version)],
     ["Created at revision", version.created],
     ["Changed at revision", version.modified],

@@ -97,7 +97,8 @@ function highlighted(line: string): ComponentChildren {
 function differences(before: Shown | null, after: Shown | null): string[] {
   const [preferred] = formatsOf(...[before, after].filter((side) => side !== null));
   // Two values can look the same in a format, for example if only their indentation differs.
-  for (const format of [preferred, "text", "hex"] as const) {
+  const closer = preferred === "kubernetes" ? "yaml" : "text";
+  for (const format of [preferred, closer, "hex"] as const) {
     const [old = "", now = ""] = [before, after].map((side) =>
       side ? `${render(side, format)}\n` : "",
     );

@@ -18,7 +18,7 @@ export type Content = Pick<Version, "value" | "object">;
 
 /** The formats that suit all of these values. The first one is the default. */
 export function formatsOf(...contents: Content[]): [Format, ...Format[]] {
-  if (contents.every(({ object }) => object?.yaml)) return ["kubernetes", "text", "hex"];
+  if (contents.every(({ object }) => object?.yaml)) return ["kubernetes", "yaml", "text", "hex"];
   if (!contents.every(({ value }) => isText(value))) return ["hex", "text"];
   if (!contents.every(({ value }) => jsonOf(value))) return ["text", "hex"];
   const isObject = contents.every(({ object }) => object?.description);
@@ -27,7 +27,8 @@ export function formatsOf(...contents: Content[]): [Format, ...Format[]] {
 
 export function render({ value, object }: Content, format: Format): string {
   if (format === "hex") return hexDump(value);
-  if (format === "kubernetes" && object?.yaml) return object.yaml.trimEnd();
+  if (format === "kubernetes" && object?.yaml) return withoutManagedFields(object.yaml).trimEnd();
+  if (format === "yaml" && object?.yaml) return object.yaml.trimEnd();
   const json = format === "text" ? undefined : jsonOf(value);
   const text = json ? (format === "json" ? toJson : toYaml)(json) : toText(value);
   if (text === undefined) return display(value);
@@ -55,6 +56,12 @@ export function fromHex(text: string): Uint8Array | undefined {
 }
 
 const ROW_BYTES = 16;
+
+/** Like kubectl, this omits the field `metadata.managedFields`. It is often most of an object. */
+function withoutManagedFields(yaml: string): string {
+  const field = /^(metadata:\n(?: .*\n|\n)*?) {2}managedFields:\n(?: {2}[- ] .*\n)+/m;
+  return yaml.replace(field, "$1  # The format YAML shows managedFields.\n");
+}
 
 function jsonOf(value: Uint8Array) {
   return parseJson(toText(value) ?? "");

@@ -18,6 +18,7 @@ import {
   plural,
   Table,
   TextField,
+  useFlags,
 } from "../ui";
 
 interface Alarm {
@@ -152,6 +153,10 @@ function Snapshot(props: UpkeepDialogProps) {
   const [file] = useState(
     () => `snapshot-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}Z.db`,
   );
+  // The command accepts only one endpoint.
+  const endpoint = useFlags()
+    .find((flag) => flag.startsWith("--endpoints="))
+    ?.split(",")[0];
   const [received, setReceived] = useState<number>();
   const [abort] = useState(() => new AbortController());
   useEffect(() => () => abort.abort(), [abort]);
@@ -166,7 +171,7 @@ function Snapshot(props: UpkeepDialogProps) {
     <Confirm
       title="Download a snapshot"
       verb="Download"
-      args={["snapshot", "save", file]}
+      args={[endpoint ?? false, "snapshot", "save", file]}
       action={download}
       onClose={props.onClose}
     >

@@ -56,10 +56,12 @@ function Members({ survey, reload }: { survey: Survey; reload: () => void }) {
         {text}
       </Button>
     );
+    const mayBeUp = member.status !== null || member.is_unknown;
+    const mayLead = mayBeUp && !member.is_learner && member.id !== survey.leader;
     return (
       <div class="row">
         {member.is_learner && button("Promote", PromoteMember)}
-        {!member.is_learner && member.id !== survey.leader && button("Make leader", MoveLeader)}
+        {mayLead && button("Make leader", MoveLeader)}
         {button("Remove", RemoveMember)}
       </div>
     );
@@ -76,6 +78,7 @@ function Members({ survey, reload }: { survey: Survey; reload: () => void }) {
     <Panel title="Members" actions={actions}>
       <Table
         label="Members"
+        stacks
         rows={survey.members.toSorted((left, right) =>
           memberName(left).localeCompare(memberName(right)),
         )}

@@ -1,4 +1,5 @@
 import { useEffect, useRef, useState } from "preact/hooks";
+import { loginName } from "../api/client";
 import { quote } from "../bytes";
 import { useInfo } from "../session";
 import { Button } from "./controls";
@@ -15,10 +16,37 @@ export function operands(...words: (string | Uint8Array)[]): Arguments {
 /** How long the button says that it has copied. */
 const COPIED_MS = 1500;
 
+/** The flags that lead `etcdctl` to this cluster, as the user of the page. */
+export function useFlags(): string[] {
+  const flags = useInfo().etcdctl_flags;
+  const user = loginName();
+  if (user === undefined) return flags;
+  return [...flags.filter((flag) => !flag.startsWith("--user=")), `--user=${user}`];
+}
+
+/** If the first argument names endpoints, they replace those of `flags`. */
+export function commandLine(flags: string[], args: Arguments): string {
+  const isEndpoints = (word: unknown) =>
+    typeof word === "string" && word.startsWith("--endpoints=");
+  const kept = isEndpoints(args[0]) ? flags.filter((flag) => !isEndpoints(flag)) : flags;
+  const words = [...kept, ...args].filter((word) => word !== false);
+  return ["etcdctl", ...words.map(quote)].join(" ");
+}
+
+/** Adds the flags to each `etcdctl` in a line of the shell, such as a remedy of `doctor`. */
+export function withFlags(flags: string[], line: string): string {
+  const kept = flags.filter(
+    (flag) => !flag.startsWith("--endpoints=") || !line.includes(" --endpoints="),
+  );
+  // Quoted text, such as a key, is matched so that it stays as it is.
+  return line.replace(/\\.|'[^']*'|(?<=^|&& )etcdctl(?= )/g, (found) =>
+    found === "etcdctl" ? commandLine(kept, []) : found,
+  );
+}
+
 /** The `etcdctl` command with these arguments for this cluster. `input` is its standard input. */
 export function Command(props: { args: Arguments; input?: string }) {
-  const words = [...useInfo().etcdctl_flags, ...props.args].filter((word) => word !== false);
-  const line = `etcdctl ${words.map(quote).join(" ")}`;
+  const line = commandLine(useFlags(), props.args);
   if (props.input === undefined) return <Copyable text={line} />;
   let end = "EOF";
   while (props.input.includes(end)) end += "_";
@@ -45,10 +73,24 @@ export function Copyable(props: { text: string }) {
   };
   return (
     <div class="command">
-      <code ref={code}>{props.text}</code>
+      <code ref={code}>{withWholeFlags(props.text)}</code>
       <Button kind="quiet" small onClick={copy}>
         {done ?? "Copy"}
       </Button>
     </div>
+  );
+}
+
+/** A browser would break a line after the dashes of a flag. */
+function withWholeFlags(text: string) {
+  const parts = text.split(/(?<= )(--[a-z]\S*)/);
+  return parts.map((part, index) =>
+    index % 2 ? (
+      <span key={index} class="flag">
+        {part}
+      </span>
+    ) : (
+      part
+    ),
   );
 }

@@ -126,7 +126,7 @@ export function Checkbox(props: {
   onChange: (checked: boolean) => void;
 }) {
   return (
-    <label class="row">
+    <label class="checkbox">
       <input
         type="checkbox"
         checked={props.checked}

@@ -25,6 +25,18 @@ export function Loaded<T>(props: { load: Load<T>; children: (data: T) => Compone
   );
 }
 
+/** When the data arrived, and a button that loads it again. */
+export function Refresh({ load }: { load: Load<unknown> }) {
+  return (
+    <>
+      {load.loadedAt !== undefined && <span class="muted">at {formatTime(load.loadedAt)}</span>}
+      <Button small aria-busy={load.loading} onClick={load.reload}>
+        Refresh
+      </Button>
+    </>
+  );
+}
+
 export function Failure(props: { error: ApiError | undefined; retry?: () => void }) {
   if (!props.error) return null;
   return (

@@ -16,11 +16,13 @@ export function Table<T>(props: {
   rowKey: (row: T) => string;
   selected?: (row: T) => boolean;
   empty?: ComponentChildren;
+  /** Whether the cells of a row wrap in a narrow window, each below its title. */
+  stacks?: boolean;
 }) {
   if (props.rows.length === 0) return <Empty>{props.empty ?? "None."}</Empty>;
   const align = (column: Column<T>) => (column.right ? "right" : undefined);
   return (
-    <div class="table">
+    <div class={props.stacks ? "table stacks" : "table"}>
       <table aria-label={props.label}>
         <thead>
           <tr>
@@ -35,7 +37,7 @@ export function Table<T>(props: {
           {props.rows.map((row) => (
             <tr key={props.rowKey(row)} class={props.selected?.(row) ? "selected" : undefined}>
               {props.columns.map((column) => (
-                <td key={column.title} class={align(column)}>
+                <td key={column.title} class={align(column)} data-title={column.title}>
                   {column.cell(row)}
                 </td>
               ))}

@@ -17,9 +17,17 @@ import {
   Notice,
   Panel,
   plural,
+  Refresh,
   Table,
 } from "../ui";
-import { type Lease, listLeases, readLeases, SEARCHED_KEYS_MAX } from "./lease";
+import {
+  countKeys,
+  type Lease,
+  listLeases,
+  pauseAfter,
+  readLeases,
+  SEARCHED_KEYS_MAX,
+} from "./lease";
 import { Meter } from "./Meter";
 
 /** Each lease is one call, and its answer has all of its keys. */
@@ -28,8 +36,6 @@ const PAGE_LEASES = 25;
 /** The keys of a lease that are shown at first. */
 const PAGE_KEYS = 100;
 
-const EVERY_MS = 5000;
-
 export function Leases() {
   const { readable } = useInfo();
   const { params } = useRoute();
@@ -37,17 +43,17 @@ export function Leases() {
   const selected = /^-?[0-9a-f]{1,16}$/.exec(params.get("lease") ?? "")?.[0];
   const load = useLoad(
     async (signal) => {
-      const { ids, isPartial } = await listLeases(readable, signal);
+      const { ids, isPartial, cost } = await listLeases(readable, signal);
       const pages = Math.max(Math.ceil(ids.length / PAGE_LEASES), 1);
       const page = Math.min(wanted, pages);
       const leases = await readLeases(
         ids.slice((page - 1) * PAGE_LEASES, page * PAGE_LEASES),
         signal,
       );
-      return { leases, count: ids.length, isPartial, page, pages };
+      return { leases, count: ids.length, isPartial, page, pages, cost: cost + countKeys(leases) };
     },
     [wanted, readable],
-    EVERY_MS,
+    pauseAfter,
   );
   const { page = wanted, pages = 1, count, isPartial } = load.data ?? {};
   const link = (page: number, lease?: string) =>
@@ -67,8 +73,16 @@ export function Leases() {
     </>
   );
   return (
-    <div class="columns">
-      <Panel title={count ? plural(count, "lease") : "Leases"} actions={paging}>
+    <div class="columns leases">
+      <Panel
+        title={count ? plural(count, "lease") : "Leases"}
+        actions={
+          <>
+            {paging}
+            <Refresh load={load} />
+          </>
+        }
+      >
         {isPartial && (
           <Notice>These are the leases of your first {formatCount(SEARCHED_KEYS_MAX)} keys.</Notice>
         )}
@@ -76,6 +90,7 @@ export function Leases() {
           {({ leases }) => (
             <Table
               label="Leases"
+              stacks
               rows={leases}
               rowKey={(lease) => lease.id}
               selected={(lease) => formatId(lease.id) === selected}
@@ -119,12 +134,27 @@ function Remaining({ lease }: { lease: Lease }) {
 function Selected({ hex }: { hex: string }) {
   const isNegative = hex.startsWith("-");
   const id = String(BigInt(`0x${hex.replace("-", "")}`) * (isNegative ? -1n : 1n));
-  const load = useLoad((signal) => readLeases([id], signal), [id], EVERY_MS);
+  const load = useLoad(
+    async (signal) => {
+      const leases = await readLeases([id], signal);
+      return { lease: leases[0], cost: countKeys(leases) };
+    },
+    [id],
+    pauseAfter,
+  );
   const [limit, setLimit] = useState(PAGE_KEYS);
-  const lease = load.data?.[0];
+  const lease = load.data?.lease;
   const keys = lease?.keys?.map(fromBase64).sort(compare);
   return (
-    <Panel title={`Lease ${hex}`} actions={lease && <Remaining lease={lease} />}>
+    <Panel
+      title={`Lease ${hex}`}
+      actions={
+        <>
+          {lease && <Remaining lease={lease} />}
+          <Refresh load={load} />
+        </>
+      }
+    >
       <Loaded load={load}>
         {() => {
           if (!lease) return <Empty>The lease has expired, or was revoked.</Empty>;

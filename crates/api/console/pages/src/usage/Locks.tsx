@@ -22,23 +22,33 @@ import {
   operands,
   Panel,
   plural,
+  Refresh,
   Table,
 } from "../ui";
-import { listLeases, type Queue, queueNames, readLeases, readQueues } from "./lease";
+import {
+  countKeys,
+  listLeases,
+  pauseAfter,
+  type Queue,
+  queueNames,
+  readLeases,
+  readQueues,
+} from "./lease";
 
 /** A search makes one call for each lease, and two for each queue. */
 const LEASES_MAX = 200;
 const QUEUES_MAX = 50;
 
-const EVERY_MS = 5000;
-
 export function Locks() {
   const { readable } = useInfo();
   const name = useRoute().params.get("name") ?? "";
-  const load = useLoad((signal) => find(name, readable, signal), [name, readable], EVERY_MS);
+  const load = useLoad((signal) => find(name, readable, signal), [name, readable], pauseAfter);
   return (
     <>
-      <NameForm key={name} name={name} />
+      <div class="row">
+        <NameForm key={name} name={name} />
+        <Refresh load={load} />
+      </div>
       <Loaded load={load}>
         {({ queues, isPartial }) => (
           <>
@@ -60,11 +70,16 @@ export function Locks() {
 }
 
 async function find(name: string, readable: KeyRange[], signal: AbortSignal) {
-  if (name) return { queues: await readQueues([fromDisplay(name)], readable, signal) };
-  const { ids, isPartial } = await listLeases(readable, signal);
-  const names = queueNames(await readLeases(ids.slice(0, LEASES_MAX), signal));
+  if (name) {
+    const queues = await readQueues([fromDisplay(name)], readable, signal);
+    return { queues, cost: queues[0]?.count ?? 0 };
+  }
+  const { ids, isPartial, cost } = await listLeases(readable, signal);
+  const leases = await readLeases(ids.slice(0, LEASES_MAX), signal);
+  const names = queueNames(leases);
   return {
     queues: await readQueues(names.slice(0, QUEUES_MAX), readable, signal),
+    cost: cost + countKeys(leases),
     isPartial: isPartial || ids.length > LEASES_MAX || names.length > QUEUES_MAX,
   };
 }
@@ -76,7 +91,7 @@ function NameForm({ name }: { name: string }) {
     navigate("usage", { tab: "locks", name: text || undefined });
   };
   return (
-    <form class="row" onSubmit={submit}>
+    <form class="row search" onSubmit={submit}>
       <input
         class="mono"
         type="search"
@@ -119,7 +134,9 @@ function QueuePanel({ queue: { name, sessions, count } }: { queue: Queue }) {
   const title = (
     <span class="row">
       <Badge tone="accent">{isElection ? "election" : "lock"}</Badge>
-      <span class="mono">{display(name)}</span>
+      <a class="mono" href={href("usage", { tab: "locks", name: display(name) })}>
+        {display(name)}
+      </a>
     </span>
   );
   const prefix = operands(concat(name, Uint8Array.of(SEPARATOR)));
@@ -127,6 +144,7 @@ function QueuePanel({ queue: { name, sessions, count } }: { queue: Queue }) {
     <Panel title={title} actions={<span class="muted">{plural(count - 1, "waiter")}</span>}>
       <Table
         label={`Sessions of ${display(name)}`}
+        stacks
         rows={sessions}
         rowKey={(session) => session.key}
         columns={columns}

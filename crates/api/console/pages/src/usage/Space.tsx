@@ -9,15 +9,14 @@ import { formatSize } from "../keys/size";
 import { href, useRoute } from "../router";
 import { useInfo } from "../session";
 import {
-  Button,
   Command,
   Empty,
   formatCount,
-  formatTime,
   Loaded,
   operands,
   Panel,
   plural,
+  Refresh,
   Table,
 } from "../ui";
 import { Meter } from "./Meter";
@@ -39,15 +38,9 @@ export function Space() {
   const total = load.data?.usage.total;
   const actions = (
     <>
-      {total && (
-        <span class="muted">
-          {describe(total)} at {formatTime(load.loadedAt ?? 0)}
-        </span>
-      )}
       <a href={href("keys", { search: display(prefix) || undefined })}>Browse keys</a>
-      <Button small aria-busy={load.loading} onClick={load.reload}>
-        Refresh
-      </Button>
+      {total && <span>{describe(total)}</span>}
+      <Refresh load={load} />
     </>
   );
   return (

@@ -21,6 +21,23 @@ export interface LeaseList {
   ids: Int64[];
   /** Whether the user has more keys than were searched for leases. */
   isPartial: boolean;
+  /** The number of IDs or keys that were read for this list. */
+  cost: number;
+}
+
+/** The pause after a small answer. */
+const PAUSE_MS = 5000;
+
+/** An open page reads at most 50 IDs or keys a second. One lease of Kubernetes can have 1,000. */
+const PAUSE_PER_ENTRY_MS = 20;
+
+/** The pause before a load is repeated that has read `cost` IDs and keys. */
+export function pauseAfter(answer: { cost: number } | undefined): number {
+  return Math.max(PAUSE_MS, (answer?.cost ?? 0) * PAUSE_PER_ENTRY_MS);
+}
+
+export function countKeys(leases: Lease[]): number {
+  return leases.reduce((sum, { keys }) => sum + (keys?.length ?? 0), 0);
 }
 
 /** The IDs of all leases. A user who may not read all keys gets those of the readable keys. */
@@ -29,19 +46,24 @@ export async function listLeases(readable: KeyRange[], signal: AbortSignal): Pro
   const everything = ofPrefix(new Uint8Array());
   if (covers(readable, everything)) {
     const { leases = [] } = await etcd<{ leases?: { ID: Int64 }[] }>("lease/leases", {}, signal);
-    return { ids: sorted(leases.map((lease) => lease.ID)), isPartial: false };
+    return { ids: sorted(leases.map((lease) => lease.ID)), isPartial: false, cost: leases.length };
   }
   const ids = new Set<Int64>();
   let limit = SEARCHED_KEYS_MAX;
+  const found = (isPartial: boolean) => ({
+    ids: sorted(ids),
+    isPartial,
+    cost: SEARCHED_KEYS_MAX - limit,
+  });
   for (const interval of clip(everything, readable)) {
-    if (limit === 0) return { ids: sorted(ids), isPartial: true };
+    if (limit === 0) return found(true);
     const request = { ...rangeFields(interval), keys_only: true, limit };
     const { kvs = [], more } = await etcd<RangeResponse>("kv/range", request, signal);
     for (const { lease } of kvs) if (lease) ids.add(lease);
-    if (more) return { ids: sorted(ids), isPartial: true };
     limit -= kvs.length;
+    if (more) return found(true);
   }
-  return { ids: sorted(ids), isPartial: false };
+  return found(false);
 }
 
 /** Leases that have ended are left out. */
