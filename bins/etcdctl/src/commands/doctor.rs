@@ -37,8 +37,10 @@ fn run(call: &Call) -> Result<(), Failure> {
         options.backups = Some(backups(call)?);
     }
     // The client has not logged in, because a login fails without a quorum, and that is a finding.
-    let access = Access::new(call.idle_client()?, settings.tls.clone());
-    let access = access.with_timeout(settings.command_timeout);
+    let mut access = Access::new(call.idle_client()?, settings.tls.clone());
+    if settings.is_command_timeout_set {
+        access = access.with_timeout(settings.command_timeout);
+    }
     let report = call.wait(doctor::examine(&access, &options))?;
     let mut report = report.map_err(|error| unlisted(&error))?;
     report.findings.retain(|finding| !ignored.contains(&finding.id));

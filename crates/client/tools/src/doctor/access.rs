@@ -19,6 +19,9 @@ use crate::page;
 /// The default timeout of a client.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The default timeout of a status, which costs a member almost nothing.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Parts of the errors of TLS. Such an error shows that a process listens, and nothing else.
 const TLS_WORDS: [&str; 3] = ["authentication handshake failed", "tls: ", "x509: "];
 
@@ -33,6 +36,7 @@ pub struct Access {
     own_metrics: Option<Arc<OwnMetrics>>,
     pub(super) tls: Option<tls::Settings>,
     pub(super) timeout: Duration,
+    status_timeout: Duration,
 }
 
 /// A client of one member.
@@ -67,7 +71,14 @@ impl Access {
     /// `client` lists the members. Each member is then asked at its client URLs, with the options
     /// and the login of `client`. The settings `tls` are for pages and certificates.
     pub fn new(client: Client, tls: Option<tls::Settings>) -> Self {
-        Self { client, connect: None, own_metrics: None, tls, timeout: TIMEOUT }
+        Self {
+            client,
+            connect: None,
+            own_metrics: None,
+            tls,
+            timeout: TIMEOUT,
+            status_timeout: STATUS_TIMEOUT,
+        }
     }
 
     /// Lets `connect` supply the client of each URL. If it returns an error, the state of that
@@ -89,10 +100,11 @@ impl Access {
         Self { own_metrics: Some(Arc::new(page)), ..self }
     }
 
-    /// Limits the time of each call and of each page. The default is five seconds.
+    /// Limits the time of each call and of each page. The default is five seconds, and three for a
+    /// status.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
+        Self { timeout, status_timeout: timeout, ..self }
     }
 
     /// The client of the whole cluster.
@@ -132,7 +144,8 @@ impl Access {
     pub(super) async fn sample(&self, contact: Contact) -> Result<Sample, Miss> {
         let status = async {
             let start = Instant::now();
-            let status = contact.client.status().await.map_err(|error| Miss::of(&error))?;
+            let client = contact.client.with_timeout(Some(self.status_timeout));
+            let status = client.status().await.map_err(|error| Miss::of(&error))?;
             Ok::<_, Miss>((status, start.elapsed()))
         };
         // A client repeats a refused connection until its timeout. The page ends that wait.
@@ -209,7 +222,7 @@ pub fn in_words(error: &Error) -> String {
     match cause(error) {
         Error::Deadline { .. } => "no answer within the timeout".to_owned(),
         Error::Connect { message } if message.ends_with("server preface: i/o timeout") => {
-            "it accepts connections, but does not answer".to_owned()
+            "the connection is accepted, but nothing answers".to_owned()
         }
         Error::Connect { message }
         | Error::Refused { message, .. }
