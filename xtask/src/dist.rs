@@ -110,7 +110,8 @@ fn copy_pages(from: &Path, into: &Path) -> Result<(), String> {
     fs::create_dir_all(into).map_err(|error| failed("making", into, &error))?;
     for entry in fs::read_dir(from).map_err(|error| failed("reading", from, &error))? {
         let path = entry.map_err(|error| failed("reading", from, &error))?.path();
-        if path.extension().is_some_and(|extension| extension == "md" || extension == "svg") {
+        let extension = path.extension().and_then(|extension| extension.to_str());
+        if matches!(extension, Some("md" | "png" | "svg")) {
             copy(&path, into)?;
         }
     }
