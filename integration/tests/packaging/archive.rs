@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 50] = [
+const CONTENTS: [&str; 51] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -37,6 +37,7 @@ const CONTENTS: [&str; 50] = [
     "docs/clustering.md",
     "docs/compatibility.md",
     "docs/console.md",
+    "docs/console.png",
     "docs/data-directory.md",
     "docs/decisions.md",
     "docs/diagnostics.md",
