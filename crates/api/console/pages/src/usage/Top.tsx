@@ -65,7 +65,7 @@ export function Top() {
                   Traffic is missing: {reason}
                 </Notice>
               ))}
-              <div class="columns">
+              <div class="columns rates">
                 <Panel title="Prefixes" actions={source}>
                   <Rates kind="Prefix" rows={top.prefixes} {...shared} />
                 </Panel>
@@ -101,6 +101,7 @@ function Rates(props: { kind: "Prefix" | "Client"; rows: Traffic[]; sort: Sort; 
   return (
     <Table
       label={`Traffic by ${kind.toLowerCase()}`}
+      stacks
       rows={rows}
       rowKey={(row) => row.name}
       empty="No traffic."
