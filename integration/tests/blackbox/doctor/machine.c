@@ -2,6 +2,7 @@
 //
 //   FAULT_CLOCK_AHEAD_S=N  the wall clock is ahead by N seconds
 //   FAULT_SYNC_MS=N        each fdatasync takes N ms longer
+//   FAULT_STALL_BY=PATH    each fdatasync waits while this file exists
 //   FAULT_SEND_MS=N        each write to a peer takes N ms longer
 //   FAULT_CUT_BY=PATH      all connections with peers fail while this file exists
 //
@@ -64,6 +65,10 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 
 int fdatasync(int file) {
     delay("FAULT_SYNC_MS");
+    const char *path = getenv("FAULT_STALL_BY");
+    while (path && access(path, F_OK) == 0) {
+        usleep(10000);
+    }
     return syscall(SYS_fdatasync, file);
 }
 

@@ -72,8 +72,9 @@ fn changes_of_leader_and_an_isolated_member_are_found() {
 fn a_wrong_clock_a_slow_disk_a_slow_network_and_other_settings_are_found() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     set_faults(&mut cluster, 1, &["FAULT_CLOCK_AHEAD_S=3600"]);
-    // A sync takes longer than the time between the two samples.
-    set_faults(&mut cluster, 2, &["FAULT_SYNC_MS=250", "FAULT_SEND_MS=30"]);
+    let stall = cluster.path().join("stall");
+    let stall_by = format!("FAULT_STALL_BY={}", stall.display());
+    set_faults(&mut cluster, 2, &["FAULT_SYNC_MS=250", "FAULT_SEND_MS=30", &stall_by]);
     // The slow member must not lead, because a leader is never behind.
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());
     cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());
@@ -84,7 +85,11 @@ fn a_wrong_clock_a_slow_disk_a_slow_network_and_other_settings_are_found() {
 
     let load = Load::start("load", cluster.endpoints()[..2].to_vec(), 1);
     let flags = ["--threshold=lag-entries=1,round-trip-time=20ms"];
-    Report::wait_for(&etcdctl, &flags, &["member-behind m2", "slow-syncs m2"]);
+    Report::wait_for(&etcdctl, &flags, &["slow-syncs m2"]);
+    // A member that is only slow can catch up between the two samples.
+    fs::write(&stall, "").expect("the file can be written");
+    Report::wait_for(&etcdctl, &flags, &["member-behind m2"]);
+    fs::remove_file(&stall).expect("the file can be removed");
     load.finish();
     Report::wait_for(&etcdctl, &flags, &["slow-round-trips m2", "!member-behind"]);
 }
