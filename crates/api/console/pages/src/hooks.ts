@@ -1,6 +1,7 @@
-// Loading data into components.
+// Hooks of all views: data, actions, the time, and the size of an element.
 
-import { useCallback, useEffect, useMemo, useRef, useState } from "preact/hooks";
+import type { RefObject } from "preact";
+import { useCallback, useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type ApiError, toApiError } from "./api/client";
 
 export interface Load<T> {
@@ -114,4 +115,19 @@ export function useAction(): Action {
     }
   };
   return { busy: state.busy, error: state.error, run };
+}
+
+/** The inner size of an element, in pixels. */
+export function useExtent(ref: RefObject<HTMLElement | null>): { width: number; height: number } {
+  const [extent, setExtent] = useState({ width: 0, height: 0 });
+  useLayoutEffect(() => {
+    const element = ref.current;
+    if (!element) return;
+    const observer = new ResizeObserver(() =>
+      setExtent({ width: element.clientWidth, height: element.clientHeight }),
+    );
+    observer.observe(element);
+    return () => observer.disconnect();
+  }, [ref]);
+  return extent;
 }

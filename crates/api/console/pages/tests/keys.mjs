@@ -3,13 +3,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { display, fromText, toBase64 } from "../src/bytes";
-import { previewOf } from "../src/keys/Changes";
-import { formatsOf, fromHex, render, toHex } from "../src/keys/formats";
+import { formatsOf, fromHex, previewOf, render, toHex } from "../src/keys/formats";
 import { isSecret } from "../src/keys/kubernetes";
 import { swapScript } from "../src/keys/kv";
 import { levelsOf } from "../src/keys/place";
 import { clip, covers, ofKey, ofPrefix, rangeFields } from "../src/keys/ranges";
-import { commandLine, withFlags } from "../src/ui/command";
+import { canPass, commandLine, withFlags } from "../src/ui/command";
 import { pauseAfter, queueNames } from "../src/usage/lease";
 
 const encoded = (text) => toBase64(fromText(text));
@@ -108,4 +107,10 @@ test("commands get the flags of the cluster, but keep their own endpoints", () =
   assert.equal(withFlags(flags, "etcdctl x --endpoints=c"), "etcdctl --user=u x --endpoints=c");
   assert.equal(withFlags(flags, "etcdctl x && etcdctl y"), `${start} x && ${start} y`);
   assert.equal(withFlags(flags, "etcdctl du '&& etcdctl '"), `${start} du '&& etcdctl '`);
+});
+
+test("there is no command for an argument that a shell would cut", () => {
+  assert.ok(canPass(["del", false, "", fromText("/a\n")]));
+  assert.ok(!canPass(["del", "--prefix", fromText("/\0a")]));
+  assert.ok(!canPass(["user", "delete", "root\0a"]));
 });

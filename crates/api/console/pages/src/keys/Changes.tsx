@@ -1,10 +1,9 @@
 // The live changes below a prefix.
 
 import { useState } from "preact/hooks";
-import { display, fromBase64, fromText, toText } from "../bytes";
-import { Badge, Button, Command, formatBytes, formatTime, Notice, Panel, Table } from "../ui";
-import { isText } from "./formats";
-import { isSecret } from "./kubernetes";
+import { display, fromBase64 } from "../bytes";
+import { Badge, Button, Command, formatTime, Notice, Panel, Table } from "../ui";
+import { previewOf } from "./formats";
 import { usePlace } from "./place";
 import { ofPrefix } from "./ranges";
 import { useWatch, type Watch, type WatchEvent } from "./watch";
@@ -83,9 +82,6 @@ export function WatchProblem({ watch }: { watch: Watch }) {
 /** The list keeps the newest changes, a few screens of them. */
 const CHANGES_MAX = 200;
 
-/** More than the column can show. */
-const PREVIEW_LENGTH = 120;
-
 const TONES = { created: "good", changed: "accent", deleted: "danger" } as const;
 
 interface Change {
@@ -101,12 +97,4 @@ function summarize({ type, kv }: WatchEvent): Change {
   const key = fromBase64(kv.key);
   const preview = kind === "deleted" ? "" : previewOf(key, fromBase64(kv.value));
   return { at: Date.now(), revision: kv.mod_revision, kind, key: display(key), preview };
-}
-
-/** The beginning of a value on one line. It never contains a secret. */
-export function previewOf(key: Uint8Array, value: Uint8Array): string {
-  if (isSecret({ key, value })) return "(secret)";
-  if (!isText(value)) return `(${formatBytes(value.length)})`;
-  const start = toText(value)?.slice(0, PREVIEW_LENGTH) ?? "";
-  return display(fromText(start.replace(/\s+/g, " ")));
 }

@@ -58,7 +58,13 @@ function Form({ name, base, onWritten, onClose }: EditorProps) {
   const info = useInfo();
   const [keyText, setKeyText] = useState(display(name));
   const [draft, setDraft] = useState(() => draftOf(base?.value ?? new Uint8Array()));
-  const [conflict, setConflict] = useState<{ found: Version | null; accepted: boolean }>();
+  const [last, setConflict] = useState<{
+    keyText: string;
+    found: Version | null;
+    accepted: boolean;
+  }>();
+  // The user can rename a new key, also while it is being saved.
+  const conflict = last?.keyText === keyText ? last : undefined;
   const key = fromDisplay(keyText);
   const value = useMemo(() => bytesOf(draft), [draft]);
   const expected = conflict?.accepted ? conflict.found : base;
@@ -67,12 +73,8 @@ function Form({ name, base, onWritten, onClose }: EditorProps) {
   const isPermitted = covers(info.writable, ofKey(key)) && covers(info.readable, ofKey(key));
   const save = async () => {
     if (await swap(change)) return onWritten(key);
-    setConflict({ found: await read(key), accepted: false });
+    setConflict({ keyText, found: await read(key), accepted: false });
     return false;
-  };
-  const rename = (text: string) => {
-    setKeyText(text);
-    setConflict(undefined);
   };
   const keyHint =
     isPermitted || key.length === 0
@@ -92,7 +94,7 @@ function Form({ name, base, onWritten, onClose }: EditorProps) {
       {base ? (
         <p class="mono">{keyText}</p>
       ) : (
-        <TextField label="Key" value={keyText} onChange={rename} hint={keyHint} />
+        <TextField label="Key" value={keyText} onChange={setKeyText} hint={keyHint} />
       )}
       <ValueField draft={draft} value={value} base={base} onChange={setDraft} />
       {conflict && (
@@ -104,6 +106,9 @@ function Form({ name, base, onWritten, onClose }: EditorProps) {
             onChange={(accepted) => setConflict({ ...conflict, accepted })}
           />
         </>
+      )}
+      {base?.lease && conflict && !conflict.found?.lease && (
+        <Notice tone="warning">The key has lost its lease. Your value would never expire.</Notice>
       )}
       <p>
         {expected

@@ -45,7 +45,9 @@ export function KeyPanel({ name, onWritten, onEvents }: SelectionProps) {
     onWritten();
   };
   const base = current.data;
-  const mayWrite = info.mode !== "snapshot" && covers(info.writable, ofKey(key));
+  // The actions apply to the newest version, so they are not offered beside an older one.
+  const showsNewest = !place.rev || place.rev === base?.modified;
+  const mayWrite = showsNewest && info.mode !== "snapshot" && covers(info.writable, ofKey(key));
   const actions = (
     <>
       <WatchControl watch={watch} />

@@ -6,13 +6,12 @@ import { display, fromDisplay, toBase64 } from "../bytes";
 import { useLoad } from "../hooks";
 import { href } from "../router";
 import { useInfo } from "../session";
-import { Button, Command, formatTime, Loaded, operands, Panel, plural } from "../ui";
+import { Button, Command, formatSize, formatTime, Loaded, operands, Panel, plural } from "../ui";
 import { Changes } from "./Changes";
 import { DeletePrefix } from "./deletion";
 import { Editor } from "./Editor";
 import { Path, usePlace } from "./place";
 import { clip, covers, ofPrefix } from "./ranges";
-import { formatSize } from "./size";
 import type { WatchEvent } from "./watch";
 
 export interface SelectionProps {

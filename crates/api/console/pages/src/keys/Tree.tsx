@@ -2,10 +2,10 @@
 
 import { useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { display } from "../bytes";
-import { Empty, formatCount, Notice } from "../ui";
+import { useExtent } from "../hooks";
+import { Empty, formatCount, formatSize, Notice } from "../ui";
 import { itemId, type Outline, type Row } from "./outline";
 import { usePlace } from "./place";
-import { formatSize, useExtent } from "./size";
 
 /** The height of a row in keys.css. */
 const ROW_PIXELS = 26;

@@ -1,7 +1,9 @@
 // The ways to show a value. Each one gives plain text.
 
 import { display, fromText, hexByte, toText } from "../bytes";
+import { formatBytes } from "../ui";
 import { parseJson, toJson, toYaml } from "./json";
+import { isSecret } from "./kubernetes";
 import type { Version } from "./kv";
 
 export type Format = "kubernetes" | "json" | "yaml" | "text" | "hex";
@@ -37,6 +39,14 @@ export function render({ value, object }: Content, format: Format): string {
   );
 }
 
+/** The beginning of a value on one line. It never contains a secret. */
+export function previewOf(key: Uint8Array, value: Uint8Array): string {
+  if (isSecret({ key, value })) return "(secret)";
+  if (!isText(value)) return `(${formatBytes(value.length)})`;
+  const start = toText(value)?.slice(0, PREVIEW_LENGTH) ?? "";
+  return display(fromText(start.replace(/\s+/g, " ")));
+}
+
 /** Whether the value is UTF-8 without control characters, other than white space. */
 export function isText(value: Uint8Array): boolean {
   const text = toText(value);
@@ -54,6 +64,9 @@ export function fromHex(text: string): Uint8Array | undefined {
   if (packed.length % 2 !== 0 || /[^0-9a-f]/i.test(packed)) return undefined;
   return Uint8Array.from(packed.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
 }
+
+/** More than a column of a table can show. */
+const PREVIEW_LENGTH = 120;
 
 const ROW_BYTES = 16;
 

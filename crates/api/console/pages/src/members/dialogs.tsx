@@ -141,6 +141,10 @@ function QuorumAfter({ voters, up }: { voters: number; up: number }) {
     <Notice tone={up > needed ? "neutral" : up === needed ? "warning" : "danger"}>
       Afterwards, the cluster has {plural(voters, "voter")}, with {up} running. The quorum is{" "}
       {needed}.
+      {up < needed && (
+        <strong> Without a quorum, the cluster accepts no change, and cannot undo this one.</strong>
+      )}
+      {up === needed && " No voter may fail."}
     </Notice>
   );
 }

@@ -84,6 +84,11 @@ export function Alarms({ survey }: { survey: Survey }) {
           onClose={() => setAsked(undefined)}
         >
           <p>An alarm is raised again if its cause remains.</p>
+          {asked.some(({ alarm }) => alarm === "CORRUPT") && (
+            <Notice tone="danger">
+              Clients can read wrong data from a corrupt member. Repair or replace it first.
+            </Notice>
+          )}
         </Confirm>
       )}
     </Panel>

@@ -24,6 +24,16 @@ export function useFlags(): string[] {
   return [...flags.filter((flag) => !flag.startsWith("--user=")), `--user=${user}`];
 }
 
+/**
+ * Whether a shell can pass these arguments. It cuts an argument at a zero byte, so `del --prefix`
+ * would delete a shorter prefix.
+ */
+export function canPass(args: Arguments): boolean {
+  return !args.some(
+    (word) => word && (typeof word === "string" ? word.includes("\0") : word.includes(0)),
+  );
+}
+
 /** If the first argument names endpoints, they replace those of `flags`. */
 export function commandLine(flags: string[], args: Arguments): string {
   const isEndpoints = (word: unknown) =>
@@ -47,6 +57,9 @@ export function withFlags(flags: string[], line: string): string {
 /** The `etcdctl` command with these arguments for this cluster. `input` is its standard input. */
 export function Command(props: { args: Arguments; input?: string }) {
   const line = commandLine(useFlags(), props.args);
+  if (!canPass(props.args)) {
+    return <p class="muted">There is no equal command, because a shell cannot pass a zero byte.</p>;
+  }
   if (props.input === undefined) return <Copyable text={line} />;
   let end = "EOF";
   while (props.input.includes(end)) end += "_";

@@ -40,6 +40,7 @@ export function Dialog(props: DialogProps) {
 interface ConfirmProps extends DialogProps {
   /** The text of the button that confirms. */
   verb: string;
+  /** Whether only the button confirms, and not Enter in an input. */
   danger?: boolean;
   /** Whether the inputs are incomplete. */
   disabled?: boolean;
@@ -53,16 +54,34 @@ interface ConfirmProps extends DialogProps {
 /** Asks before a change, and shows the equal command. The children explain it or are its inputs. */
 export function Confirm(props: ConfirmProps) {
   const { busy, error, run } = useAction();
+  const isOpen = useRef(true);
+  useLayoutEffect(
+    () => () => {
+      isOpen.current = false;
+    },
+    [],
+  );
   const submit = (event: Event) => {
     event.preventDefault();
     if (busy || props.disabled) return;
     run(async () => {
-      if ((await props.action()) !== false) props.onClose();
+      // If the user has closed this dialog meanwhile, `onClose` could close the next one.
+      if ((await props.action()) !== false && isOpen.current) props.onClose();
     });
+  };
+  // The key that has opened the dialog can still be down.
+  const ignoreStrayEnter = (event: KeyboardEvent) => {
+    if (event.key !== "Enter" || event.target instanceof HTMLTextAreaElement) return;
+    const isOnButton = event.target instanceof HTMLButtonElement;
+    if (event.repeat || (props.danger && !isOnButton)) event.preventDefault();
+  };
+  // The first click can have opened the dialog, or changed the number of keys in it.
+  const ignoreSecondClick = (event: MouseEvent) => {
+    if (event.detail > 1) event.preventDefault();
   };
   return (
     <Dialog title={props.title} wide={props.wide} onClose={props.onClose}>
-      <form class="stack" onSubmit={submit}>
+      <form class="stack" onSubmit={submit} onKeyDown={ignoreStrayEnter}>
         {props.children}
         <Command args={props.args} input={props.input} />
         <Failure error={error} />
@@ -78,6 +97,7 @@ export function Confirm(props: ConfirmProps) {
             kind={props.danger ? "danger" : "primary"}
             disabled={props.disabled}
             aria-busy={busy}
+            onClick={ignoreSecondClick}
           >
             {props.verb}
           </Button>

@@ -53,3 +53,8 @@ function scaled(value: number, step: number, units: string[]): string {
 function rounded(value: number): number {
   return Number(value.toFixed(value >= 100 ? 0 : value >= 10 ? 1 : 2));
 }
+
+/** As in `etcdctl du`, a tilde marks an estimate. */
+export function formatSize(size: { bytes: number; estimated?: boolean }): string {
+  return `${size.estimated ? "~" : ""}${formatBytes(size.bytes)}`;
+}

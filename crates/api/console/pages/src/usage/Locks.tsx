@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import type { KeyRange } from "../api/types";
 import { concat, display, fromBase64, fromDisplay } from "../bytes";
 import { useLoad } from "../hooks";
-import { previewOf } from "../keys/Changes";
+import { previewOf } from "../keys/formats";
 import type { KeyValue } from "../keys/kv";
 import { KeyLink, SEPARATOR } from "../keys/place";
 import { href, navigate, useRoute } from "../router";

@@ -5,13 +5,13 @@ import type { KeyRange, Size, Usage } from "../api/types";
 import { display, fromBase64, fromDisplay, toBase64 } from "../bytes";
 import { useLoad } from "../hooks";
 import { Path } from "../keys/place";
-import { formatSize } from "../keys/size";
 import { href, useRoute } from "../router";
 import { useInfo } from "../session";
 import {
   Command,
   Empty,
   formatCount,
+  formatSize,
   Loaded,
   operands,
   Panel,

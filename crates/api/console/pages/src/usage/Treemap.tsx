@@ -1,6 +1,6 @@
 import { hierarchy, treemap, treemapSquarify } from "d3-hierarchy";
 import { useRef } from "preact/hooks";
-import { useExtent } from "../keys/size";
+import { useExtent } from "../hooks";
 
 export interface Tile {
   id: string;

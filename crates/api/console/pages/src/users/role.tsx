@@ -147,11 +147,13 @@ function GrantPermission(props: { role: string; onDone: () => void; onClose: () 
   const [key, setKey] = useState("");
   const [end, setEnd] = useState("");
   const keys = { kind, key: fromDisplay(key), end: fromDisplay(end) };
+  const isAllKeys = kind === "prefix" && key === "";
   const request = { name: props.role, perm: { permType, ...rangeOf(keys) } };
   return (
     <Confirm
       title={`Grant a permission to ${props.role}`}
       verb="Grant"
+      danger={isAllKeys}
       disabled={(kind !== "prefix" && key === "") || (kind === "range" && end === "")}
       args={["role", "grant-permission", ...keyArguments(keys, props.role, permType.toLowerCase())]}
       action={() => etcd("auth/role/grant", request).then(props.onDone)}
@@ -178,9 +180,7 @@ function GrantPermission(props: { role: string; onDone: () => void; onClose: () 
       {kind === "range" && (
         <TextField label="End" hint="The range excludes this key." value={end} onChange={setEnd} />
       )}
-      {kind === "prefix" && key === "" && (
-        <Notice tone="warning">The empty prefix includes all keys.</Notice>
-      )}
+      {isAllKeys && <Notice tone="warning">The empty prefix includes all keys.</Notice>}
     </Confirm>
   );
 }

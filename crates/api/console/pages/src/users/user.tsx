@@ -4,12 +4,26 @@ import { useState } from "preact/hooks";
 import { etcd } from "../api/client";
 import { useLoad } from "../hooks";
 import { href, navigate } from "../router";
-import { Checkbox, Confirm, Loaded, operands, Panel, SelectField, Table, TextField } from "../ui";
+import { useInfo } from "../session";
+import {
+  Checkbox,
+  Confirm,
+  Loaded,
+  Notice,
+  operands,
+  Panel,
+  SelectField,
+  Table,
+  TextField,
+} from "../ui";
 import { ChangeButton } from "./change";
 import { RoleSummary } from "./role";
 
 export function User(props: { name: string; roles: string[]; onDeleted: () => void }) {
   const { name } = props;
+  const ownUser = useInfo().user === name && (
+    <Notice tone="warning">This is your own user. You can lose your access to this page.</Notice>
+  );
   const granted = useLoad(
     async (signal) =>
       (await etcd<{ roles?: string[] }>("auth/user/get", { name }, signal)).roles ?? [],
@@ -29,7 +43,9 @@ export function User(props: { name: string; roles: string[]; onDeleted: () => vo
           args={["user", "revoke-role", ...operands(name, role)]}
           action={() => etcd("auth/user/revoke", { name, role }).then(granted.reload)}
           onClose={close}
-        />
+        >
+          {ownUser}
+        </Confirm>
       )}
     </ChangeButton>
   );
@@ -54,6 +70,7 @@ export function User(props: { name: string; roles: string[]; onDeleted: () => vo
             onClose={close}
           >
             <p>Clients of this user lose their access at once. No key is deleted.</p>
+            {ownUser}
           </Confirm>
         )}
       </ChangeButton>

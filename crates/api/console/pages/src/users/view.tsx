@@ -5,12 +5,12 @@ import { etcd } from "../api/client";
 import { useLoad } from "../hooks";
 import { href, replace, useRoute } from "../router";
 import { useInfo } from "../session";
-import { Badge, Confirm, Empty, formatCount, Loaded, Panel } from "../ui";
+import { Badge, Confirm, Empty, formatCount, Loaded, Notice, Panel } from "../ui";
 import { ChangeButton } from "./change";
 import { AddRole, Role } from "./role";
 import { AddUser, User } from "./user";
 
-/** A list with more names has a filter. So many fit into its box without scrolling. */
+/** A list with more names has a filter. This many fit into its box without scrolling. */
 const UNFILTERED_MAX = 10;
 
 export function UsersView() {
@@ -106,7 +106,8 @@ function Authentication() {
   const verb = enabled ? "Disable" : "Enable";
   const command = verb.toLowerCase();
   const button = (
-    <ChangeButton text={verb} subject="authentication">
+    // If another client makes the change, the open dialog closes instead of offering the opposite.
+    <ChangeButton key={verb} text={verb} subject="authentication">
       {(close) => (
         <Confirm
           title={`${verb} authentication`}
@@ -121,6 +122,12 @@ function Authentication() {
               ? "Every client that can connect will have all permissions."
               : "Clients without a login will lose their access, and so will this page."}
           </p>
+          {!enabled && (
+            <Notice tone="warning">
+              Only a user with the role root can disable it again. Make sure that you have the
+              password or the client certificate of such a user.
+            </Notice>
+          )}
         </Confirm>
       )}
     </ChangeButton>
