@@ -37,7 +37,6 @@ const RECORDED: &[(&str, usize)] = &[
     ("crates/raftlog/wal", 6),
     ("crates/server/api", 10),
     ("crates/server/datadir", 9),
-    ("crates/server/listen", 2),
     ("crates/server/member", 28),
     ("crates/server/metrics", 2),
     ("crates/sim", 21),

@@ -3,8 +3,6 @@
 use api::Api;
 use port::{Access, Options, Port};
 
-use crate::Config;
-
 /// The service of the client URLs.
 #[cfg(feature = "front-grpc")]
 pub(crate) type ClientPort = Port<grpc::Grpc>;
@@ -14,24 +12,39 @@ pub(crate) type ClientPort = Port<grpc::Grpc>;
 pub(crate) type ClientPort = Port<port::NoCalls>;
 
 /// The settings of the front ends.
-pub(crate) struct FrontEnds<'a> {
+pub(crate) struct FrontEnds {
     pub(crate) access: Access,
     pub(crate) options: Options,
-    pub(crate) config: &'a Config,
+    /// `--enable-grpc-gateway`
+    pub(crate) has_gateway: bool,
+    /// `--enable-v2`
+    pub(crate) has_v2: bool,
+    /// `--enable-console`
+    pub(crate) console: Option<ConsoleSettings>,
 }
 
-impl FrontEnds<'_> {
+/// What the console needs to know about its member.
+#[cfg_attr(not(feature = "front-console"), expect(dead_code, reason = "the console is left out"))]
+pub(crate) struct ConsoleSettings {
+    pub(crate) name: String,
+    pub(crate) asks_for_certificates: bool,
+    /// The advertised ones.
+    pub(crate) client_urls: Vec<String>,
+    pub(crate) host_whitelist: Vec<String>,
+}
+
+impl FrontEnds {
     /// The API with the locks and the metrics of the front ends, and the port that serves it.
     #[cfg_attr(
-        not(any(feature = "front-console", feature = "front-gateway", feature = "front-v2")),
+        not(all(feature = "front-console", feature = "front-gateway", feature = "front-v2")),
         expect(unused_variables, reason = "some settings are for front ends that are left out")
     )]
     pub(crate) fn serve(self, api: Api) -> (Api, ClientPort) {
-        let Self { access, options, config } = self;
+        let Self { access, options, has_gateway, has_v2, console } = self;
         #[cfg(feature = "front-locks")]
         let api = api.with_locks(concurrency::over);
         #[cfg(feature = "front-v2")]
-        let v2 = config.cluster.enable_v2.then(|| {
+        let v2 = has_v2.then(|| {
             tracing::info!("serving the v2 API at the client URLs");
             v2::V2::new(api.v2_store(), api.services(), &options)
         });
@@ -44,18 +57,14 @@ impl FrontEnds<'_> {
         #[cfg(not(feature = "front-grpc"))]
         let port = Port::new(port::NoCalls, access);
         #[cfg(feature = "front-gateway")]
-        let port = if config.http.enable_grpc_gateway {
-            port.with(gateway::Gateway::new(calls.clone()))
-        } else {
-            port
-        };
+        let port = if has_gateway { port.with(gateway::Gateway::new(calls.clone())) } else { port };
         #[cfg(feature = "front-console")]
-        let console_calls = config.cluster.enable_console.then(|| calls.clone());
+        let console = console.map(|settings| (settings, calls.clone()));
         #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
         let api = api.with_metrics(move |page| calls.show(page));
         #[cfg(feature = "front-console")]
-        let port = match console_calls {
-            Some(calls) => port.with(console_of(calls, api.clone(), config)),
+        let port = match console {
+            Some((settings, calls)) => port.with(settings.serve(calls, api.clone())),
             None => port,
         };
         #[cfg(feature = "front-v2")]
@@ -75,23 +84,23 @@ impl FrontEnds<'_> {
 }
 
 #[cfg(feature = "front-console")]
-fn console_of(calls: grpc::Grpc, api: Api, config: &Config) -> console::Console {
-    tracing::info!("path" = "/console/", "serving the console at the client URLs");
-    let certificates = if config.client_tls.asks_clients || config.client_tls.trusted.is_some() {
-        console::ClientCertificates::Required
-    } else {
-        console::ClientCertificates::Optional
-    };
-    let mut hosts = config.advertise_client_urls.to_strings();
-    let endpoints = format!("--endpoints={}", hosts.join(","));
-    hosts.extend(config.http.host_whitelist.iter().cloned());
-    let source = console::Source::member(&config.name, api.services(), certificates)
-        .with_etcdctl_flags(vec![endpoints])
-        .with_metrics(move || {
-            let api = api.clone();
-            Box::pin(async move { api.metrics_text().await })
-        });
-    console::Console::new(calls, source, &hosts)
+impl ConsoleSettings {
+    fn serve(self, calls: grpc::Grpc, api: Api) -> console::Console {
+        let Self { name, asks_for_certificates, client_urls, host_whitelist } = self;
+        tracing::info!("path" = "/console/", "serving the console at the client URLs");
+        let certificates = if asks_for_certificates {
+            console::ClientCertificates::Required
+        } else {
+            console::ClientCertificates::Optional
+        };
+        let source = console::Source::member(&name, api.services(), certificates)
+            .with_etcdctl_flags(vec![format!("--endpoints={}", client_urls.join(","))])
+            .with_metrics(move || {
+                let api = api.clone();
+                Box::pin(async move { api.metrics_text().await })
+            });
+        console::Console::new(calls, source, &[client_urls, host_whitelist].concat())
+    }
 }
 
 #[cfg(feature = "front-debug")]

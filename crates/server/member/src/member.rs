@@ -25,7 +25,7 @@ use crate::assemble::{AmongPeers, Carried, Plan};
 use crate::assembly::Settled;
 use crate::build_info::GO_VERSION;
 use crate::diagnostics::Diagnostics;
-use crate::front_ends::{ClientPort, FrontEnds};
+use crate::front_ends::{ClientPort, ConsoleSettings, FrontEnds};
 use crate::parts::ChosenParts;
 use crate::security::Security;
 use crate::start::{begin, blocking};
@@ -510,7 +510,15 @@ fn api_of(
     options.hooks = api.hooks();
     let http = &config.http;
     let access = Access::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
-    let front_ends = FrontEnds { access, options, config };
+    let (has_gateway, has_v2) = (http.enable_grpc_gateway, config.cluster.enable_v2);
+    let console = config.cluster.enable_console.then(|| ConsoleSettings {
+        name: config.name.clone(),
+        asks_for_certificates: config.client_tls.asks_clients
+            || config.client_tls.trusted.is_some(),
+        client_urls: config.advertise_client_urls.to_strings(),
+        host_whitelist: http.host_whitelist.iter().cloned().collect(),
+    });
+    let front_ends = FrontEnds { access, options, has_gateway, has_v2, console };
     let (api, port) = front_ends.serve(api);
     (api, port.with_router(diagnostics.pages.clone()))
 }
