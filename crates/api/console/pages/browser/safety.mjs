@@ -189,6 +189,8 @@ export const safety = {
     await page.setContent(
       `<form method=post enctype=text/plain action="${url}">${field}<button>Send`,
     );
+    // The refusal becomes the page. It names no icon, so the browser may ask for the default one.
+    session.expect(/404 .*\/favicon\.ico$/);
     const [answer] = await Promise.all([page.waitForResponse(url), click(page, "Send")]);
     assert.equal(answer.status(), 403);
     assert.equal(await count("/origin/"), 0);
