@@ -253,7 +253,7 @@ impl World {
                 }
                 WorldEvent::SnapshotArrives { from, to, .. } => {
                     self.note("snapshot lost by a reset");
-                    self.after(Duration::ZERO, WorldEvent::SnapshotLost { from: from.0, to });
+                    self.after(Duration::ZERO, WorldEvent::SnapshotLost { from, to });
                 }
                 _ => unreachable!("only frames and snapshots were withdrawn"),
             }

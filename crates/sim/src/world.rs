@@ -104,7 +104,7 @@ pub(crate) enum WorldEvent {
         records: Records,
     },
     SnapshotLost {
-        from: NodeId,
+        from: (NodeId, u64),
         to: NodeId,
     },
     /// A member is told to stop.

@@ -48,7 +48,9 @@ impl World {
             WorldEvent::Call { to, .. }
             | WorldEvent::Frame { to, .. }
             | WorldEvent::SnapshotArrives { to, .. } => to,
-            WorldEvent::Lost { from, .. } | WorldEvent::SnapshotLost { from, .. } => from,
+            WorldEvent::Lost { from, .. } | WorldEvent::SnapshotLost { from: (from, _), .. } => {
+                from
+            }
             WorldEvent::Local { node, .. }
             | WorldEvent::Member { node, .. }
             | WorldEvent::Stops { node, .. } => node,
@@ -99,9 +101,7 @@ impl World {
                 self.trace.add(&header);
                 self.snapshot_arrives((from, heard), to, (header, records))
             }
-            WorldEvent::SnapshotLost { from, to } => {
-                self.send_to_node(from, Event::SnapshotSent { to, arrived: false })
-            }
+            WorldEvent::SnapshotLost { from, to } => self.report_transfer(from, to, false),
             WorldEvent::Stops { node, incarnation } => {
                 let same = self.members[&node].incarnation == incarnation;
                 if same && self.running(node).is_some() { self.stop(node) } else { Ok(()) }
@@ -132,7 +132,21 @@ impl World {
             self.log.add(self.now, || format!("a snapshot of {from} arrives at {to}"));
             self.with_member(to, |running, _| running.receive_snapshot((from, header, records)))?;
         }
-        if heard { self.send_to_node(from, Event::SnapshotSent { to, arrived }) } else { Ok(()) }
+        if heard { self.report_transfer((from, incarnation), to, arrived) } else { Ok(()) }
+    }
+
+    /// Tells the process that has sent a snapshot how the transfer ended. After a restart, the
+    /// member knows nothing of that transfer.
+    fn report_transfer(
+        &mut self,
+        (from, incarnation): (NodeId, u64),
+        to: NodeId,
+        arrived: bool,
+    ) -> Result<(), Violation> {
+        if self.members[&from].incarnation != incarnation {
+            return Ok(());
+        }
+        self.send_to_node(from, Event::SnapshotSent { to, arrived })
     }
 
     fn execute_for_member(&mut self, id: NodeId, what: MemberEvent) -> Result<(), Violation> {

@@ -90,7 +90,7 @@ impl World {
                     self.after(late, event);
                 }
                 if !heard {
-                    self.after(delay, WorldEvent::SnapshotLost { from: id, to });
+                    self.after(delay, WorldEvent::SnapshotLost { from, to });
                 }
             }
             MemberEffect::Stop => self.soon(id, self.parameters.sync.clone(), MemberEvent::Stops),
