@@ -457,12 +457,15 @@ fn a_removed_member_is_told(world: &mut dyn World) {
     two.transport.set_peers(&[]);
     send_until(&one, TWO, &one.heard, "ONE is told", &|heard| !heard.removed.is_empty());
     assert_eq!(one.heard.heard().removed[0], TWO);
-    let before = two.heard.heard().frames.len();
+    // Frames that were accepted before the removal may still arrive, so later ones are marked.
+    let late = Bytes::from_static(b"late");
     let unreachable = one.heard.heard().unreachable.len();
-    send_until(&one, TWO, &one.heard, "it is refused", &|heard| {
-        heard.unreachable.len() > unreachable
+    repeat_until("it is refused", || {
+        one.transport.send(TWO, Lane::Append, late.clone());
+        one.heard.wait_for(AGAIN, &|heard: &Heard| heard.unreachable.len() > unreachable)
     });
-    assert_eq!(two.heard.heard().frames.len(), before, "a frame of a removed member is delivered");
+    let is_delivered = two.heard.heard().frames.iter().any(|(_, _, frame)| *frame == late);
+    assert!(!is_delivered, "a frame of a removed member is delivered");
 }
 
 fn a_member_known_as_removed_is_told(world: &mut dyn World) {
