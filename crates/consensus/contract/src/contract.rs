@@ -6,7 +6,10 @@ use core::time::Duration;
 use bytes::Bytes;
 use units::{ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Time};
 
-use crate::{Effect, Leadership, Marker, Message, ReadTicket, Status, WriteTicket};
+use crate::{
+    Effect, JournalEffect, JournalEvent, Leadership, Marker, Message, ReadTicket, Status,
+    WriteTicket,
+};
 
 /// Orders entries among members.
 ///
@@ -144,6 +147,22 @@ pub trait Consensus: Send {
     /// member that ignores candidates or may not campaign, and without pre-votes or without
     /// `check_quorum`.
     fn campaign_early(&mut self, _now: Time) {}
+
+    /// Whether a journal orders and stores the entries. Such a machine has no quorum: it may lead
+    /// and propose without being in the configuration. An entry that it hands out is durable in the
+    /// journal, and need not be durable on this member.
+    fn has_journal(&self) -> bool {
+        false
+    }
+
+    /// Returns the next effect that concerns the journal. The owner calls this after
+    /// [`poll`](Self::poll) has returned `None`, until it returns `None` too.
+    fn poll_journal(&mut self) -> Option<JournalEffect> {
+        None
+    }
+
+    /// Reports the result of a [`JournalEffect`].
+    fn handle_journal(&mut self, _now: Time, _event: JournalEvent) {}
 }
 
 /// The timers from which a node derives its delays when a leader is lost.

@@ -35,6 +35,7 @@ extern crate alloc;
 
 mod contract;
 mod effect;
+mod journaling;
 pub mod kit;
 mod message;
 mod solo;
@@ -45,6 +46,7 @@ pub mod suite;
 
 pub use contract::{Change, ChangeStep, Consensus, FailoverTiming, Refused, Transition};
 pub use effect::{Effect, Leadership, ReadTicket, WriteTicket};
+pub use journaling::{JournalEffect, JournalEvent, Loss};
 pub use message::{Body, Message};
 pub use solo::Solo;
 pub use start::{Config, Limits, ReadPolicy, Start, StartMismatch};
