@@ -124,7 +124,7 @@ macro_rules! calls {
     )*) => {
         permissions! { $($($method $permission;)*)* }
 
-        /// Whether a learner answers the method.
+        /// Whether every learner answers the method. One with `--learner-serves` answers all.
         pub(crate) fn is_for_learners(method: Method) -> bool {
             match method {
                 $($(Method::$method => learner!($learner),)*)*

@@ -13,7 +13,7 @@ use crate::{calls, error};
 pub(crate) struct Standing {
     /// Whether it knows a leader.
     pub(crate) has_leader: bool,
-    /// Whether it is a learner, which answers only some calls.
+    /// Whether it is a learner that answers only some calls.
     pub(crate) is_learner: bool,
 }
 

@@ -189,8 +189,8 @@ impl Service {
             }
             Check::LinearizableRead => self.read_one(Freshness::Linearizable).await,
             Check::NonLearner => {
-                let is_learner = self.is_learner();
-                if is_learner { Err("not supported for learner".to_owned()) } else { Ok(()) }
+                let refuses = self.refuses_as_learner();
+                if refuses { Err("not supported for learner".to_owned()) } else { Ok(()) }
             }
             Check::SerializableRead => self.read_one(Freshness::Serializable).await,
         }

@@ -52,6 +52,14 @@ impl Api {
         self
     }
 
+    /// The same API, which answers all calls while this member is a learner, and then counts as
+    /// ready. Services, hooks and pages that were made before keep refusing.
+    #[must_use]
+    pub fn with_serving_learner(mut self) -> Self {
+        self.0.learner_serves = true;
+        self
+    }
+
     /// The same API with locks and elections. `over` makes them from the member's other services.
     /// Without this, their calls are not supported.
     #[must_use]

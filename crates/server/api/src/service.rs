@@ -65,6 +65,8 @@ impl Options {
 pub(crate) struct Service {
     pub(crate) handle: Handle,
     pub(crate) options: Options,
+    /// Whether this member answers all calls while it is a learner.
+    pub(crate) learner_serves: bool,
     pub(crate) ends: Ends,
     pub(crate) logins: Arc<Logins>,
     /// Answers the calls for locks and elections.
@@ -99,6 +101,7 @@ impl Service {
         Self {
             handle,
             options,
+            learner_serves: false,
             ends,
             logins,
             locks,
@@ -122,7 +125,7 @@ impl Service {
     ) -> Result<(), Status> {
         // The leader is read only for a caller that requires one, because that takes a lock.
         let has_leader = !caller.requires_leader || self.leader().is_some();
-        let standing = gate::Standing { has_leader, is_learner: self.is_learner() };
+        let standing = gate::Standing { has_leader, is_learner: self.refuses_as_learner() };
         gate::admit(method, caller, headers, standing)
     }
 
@@ -130,6 +133,11 @@ impl Service {
     pub(crate) fn is_learner(&self) -> bool {
         let id = self.handle.identity().node;
         self.handle.peek(|state| state.conf_state.learners.contains(&id))
+    }
+
+    /// Whether this member is a learner that answers only the calls that etcd's learners answer.
+    pub(crate) fn refuses_as_learner(&self) -> bool {
+        !self.learner_serves && self.is_learner()
     }
 
     /// The version of etcd for which the cluster is open; `None` if it is closed.
@@ -236,9 +244,9 @@ impl Service {
         self.handle.glance(read).map_err(error::of_read)?.map_err(error::of_refusal)
     }
 
-    /// Refuses a linearizable read on a learner.
+    /// Refuses a linearizable read on a learner, unless it serves.
     pub(crate) fn refuse_learner(&self) -> Result<(), Status> {
-        if self.is_learner() { Err(error::not_supported_for_learner()) } else { Ok(()) }
+        if self.refuses_as_learner() { Err(error::not_supported_for_learner()) } else { Ok(()) }
     }
 }
 
