@@ -15,9 +15,11 @@
 //! # Where to start
 //!
 //! [`BlockingQueue::serve`] is the loop of a thread. [`Waiters`] has the callers that wait for it.
-//! A snapshot leaves as an [`Export`], and arrives in a [`Spool`].
+//! A snapshot leaves as an [`Export`], and arrives in a [`Spool`]. A journal keeps one as a
+//! [`checkpoint`].
 
 mod blocking;
+pub mod checkpoint;
 mod clock;
 mod content;
 mod ids;

@@ -1,0 +1,175 @@
+//! Stores a state in a journal as the pieces of a checkpoint, and reads it again.
+//!
+//! ```text
+//! piece 0    magic "etcddcp"   version: u8   term: u64   index: u64   auto_leave: u8
+//!            voters   learners   outgoing voters   next learners   checksum: u32
+//! list       count: u32   ids: u64 …
+//! the rest   a snapshot's content, cut into pieces
+//! ```
+//!
+//! Numbers are little-endian. The checksum is the CRC-32C of the bytes before it. The content has
+//! its own checksums, which [`Spool`](crate::Spool) and [`Import`](crate::Import) verify.
+
+use backend::Records;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use journal::{Checkpoint, CheckpointId, Fault, FaultKind, Journal, PIECE_BYTES_MAX};
+use node::Marker;
+use transport::{Source, UnreadableSnapshot};
+use units::{ConfState, Index, NodeId, Position, Term};
+
+use crate::content::Export;
+
+const MAGIC: &[u8] = b"etcddcp";
+
+/// The version of the format. A release refuses versions that it does not know.
+const VERSION: u8 = 1;
+
+/// Why the pieces of a checkpoint were not stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The records cannot be read.
+    #[error(transparent)]
+    Engine(#[from] backend::Fault),
+    /// A call of the journal has failed.
+    #[error(transparent)]
+    Journal(#[from] Fault),
+}
+
+/// Stores the pieces of a checkpoint. The caller then passes the result to [`Journal::create`] or
+/// [`Journal::put_checkpoint`].
+///
+/// # Errors
+///
+/// A fault of the engine or of the journal. The next trim removes the pieces that were stored.
+pub fn store(
+    journal: &mut dyn Journal,
+    id: CheckpointId,
+    marker: &Marker,
+    records: Box<dyn Records + Send>,
+) -> Result<Checkpoint, StoreError> {
+    let mut checkpoint = Checkpoint { id, position: marker.position, pieces: 0, bytes: 0 };
+    let mut put = |piece: &[u8]| -> Result<(), Fault> {
+        journal.put_piece(id, checkpoint.pieces, piece)?;
+        checkpoint.pieces += 1;
+        checkpoint.bytes += piece.len() as u64;
+        Ok(())
+    };
+    put(&encode(marker))?;
+    let (mut content, mut waiting) = (Export::new(records), BytesMut::new());
+    while let Some(chunk) = content.chunk()? {
+        waiting.put(chunk);
+        while waiting.len() > PIECE_BYTES_MAX {
+            put(&waiting.split_to(PIECE_BYTES_MAX))?;
+        }
+    }
+    put(&waiting)?;
+    Ok(checkpoint)
+}
+
+/// Begins to read a checkpoint. Returns where it ends in the log, and its content.
+///
+/// # Errors
+///
+/// A fault of the journal. Its kind is [`FaultKind::Damaged`] if the first piece is missing or has
+/// changed, and [`FaultKind::Refused`] if a later release has written it. Pieces are also missing
+/// after a newer checkpoint has replaced this one.
+pub fn read(
+    journal: &mut dyn Journal,
+    checkpoint: Checkpoint,
+) -> Result<(Marker, Pieces<'_>), Fault> {
+    let mut pieces = Pieces { journal, checkpoint, number: 0, bytes: 0, fault: None };
+    let first = pieces.piece()?.unwrap_or_default();
+    if let Some([version, ..]) = first.strip_prefix(MAGIC)
+        && *version > VERSION
+    {
+        let detail = format!("its checkpoint has format {version}; upgrade this member");
+        return Err(Fault::new(FaultKind::Refused, detail));
+    }
+    let marker = decode(&first).filter(|marker| marker.position == checkpoint.position);
+    Ok((marker.ok_or_else(|| pieces.damaged("its first piece has changed"))?, pieces))
+}
+
+/// The content of a checkpoint. Each chunk is one call of the journal.
+pub struct Pieces<'a> {
+    journal: &'a mut dyn Journal,
+    checkpoint: Checkpoint,
+    /// The number of the next piece.
+    number: u32,
+    /// The size of the pieces before it.
+    bytes: u64,
+    fault: Option<Fault>,
+}
+
+impl Pieces<'_> {
+    /// Why a piece could not be read, if that has happened.
+    #[must_use]
+    pub fn fault(&self) -> Option<&Fault> {
+        self.fault.as_ref()
+    }
+
+    fn piece(&mut self) -> Result<Option<Bytes>, Fault> {
+        if self.number == self.checkpoint.pieces {
+            let is_complete = self.bytes == self.checkpoint.bytes;
+            return if is_complete { Ok(None) } else { Err(self.damaged("its size has changed")) };
+        }
+        let piece = self.journal.piece(self.checkpoint.id, self.number)?;
+        let missing = || self.damaged(&format!("piece {} is missing", self.number));
+        let piece = piece.ok_or_else(missing)?;
+        self.number += 1;
+        self.bytes += piece.len() as u64;
+        Ok(Some(piece))
+    }
+
+    fn damaged(&self, what: &str) -> Fault {
+        let index = self.checkpoint.position.index;
+        Fault::new(FaultKind::Damaged, format!("the checkpoint at index {index}: {what}"))
+    }
+}
+
+impl Source for Pieces<'_> {
+    fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        self.piece().map_err(|fault| UnreadableSnapshot(self.fault.insert(fault).to_string()))
+    }
+}
+
+fn encode(Marker { position, conf_state }: &Marker) -> Vec<u8> {
+    let ConfState { voters, learners, voters_outgoing, learners_next, auto_leave } = conf_state;
+    let mut piece = MAGIC.to_vec();
+    piece.put_u8(VERSION);
+    piece.put_u64_le(position.term.0);
+    piece.put_u64_le(position.index.0);
+    piece.put_u8(u8::from(*auto_leave));
+    for list in [voters, learners, voters_outgoing, learners_next] {
+        piece.put_u32_le(u32::try_from(list.len()).expect("a cluster has few members"));
+        list.iter().for_each(|id| piece.put_u64_le(id.0));
+    }
+    let checksum = crc32c::crc32c(&piece);
+    piece.put_u32_le(checksum);
+    piece
+}
+
+fn decode(piece: &[u8]) -> Option<Marker> {
+    let (checked, checksum) = piece.split_last_chunk::<4>()?;
+    if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
+        return None;
+    }
+    let mut rest = checked.strip_prefix(MAGIC)?.strip_prefix(&[VERSION])?;
+    let (term, index) = (Term(rest.try_get_u64_le().ok()?), Index(rest.try_get_u64_le().ok()?));
+    let auto_leave = rest.try_get_u8().ok()? != 0;
+    let mut list = || -> Option<Vec<NodeId>> {
+        let count = rest.try_get_u32_le().ok()?;
+        (0..count).map(|_| rest.try_get_u64_le().ok().map(NodeId)).collect()
+    };
+    let conf_state = ConfState {
+        voters: list()?,
+        learners: list()?,
+        voters_outgoing: list()?,
+        learners_next: list()?,
+        auto_leave,
+    };
+    rest.is_empty().then_some(Marker { position: Position { term, index }, conf_state })
+}
+
+#[cfg(test)]
+mod tests;
