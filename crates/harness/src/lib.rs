@@ -2,6 +2,7 @@
 //!
 //! - [`MemberSetup`] gives a member free addresses, a folder and its flags, and starts it.
 //! - [`Process`] runs a program and collects its output.
+//! - [`postgres`] starts servers of PostgreSQL, their standbys, and PgBouncer.
 //! - [`eventually`], [`within`] and [`soon`] wait for a condition or an event.
 //! - [`skip()`] reports a test that this machine cannot run.
 //!
@@ -9,6 +10,7 @@
 //! tests. The crate `integration` builds clusters and gRPC clients on it.
 
 mod member;
+pub mod postgres;
 mod process;
 mod skip;
 mod wait;

@@ -296,13 +296,13 @@ impl Printed {
     }
 }
 
-/// Starts a command without the inherited variables that would change a test: etcd's programs read
-/// their settings from variables, and most clients would connect to a proxy.
+/// Starts a command without the inherited variables that would change a test: the programs of etcd
+/// and PostgreSQL read their settings from variables, and most clients would connect to a proxy.
 fn spawn_isolated(command: &mut Command) -> Child {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy().to_ascii_uppercase();
-        let is_setting =
-            text.starts_with("ETCD_") || text.starts_with("ETCDCTL_") || text.ends_with("_PROXY");
+        let is_setting = ["ETCD_", "ETCDCTL_", "PG"].iter().any(|prefix| text.starts_with(prefix))
+            || text.ends_with("_PROXY");
         if is_setting && command.get_envs().all(|(given, _)| given != name) {
             command.env_remove(name);
         }
