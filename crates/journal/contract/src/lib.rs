@@ -23,16 +23,28 @@
 //!
 //! # Where to start
 //!
-//! [`Journal`], then [`Head`].
+//! [`Journal`], then [`Head`]. [`Memory`] is the simplest journal, and [`Faulty`] adds the faults
+//! of an engine. The feature `memory` adds `Shared`, for several threads. The feature `suite` adds
+//! the tests that every journal must pass. Both need `std`.
 
 #![no_std]
 
 extern crate alloc;
 
 mod contract;
+mod encoding;
+mod faulty;
 mod head;
+mod memory;
 mod request;
+#[cfg(feature = "memory")]
+mod shared;
 
 pub use contract::{Error, Fault, FaultKind, Journal, PIECE_BYTES_MAX};
+pub use encoding::{decode_entries, encode_entries};
+pub use faulty::{Faulty, FaultyConnection, Mishap};
 pub use head::{Batch, Checkpoint, CheckpointId, Fence, Head, Page, Reign};
+pub use memory::Memory;
 pub use request::{Answer, Request, RequestTicket};
+#[cfg(feature = "memory")]
+pub use shared::Shared;

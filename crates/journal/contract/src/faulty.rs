@@ -1,0 +1,261 @@
+//! A model of a primary with a synchronous standby. Its owner chooses the faults, call by call.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use units::{ClusterId, Index, NodeId, Term};
+
+use crate::{
+    Batch, Checkpoint, CheckpointId, Error, Fault, FaultKind, Fence, Head, Journal, Memory, Page,
+};
+
+/// What happens to one call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mishap {
+    /// The call takes effect, and is answered.
+    #[default]
+    None,
+    /// The call fails, and never takes effect.
+    RequestLost,
+    /// The call fails, but a write takes effect and is durable.
+    AnswerLost,
+    /// The call fails. A write waits for [`Faulty::release`].
+    HeldBack,
+    /// A write is tried twice. The answer is that of the first time. A read succeeds.
+    Twice,
+    /// A write fails, but can be read. It becomes durable with a later write. A read succeeds.
+    NotDurable,
+    /// A write fails with [`FaultKind::Full`]. A read succeeds.
+    Full,
+    /// The call fails with [`FaultKind::ReadOnly`].
+    ReadOnly,
+    /// The call fails, because there is no connection.
+    Unreachable,
+    /// The call reaches the primary from before the last failover. That server answers reads from
+    /// its own data. A write can change that data, but is never done. Before the first failover,
+    /// the call succeeds.
+    Deposed,
+}
+
+/// A journal on a primary and its standby. It contains no randomness.
+#[derive(Clone, Debug, Default)]
+pub struct Faulty {
+    primary: Memory,
+    standby: Memory,
+    /// The writes that the primary has and the standby lacks, in order.
+    unsent: Vec<Write>,
+    held: Vec<Write>,
+    deposed: Option<Memory>,
+}
+
+/// A connection to a [`Faulty`]. The same mishap happens to each of its calls.
+#[derive(Debug)]
+pub struct FaultyConnection<'a> {
+    journal: &'a mut Faulty,
+    mishap: Mishap,
+}
+
+#[derive(Clone, Debug)]
+enum Write {
+    Create(ClusterId, Option<Checkpoint>),
+    Acquire(Head, Term, NodeId),
+    Append(Fence, Batch),
+    Piece(CheckpointId, u32, Bytes),
+    Checkpoint(Fence, Checkpoint),
+    Trim(Fence),
+}
+
+impl Faulty {
+    /// A connection for the next call.
+    pub fn connect(&mut self, mishap: Mishap) -> FaultyConnection<'_> {
+        FaultyConnection { journal: self, mishap }
+    }
+
+    /// What a read of the primary finds.
+    #[must_use]
+    pub fn visible(&self) -> &Memory {
+        &self.primary
+    }
+
+    /// What survives [`Faulty::fail_over`]. Clone it for [`Faulty::restore`].
+    #[must_use]
+    pub fn durable(&self) -> &Memory {
+        &self.standby
+    }
+
+    /// The number of writes that are held back.
+    #[must_use]
+    pub fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Lets a held write reach the present primary; 0 is the oldest. Returns whether its condition
+    /// held. It can then be read, but is not yet durable.
+    ///
+    /// # Panics
+    ///
+    /// If `number` is not below [`Faulty::held`].
+    pub fn release(&mut self, number: usize) -> bool {
+        let write = self.held.remove(number);
+        self.apply(write).is_ok()
+    }
+
+    /// Loses all writes that are held back.
+    pub fn discard_held(&mut self) {
+        self.held.clear();
+    }
+
+    /// Lets the standby catch up, so that all visible writes are durable.
+    ///
+    /// # Panics
+    ///
+    /// If the standby rejects a write that the primary has accepted, which is a bug of this model.
+    pub fn replicate(&mut self) {
+        for write in self.unsent.drain(..) {
+            write.apply(&mut self.standby).expect("the standby follows the primary's history");
+        }
+    }
+
+    /// Promotes the standby. This takes back the writes that are not durable.
+    pub fn fail_over(&mut self) {
+        self.unsent.clear();
+        self.deposed = Some(mem::replace(&mut self.primary, self.standby.clone()));
+    }
+
+    /// Goes back to an earlier state, as a restore or a failover to an asynchronous standby does.
+    /// This breaks the contract, because it takes back writes that were done.
+    pub fn restore(&mut self, saved: Memory) {
+        self.standby = saved;
+        self.fail_over();
+    }
+
+    fn apply(&mut self, write: Write) -> Result<Option<Head>, Error> {
+        let head = write.apply(&mut self.primary)?;
+        self.unsent.push(write);
+        Ok(head)
+    }
+
+    fn commit(&mut self, write: Write) -> Result<Option<Head>, Error> {
+        let head = self.apply(write)?;
+        self.replicate();
+        Ok(head)
+    }
+}
+
+impl Mishap {
+    fn fault(self) -> Fault {
+        let (kind, detail) = match self {
+            Self::Full => (FaultKind::Full, "no space is left"),
+            Self::ReadOnly => (FaultKind::ReadOnly, "writes are turned off"),
+            Self::Unreachable => (FaultKind::Unreachable, "the connection is refused"),
+            _ => (FaultKind::Unreachable, "the call has timed out"),
+        };
+        Fault::new(kind, detail)
+    }
+}
+
+impl Write {
+    /// Returns the head after the write. A piece can be stored without one.
+    fn apply(&self, memory: &mut Memory) -> Result<Option<Head>, Error> {
+        match self {
+            Self::Create(cluster, from) => memory.create(*cluster, *from).map(Some),
+            Self::Acquire(seen, term, leader) => memory.acquire(seen, *term, *leader).map(Some),
+            Self::Append(fence, batch) => memory.append(*fence, batch).map(Some),
+            Self::Piece(id, number, data) => {
+                memory.put_piece(*id, *number, data)?;
+                Ok(memory.current_head())
+            }
+            Self::Checkpoint(fence, new) => memory.put_checkpoint(*fence, *new).map(Some),
+            Self::Trim(fence) => memory.trim(*fence).map(Some),
+        }
+    }
+}
+
+impl FaultyConnection<'_> {
+    fn server(&mut self) -> Result<&mut Memory, Fault> {
+        let Faulty { primary, deposed, .. } = &mut *self.journal;
+        match self.mishap {
+            Mishap::None | Mishap::Twice | Mishap::NotDurable | Mishap::Full => Ok(primary),
+            Mishap::Deposed => Ok(deposed.as_mut().unwrap_or(primary)),
+            Mishap::RequestLost
+            | Mishap::AnswerLost
+            | Mishap::HeldBack
+            | Mishap::ReadOnly
+            | Mishap::Unreachable => Err(self.mishap.fault()),
+        }
+    }
+
+    fn write(&mut self, write: Write) -> Result<Option<Head>, Error> {
+        let journal = &mut *self.journal;
+        match self.mishap {
+            Mishap::None => return journal.commit(write),
+            Mishap::Twice => {
+                let first = journal.commit(write.clone());
+                let _unanswered = journal.commit(write);
+                return first;
+            }
+            Mishap::AnswerLost => {
+                let _lost = journal.commit(write);
+            }
+            Mishap::HeldBack => journal.held.push(write),
+            // A fenced write does not wait for the standby, so that its answer arrives.
+            Mishap::NotDurable => {
+                journal.apply(write)?;
+            }
+            Mishap::Deposed => {
+                let Some(deposed) = &mut journal.deposed else { return journal.commit(write) };
+                write.apply(deposed)?;
+            }
+            Mishap::RequestLost | Mishap::Full | Mishap::ReadOnly | Mishap::Unreachable => {}
+        }
+        Err(self.mishap.fault().into())
+    }
+
+    fn write_head(&mut self, write: Write) -> Result<Head, Error> {
+        self.write(write).map(|head| head.expect("each write but that of a piece leaves a head"))
+    }
+}
+
+impl Journal for FaultyConnection<'_> {
+    fn head(&mut self) -> Result<Option<Head>, Fault> {
+        self.server()?.head()
+    }
+
+    fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error> {
+        self.write_head(Write::Create(cluster, from))
+    }
+
+    fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error> {
+        self.write_head(Write::Acquire(*seen, term, leader))
+    }
+
+    fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error> {
+        self.write_head(Write::Append(fence, batch.clone()))
+    }
+
+    fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
+        self.server()?.read(first, since, bytes_max)
+    }
+
+    fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault> {
+        match self.write(Write::Piece(id, number, Bytes::copy_from_slice(data))) {
+            Ok(_) => Ok(()),
+            Err(Error::Unknown(fault)) => Err(fault),
+            Err(Error::Fenced) => unreachable!("storing a piece has no condition"),
+        }
+    }
+
+    fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error> {
+        self.write_head(Write::Checkpoint(fence, checkpoint))
+    }
+
+    fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
+        self.server()?.piece(id, number)
+    }
+
+    fn trim(&mut self, fence: Fence) -> Result<Head, Error> {
+        self.write_head(Write::Trim(fence))
+    }
+}
