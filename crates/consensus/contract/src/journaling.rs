@@ -1,7 +1,9 @@
 //! The effects and events of a machine that takes the order of entries from a journal.
 
+use alloc::vec::Vec;
+
 use journal::{Answer, Checkpoint, Request, RequestTicket};
-use units::{Index, Position, Term};
+use units::{Entry, Index, Position, Term};
 
 /// An effect of [`Consensus::poll_journal`](crate::Consensus::poll_journal).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +36,17 @@ pub enum JournalEvent {
     },
     /// A checkpoint was offered, or could not be read.
     Fetched,
+}
+
+impl JournalEvent {
+    /// The entries that a read has returned. The machine's owner may remove some from their end, if
+    /// it has no room for them.
+    pub fn entries_mut(&mut self) -> Option<&mut Vec<Entry>> {
+        match self {
+            Self::Answered { answer: Answer::Read(Ok(Some(page))), .. } => Some(&mut page.entries),
+            _ => None,
+        }
+    }
 }
 
 /// The evidence that a journal has lost entries that it had acknowledged.

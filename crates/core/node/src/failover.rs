@@ -1,6 +1,6 @@
 //! Joins the machines that hide the loss of a leader from clients.
 
-use consensus::{Consensus, FailoverTiming, Leadership, Message, ReadTicket, Role, Status};
+use consensus::{Consensus, FailoverTiming, Message, ReadTicket, Role, Status};
 use units::{ConfState, NodeId, Time};
 
 use crate::attempts::{Attempts, Route};
@@ -17,6 +17,8 @@ pub(crate) struct Failover {
     pub(crate) acceptor: Acceptor,
     pub(crate) succession: Succession,
     stall: StallWatch,
+    /// Whether a journal stores the entries. They then depend on no peer and on no member's disk.
+    has_journal: bool,
 }
 
 impl Failover {
@@ -24,16 +26,17 @@ impl Failover {
         id: NodeId,
         first_read: ReadTicket,
         timing: FailoverTiming,
-        leadership: Leadership,
+        consensus: &dyn Consensus,
     ) -> Self {
         let mut succession = Succession::new(id, timing);
-        succession.changed(Time::ZERO, leadership);
+        succession.changed(Time::ZERO, consensus.leadership());
         Self {
             attempts: Attempts::new(timing),
             forwarder: Forwarder::new(id, first_read),
             acceptor: Acceptor::default(),
             succession,
             stall: StallWatch::new(timing),
+            has_journal: consensus.has_journal(),
         }
     }
 
@@ -42,7 +45,8 @@ impl Failover {
     pub(crate) fn route(&self, status: &Status) -> Route {
         let term = status.term;
         match (status.role, status.leader) {
-            (Role::Leader, _) if status.peers.is_empty() => Route::Untracked,
+            // A journal can lose a batch of a leader that has no peers.
+            (Role::Leader, _) if status.peers.is_empty() && !self.has_journal => Route::Untracked,
             (Role::Leader, _) => Route::Own { term },
             (_, Some(leader)) if self.forwarder.may_bind(term) => Route::Bound { leader, term },
             _ => Route::Unbound { term },
@@ -65,7 +69,7 @@ impl Failover {
     ) -> Option<Effect> {
         // Consensus may have given up a transfer of leadership.
         self.acceptor.release(now, consensus, intake);
-        if consensus.leadership().role != Role::Leader {
+        if self.has_journal || consensus.leadership().role != Role::Leader {
             return None;
         }
         let (to, lag) = self.stall.sample(now, &consensus.status())?;

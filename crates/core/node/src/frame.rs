@@ -192,6 +192,25 @@ pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<Decoded, Fr
     })
 }
 
+/// The header with which a member offers a journal's checkpoint to its own node, in
+/// [`Event::SnapshotReceived`](crate::Event::SnapshotReceived). The marker need not have voters.
+#[must_use]
+pub fn checkpoint_header(id: NodeId, marker: &Marker) -> Bytes {
+    let (term, body) = (Some(marker.position.term), Body::Snapshot { marker: marker.clone() });
+    encode(&Message { from: id, to: id, term, body }, Intake::Open)
+}
+
+/// Decodes the result of [`checkpoint_header`].
+pub(crate) fn decode_checkpoint(id: NodeId, header: &Bytes) -> Result<Message, FrameError> {
+    let Some(wire) = header.strip_prefix(&[VERSION]) else {
+        return Err(FrameError::UnknownVersion { version: header.first().copied() });
+    };
+    let wire = raftpb::Message::decode(wire).map_err(|_| FrameError::Malformed)?;
+    let marker = marker_from_wire(wire.snapshot)?;
+    let term = Some(marker.position.term);
+    Ok(Message { from: id, to: id, term, body: Body::Snapshot { marker } })
+}
+
 /// Whether only a leader sends such a message, to a follower.
 fn is_a_leaders(body: &Body) -> bool {
     matches!(body, Body::Append { .. } | Body::Heartbeat { .. })
@@ -553,6 +572,15 @@ fn snapshot_to_wire(marker: &Marker) -> raftpb::Snapshot {
 }
 
 fn snapshot_from_wire(wire: Option<raftpb::Snapshot>) -> Result<Marker, FrameError> {
+    let marker = marker_from_wire(wire)?;
+    let Position { term, index } = marker.position;
+    if index == Index(0) || term == Term(0) || marker.conf_state.voters.is_empty() {
+        return nonsense("a snapshot without a position or without voters");
+    }
+    Ok(marker)
+}
+
+fn marker_from_wire(wire: Option<raftpb::Snapshot>) -> Result<Marker, FrameError> {
     let Some(metadata) = wire.and_then(|snapshot| snapshot.metadata) else {
         return nonsense("a snapshot without metadata");
     };
@@ -561,9 +589,6 @@ fn snapshot_from_wire(wire: Option<raftpb::Snapshot>) -> Result<Marker, FrameErr
         return nonsense("a term or index above the limit");
     }
     let conf_state = metadata.conf_state.unwrap_or_default();
-    if position.index == Index(0) || position.term == Term(0) || conf_state.voters.is_empty() {
-        return nonsense("a snapshot without a position or without voters");
-    }
     let conf_state = ConfState {
         auto_leave: conf_state.auto_leave(),
         voters: nodes_from_wire(conf_state.voters)?,

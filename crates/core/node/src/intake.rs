@@ -1,5 +1,7 @@
 //! Restricts what enters the log of a member whose disk is nearly full.
 
+use alloc::vec::Vec;
+
 use bytes::Bytes;
 use consensus::{Body, Message};
 use units::{Entry, EntryKind, Term};
@@ -80,6 +82,23 @@ impl Admission {
             _ => {}
         }
         Some(message)
+    }
+
+    /// Removes from entries of a journal those that must not enter the log, and all later ones.
+    /// `term` is that of the leader. Without a leader, all entries belong to earlier terms.
+    pub(crate) fn admit_read(&mut self, entries: &mut Vec<Entry>, term: Option<Term>) {
+        if entries.is_empty() {
+            return;
+        }
+        let term = term.or(Some(Term(u64::MAX)));
+        let mut first_refused = None;
+        if self.is_closed() {
+            first_refused = entries.iter().position(|entry| !self.admits(entry, term));
+        } else {
+            entries.iter().for_each(|entry| self.allowance.spend(&entry.data));
+        }
+        self.has_dropped = first_refused.is_some();
+        entries.truncate(first_refused.unwrap_or(entries.len()));
     }
 
     fn restrict(&mut self, mut message: Message) -> Option<Message> {

@@ -17,7 +17,8 @@
 //! - A read is done only when the published state contains every write that completed before the
 //!   read began.
 //! - The log is trimmed only up to the engine's durable index, and never beyond the position of a
-//!   snapshot that is being sent or that its receiver is still installing.
+//!   snapshot that is being sent or that its receiver is still installing. With a journal, the
+//!   applied index is enough.
 //! - A configuration change takes effect when the state machine has applied and accepted it.
 //! - A proposal is committed at most once. It is repeated only if no earlier attempt can ever be
 //!   committed.
@@ -30,6 +31,12 @@
 //! (`binding.rs`) and repeats the lost ones (`attempts.rs`), starts an election when the leader's
 //! process has ended (`succession.rs`), and transfers its leadership when its disk stalls
 //! (`stall.rs`).
+//!
+//! # A journal
+//!
+//! If consensus [has a journal](consensus::Consensus::has_journal), the node passes its calls on
+//! ([`Node::poll_journal`]). It binds and repeats proposals as above. It counts no quorum, leaves
+//! elections to consensus, and installs only the journal's checkpoints.
 //!
 //! # What it does not know
 //!
@@ -64,6 +71,7 @@ mod trim;
 
 pub use effect::{Effect, Lane, Refusal};
 pub use event::{Event, SpoolTicket, Ticket, Urgency, Verdict};
+pub use frame::checkpoint_header;
 pub use intake::Intake;
 pub use membership::{MalformedChange, decode_change, encode_change};
 pub use node::{Config, LAG_MAX, Node, Start, Status};
@@ -73,4 +81,6 @@ pub use snapshots::SNAPSHOTS_SENDING_MAX;
 pub use trim::TrimPolicy;
 
 // Re-exported because events and effects contain them.
-pub use consensus::{Leadership, Marker, ReadTicket, Role, WriteTicket};
+pub use consensus::{
+    JournalEffect, JournalEvent, Leadership, Marker, ReadTicket, Role, WriteTicket,
+};

@@ -7,7 +7,9 @@ use alloc::vec::Vec;
 use core::mem;
 
 use bytes::Bytes;
-use consensus::{Body, Consensus, Leadership, Marker, Message, ReadTicket, Role};
+use consensus::{
+    Body, Consensus, JournalEffect, JournalEvent, Leadership, Marker, Message, ReadTicket, Role,
+};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time, planted};
 
 use crate::acknowledged::Acknowledged;
@@ -118,7 +120,7 @@ impl Node {
         let leadership = Leadership { term: status.term, leader: status.leader, role: status.role };
         let failover = consensus
             .failover_timing()
-            .map(|timing| Failover::new(config.id, config.first_read, timing, leadership));
+            .map(|timing| Failover::new(config.id, config.first_read, timing, &*consensus));
         Self {
             id: config.id,
             now: Time::ZERO,
@@ -260,6 +262,37 @@ impl Node {
         self.effects.pop_front()
     }
 
+    /// Whether a journal orders and stores the entries, see [`Consensus::has_journal`].
+    #[must_use]
+    pub fn has_journal(&self) -> bool {
+        self.consensus.has_journal()
+    }
+
+    /// The next effect that concerns the journal. The owner calls this after [`poll`](Self::poll)
+    /// has returned `None`, until it returns `None` too.
+    pub fn poll_journal(&mut self) -> Option<JournalEffect> {
+        self.consensus.poll_journal()
+    }
+
+    /// Handles the result of a [`JournalEffect`].
+    pub fn handle_journal(&mut self, now: Time, mut event: JournalEvent) {
+        self.now = self.now.max(now);
+        if let Some(entries) = event.entries_mut() {
+            let Leadership { term, leader, .. } = self.leadership;
+            self.admission.admit_read(entries, leader.map(|_| term));
+        }
+        self.consensus.handle_journal(self.now, event);
+    }
+
+    /// Lets a node with a journal trim its log up to the applied index, because a start reads the
+    /// entries that the engine lacks from the journal. The call has no effect on other nodes.
+    pub fn trim_applied(&mut self) {
+        if self.has_journal() {
+            self.trim.durable(self.applied);
+            self.trim();
+        }
+    }
+
     /// The term, its leader and this member's role.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
@@ -300,7 +333,13 @@ impl Node {
     fn peer_down(&mut self, peer: NodeId) {
         // The report may be about a leader that consensus has not reported yet.
         self.drain();
-        if let Some(failover) = &mut self.failover {
+        if self.has_journal() {
+            // The journal shows whether the leader is alive, so no quorum of peers is needed.
+            self.consensus.unreachable(peer);
+            if self.leadership.leader == Some(peer) {
+                self.consensus.forget_leader(self.now);
+            }
+        } else if let Some(failover) = &mut self.failover {
             failover.succession.peer_down(self.now, peer);
         }
     }
@@ -569,7 +608,10 @@ impl Node {
         if self.snapshots.has_arrived() {
             self.snapshots.settle(self.now, &self.consensus.status().peers);
         }
-        if let Some(marker) = self.trim.due(self.snapshots.lowest()) {
+        // With a journal, entries are applied before the log has synced them, and no peer needs
+        // them.
+        let synced = self.has_journal().then(|| self.consensus.status().persisted);
+        if let Some(marker) = self.trim.due(synced.or(self.snapshots.lowest())) {
             self.effects.push_back(Effect::Trim { marker });
         }
     }
@@ -590,8 +632,13 @@ impl Node {
     }
 
     fn snapshot_received(&mut self, from: NodeId, header: &Bytes, spool: SpoolTicket) {
-        match frame::decode(from, self.id, header) {
-            Ok((message, _))
+        let decoded = if self.has_journal() && from == self.id {
+            frame::decode_checkpoint(self.id, header)
+        } else {
+            frame::decode(from, self.id, header).map(|(message, _)| message)
+        };
+        match decoded {
+            Ok(message)
                 if matches!(message.body, Body::Snapshot { .. })
                     && !self.snapshots.is_installing() =>
             {
@@ -628,11 +675,18 @@ impl Node {
         self.hidden = marker.position.index;
         self.trim.installed(marker);
         let removed = self.membership.update(marker.conf_state.clone());
-        assert!(!removed, "the installed snapshot's configuration lacks this member");
+        // A leader sends snapshots only to members, but a checkpoint can contain a removal.
+        assert!(
+            !removed || self.has_journal(),
+            "the installed snapshot's configuration lacks this member"
+        );
         // The held writes precede those that consensus requests from here on.
         self.effects.append(&mut self.held);
         self.consensus.snapshot_installed(self.now, marker);
         self.finish_reads();
+        if removed {
+            self.effects.push_back(Effect::Removed);
+        }
     }
 
     fn snapshot_taken(&mut self, to: NodeId, marker: &Marker) {

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use machine::Snapshot;
-use node::{Lane, Leadership, Marker, SpoolTicket, Ticket};
+use node::{JournalEffect, Lane, Leadership, Marker, SpoolTicket, Ticket};
 use units::{Index, NodeId, Term, Time};
 
 /// Something that the environment must do. It carries out effects in the order in which it receives
@@ -30,6 +30,9 @@ pub enum Effect<'a> {
         /// How long an entry has waited for this member's disk.
         lag: Duration,
     },
+    /// Carry out the effect without blocking, and pass its result to the node as
+    /// [`OrderWork::Journal`](crate::OrderWork::Journal). Only a node with a journal requests this.
+    Journal(JournalEffect),
     /// The leader has changed, or this member's role in the election.
     Leadership(Leadership),
     /// This member leads the term and has applied all entries of earlier terms.

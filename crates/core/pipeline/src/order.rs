@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use machine::{Snapshot, StateMachine};
-use node::{Effect as NodeEffect, Event, Marker, Node, Role, Ticket};
+use node::{Effect as NodeEffect, Event, JournalEvent, Marker, Node, Role, Ticket};
 use units::{EntryKind, Index, NodeId, Time, planted};
 
 use crate::effect::{Answer, Effect};
@@ -42,6 +42,8 @@ pub enum Work {
         /// Where the snapshot ends.
         marker: Marker,
     },
+    /// The result of an [`Effect::Journal`].
+    Journal(JournalEvent),
     /// The log may be trimmed again.
     ReleaseLog,
     /// Report the state of consensus with this id, as [`Effect::StatusReported`].
@@ -111,6 +113,10 @@ impl<M: StateMachine> Orderer<M> {
             while let Some(effect) = self.node.poll() {
                 self.carry_out(environment, effect)?;
             }
+            // The journal stores the next batch while the state machine applies the last one.
+            while let Some(effect) = self.node.poll_journal() {
+                environment.perform(Effect::Journal(effect))?;
+            }
             if !self.readable.is_empty() {
                 environment.release_reads(&self.readable)?;
                 self.readable.clear();
@@ -130,8 +136,13 @@ impl<M: StateMachine> Orderer<M> {
     ) -> Result<(), E::StopReason> {
         match work {
             Work::Event(Event::Durable { index }) if self.held.is_some() => self.held = Some(index),
+            Work::Event(event @ Event::Applied { .. }) if self.held.is_none() => {
+                self.handle(environment, event)?;
+                self.node.trim_applied();
+            }
             Work::Event(event) => self.handle(environment, event)?,
             Work::HoldLog => self.held = Some(Index(0)),
+            Work::Journal(event) => self.node.handle_journal(environment.now(), event),
             Work::ReleaseLog => {
                 if let Some(index) = self.held.take().filter(|index| *index > Index(0)) {
                     self.handle(environment, Event::Durable { index })?;

@@ -103,6 +103,12 @@ bugs! {
     ReproposedAfterSnapshot => "A proposal is repeated although a snapshot may contain it.",
     ReproposedEarly => "A proposal is repeated as soon as a new leader is known.",
     UnboundReproposed => "A proposal is repeated although its leader does not bind it to a term.",
+
+    FencedBatchRepeated => "A batch that the journal has stored is appended again at its new end.",
+    HistoryUnchecked => "A member does not compare its witness with the journal's reigns.",
+    ReadUnconfirmed => "A journal's leader answers reads without a write that confirms its term.",
+    UnknownTakenAsDone => "An append with an unknown outcome counts as committed.",
+    VisibleEntryApplied => "An entry is applied because the journal shows it, before its commit.",
 }
 
 /// The number of the planted bug plus 1, or 0 if no bug is planted.

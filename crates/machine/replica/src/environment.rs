@@ -134,6 +134,7 @@ impl<M: BasicMachine> Environment for Shared<M> {
                 self.waiters.answer(ticket, Err(RequestError::of_refusal(why)));
             }
             Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
+            Effect::Journal(_) => unreachable!("a replica accepts no consensus with a journal"),
             Effect::Leadership(leadership) => *self.leader.lock() = leadership.leader,
             Effect::Outdated { leader, index } => {
                 return Err(StopReason::Outdated { leader, index });

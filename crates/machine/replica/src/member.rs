@@ -51,6 +51,10 @@ impl<M: BasicMachine> Replica<M> {
     ///
     /// When the settings are invalid, when the log and the state machine do not fit together, or
     /// when a disk fails.
+    ///
+    /// # Panics
+    ///
+    /// If the consensus part needs a journal.
     pub fn start<C: Consensus + 'static>(
         config: Config,
         machine: M,
@@ -63,6 +67,7 @@ impl<M: BasicMachine> Replica<M> {
         // An entry that is applied again must not answer a new request that has the same id.
         let (clock, ids) = (Clock::start(), Ids::random(id));
         let consensus = consensus(clock.now(), config.consensus(id, entropy()), start);
+        assert!(!consensus.has_journal(), "a replica cannot run a consensus with a journal");
         let mut node = Node::new(
             node::Config { id, first_read: ReadTicket(ids.draw()), trim: config.trim },
             node::Start { applied, log: log.marker.position },
