@@ -50,7 +50,7 @@ pub struct Postgres {
 #[derive(Debug)]
 pub struct PgBouncer {
     address: String,
-    _process: Process,
+    process: Process,
     _folder: TempDir,
 }
 
@@ -216,8 +216,7 @@ impl Postgres {
     /// Kills all processes of the server with SIGKILL, and waits until they have ended.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            process.kill();
-            process.wait(PATIENCE).expect("the process was killed");
+            kill_server(&mut process);
         }
     }
 
@@ -315,12 +314,18 @@ impl PgBouncer {
         }
         let mut command = unprivileged(&installed("pgbouncer/bin/pgbouncer"));
         command.arg("pgbouncer.ini").current_dir(folder.path());
-        Self { address, _process: start_server(&mut command, "process up"), _folder: folder }
+        Self { address, process: start_server(&mut command, "process up"), _folder: folder }
     }
 
     /// As [`Postgres::url`].
     pub fn url(&self) -> String {
         url_of(&[&self.address])
+    }
+}
+
+impl Drop for PgBouncer {
+    fn drop(&mut self) {
+        kill_server(&mut self.process);
     }
 }
 
@@ -340,7 +345,7 @@ fn program(name: &str) -> PathBuf {
 
 /// PostgreSQL and PgBouncer refuse to run as root. So `unshare` starts a program as another user,
 /// who still may read the files of the user that runs this test. All processes and the shared
-/// memory of the program end when `unshare` is killed.
+/// memory of the program end with its first process.
 fn unprivileged(program: &Path) -> Command {
     let mut command = Command::new("unshare");
     command.args(["--map-user=daemon", "--map-group=daemon", "--pid", "--ipc", "--kill-child"]);
@@ -353,6 +358,12 @@ fn start_server(command: &mut Command, ready: &str) -> Process {
     let process = Process::spawn(command, None);
     process.wait_for_line(ready, PATIENCE).unwrap_or_else(|error| panic!("{command:?}: {error}"));
     process
+}
+
+/// Kills the child of `unshare`, which exits only when the kernel has ended the whole namespace.
+fn kill_server(unshare: &mut Process) {
+    children(unshare.pid()).into_iter().for_each(|pid| signal(pid, Signal::KILL));
+    unshare.wait(PATIENCE).expect("the server was killed");
 }
 
 /// Creates the authority `ca`, and the certificates `server` and `client`, in a folder.
@@ -399,7 +410,7 @@ fn children(parent: u32) -> Vec<u32> {
 
 /// The state and the parent of a process, or `None` if it has exited.
 fn status(pid: u32) -> Option<(char, u32)> {
-    let text = fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat")).ok()?;
+    let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = text.rsplit_once(") ")?.1.split(' ');
     Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))
 }
