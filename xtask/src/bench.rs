@@ -15,6 +15,7 @@
 //! - `snapshot` saves and restores 10 GiB with etcd and with etcdd.
 //! - `targets` compares etcdd and etcd with the goals for speed, in about six minutes.
 //! - `neighbours` measures a quiet client beside greedy ones, in about three minutes.
+//! - `journal` compares etcdd on PostgreSQL with kine, in five minutes and a long run of thirty.
 //! - `profile` shows where a put, or another request, spends its instructions.
 //! - `counts` shows how many system calls and similar events a request causes.
 //!
@@ -37,6 +38,7 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     proxy …: many watchers behind the gRPC proxy; \
     snapshot …: save and restore a large database; \
     targets …: the goals for speed; neighbours …: a quiet client beside greedy ones; \
+    journal …: etcdd on PostgreSQL beside kine; \
     profile [put|get]: instructions by function; counts [put|get]: system calls and other events";
 
 const USAGE: &str = "\
@@ -50,6 +52,7 @@ bench versus [arguments of etcdd-load versus]
        cargo xtask bench failover [arguments of etcdd-load failover]
        cargo xtask bench targets [--rows=ROW,…] [--rounds=N] [--seconds=N] [--no-floor]
        cargo xtask bench neighbours [--kinds=KIND,…] [--alone] [--seconds=N] [--members=N]
+       cargo xtask bench journal [--rows=ROW,…] [--seconds=N] [--minutes=N]
        cargo xtask bench profile [put|get|serializable-get|txn|…]
        cargo xtask bench counts [put|get|… [PROGRAM]]";
 
@@ -62,7 +65,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         "matrix" => matrix(arguments),
         "kubernetes" => kubernetes(arguments),
         "snapshot" | "checks" | "targets" => with_tools(arguments),
-        "proxy" | "neighbours" => {
+        "proxy" | "neighbours" | "journal" => {
             let programs = build(packages(arguments), &[])?;
             finish(Command::new(programs.join("etcdd-load")).args(arguments))
         }

@@ -7,7 +7,7 @@
 //! load of a Kubernetes control plane for a long time and checks the results. [`failover`]
 //! measures the pause and the errors that clients see when the leader is lost. [`targets`]
 //! compares two servers with the project's goals for speed. [`neighbours`] measures how much greedy
-//! clients delay a quiet one.
+//! clients delay a quiet one. [`journal`] compares etcdd on PostgreSQL with kine.
 //!
 //! ```text
 //!   versus ──► integration::Cluster     new members for every stage of every round
@@ -25,6 +25,8 @@
 //!   targets ──► four clusters for each server, two for the floor ──► ordinary, paced ──► table
 //!
 //!   neighbours ──► a new cluster for each kind ──► greedy (wire), quiet (paced) ──► table
+//!
+//!   journal ──► one PostgreSQL; kine, then etcdd ──► ordinary, paced, its counters ──► table
 //! ```
 //!
 //! # Invariants
@@ -48,6 +50,7 @@ pub mod failover;
 mod fill;
 pub mod growth;
 mod histogram;
+pub mod journal;
 pub mod kubernetes;
 mod lease;
 mod link;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use integration::{Server, Tools};
 use load::failover::{Fault, Schedule};
+use load::journal::{Journal, JournalRow};
 use load::kubernetes::{Scenario, UPDATES_PER_SECOND_MIN};
 use load::matrix::{Extent, Matrix};
 use load::neighbours::{Kind, Neighbours};
@@ -81,6 +82,17 @@ usage: etcdd-load versus [OPTION]…
                                       together; default: all
              --seconds=N              duration of each kind; default: 5
              --members=N              size of the cluster; default: 1
+       etcdd-load journal [OPTION]…
+           Compares etcdd with kine on one PostgreSQL with a synchronous standby, and measures what
+           etcdd costs the database. Needs integration/setup kine, and 10 GiB in TMPDIR. Takes about
+           five minutes, plus the row long. Fails if a measurement or a request to etcdd fails, not
+           if a target is missed.
+             --bin=[NAME=]PATH        the server to test; default: the etcdd beside this program
+             --kine=PATH              default: the one that integration/setup installs
+             --kine-connections=N     the size of kine's pool, at most 100; default: 20
+             --rows=ROW,…             pages gets put updates events members idle long; default: all
+             --seconds=N              duration of each load; default: 8
+             --minutes=N              duration of the row long; default: 30
        etcdd-load matrix [OPTION]…
            Compares etcdd with different parts: each log, engine, transport and consensus in place
            of the default one, and some combinations. This takes about MATRIX minutes, with --quick
@@ -160,6 +172,7 @@ fn main() -> ExitCode {
         Some((name, rest)) if name == "targets" => targets(rest),
         Some((name, rest)) if name == "floor" => floor(rest),
         Some((name, rest)) if name == "neighbours" => neighbours(rest),
+        Some((name, rest)) if name == "journal" => journal(rest),
         Some((name, rest)) if name == "matrix" => matrix(rest),
         Some((name, rest)) if name == "kubernetes" => kubernetes(rest),
         Some((name, rest)) if name == "failover" => failover(rest),
@@ -305,6 +318,23 @@ fn neighbours(arguments: &[String]) -> Result<ExitCode, String> {
     let tested = side(&candidate(options)?)?;
     let is_good = neighbours.compare(other.as_ref(), &tested, &mut |text| print!("{text}"));
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn journal(arguments: &[String]) -> Result<ExitCode, String> {
+    let known = ["--bin", "--kine", "--kine-connections", "--minutes", "--rows", "--seconds"];
+    let options = Options::parse(arguments, &known)?;
+    options.require_values(&known)?;
+    let journal = Journal {
+        rows: options.list("--rows", &JournalRow::ALL, JournalRow::name)?,
+        measured: Duration::from_secs(options.positive("--seconds", 8)? as u64),
+        long_run: Duration::from_secs(options.positive("--minutes", 30)? as u64 * 60),
+        kine: options.text("--kine").map(PathBuf::from),
+        kine_connections: options.positive("--kine-connections", 20)?,
+    };
+    let tested = side(&candidate(options)?)?;
+    let result = journal.compare(&tested, &mut |text| print!("{text}"));
+    let is_clean = result.map_err(|broken| broken.to_string())?;
+    Ok(if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn failover(arguments: &[String]) -> Result<ExitCode, String> {

@@ -66,7 +66,7 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
 }
 
 /// The length of the number in a key. It is constant, so that keys and numbers have the same order.
-const DIGITS: usize = 10;
+pub(crate) const DIGITS: usize = 10;
 
 /// The n-th key with a prefix.
 pub(crate) fn key(prefix: &str, n: usize) -> Vec<u8> {

@@ -7,16 +7,24 @@ use std::{mem, thread};
 
 use bytes::Bytes;
 use fastrand::Rng;
+use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
-use proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest, RangeRequest, RangeResponse};
+use proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use proto::etcdserverpb::watch_client::WatchClient;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{
+    CompactionRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest, RangeResponse,
+    StatusRequest, StatusResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse,
+};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::closed::{Amount, TAIL_MAX};
 use crate::message::{Noise, key};
@@ -82,8 +90,7 @@ impl Stub {
             }
             Load::Txn { keys, value_bytes } => {
                 let txn = put_if_exists(random_put(keys, value_bytes, &mut cursor.rng));
-                let request = self.request(txn);
-                check(message(self.kv.txn(request).await)?.succeeded)
+                check(self.txn(txn).await?.succeeded)
             }
             Load::Range { keys } => self.expect_keys(range_from(0, 0, 0), keys).await,
             Load::Page { keys, limit } => {
@@ -111,7 +118,7 @@ impl Stub {
 
     /// Renews a lease on a new stream, as `KeepAliveOnce` of etcd's client does.
     pub(crate) async fn keep_alive(&self, id: i64) -> Result<(), String> {
-        let request = self.request(futures_util::stream::iter([LeaseKeepAliveRequest { id }]));
+        let request = self.request(stream::iter([LeaseKeepAliveRequest { id }]));
         let mut leases = LeaseClient::new(self.channel.clone());
         let mut responses = message(leases.lease_keep_alive(request).await)?;
         match responses.message().await.map_err(|status| describe(&status))? {
@@ -120,7 +127,37 @@ impl Stub {
         }
     }
 
-    async fn range(&mut self, range: RangeRequest) -> Result<RangeResponse, String> {
+    pub(crate) async fn txn(&mut self, txn: TxnRequest) -> Result<TxnResponse, String> {
+        let request = self.request(txn);
+        message(self.kv.txn(request).await)
+    }
+
+    pub(crate) async fn compact(&mut self, revision: i64) -> Result<(), String> {
+        let request = self.request(CompactionRequest { revision, physical: false });
+        message(self.kv.compact(request).await).map(drop)
+    }
+
+    pub(crate) async fn status(&self) -> Result<StatusResponse, String> {
+        let request = self.request(StatusRequest::default());
+        message(MaintenanceClient::new(self.channel.clone()).status(request).await)
+    }
+
+    /// Creates a watcher on a new stream. Returns the responses after the one that confirms it.
+    pub(crate) async fn watch(
+        &self,
+        create: WatchCreateRequest,
+    ) -> Result<Streaming<WatchResponse>, String> {
+        let first = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        // kine ends its responses when the requests end.
+        let request = self.request(stream::iter([first]).chain(stream::pending()));
+        let mut responses = message(WatchClient::new(self.channel.clone()).watch(request).await)?;
+        match responses.message().await.map_err(|status| describe(&status))? {
+            Some(response) if response.created && !response.canceled => Ok(responses),
+            other => Err(format!("the watcher was not created: {other:?}")),
+        }
+    }
+
+    pub(crate) async fn range(&mut self, range: RangeRequest) -> Result<RangeResponse, String> {
         let request = self.request(range);
         message(self.kv.range(request).await)
     }
@@ -134,13 +171,35 @@ impl Stub {
     }
 }
 
+/// One client of a closed loop, with its position in its load.
+pub(crate) trait Asker: Send + 'static {
+    /// Sends the next request, and checks its response.
+    fn ask(&mut self, stub: &mut Stub) -> impl Future<Output = Result<(), String>> + Send;
+}
+
+impl Asker for (Load, Cursor) {
+    async fn ask(&mut self, stub: &mut Stub) -> Result<(), String> {
+        stub.ask(self.0, &mut self.1).await
+    }
+}
+
 /// Runs a load, and measures the resources that the processes `pids` use in the measured time.
-///
-/// The connections are divided among a thread for each core, because one thread would limit the
-/// throughput of a fast server. Each thread has its own runtime, so no request changes threads.
 pub(crate) fn run(
     destination: &Destination,
     load: Load,
+    amount: Amount,
+    pids: &[u32],
+) -> Result<Outcome, Broken> {
+    run_askers(destination, |client| (load, Cursor::new(client)), amount, pids)
+}
+
+/// As [`run`], with the clients that `asker` returns for their numbers.
+///
+/// The connections are divided among a thread for each core, because one thread would limit the
+/// throughput of a fast server. Each thread has its own runtime, so no request changes threads.
+pub(crate) fn run_askers<A: Asker>(
+    destination: &Destination,
+    asker: impl Fn(usize) -> A + Sync,
     amount: Amount,
     pids: &[u32],
 ) -> Result<Outcome, Broken> {
@@ -149,9 +208,10 @@ pub(crate) fn run(
     let threads = thread::available_parallelism().map_or(1, usize::from).min(connections);
     let begin = Instant::now() + amount.warmup;
     let end = begin + amount.measured;
-    let crowd = Crowd { load, clients: amount.clients, connections, threads, begin, end };
+    let crowd = Crowd { clients: amount.clients, connections, threads, begin, end };
+    let asker = &asker;
     thread::scope(|scope| {
-        let spawn = |number| scope.spawn(move || block_on(crowd.drive(destination, number)));
+        let spawn = |number| scope.spawn(move || block_on(crowd.drive(destination, asker, number)));
         let running: Vec<_> = (0..threads).map(spawn).collect();
         let mut outcome = Outcome::default();
         thread::sleep(begin.saturating_duration_since(Instant::now()));
@@ -175,7 +235,6 @@ pub(crate) fn block_on<T>(clients: impl Future<Output = Result<T, Broken>>) -> R
 /// The clients of a closed loop.
 #[derive(Clone, Copy, Debug)]
 struct Crowd {
-    load: Load,
     clients: usize,
     connections: usize,
     threads: usize,
@@ -190,13 +249,18 @@ impl Crowd {
         (thread..self.connections).step_by(self.threads).map(|n| (n, clients(n))).collect()
     }
 
-    async fn drive(self, destination: &Destination, thread: usize) -> Result<Outcome, Broken> {
+    async fn drive<A: Asker>(
+        self,
+        destination: &Destination,
+        asker: &impl Fn(usize) -> A,
+        thread: usize,
+    ) -> Result<Outcome, Broken> {
         let outcome = Arc::new(Mutex::new(Outcome::default()));
         let mut tasks = JoinSet::new();
         for (connection, clients) in self.share(thread) {
             let stub = destination.connect(connection).await?;
             for client in clients {
-                tasks.spawn(self.ask(stub.clone(), Cursor::new(client), Arc::clone(&outcome)));
+                tasks.spawn(self.ask(stub.clone(), asker(client), Arc::clone(&outcome)));
             }
         }
         let all_ended = timeout_at((self.end + TAIL_MAX).into(), tasks.join_all()).await.is_ok();
@@ -207,10 +271,10 @@ impl Crowd {
         Ok(outcome)
     }
 
-    async fn ask(self, mut stub: Stub, mut cursor: Cursor, outcome: Arc<Mutex<Outcome>>) {
+    async fn ask(self, mut stub: Stub, mut asker: impl Asker, outcome: Arc<Mutex<Outcome>>) {
         let mut asked = Instant::now();
         while asked < self.end {
-            let result = stub.ask(self.load, &mut cursor).await;
+            let result = asker.ask(&mut stub).await;
             let now = Instant::now();
             match result {
                 Ok(()) if now >= self.begin && now <= self.end => outcome.lock().note(now - asked),
@@ -222,13 +286,18 @@ impl Crowd {
     }
 }
 
+/// A value that cannot be compressed well.
+pub(crate) fn random_value(bytes: usize, rng: &mut Rng) -> Bytes {
+    let at = rng.usize(..NOISE.len() - bytes);
+    NOISE.slice(at..at + bytes)
+}
+
 fn get_of(keys: usize, rng: &mut Rng) -> RangeRequest {
     RangeRequest { key: key(PREFIX, rng.usize(..keys)).into(), ..RangeRequest::default() }
 }
 
 fn random_put(keys: usize, value_bytes: usize, rng: &mut Rng) -> PutRequest {
-    let at = rng.usize(..NOISE.len() - value_bytes);
-    let value = NOISE.slice(at..at + value_bytes);
+    let value = random_value(value_bytes, rng);
     PutRequest { key: key(PREFIX, rng.usize(..keys)).into(), value, ..PutRequest::default() }
 }
 
@@ -250,8 +319,8 @@ mod tests {
 
     #[test]
     fn each_client_has_one_thread_and_the_connection_that_a_pool_gives_it() {
-        let (load, now) = (Load::Range { keys: 1 }, Instant::now());
-        let crowd = Crowd { load, clients: 7, connections: 3, threads: 2, begin: now, end: now };
+        let now = Instant::now();
+        let crowd = Crowd { clients: 7, connections: 3, threads: 2, begin: now, end: now };
         assert_eq!(crowd.share(0), [(0, vec![0, 3, 6]), (2, vec![2, 5])]);
         assert_eq!(crowd.share(1), [(1, vec![1, 4])]);
     }

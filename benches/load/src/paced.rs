@@ -23,9 +23,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Timed {
     /// The number that `ask` has received.
     pub(crate) number: usize,
-    due: Instant,
+    pub(crate) due: Instant,
     took: Duration,
-    failure: Option<String>,
+    pub(crate) failure: Option<String>,
 }
 
 /// Starts requests on this thread until `stop`, and waits for their ends. `ask` receives the

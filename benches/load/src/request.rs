@@ -1,9 +1,12 @@
 //! The requests of each load, and a check of the responses.
 
+use bytes::Bytes;
 use fastrand::Rng;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 
 use crate::message::{Noise, Template, blank, bytes_of, fields, key, number_of};
 use crate::wire::framed;
@@ -171,7 +174,7 @@ impl Requests {
     }
 }
 
-fn zero() -> bytes::Bytes {
+fn zero() -> Bytes {
     key(PREFIX, 0).into()
 }
 
@@ -196,6 +199,37 @@ pub(crate) fn put_if_exists(put: PutRequest) -> TxnRequest {
         success: operation(Request::RequestPut(put)),
         failure: operation(Request::RequestRange(get)),
     }
+}
+
+/// A transaction that writes a value, or deletes the key without a value, if the key has this
+/// revision. Otherwise it reads the key. Kubernetes writes in this form.
+pub(crate) fn write_if_unchanged(
+    key: &Bytes,
+    revision: i64,
+    value: Option<Bytes>,
+    lease: i64,
+) -> TxnRequest {
+    let key = key.clone();
+    let unchanged = Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Mod.into(),
+        key: key.clone(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Compare::default()
+    };
+    let write = match value {
+        Some(value) => {
+            let key = key.clone();
+            Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
+        }
+        None => Request::RequestDeleteRange(DeleteRangeRequest {
+            key: key.clone(),
+            ..DeleteRangeRequest::default()
+        }),
+    };
+    let read = Request::RequestRange(RangeRequest { key, ..RangeRequest::default() });
+    let only = |operation| vec![RequestOp { request: Some(operation) }];
+    TxnRequest { compare: vec![unchanged], success: only(write), failure: only(read) }
 }
 
 /// A linearizable get. Its key need not exist.

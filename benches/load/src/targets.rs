@@ -5,9 +5,9 @@
 //! side, the floor: a server that only receives, replicates, syncs and answers.
 
 mod floor;
-mod loads;
+pub(crate) mod loads;
 mod rows;
-mod table;
+pub(crate) mod table;
 mod turn;
 
 use std::thread;
@@ -79,9 +79,9 @@ impl Targets {
                     let result = attempt(|| {
                         let mut turn = Turn::start(programs, rows, self.measured)?;
                         for &row in rows {
-                            table.note(row, server, turn.measure(row)?);
+                            table.note(row.name(), server, turn.measure(row)?);
                             if is_last {
-                                print(&table.take(row));
+                                print(&table.take(row.name()));
                             }
                         }
                         Ok(())
@@ -91,7 +91,7 @@ impl Targets {
             }
             // These rows remain if the last turn has failed.
             for &row in rows {
-                print(&table.take(row));
+                print(&table.take(row.name()));
             }
         }
         for failure in &failures {
@@ -106,7 +106,7 @@ impl Targets {
         let runner = LoadRunner { endpoints, pids, keys: KEYS, measured: self.measured };
         for &row in rows {
             rest(&runner.pids)?;
-            table.note(row, FLOOR, runner.measure(row)?);
+            table.note(row.name(), FLOOR, runner.measure(row)?);
         }
         Ok(())
     }

@@ -59,6 +59,28 @@ impl Sub for Usage {
     }
 }
 
+/// The CPU seconds of a process and of its children, including those that have ended. PostgreSQL
+/// has a child for each connection.
+///
+/// # Errors
+///
+/// If the process does not exist.
+pub(crate) fn cpu_with_children(pid: u32) -> io::Result<f64> {
+    let own = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let mut ticks = cpu_ticks(&own) + word(after_name(&own), 13) + word(after_name(&own), 14);
+    for entry in fs::read_dir("/proc")? {
+        let entry = entry?;
+        // A process can have ended since it was listed.
+        if entry.file_name().to_string_lossy().parse::<u32>().is_ok()
+            && let Ok(stat) = fs::read_to_string(entry.path().join("stat"))
+            && word(after_name(&stat), 1) == u64::from(pid)
+        {
+            ticks += cpu_ticks(&stat);
+        }
+    }
+    Ok(ticks as f64 / clock_ticks_per_second() as f64)
+}
+
 /// The most resident memory that a process has had since its start, in bytes.
 ///
 /// # Errors
@@ -149,11 +171,16 @@ pub(crate) fn descriptors(pid: u32) -> io::Result<usize> {
     Ok(fs::read_dir(format!("/proc/{pid}/fd"))?.count())
 }
 
-/// The sum of user and system time. The name of the program comes before them in parentheses. It
-/// can itself contain spaces and parentheses, so the search begins at the end.
+/// The sum of user and system time.
 fn cpu_ticks(stat: &str) -> u64 {
-    let (_, rest) = stat.rsplit_once(") ").expect("the name is in parentheses, see proc(5)");
+    let rest = after_name(stat);
     word(rest, 11) + word(rest, 12)
+}
+
+/// The fields after the name of the program, which is in parentheses. It can itself contain spaces
+/// and parentheses, so the search begins at the end.
+fn after_name(stat: &str) -> &str {
+    stat.rsplit_once(") ").expect("the name is in parentheses, see proc(5)").1
 }
 
 fn word(text: &str, position: usize) -> u64 {
@@ -166,7 +193,8 @@ mod tests {
     use integration::{Missing, skip};
 
     use super::{
-        Usage, bytes_below, cpu_ticks, disk_written, engine_bytes, own_cpu, peak_resident,
+        Usage, bytes_below, cpu_ticks, cpu_with_children, disk_written, engine_bytes, own_cpu,
+        peak_resident,
     };
 
     fn own() -> Usage {
@@ -191,6 +219,20 @@ mod tests {
             sum = (0..1_000_000).fold(sum, |sum, n| std::hint::black_box(sum ^ n));
         }
         assert!((own_cpu() - own_before).as_secs_f64() > 0.01);
+    }
+
+    #[test]
+    fn the_cpu_time_of_a_child_counts_for_its_parent() {
+        let parent = rustix::process::getppid().expect("a test has a parent");
+        let parent = parent.as_raw_nonzero().get().unsigned_abs();
+        let mut sum = 0_u64;
+        while own().cpu_seconds < 0.05 {
+            sum = (0..1_000_000).fold(sum, |sum, n| std::hint::black_box(sum ^ n));
+        }
+        let both = Usage::of(&[parent, std::process::id()]).expect("both exist").cpu_seconds;
+        // The two sums are rounded differently.
+        assert!(cpu_with_children(parent).expect("the parent exists") > both - 0.001);
+        assert!(cpu_with_children(u32::MAX).is_err());
     }
 
     #[test]

@@ -8,12 +8,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use fastrand::Rng;
 use prost::Message;
-use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use proto::etcdserverpb::request_op::Request as Operation;
+use proto::etcdserverpb::TxnResponse;
 use proto::etcdserverpb::response_op::Response;
-use proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
-};
 
 use super::contents;
 use super::findings::Findings;
@@ -23,7 +19,7 @@ use super::objects::{ObjectKind, Objects};
 use super::requests::{Call, Outbox, Role};
 use crate::histogram::Histogram;
 use crate::message::Noise;
-use crate::request::TXN;
+use crate::request::{TXN, write_if_unchanged};
 use crate::wire::framed;
 
 /// Values begin with the number of the update that wrote them. This is the number of its digits.
@@ -142,7 +138,7 @@ impl Updates {
             contents::fill(&mut value[NUMBER_DIGITS..], &mut self.noise);
             Bytes::from(value)
         });
-        let request = transaction(&object.key, update.compared, value, lease_id);
+        let request = write_if_unchanged(&object.key, update.compared, value, lease_id);
         outbox.ask(Role::Updates, TXN, framed(&request), Call::Update(update));
     }
 
@@ -293,30 +289,4 @@ impl Updates {
 pub(super) fn number_in(value: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(value.get(..NUMBER_DIGITS)?).ok()?;
     digits.parse().ok().filter(|&number| number != UNMEASURED)
-}
-
-/// A transaction that writes a value, or deletes the key without a value, if the key has this
-/// revision. Otherwise it reads the key.
-fn transaction(key: &Bytes, revision: i64, value: Option<Bytes>, lease: i64) -> TxnRequest {
-    let key = key.clone();
-    let unchanged = Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
-        key: key.clone(),
-        target_union: Some(TargetUnion::ModRevision(revision)),
-        ..Compare::default()
-    };
-    let write = match value {
-        Some(value) => {
-            let key = key.clone();
-            Operation::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
-        }
-        None => Operation::RequestDeleteRange(DeleteRangeRequest {
-            key: key.clone(),
-            ..DeleteRangeRequest::default()
-        }),
-    };
-    let read = Operation::RequestRange(RangeRequest { key, ..RangeRequest::default() });
-    let only = |operation| vec![RequestOp { request: Some(operation) }];
-    TxnRequest { compare: vec![unchanged], success: only(write), failure: only(read) }
 }

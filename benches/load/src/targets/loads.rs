@@ -16,20 +16,20 @@ use crate::versus::{VALUE_BYTES, attempt};
 use crate::wire::Broken;
 
 /// The keys of a store with small values.
-pub(super) const KEYS: usize = 100_000;
+pub(crate) const KEYS: usize = 100_000;
 
 /// The values of transactions, and of the store with many versions.
 pub(super) const LARGE_VALUE_BYTES: usize = 4_000;
 
 /// The clients of a full load, and the connections that they share, as in `versus`.
-const CLIENTS: usize = 1_000;
-const CONNECTIONS: usize = 20;
+pub(crate) const CLIENTS: usize = 1_000;
+pub(crate) const CONNECTIONS: usize = 20;
 
 /// Puts per second of [`Row::Steady`].
 const STEADY_PUTS: u32 = 1_000;
 
 /// How long a load runs before it is measured.
-const WARMUP: Duration = Duration::from_secs(1);
+pub(crate) const WARMUP: Duration = Duration::from_secs(1);
 
 /// The timeout of a snapshot, a compaction, a restore, and a step of filling. Each takes seconds.
 pub(super) const WORK_MAX: Duration = Duration::from_secs(120);
@@ -133,12 +133,19 @@ impl LoadRunner {
 
 /// Waits until the servers and the disk have finished the work of earlier loads.
 pub(super) fn rest(pids: &[u32]) -> Result<(), Broken> {
-    let stop = Stop::after(REST_MAX);
+    rest_within(REST_MAX, || Ok(Usage::of(pids)?.cpu_seconds))
+}
+
+/// As [`rest`], with another limit, for servers whose CPU time this function returns.
+pub(crate) fn rest_within(
+    limit: Duration,
+    cpu_seconds: impl Fn() -> Result<f64, Broken>,
+) -> Result<(), Broken> {
+    let stop = Stop::after(limit);
     while !stop.is_reached() {
-        let before = Usage::of(pids)?;
+        let before = cpu_seconds()?;
         thread::sleep(IDLE_INTERVAL);
-        let used = Usage::of(pids)? - before;
-        if used.cpu_seconds < IDLE_SHARE * IDLE_INTERVAL.as_secs_f64() {
+        if cpu_seconds()? - before < IDLE_SHARE * IDLE_INTERVAL.as_secs_f64() {
             break;
         }
     }

@@ -1,6 +1,5 @@
 //! The figures of two servers and of the floor, with their ratios and targets, as Markdown.
 
-use super::rows::Row;
 use crate::report::{median, readable};
 
 /// The number of the floor among the servers.
@@ -8,7 +7,7 @@ pub(super) const FLOOR: usize = 2;
 
 /// Which direction of a figure is better, and its target if it has one.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Goal {
+pub(crate) enum Goal {
     /// The tested server's figure is at least this many times the reference's.
     Higher(f64),
     /// The reference's figure is at least this many times the tested server's.
@@ -21,18 +20,18 @@ pub(super) enum Goal {
 
 /// A measured number: what it is, its value, and its goal.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Figure(pub(super) &'static str, pub(super) f64, pub(super) Goal);
+pub(crate) struct Figure(pub(crate) &'static str, pub(crate) f64, pub(crate) Goal);
 
 /// The figures that are not printed yet.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(crate) struct Table {
     has_floor: bool,
     lines: Vec<Line>,
 }
 
 #[derive(Debug)]
 struct Line {
-    row: Row,
+    row: &'static str,
     name: &'static str,
     goal: Goal,
     /// The values of all rounds, of the reference, the tested server and the floor.
@@ -40,11 +39,11 @@ struct Line {
 }
 
 impl Table {
-    pub(super) fn new(has_floor: bool) -> Self {
+    pub(crate) fn new(has_floor: bool) -> Self {
         Self { has_floor, lines: Vec::new() }
     }
 
-    pub(super) fn heading(&self, reference: &str, tested: &str) -> String {
+    pub(crate) fn heading(&self, reference: &str, tested: &str) -> String {
         let (floor, columns) =
             if self.has_floor { (" floor | floor's ratio |", 9) } else { ("", 7) };
         let rule = "---|".repeat(columns);
@@ -54,7 +53,7 @@ impl Table {
     }
 
     /// Adds the figures of a round. The server 0 is the reference.
-    pub(super) fn note(&mut self, row: Row, server: usize, figures: Vec<Figure>) {
+    pub(crate) fn note(&mut self, row: &'static str, server: usize, figures: Vec<Figure>) {
         for Figure(name, value, goal) in figures {
             let known = self.lines.iter().position(|line| line.row == row && line.name == name);
             let at = known.unwrap_or(self.lines.len());
@@ -66,7 +65,7 @@ impl Table {
     }
 
     /// Removes the lines of a row, and returns them with the medians of their rounds.
-    pub(super) fn take(&mut self, row: Row) -> String {
+    pub(crate) fn take(&mut self, row: &str) -> String {
         let sides = 1 + usize::from(self.has_floor);
         self.lines.extract_if(.., |line| line.row == row).map(|line| line.markdown(sides)).collect()
     }
@@ -117,25 +116,25 @@ impl Line {
             (Some(false), false) => "NO",
             (Some(false), true) => "NO, nor by the floor",
         };
-        let (row, reference) = (row.name(), readable(reference));
+        let reference = readable(reference);
         format!("| {row} | {name} | {reference} | {cells} | {target} | {met} |\n")
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FLOOR, Figure, Goal, Row, Table};
+    use super::{FLOOR, Figure, Goal, Table};
 
     fn line(goal: Goal, reference: &[f64], tested: &[f64]) -> String {
         let mut table = Table::new(false);
         for (server, values) in [reference, tested].into_iter().enumerate() {
             for &value in values {
-                table.note(Row::Gets, server, vec![Figure("a", value, goal)]);
+                table.note("gets", server, vec![Figure("a", value, goal)]);
             }
         }
-        assert_eq!(table.take(Row::Txn), "");
-        let line = table.take(Row::Gets);
-        assert_eq!(table.take(Row::Gets), "", "a row is printed once");
+        assert_eq!(table.take("txn"), "");
+        let line = table.take("gets");
+        assert_eq!(table.take("gets"), "", "a row is printed once");
         line
     }
 
@@ -159,9 +158,9 @@ mod tests {
             let mut table = Table::new(true);
             for (server, value) in [(0, Some(10.0)), (1, Some(tested)), (FLOOR, floor)] {
                 let figure = value.map(|value| Figure("a", value, Goal::Higher(3.0)));
-                table.note(Row::Gets, server, figure.into_iter().collect());
+                table.note("gets", server, figure.into_iter().collect());
             }
-            let line = table.take(Row::Gets);
+            let line = table.take("gets");
             assert!(line.ends_with(end), "{line}");
             let (heading, columns) = (table.heading("a", "b"), line.matches('|').count());
             assert!(heading.lines().all(|heading| heading.matches('|').count() == columns));

@@ -1,0 +1,115 @@
+//! PostgreSQL with a synchronous standby, and its counters.
+
+use harness::postgres::{PASSWORD, Postgres, Replication, ServerTls, USER};
+
+use crate::usage::cpu_with_children;
+use crate::wire::Broken;
+
+/// Both servers sync. kine's table fits into the buffers, no short load forces a checkpoint, and
+/// there are connections for the idle clusters.
+const SETTINGS: [&str; 5] = [
+    "fsync=on",
+    "shared_buffers=512MB",
+    "max_wal_size=2GB",
+    "max_connections=300",
+    // The standby has no slot, and must not lose the log when a database is dropped.
+    "wal_keep_size=512MB",
+];
+
+/// The database that kine and etcdd use.
+const NAME: &str = "bench";
+
+/// The fields of [`Counters`], in their order.
+const COUNTERS: &str = "
+    select xact_commit + xact_rollback, tables.touched, numbackends - 1, tables.size
+    from pg_stat_database, (
+        select
+            coalesce(sum(
+                seq_tup_read + coalesce(idx_tup_fetch, 0) + n_tup_ins + n_tup_upd + n_tup_del
+            ), 0) as touched,
+            coalesce(sum(pg_total_relation_size(relid)), 0) as size
+        from pg_stat_user_tables
+    ) as tables
+    where datname = current_database()";
+
+/// The two servers. The methods that run SQL panic if it fails.
+#[derive(Debug)]
+pub(super) struct Database {
+    primary: Postgres,
+    _standby: Postgres,
+}
+
+/// What the primary reports about the database.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Counters {
+    pub(super) transactions: f64,
+    /// The rows of tables that were read, inserted, updated or deleted.
+    pub(super) rows: f64,
+    /// The open connections, without the one that asks.
+    pub(super) connections: f64,
+    /// The files of all tables and their indexes, including dead rows.
+    pub(super) bytes: f64,
+}
+
+impl Database {
+    pub(super) fn start() -> Self {
+        let primary = Postgres::start_with(ServerTls::Off, &SETTINGS);
+        let standby = primary.standby(Replication::Synchronous);
+        Self { primary, _standby: standby }
+    }
+
+    pub(super) fn version(&self) -> String {
+        self.primary.sql("select split_part(current_setting('server_version'), ' ', 1)")
+    }
+
+    /// Replaces the database by an empty one.
+    pub(super) fn reset(&self) {
+        self.primary.sql(&format!(
+            "drop database if exists {NAME} with (force); create database {NAME} owner {USER}"
+        ));
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("postgres://{USER}:{PASSWORD}@{}/{NAME}", self.primary.address())
+    }
+
+    /// Runs statements in the database.
+    pub(super) fn sql(&self, text: &str) -> String {
+        self.primary.sql(&format!("\\connect {NAME}\n{text}"))
+    }
+
+    pub(super) fn counters(&self) -> Result<Counters, Broken> {
+        Counters::parse(&self.sql(COUNTERS))
+    }
+
+    /// The CPU time of all processes of the primary since its start.
+    pub(super) fn cpu_seconds(&self) -> Result<f64, Broken> {
+        Ok(cpu_with_children(self.primary.pids()[0])?)
+    }
+}
+
+impl Counters {
+    fn parse(row: &str) -> Result<Self, Broken> {
+        let numbers: Result<Vec<f64>, _> = row.split('|').map(str::parse).collect();
+        match numbers.as_deref() {
+            Ok(&[transactions, rows, connections, bytes]) => {
+                Ok(Self { transactions, rows, connections, bytes })
+            }
+            _ => Err(Broken(format!("the database's counters are not four numbers: {row:?}"))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Counters;
+
+    #[test]
+    fn counters_are_exactly_four_numbers() {
+        let expected = Counters { transactions: 1.0, rows: 2.0, connections: 3.0, bytes: 4.0 };
+        assert_eq!(Counters::parse("1|2|3|4"), Ok(expected));
+        for wrong in ["", "1|2|3", "1||3|4", "1|2|3|4|5"] {
+            assert!(Counters::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! The requests of an API server, in the forms that kine accepts, and checks of the responses.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use bytes::Bytes;
+use fastrand::Rng;
+use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, TxnResponse};
+use proto::mvccpb::KeyValue;
+
+use crate::message::{key, number_in};
+use crate::ordinary::{Asker, Destination, Stub, block_on, random_value};
+use crate::request::{PREFIX, range_from, write_if_unchanged};
+use crate::versus::{PAGE_LEN, VALUE_BYTES};
+use crate::wire::Broken;
+
+/// The prefix of keys that puts create. It is outside the range of the objects.
+pub(super) const NEW_PREFIX: &str = "new/";
+
+/// A prime that divides no number of keys. Its multiples therefore reach each key once.
+const STRIDE: usize = 7_919;
+
+/// The last revision of each key. Only one request at a time may use a key that is updated.
+#[derive(Debug)]
+pub(super) struct Objects {
+    revisions: Vec<AtomicI64>,
+    /// The revision at which the keys were read.
+    listed: i64,
+}
+
+impl Objects {
+    /// Reads all keys of a filled store, and checks them.
+    pub(super) fn read(destination: &Destination, keys: usize) -> Result<Self, Broken> {
+        let all = block_on(async {
+            destination.connect(0).await?.range(range_from(0, 0, 0)).await.map_err(Broken)
+        })?;
+        let is_whole = |(number, record): (usize, &KeyValue)| is_object(record, number);
+        if all.kvs.len() != keys || !all.kvs.iter().enumerate().all(is_whole) {
+            let found = all.kvs.len();
+            return Err(Broken(format!(
+                "the store's {found} keys are not the {keys} written ones"
+            )));
+        }
+        let revisions = all.kvs.iter().map(|record| AtomicI64::new(record.mod_revision)).collect();
+        Ok(Self { revisions, listed: all.header.map_or(0, |header| header.revision) })
+    }
+
+    /// The key for the n-th request of an open loop. It recurs only after all other keys.
+    pub(super) fn nth(&self, request: usize) -> usize {
+        request * STRIDE % self.revisions.len()
+    }
+
+    pub(super) async fn get(&self, stub: &mut Stub, number: usize) -> Result<(), String> {
+        let request = RangeRequest { key: key(PREFIX, number).into(), ..RangeRequest::default() };
+        let response = stub.range(request).await?;
+        match response.kvs.as_slice() {
+            [record] if self.is_current(record, number) => Ok(()),
+            _ => Err("a get has not returned the last write".to_owned()),
+        }
+    }
+
+    pub(super) async fn update(
+        &self,
+        stub: &mut Stub,
+        number: usize,
+        rng: &mut Rng,
+    ) -> Result<(), String> {
+        let (key, value) = (Bytes::from(key(PREFIX, number)), random_value(VALUE_BYTES, rng));
+        let txn = write_if_unchanged(&key, self.revision(number), Some(value), 0);
+        self.note_update(number, &stub.txn(txn).await?)
+    }
+
+    /// Reads a page at the revision of the first list, as the continuation of a list does.
+    async fn page(&self, stub: &mut Stub, from: usize) -> Result<(), String> {
+        let page = stub.range(range_from(from, PAGE_LEN, self.listed.unsigned_abs())).await?;
+        if self.is_page(&page, from) { Ok(()) } else { Err("a page is wrong".to_owned()) }
+    }
+
+    fn is_page(&self, page: &RangeResponse, from: usize) -> bool {
+        let rest = self.revisions.len() - from;
+        page.kvs.len() == rest.min(PAGE_LEN)
+            && usize::try_from(page.count) == Ok(rest)
+            && page.more == (rest > PAGE_LEN)
+            && page.kvs.iter().zip(from..).all(|(record, number)| self.is_current(record, number))
+    }
+
+    fn note_update(&self, number: usize, response: &TxnResponse) -> Result<(), String> {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        if response.succeeded && revision > self.revision(number) {
+            self.revisions[number].store(revision, Ordering::Relaxed);
+            return Ok(());
+        }
+        // An earlier update can have taken effect although it has failed.
+        if let Some(Response::ResponseRange(read)) =
+            response.responses.first().and_then(|first| first.response.as_ref())
+            && let Some(record) = read.kvs.first()
+        {
+            self.revisions[number].store(record.mod_revision, Ordering::Relaxed);
+        }
+        Err("an update without a competitor has not made a new revision".to_owned())
+    }
+
+    fn is_current(&self, record: &KeyValue, number: usize) -> bool {
+        is_object(record, number) && record.mod_revision == self.revision(number)
+    }
+
+    fn revision(&self, number: usize) -> i64 {
+        self.revisions[number].load(Ordering::Relaxed)
+    }
+}
+
+/// What the clients of a closed loop send.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Verb {
+    /// A random page. kine counts the keys behind a page, so early pages alone would be unfair.
+    Page,
+    Get,
+    /// Puts of new keys, for a single client. kine needs further queries if the key exists.
+    Create,
+    Update,
+}
+
+/// A client of a closed loop.
+#[derive(Debug)]
+pub(super) struct ObjectClient {
+    objects: Arc<Objects>,
+    verb: Verb,
+    /// The client's number, and the number of clients.
+    position: (usize, usize),
+    created: usize,
+    rng: Rng,
+}
+
+impl ObjectClient {
+    pub(super) fn new(objects: &Arc<Objects>, verb: Verb, number: usize, clients: usize) -> Self {
+        let (objects, rng) = (Arc::clone(objects), Rng::with_seed(number as u64));
+        Self { objects, verb, position: (number, clients), created: 0, rng }
+    }
+
+    /// A random key that no other client uses, so that updates do not conflict.
+    fn own_key(&mut self) -> usize {
+        let (number, clients) = self.position;
+        number + clients * self.rng.usize(..self.objects.revisions.len() / clients)
+    }
+}
+
+impl Asker for ObjectClient {
+    async fn ask(&mut self, stub: &mut Stub) -> Result<(), String> {
+        let number = self.own_key();
+        match self.verb {
+            Verb::Page => self.objects.page(stub, number - number % PAGE_LEN).await,
+            Verb::Get => self.objects.get(stub, number).await,
+            Verb::Update => self.objects.update(stub, number, &mut self.rng).await,
+            Verb::Create => {
+                self.created += 1;
+                stub.put(new_key(self.created, &mut self.rng)).await
+            }
+        }
+    }
+}
+
+/// A put of the key with this number below [`NEW_PREFIX`].
+pub(super) fn new_key(number: usize, rng: &mut Rng) -> PutRequest {
+    let (key, value) = (key(NEW_PREFIX, number).into(), random_value(VALUE_BYTES, rng));
+    PutRequest { key, value, ..PutRequest::default() }
+}
+
+fn is_object(record: &KeyValue, number: usize) -> bool {
+    number_in(&record.key) == Some(number) && record.value.len() == VALUE_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proto::etcdserverpb::{ResponseHeader, ResponseOp};
+
+    use super::*;
+
+    fn objects(keys: usize) -> Objects {
+        Objects { revisions: (0..keys).map(|_| AtomicI64::new(5)).collect(), listed: 5 }
+    }
+
+    fn record(number: usize, mod_revision: i64) -> KeyValue {
+        let (key, value) = (key(PREFIX, number).into(), vec![0; VALUE_BYTES].into());
+        KeyValue { key, value, mod_revision, ..KeyValue::default() }
+    }
+
+    #[test]
+    fn a_page_needs_its_keys_their_revisions_and_the_count_of_the_rest() {
+        let objects = objects(1_500);
+        let kvs = (500..1_000).map(|number| record(number, 5)).collect();
+        let mut page = RangeResponse { kvs, count: 1_000, more: true, ..RangeResponse::default() };
+        assert!(objects.is_page(&page, 500));
+        assert!(!objects.is_page(&RangeResponse { count: 500, ..page.clone() }, 500));
+        assert!(!objects.is_page(&RangeResponse { more: false, ..page.clone() }, 500));
+        for wrong in [record(508, 5), record(507, 4)] {
+            page.kvs[7] = wrong;
+            assert!(!objects.is_page(&page, 500));
+        }
+    }
+
+    #[test]
+    fn an_update_needs_a_new_revision_and_a_conflict_corrects_the_known_one() {
+        let objects = objects(1);
+        let header = Some(ResponseHeader { revision: 8, ..ResponseHeader::default() });
+        let done = TxnResponse { header, succeeded: true, responses: Vec::new() };
+        assert_eq!(objects.note_update(0, &done), Ok(()));
+        assert!(objects.note_update(0, &done).is_err());
+        let read = RangeResponse { kvs: vec![record(0, 9)], ..RangeResponse::default() };
+        let responses = vec![ResponseOp { response: Some(Response::ResponseRange(read)) }];
+        let conflict = TxnResponse { responses, ..TxnResponse::default() };
+        assert!(objects.note_update(0, &conflict).is_err());
+        assert_eq!(objects.revision(0), 9);
+    }
+
+    #[test]
+    fn concurrent_requests_have_different_keys() {
+        let objects = Arc::new(objects(1_000));
+        assert_eq!((0..1_000).map(|n| objects.nth(n)).collect::<BTreeSet<_>>().len(), 1_000);
+        let mut client = ObjectClient::new(&objects, Verb::Update, 3, 7);
+        assert!((0..1_000).map(|_| client.own_key()).all(|key| key % 7 == 3 && key < 1_000));
+    }
+}
