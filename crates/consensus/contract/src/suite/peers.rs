@@ -231,6 +231,31 @@ pub fn a_stale_leader_answers_no_read(make: Make) {
     assert_eq!(answers, [Effect::ReadLost { ticket: ReadTicket(1) }]);
 }
 
+/// A learner gets read indexes, but it and the leader are no quorum.
+pub fn a_learner_reads_only_through_a_quorum(make: Make) {
+    let (mut cluster, old) = led(make, 3);
+    let (voters, learner) = (others(&cluster, old), NodeId(4));
+    change(&mut cluster, old, EntryKind::ConfChange, "learn 4");
+    cluster.add(config(learner));
+    rest(&mut cluster, 1);
+    let read = |cluster: &mut Cluster, ticket| {
+        effects(cluster, learner);
+        ask(cluster, learner, ticket);
+        cluster.run();
+        effects(cluster, learner).into_iter().find_map(|effect| match effect {
+            Effect::ReadReady { index, .. } => Some(index),
+            _ => None,
+        })
+    };
+    let commit = status(&mut cluster, old).commit;
+    assert_eq!(read(&mut cluster, 1), Some(commit));
+    for voter in voters {
+        cluster.cut.extend([(voter, old), (old, voter), (voter, learner), (learner, voter)]);
+    }
+    assert_eq!(read(&mut cluster, 2), None);
+    assert_eq!(status(&mut cluster, old).role, Role::Leader);
+}
+
 /// A leader that receives nothing from a quorum steps down by itself.
 pub fn a_stale_leader_steps_down(make: Make) {
     let (mut cluster, leader) = led(make, 3);
