@@ -13,7 +13,7 @@ pub(super) struct Evidence {
     pub(super) now: Survey,
     /// Whether a linearizable read has reached a quorum.
     pub(super) read: Result<(), String>,
-    /// The hashes of the voters that are up.
+    /// The hashes of the voters and replicas that are up.
     pub(super) hashes: Vec<(MemberId, Result<Hashed, String>)>,
     /// The command lines of the members that show them.
     pub(super) flags: BTreeMap<MemberId, Flags>,
@@ -68,10 +68,8 @@ impl Evidence {
     /// The value of a flag that a member is known to have. etcdd publishes its shared settings.
     /// Of etcd, only the command line and the quota are known.
     pub(super) fn setting(&self, member: &Member, name: &str) -> Option<String> {
-        let metrics = member.metrics.as_ref();
-        let published = metrics.map(|metrics| metrics.series("etcdd_setting")).unwrap_or_default();
-        if let Some(series) = published.iter().find(|series| series.label("name") == name) {
-            return Some(series.label("value").to_owned());
+        if let Some(value) = member.metrics.as_ref().and_then(|metrics| metrics.setting(name)) {
+            return Some(value.to_owned());
         }
         if name == "quota-backend-bytes" {
             return member.status.as_ref()?.quota_bytes.map(|quota| quota.to_string());

@@ -32,7 +32,7 @@ const SHORTENING_MAX: u32 = 4;
 /// # Errors
 ///
 /// If the members cannot be listed, unless the pages of the endpoints show that the reason is a
-/// lost quorum.
+/// lost quorum or a fault of the journal.
 pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report, Error> {
     let start = Instant::now();
     let before = match survey(access).await {
@@ -94,20 +94,22 @@ async fn without_members(access: &Access, error: &Error) -> Option<Report> {
     let client = access.client();
     let asking: Vec<_> = client.endpoints().iter().map(|one| access.metrics(one)).collect();
     let pages = join_all(asking).await;
-    let mut leaderless = Vec::new();
+    let mut stuck = Vec::new();
     for (endpoint, page) in client.endpoints().iter().zip(pages) {
-        match page.ok().and_then(|(metrics, _)| metrics.value("etcd_server_has_leader")) {
-            Some(0.0) => leaderless.push(endpoint.clone()),
-            Some(_) => return None,
+        let Ok((metrics, _)) = page else { continue };
+        match metrics.value("etcd_server_has_leader") {
+            // With a full journal, a login can fail although a member leads.
+            Some(leads) if leads > 0.0 && metrics.journal_fault().is_none() => return None,
+            Some(_) => stuck.push((endpoint.clone(), metrics)),
             None => {}
         }
     }
-    (!leaderless.is_empty()).then(|| rules::without_members(&leaderless, &in_words(error)))
+    (!stuck.is_empty()).then(|| rules::without_members(&stuck, &in_words(error)))
 }
 
-/// The voter that is up and most likely to answer reads.
+/// The voter or replica that is up and most likely to answer reads.
 fn voter(survey: &Survey) -> Option<(&Member, &Client)> {
-    let voters = survey.up().filter(|(member, _)| !member.is_learner);
+    let voters = survey.up().filter(|(member, _)| member.serves());
     let (member, _) =
         voters.min_by_key(|(member, status)| (status.leader.is_none(), member.lag))?;
     Some((member, &member.contact.as_ref()?.client))
@@ -134,11 +136,11 @@ fn common_revision(before: &Survey, now: &Survey) -> i64 {
     let newest = before.up().map(|(_, status)| status.revision).max().unwrap_or_default();
     let committed = before.up().map(|(_, status)| status.index).max().unwrap_or_default();
     let current =
-        now.up().filter(|(member, status)| !member.is_learner && status.applied >= committed);
+        now.up().filter(|(member, status)| member.serves() && status.applied >= committed);
     current.map(|(_, status)| status.revision).fold(newest, i64::min)
 }
 
-/// The hashes at a common revision. Learners refuse to hash.
+/// The hashes at a common revision. Learners refuse to hash, unless they are replicas.
 async fn hashes(
     before: &Survey,
     now: &Survey,
@@ -147,7 +149,7 @@ async fn hashes(
     let revision = common_revision(before, now);
     let (mut ids, mut asking) = (Vec::new(), Vec::new());
     for member in &now.members {
-        if let Some(contact) = member.contact.as_ref().filter(|_| !member.is_learner) {
+        if let Some(contact) = member.contact.as_ref().filter(|_| member.serves()) {
             ids.push(member.id);
             asking.push(hash(&contact.client, revision));
         }

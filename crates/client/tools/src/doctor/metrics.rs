@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+/// Only the members of a journal have this metric.
+const JOURNAL_HEALTHY: &str = "etcdd_journal_healthy";
+
 /// The figures of a member for plots. Totals count from the start of its process.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
@@ -73,6 +76,24 @@ impl Metrics {
     /// Whether the page has a metric that only etcdd has.
     pub(super) fn is_of_etcdd(&self) -> bool {
         self.0.keys().any(|name| name.starts_with("etcdd_"))
+    }
+
+    /// Whether the page is that of a journal's member.
+    pub(super) fn has_journal(&self) -> bool {
+        self.value(JOURNAL_HEALTHY).is_some()
+    }
+
+    /// The kind of the journal's present fault, such as `full`; empty if the page does not name it.
+    pub(super) fn journal_fault(&self) -> Option<&str> {
+        let active = self.series("etcdd_journal_fault").iter().find(|series| series.value > 0.0);
+        let is_faulty = self.value(JOURNAL_HEALTHY)? < 1.0;
+        is_faulty.then(|| active.map_or("", |series| series.label("kind")))
+    }
+
+    /// The value of a flag that etcdd publishes.
+    pub(super) fn setting(&self, name: &str) -> Option<&str> {
+        let series = self.series("etcdd_setting").iter().find(|one| one.label("name") == name)?;
+        Some(series.label("value"))
     }
 
     /// Whether the page names this member, or none.

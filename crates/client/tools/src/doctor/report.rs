@@ -142,6 +142,10 @@ checks! {
     BackupOld "backup-old",
     /// The cluster is still open for etcd.
     MigrationUnfinished "migration-unfinished",
+    /// The journal's database cannot be reached, is full or read-only, or has another fault.
+    JournalFault "journal-fault",
+    /// No member of a journal leads, although none reports a fault.
+    NoLeader "no-leader",
 }
 
 impl Report {

@@ -1,6 +1,7 @@
 //! Turns evidence into findings. These functions send no request, and read no clock.
 
 mod agreement;
+mod journal;
 mod members;
 mod safety;
 mod space;
@@ -11,6 +12,7 @@ mod words;
 mod tests;
 
 use super::evidence::Evidence;
+use super::metrics::Metrics;
 use super::options::DoctorOptions;
 use super::report::Report;
 
@@ -26,11 +28,18 @@ pub(super) fn report(evidence: Evidence, options: &DoctorOptions) -> Report {
     report
 }
 
-/// The report if the members cannot be listed, and these endpoints have no leader.
-pub(super) fn without_members(endpoints: &[String], why: &str) -> Report {
+/// The report if the members cannot be listed. The pages of these endpoints show that they have no
+/// leader, or a fault of the journal.
+pub(super) fn without_members(pages: &[(String, Metrics)], why: &str) -> Report {
     let mut report = Report::default();
-    let evidence = endpoints.iter().map(|endpoint| format!("{endpoint} has no leader"));
-    report.findings.push(members::quorum_lost(endpoints).because(evidence));
+    let endpoints = || pages.iter().map(|(endpoint, _)| endpoint);
+    let evidence = endpoints().map(|endpoint| format!("{endpoint} has no leader"));
+    report.findings = journal::faults_at(pages);
+    if !pages.iter().any(|(_, metrics)| metrics.has_journal()) {
+        report.findings.push(members::quorum_lost(endpoints()).because(evidence));
+    } else if report.findings.is_empty() {
+        report.findings.push(journal::no_leader(endpoints()).because(evidence));
+    }
     report.skip("all else", format!("the members cannot be listed: {why}"));
     report
 }

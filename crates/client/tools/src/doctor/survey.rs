@@ -25,6 +25,8 @@ pub struct Survey {
     pub answered_by: MemberId,
     /// The leader of the highest term in which a member knows one.
     pub leader: Option<MemberId>,
+    /// Whether the metrics of a member show that a journal orders the entries.
+    pub has_journal: bool,
     /// How many voters are needed and available.
     pub quorum: Quorum,
     /// The members, in the order of their names.
@@ -42,7 +44,7 @@ pub struct MemberId(pub u64);
 pub struct Quorum {
     /// The number of voters.
     pub voters: usize,
-    /// Their majority.
+    /// Their majority. A cluster with a journal needs one member.
     pub needed: usize,
     /// The voters that are not known to be down, unstarted or cut off from the leader.
     pub available: usize,
@@ -67,6 +69,8 @@ pub struct Member {
     pub client_urls: Vec<String>,
     /// Whether it is a learner.
     pub is_learner: bool,
+    /// Whether it is a learner whose metrics show `--learner-serves`.
+    pub is_replica: bool,
     /// Whether it is [`Survey::leader`].
     pub is_leader: bool,
     /// Whether it answers.
@@ -87,6 +91,9 @@ pub struct Member {
     pub counters: Option<Counters>,
     /// Why a member that is up has no counters.
     pub counters_problem: Option<String>,
+    /// Whether another member has the same name, as the members of a journal often have.
+    #[serde(skip)]
+    pub(super) shares_name: bool,
     #[serde(skip)]
     pub(super) contact: Option<Contact>,
     #[serde(skip)]
@@ -196,7 +203,8 @@ impl Survey {
         let asking: Vec<_> = self.members.iter().map(|member| member.repeat(access)).collect();
         let members = join_all(asking).await;
         let (cluster_id, answered_by) = (self.cluster_id.clone(), self.answered_by);
-        Self { time_ms, cluster_id, answered_by, ..Self::default() }.with(members)
+        let has_journal = self.has_journal;
+        Self { time_ms, cluster_id, answered_by, has_journal, ..Self::default() }.with(members)
     }
 
     /// Sets the members, and all that follows from their answers.
@@ -206,7 +214,13 @@ impl Survey {
         let leaders = statuses().filter_map(|status| Some((status.term, status.leader?)));
         let leader = leaders.max().map(|(_, leader)| leader);
         let committed = statuses().map(|status| status.index).max();
+        let pages = || members.iter().filter_map(|member| member.metrics.as_ref());
+        let has_journal = self.has_journal || pages().any(Metrics::has_journal);
+        let names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
         for member in &mut members {
+            let serves = member.metrics.as_ref().and_then(|page| page.setting("learner-serves"));
+            member.is_replica = member.is_learner && serves == Some("true");
+            member.shares_name = names.iter().filter(|name| **name == member.name).count() > 1;
             member.is_leader = leader == Some(member.id);
             let applied = member.status.as_ref().map(|status| status.applied);
             member.lag = committed.zip(applied).map(|(all, own)| all.saturating_sub(own));
@@ -216,7 +230,8 @@ impl Survey {
             None => member.state == MemberState::Unknown,
         };
         let voters = || members.iter().filter(|member| !member.is_learner);
-        let (needed, available) = (voters().count() / 2 + 1, voters().filter(is_available).count());
+        let needed = if has_journal { 1 } else { voters().count() / 2 + 1 };
+        let available = voters().filter(is_available).count();
         let quorum = Quorum {
             voters: voters().count(),
             needed,
@@ -224,7 +239,7 @@ impl Survey {
             may_fail: available.saturating_sub(needed),
             exists: available >= needed && (leader.is_some() || committed.is_none()),
         };
-        Self { leader, quorum, members, ..self }
+        Self { leader, has_journal, quorum, members, ..self }
     }
 
     /// The time since the slowest member that is up has answered.
@@ -250,9 +265,18 @@ impl Survey {
 }
 
 impl Member {
-    /// Its name, or its ID if it has no name.
+    /// Its name, or its ID if it has no name, or both if another member has the same name.
     pub fn label(&self) -> String {
-        if self.name.is_empty() { self.id.to_string() } else { self.name.clone() }
+        match self.name.as_str() {
+            "" => self.id.to_string(),
+            name if self.shares_name => format!("{name}/{}", self.id),
+            name => name.to_owned(),
+        }
+    }
+
+    /// Whether it answers all calls, unlike an ordinary learner.
+    pub(super) fn serves(&self) -> bool {
+        !self.is_learner || self.is_replica
     }
 
     fn listed(listed: etcdserverpb::Member) -> Self {

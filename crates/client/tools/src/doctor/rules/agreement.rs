@@ -99,6 +99,11 @@ fn hashes(evidence: &Evidence, report: &mut Report) {
             && groups.0.values().flatten().all(|one| one.program != Some(Implementation::Etcd));
         let wrong = groups.majority().and_then(|_| groups.deviating().first().copied());
         report.findings.push(match wrong.filter(|_| is_closed) {
+            _ if evidence.now.has_journal => finding.mend(
+                "save a snapshot of each member; then stop the members with wrong data, and start \
+                 them again with empty directories",
+                "etcdctl --endpoints=URL snapshot save FILE",
+            ),
             Some(wrong) => finding.mend(
                 "replace the data of each member that differs from the majority",
                 format!("etcdctl member repair {}", wrong.id),
@@ -117,10 +122,12 @@ impl<'a> Groups<'a> {
         self.0.entry(value).or_default().push(member);
     }
 
-    /// The value that more than half of the members have.
+    /// The value that more than half of the members have. Replicas do not count, because many of
+    /// them can have copied the data of one leader.
     fn majority(&self) -> Option<&str> {
-        let all: usize = self.0.values().map(Vec::len).sum();
-        let group = self.0.iter().find(|(_, members)| members.len() * 2 > all);
+        let count = |members: &[&Member]| members.iter().filter(|one| !one.is_replica).count();
+        let all: usize = self.0.values().map(Vec::as_slice).map(count).sum();
+        let group = self.0.iter().find(|(_, members)| count(members.as_slice()) * 2 > all);
         group.map(|(value, _)| value.as_str())
     }
 

@@ -1,21 +1,30 @@
 //! The quorum, and the state of each member.
 
-use super::words::{shell_word, span};
+use super::journal;
+use super::words::{span, status_at};
 use crate::doctor::evidence::Evidence;
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::doctor::survey::{Member, MemberState, Quorum, Survey};
-use crate::inspect::escape;
 
 const ADD: &str = "etcdctl member add NAME --learner --peer-urls=URL";
 const HEALTH: &str = "etcdctl endpoint health --cluster";
 
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
-    quorum(evidence, report);
-    report.findings.extend(even_voters(&evidence.now));
+    let has_journal = evidence.now.has_journal;
+    if has_journal {
+        journal::check(evidence, report);
+    } else {
+        quorum(evidence, report);
+        report.findings.extend(even_voters(&evidence.now));
+    }
     for member in &evidence.now.members {
         let (label, why) = (member.label(), member.problem.clone().unwrap_or_default());
         match member.state {
+            MemberState::Down if has_journal => report.findings.push(journal::down(member, &why)),
+            MemberState::Unstarted if has_journal => {
+                report.skip(format!("the state of {label}"), "it is still starting");
+            }
             MemberState::Down => down(evidence, member, &why, report),
             MemberState::Unknown => report.skip(format!("the state of {label}"), why),
             MemberState::Unstarted => report.findings.push(unstarted(evidence, member)),
@@ -28,7 +37,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
             let topics = "syncs, round trips, elections, clock, disk, history and settings";
             report.skip(format!("{topics} of {label}"), why);
         }
-        if member.is_learner {
+        if !member.serves() {
             learner(evidence, member, thresholds, report);
         }
     }
@@ -40,12 +49,6 @@ pub(super) fn quorum_lost<'a>(urls: impl IntoIterator<Item = &'a String>) -> Fin
                   loses the writes that it has not received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
         .mend(advice, status_at(urls))
-}
-
-/// The command that asks these URLs. `--cluster` would need a quorum.
-fn status_at<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
-    let urls: Vec<_> = urls.into_iter().map(|url| shell_word(&escape(url.as_bytes()))).collect();
-    format!("etcdctl endpoint status -w table --endpoints={}", urls.join(","))
 }
 
 fn quorum(evidence: &Evidence, report: &mut Report) {
@@ -97,7 +100,7 @@ fn even_voters(now: &Survey) -> Option<Finding> {
     let finding =
         Finding::new(Check::EvenVoters, Severity::Warning, "the number of voters is even");
     let finding = finding.because([evidence]);
-    Some(match now.members.iter().find(|member| member.is_learner && member.status.is_some()) {
+    Some(match now.members.iter().find(|member| !member.serves() && member.status.is_some()) {
         Some(learner) => finding.mend("promote a learner, or remove a voter", promote(learner)),
         None => finding.mend("add and promote a member, or remove a voter", ADD),
     })
@@ -161,11 +164,17 @@ fn isolated(evidence: &Evidence, member: &Member) -> Option<Finding> {
              URLs if they are not {}",
             member.peer_urls.join(",")
         );
-        let severity = if member.is_learner { Severity::Warning } else { Severity::Critical };
+        let has_journal = evidence.now.has_journal;
+        let is_needed = !member.is_learner && !has_journal;
+        let severity = if is_needed { Severity::Critical } else { Severity::Warning };
+        let command = match has_journal {
+            true => "etcdd ... --initial-advertise-peer-urls=URL".to_owned(),
+            false => format!("etcdctl member update {} --peer-urls=URL", member.id),
+        };
         Finding::new(Check::MemberIsolated, severity, summary)
             .of([member])
             .because(["it has no leader in both samples, and other members have one".to_owned()])
-            .mend(advice, format!("etcdctl member update {} --peer-urls=URL", member.id))
+            .mend(advice, command)
     })
 }
 
@@ -180,8 +189,8 @@ fn behind(evidence: &Evidence, member: &Member, thresholds: &Thresholds) -> Opti
     let line =
         format!("it has applied index {applied}; {committed} was committed {elapsed} earlier");
     let advice = "wait if it catches up; otherwise check its disk and its network, or replace it";
-    // A learner exists to catch up.
-    let severity = if member.is_learner { Severity::Info } else { Severity::Warning };
+    // A learner without clients exists to catch up.
+    let severity = if member.serves() { Severity::Warning } else { Severity::Info };
     let finding = Finding::new(Check::MemberBehind, severity, summary).of([member]);
     Some(finding.because([line]).mend(advice, "etcdctl endpoint status --cluster -w table"))
 }

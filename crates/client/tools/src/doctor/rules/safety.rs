@@ -105,7 +105,11 @@ fn peers_without_tls(now: &Survey) -> Option<Finding> {
     let is_local = members.iter().flat_map(|member| &member.peer_urls).all(|url| is_loopback(url));
     let severity = if is_local { Severity::Info } else { Severity::Warning };
     let finding = Finding::new(Check::PeersWithoutTls, severity, summary).of(members);
-    let command = format!("etcdctl member update {id} --peer-urls=https://HOST:PORT");
+    // A journal's member registers its URLs at each start.
+    let command = match now.has_journal {
+        true => format!("{restart} --initial-advertise-peer-urls=https://HOST:PORT"),
+        false => format!("etcdctl member update {id} --peer-urls=https://HOST:PORT"),
+    };
     Some(finding.because(lines).mend(advice, command))
 }
 

@@ -75,6 +75,13 @@ fn alarm(now: &Survey, alarm: &Alarm) -> Option<Finding> {
              clear the alarm",
             format!("{} && etcdctl alarm disarm", compact(now, newest_revision(now))),
         ),
+        "CORRUPT" if now.has_journal => (
+            Check::AlarmCorrupt,
+            "the data of a member differs",
+            "start each member with a different hash again with an empty directory, and clear the \
+             alarm",
+            "etcdctl endpoint hashkv --cluster".to_owned(),
+        ),
         "CORRUPT" if member.is_some_and(|one| one.program == Some(Implementation::Etcdd)) => (
             Check::AlarmCorrupt,
             "the data of a member differs",

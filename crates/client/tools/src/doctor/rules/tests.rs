@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use super::report;
 use super::words::{shell_word, span};
+use super::{report, without_members};
 use crate::doctor::evidence::{Certificates, Evidence, Hashed, PrefixSize, parse_flags};
 use crate::doctor::metrics::Metrics;
 use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
@@ -212,6 +212,93 @@ fn the_age_of_a_learner_comes_from_etcdd_or_from_its_uptime() {
     assert_eq!(with_learner("etcdd_learner_seconds{member=\"4\"} 60"), NONE);
     assert_eq!(with_learner("etcdd_learner_seconds{member=\"4\"} 3600"), ["learner-for-long m4"]);
     assert_eq!(with_learner("process_start_time_seconds 1"), ["learner-for-long m4"]);
+}
+
+#[test]
+fn a_replica_may_stay_a_learner_and_outvotes_no_voter() {
+    let with_replicas = || {
+        let page = "process_start_time_seconds 1\n\
+                    etcdd_setting{name=\"learner-serves\",value=\"true\"} 1";
+        let metrics = Some(Metrics::parse(page));
+        let replica = |id| Member { is_learner: true, metrics: metrics.clone(), ..member(id) };
+        cluster(|members| members.extend([4, 5].map(replica)))
+    };
+    assert_eq!(found(with_replicas()), NONE);
+    let mut evidence = with_replicas();
+    let wrong = Hashed { compacted: 0, revision: 4_000, hash: 8 };
+    evidence.hashes.pop();
+    evidence.hashes.extend([3, 4, 5].map(|id| (MemberId(id), Ok(wrong))));
+    assert_eq!(found(evidence), ["hashes-differ m3,m4,m5"]);
+}
+
+/// A journal's cluster with this many members, after this change. Its syncs would count as slow.
+fn journal(size: u64, change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
+    let syncs = histogram("etcd_disk_wal_fsync_duration_seconds", 0, 10);
+    let page = format!("{syncs}etcdd_journal_healthy 1\netcdd_disk_free_bytes 9e9");
+    let metrics = Some(Metrics::parse(&page));
+    cluster(|members| {
+        *members = (1..=size).map(|id| Member { metrics: metrics.clone(), ..member(id) }).collect();
+        change(members);
+    })
+}
+
+fn faulty(kind: &str) -> Metrics {
+    Metrics::parse(&format!("etcdd_journal_healthy 0\netcdd_journal_fault{{kind=\"{kind}\"}} 1"))
+}
+
+#[test]
+fn a_journal_needs_no_quorum_and_no_syncs() {
+    for size in 1..=4 {
+        let report = judged(journal(size, |_| {}));
+        assert!(report.findings.is_empty() && report.unchecked.is_empty(), "{report:?}");
+        assert!(report.facts[0].starts_with("m1 leads; a journal"), "{report:?}");
+    }
+    let alone = |all: &mut Vec<Member>| {
+        stop(&mut all[1], MemberState::Down);
+        stop(&mut all[2], MemberState::Unstarted);
+    };
+    assert_eq!(found(journal(3, alone)), ["member-down m2"]);
+    assert_eq!(judged(journal(3, alone)).findings[0].severity, Severity::Warning);
+}
+
+#[test]
+fn a_fault_of_the_journal_is_critical_if_writes_fail() {
+    let leaderless = |page: Metrics| {
+        let evidence = journal(2, |members| {
+            members.iter_mut().for_each(|member| status(member).leader = None);
+            members[1].metrics = Some(page);
+            status(&mut members[1]).errors = vec!["the journal fails: why".to_owned()];
+        });
+        Evidence { read: Err("timeout".to_owned()), ..evidence }
+    };
+    for (kind, words) in [("unreachable", "reached"), ("full", "full"), ("read_only", "read-only")]
+    {
+        assert_eq!(found(leaderless(faulty(kind))), ["journal-fault m2"]);
+        let finding = judged(leaderless(faulty(kind))).findings.remove(0);
+        assert!(finding.summary.ends_with(words) && finding.severity == Severity::Critical);
+        assert_eq!(finding.evidence, ["m2: the journal fails: why"]);
+    }
+    assert_eq!(found(leaderless(Metrics::default())), ["no-leader"]);
+    let severity = |at: usize| {
+        judged(journal(2, |all| all[at].metrics = Some(faulty("full")))).findings[0].severity
+    };
+    assert_eq!([0, 1].map(severity), [Severity::Critical, Severity::Warning]);
+}
+
+#[test]
+fn without_a_login_the_metrics_tell_a_journal_from_a_quorum() {
+    let id = |page| without_members(&[("m1:2379".to_owned(), page)], "timeout").findings[0].id;
+    let pages = [Metrics::default(), Metrics::parse("etcdd_journal_healthy 1"), faulty("full")];
+    assert_eq!(pages.map(id), [Check::QuorumLost, Check::NoLeader, Check::JournalFault]);
+}
+
+#[test]
+fn members_with_the_same_name_are_told_apart_by_their_ids() {
+    let evidence = journal(3, |members| {
+        members[2].name = "m2".to_owned();
+        stop(&mut members[2], MemberState::Down);
+    });
+    assert_eq!(found(evidence), ["member-down m2/3"]);
 }
 
 #[test]

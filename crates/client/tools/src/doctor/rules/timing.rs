@@ -37,7 +37,10 @@ const HOUR_S: f64 = 3_600.0;
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
     report.findings.extend(leader_changes(evidence, thresholds));
     for (member, metrics) in evidence.now.measured() {
-        report.findings.extend(syncs(evidence, member, metrics, thresholds));
+        // The log of a journal's member is in memory.
+        if !evidence.now.has_journal {
+            report.findings.extend(syncs(evidence, member, metrics, thresholds));
+        }
         report.findings.extend(round_trips(evidence, member, metrics, thresholds));
         if member.clock_ms.is_none() {
             report.skip(format!("the clock of {}", member.label()), "its page has no Date header");

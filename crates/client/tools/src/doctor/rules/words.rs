@@ -1,6 +1,7 @@
 //! Numbers and names in the texts of findings.
 
 use crate::doctor::survey::{Implementation, Member, MemberId, Survey};
+use crate::inspect::escape;
 
 /// A time in the largest unit of which it has two, such as `90 minutes`.
 pub(super) fn span(seconds: f64) -> String {
@@ -25,6 +26,12 @@ pub(super) fn restart(survey: &Survey, flags: &str) -> String {
     let runs = |program| survey.members.iter().any(|member| member.program == Some(program));
     let is_etcd = runs(Implementation::Etcd) && !runs(Implementation::Etcdd);
     format!("{} ... {flags}", if is_etcd { "etcd" } else { "etcdd" })
+}
+
+/// The command that asks these URLs. `--cluster` would need a quorum.
+pub(super) fn status_at<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
+    let urls: Vec<_> = urls.into_iter().map(|url| shell_word(&escape(url.as_bytes()))).collect();
+    format!("etcdctl endpoint status -w table --endpoints={}", urls.join(","))
 }
 
 /// A text with Go's escapes as one word for a shell.

@@ -1,0 +1,125 @@
+//! The journal of a cluster that has one. It takes the place of the quorum.
+
+use std::collections::BTreeMap;
+
+use super::words::{counted, status_at};
+use crate::doctor::evidence::Evidence;
+use crate::doctor::metrics::Metrics;
+use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::survey::{Member, Survey};
+
+/// The evidence of a fault whose words are unknown.
+const SHOWN_IN_METRICS: &str = "its metric etcdd_journal_healthy is 0";
+
+pub(super) fn check(evidence: &Evidence, report: &mut Report) {
+    let now = &evidence.now;
+    let faults = faults(now);
+    let available = counted(now.quorum.available as u64, "available member");
+    match (now.quorum.exists, &evidence.read) {
+        (false, Err(why)) if faults.is_empty() => {
+            let urls = now.members.iter().flat_map(|member| &member.client_urls);
+            let line = format!("the cluster has {available}, and a linearizable read fails: {why}");
+            report.findings.push(no_leader(urls).because([line]));
+        }
+        (_, Err(why)) => report.skip("a linearizable read", why),
+        (_, Ok(())) => {
+            let leader = now.members.iter().find(|member| member.is_leader);
+            let leads = leader.map(|one| format!("{} leads; ", one.label())).unwrap_or_default();
+            report.facts.push(format!("{leads}a journal orders the entries of {available}"));
+        }
+    }
+    report.findings.extend(faults);
+}
+
+/// The faults that the pages of these endpoints show, if the members cannot be listed.
+pub(super) fn faults_at(pages: &[(String, Metrics)]) -> Vec<Finding> {
+    let mut kinds = BTreeMap::<&str, Vec<&String>>::new();
+    for (endpoint, metrics) in pages {
+        if let Some(kind) = metrics.journal_fault() {
+            kinds.entry(kind).or_default().push(endpoint);
+        }
+    }
+    let findings = kinds.into_iter().map(|(kind, endpoints)| {
+        let lines = endpoints.iter().map(|endpoint| format!("{endpoint}: {SHOWN_IN_METRICS}"));
+        fault(kind, Severity::Critical).because(lines)
+    });
+    findings.collect()
+}
+
+pub(super) fn no_leader<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
+    let advice = "start a member if none runs; otherwise read the logs, because a member leads \
+                  only after it has caught up with the journal";
+    Finding::new(Check::NoLeader, Severity::Critical, "the cluster has no leader")
+        .mend(advice, status_at(urls))
+}
+
+/// No other member needs this one, so its loss is not critical.
+pub(super) fn down(member: &Member, why: &str) -> Finding {
+    let summary = format!("{} does not answer", member.label());
+    let advice = "if it runs, add its address to --endpoints; otherwise start another member, and \
+                  the leader removes this one by itself";
+    Finding::new(Check::MemberDown, Severity::Warning, summary)
+        .of([member])
+        .because([format!("{}: {why}", member.client_urls.join(","))])
+        .mend(advice, status_at(&member.client_urls))
+}
+
+/// A finding for each kind of fault that members report.
+fn faults(now: &Survey) -> Vec<Finding> {
+    let mut kinds = BTreeMap::<&str, Vec<&Member>>::new();
+    for (member, metrics) in now.measured() {
+        if let Some(kind) = metrics.journal_fault() {
+            kinds.entry(kind).or_default().push(member);
+        }
+    }
+    let findings = kinds.into_iter().map(|(kind, members)| {
+        // A follower gets its entries from the leader.
+        let writes_fail = !now.quorum.exists || members.iter().any(|member| member.is_leader);
+        let severity = if writes_fail { Severity::Critical } else { Severity::Warning };
+        let lines = members.iter().copied().map(reported);
+        fault(kind, severity).because(lines).of(members)
+    });
+    findings.collect()
+}
+
+/// The database's own words, from the member's status.
+fn reported(member: &Member) -> String {
+    let mut errors = member.status.iter().flat_map(|status| &status.errors);
+    let words = errors.find(|error| error.contains("journal"));
+    format!("{}: {}", member.label(), words.map_or(SHOWN_IN_METRICS, String::as_str))
+}
+
+/// The finding for a value of the label `kind`.
+fn fault(kind: &str, severity: Severity) -> Finding {
+    let (summary, advice, command) = match kind {
+        "unreachable" => (
+            "the journal's database cannot be reached",
+            "check the database and the network; writes resume by themselves",
+            "pg_isready --dbname=JOURNAL_URL",
+        ),
+        "full" => (
+            "the journal's database is full",
+            "give the database more space; writes resume by themselves",
+            "df -h DATABASE_DIRECTORY",
+        ),
+        "read_only" => (
+            "the journal's database is read-only",
+            "promote the standby, or name the primary in --journal; writes resume by themselves",
+            "psql JOURNAL_URL -c 'SELECT pg_is_in_recovery()' -c 'SHOW transaction_read_only'",
+        ),
+        "refused" => (
+            "the journal's database refuses members",
+            "check the user, its password and its rights, and whether a later release of etcdd has \
+             migrated the tables",
+            "psql JOURNAL_URL",
+        ),
+        "damaged" => (
+            "the journal is damaged",
+            "save a snapshot of the member with the highest revision, and restore it into a new \
+             journal",
+            "etcdctl --endpoints=URL snapshot save FILE",
+        ),
+        _ => ("the journal has a fault", "read the logs of these members", "psql JOURNAL_URL"),
+    };
+    Finding::new(Check::JournalFault, severity, summary).mend(advice, command)
+}
