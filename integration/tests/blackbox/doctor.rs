@@ -3,6 +3,7 @@
 mod data;
 mod healthy;
 mod members;
+mod scaled;
 
 use integration::{Etcdctl, PATIENCE, eventually};
 use serde_json::Value;

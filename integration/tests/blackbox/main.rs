@@ -40,6 +40,7 @@ mod quorum;
 mod quota;
 mod recovery;
 mod repair;
+mod replicas;
 mod secured;
 mod settings;
 mod shutdown;

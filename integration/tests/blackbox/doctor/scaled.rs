@@ -1,0 +1,43 @@
+//! Clusters with a journal, and clusters with replicas.
+
+use harness::postgres::Postgres;
+use integration::{Cluster, Server};
+
+use super::Report;
+use crate::replicas::add_replica;
+
+/// The findings that concern only raft.
+const NOT_RAFT: [&str; 4] = ["!quorum-lost", "!no-fault-tolerance", "!even-voters", "!slow-syncs"];
+
+#[test]
+fn a_journal_has_no_quorum_and_its_faults_are_found() {
+    let mut database = Postgres::start();
+    let journal = format!("--journal={}", database.url());
+    let flags = ["--consensus=journal", &journal, "--journal-cluster=doctor"];
+    let mut cluster = Cluster::prepare(Server::under_test(), 2, &flags);
+    for member in &mut cluster.members {
+        member.remove_flags("--initial-cluster");
+    }
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl();
+    let wait_for = |patterns: &[&str]| {
+        Report::wait_for(&etcdctl, &["--command-timeout=2s"], &[patterns, &NOT_RAFT[..]].concat())
+    };
+    let healthy = ["!journal-fault", "!no-leader", "!member-down"];
+    assert_eq!(wait_for(&healthy).0["survey"]["hasJournal"], true);
+
+    database.kill();
+    wait_for(&["journal-fault", "!no-leader"]).check_mentions("journal-fault", "cannot be reached");
+    database.restart();
+    wait_for(&healthy);
+}
+
+#[test]
+fn a_replica_may_stay_a_learner_and_is_enough_as_an_endpoint() {
+    let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
+    let replica = add_replica(&mut cluster);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[replica..]);
+    let sound = ["!learner-for-long", "!member-down", "!hashes-differ", "!even-voters"];
+    let report = Report::wait_for(&etcdctl, &["--threshold=learner-age=1ms"], &sound);
+    assert_eq!(report.0["survey"]["members"][1]["isReplica"], true, "{:#}", report.0);
+}

@@ -1,0 +1,137 @@
+//! Learners with `--learner-serves`: they answer all calls, and still count for no quorum.
+
+use std::time::Duration;
+
+use integration::{
+    Client, Cluster, Consistency, Etcdctl, Joining, Load, PATIENCE, Server, Tools, eventually,
+};
+use serde_json::{Value, json};
+use ureq::Agent;
+
+const SERVES: &str = "--learner-serves";
+
+/// Without this flag, members can be added only after some seconds.
+const AT_ONCE: &str = "--strict-reconfig-check=false";
+
+#[test]
+fn a_replica_answers_all_calls_and_an_ordinary_learner_does_not() {
+    let flags = [AT_ONCE, "--max-learners=2", "--enable-v2", "--bcrypt-cost=4"];
+    let mut cluster = Cluster::start_with(1, &flags);
+    let (replica, learner) = (add_replica(&mut cluster), cluster.grow(Joining::AsLearner));
+    let endpoints = cluster.endpoints();
+    let at = |position: usize| cluster.etcdctl("3.5.1").to(&endpoints[position..=position]);
+    let (voter, ctl) = (at(0), at(replica));
+    at(learner).wait_for_refusal(&["get", "k"], "rpc not supported for learner");
+    let readiness = |position: usize| cluster.members[position].client().page("readyz");
+    assert_eq!(readiness(learner).expect("it answers").0, 503);
+    assert_eq!(readiness(replica), Ok((200, "ok\n".to_owned())));
+    assert_eq!(ctl.json(&["endpoint", "status"])[0]["Status"]["isLearner"], true);
+    ctl.run(&["endpoint", "health"]);
+    assert_eq!(ctl.run(&["member", "list"]).lines().count(), 3);
+
+    let watch = ctl.spawn(&["watch", "k", "--rev=1"]);
+    voter.run(&["put", "k", "from-the-voter"]);
+    watch.wait_for_line("from-the-voter", PATIENCE).expect("the event arrives");
+    check_leases(&ctl, &voter);
+    assert_eq!(ctl.run(&["lock", "--ttl=600", "mutex", "echo", "held"]), "held\n");
+    check_http(&endpoints[replica]);
+
+    ctl.run(&["user", "add", "root:secret"]);
+    ctl.run(&["auth", "enable"]);
+    ctl.run(&["--user=root:secret", "put", "k", "as-root"]);
+    assert!(ctl.attempt(&["get", "k"]).is_err(), "a caller without a login has read a key");
+}
+
+#[test]
+fn reads_at_a_replica_are_linearizable() {
+    for consensus in ["--consensus=raft", "--consensus=raftrs"] {
+        // The leader stays in office for a while after it has lost its quorum.
+        let mut cluster = Cluster::start_with(3, &[AT_ONCE, consensus, "--election-timeout=5000"]);
+        let replica = add_replica(&mut cluster);
+        let leader = cluster.leader();
+        check_reads(&cluster, leader, replica);
+
+        let url = cluster.members[replica].client_url.clone();
+        for follower in (0..3).filter(|position| *position != leader) {
+            cluster.members[follower].kill();
+        }
+        let mut impatient = Client::with_timeout(vec![url], Duration::from_secs(1));
+        let read = impatient.get("k", Consistency::Linearizable);
+        assert!(read.is_err(), "{consensus}: a leader and a learner are no quorum: {read:?}");
+        let stale = cluster.members[replica].client().get("k", Consistency::Serializable);
+        assert!(matches!(stale, Ok(Some(_))), "{stale:?}");
+    }
+}
+
+#[test]
+fn writes_through_a_replica_outlive_the_leader() {
+    let mut cluster = Cluster::start_with(3, &[AT_ONCE]);
+    let replica = add_replica(&mut cluster);
+    let load = Load::start("load", vec![cluster.members[replica].client_url.clone()], 4);
+    load.wait_for_more(50);
+    cluster.kill_leader();
+    cluster.leader();
+    load.wait_for_more(50);
+    let ledger = load.finish();
+    // No write has been applied twice.
+    ledger.check_alone("load/", &mut cluster.members[replica].client(), Consistency::Linearizable);
+    cluster.wait_for_same_hashes();
+}
+
+#[test]
+fn a_replica_serves_for_a_leader_that_runs_etcd() {
+    let etcd = Server::at(Tools::installed().etcd("3.7"));
+    let mut cluster = Cluster::prepare(&etcd, 1, &[AT_ONCE]);
+    cluster.start_etcd();
+    let replica = add_replica(&mut cluster);
+    check_reads(&cluster, 0, replica);
+    let (ctl, endpoints) = (cluster.etcdctl("3.5.1"), cluster.endpoints());
+    check_leases(&ctl.to(&endpoints[replica..]), &ctl.to(&endpoints[..1]));
+}
+
+/// Adds a learner of the server under test with the flag, and starts it. Returns its position.
+pub(crate) fn add_replica(cluster: &mut Cluster) -> usize {
+    let position = cluster.add(Joining::AsLearner);
+    let member = &mut cluster.members[position];
+    member.replace_program(Server::under_test());
+    member.add_flag(SERVES.to_owned());
+    member.start();
+    position
+}
+
+/// Checks that each read at the replica sees the write that a voter has just acknowledged.
+fn check_reads(cluster: &Cluster, voter: usize, replica: usize) {
+    let [mut writer, mut reader] = [voter, replica].map(|at| cluster.members[at].client());
+    for round in 0..50 {
+        let revision = eventually(PATIENCE, "a put", || writer.put("k", &round.to_string()));
+        let read = eventually(PATIENCE, "a read", || reader.get("k", Consistency::Linearizable));
+        assert!(read.as_ref().is_some_and(|read| read.mod_revision >= revision), "{read:?}");
+    }
+}
+
+/// Uses a lease through the replica. Only the leader can renew it and tell its remaining time.
+fn check_leases(replica: &Etcdctl, voter: &Etcdctl) {
+    let id = replica.json(&["lease", "grant", "600"])["ID"].as_i64();
+    let lease = format!("{:x}", id.expect("a lease has an id"));
+    replica.run(&["put", "leased", "here", &format!("--lease={lease}")]);
+    assert!(replica.run(&["lease", "keep-alive", "--once", &lease]).contains("TTL(600)"));
+    assert!(replica.run(&["lease", "timetolive", "--keys", &lease]).contains("[leased]"));
+    assert_eq!(voter.run(&["get", "leased", "--print-value-only"]), "here\n");
+    replica.run(&["lease", "revoke", &lease]);
+    assert_eq!(voter.run(&["get", "leased"]), "");
+}
+
+/// Writes and reads through the JSON gateway and the v2 API.
+fn check_http(url: &str) {
+    let agent = Agent::config_builder().proxy(None).build().new_agent();
+    let post = |path: &str, body: Value| {
+        let answer = agent.post(format!("{url}/v3/{path}")).send(body.to_string());
+        answer.expect(path).body_mut().read_to_string().expect("the body is complete")
+    };
+    post("kv/put", json!({ "key": "anNvbg==", "value": "aGVyZQ==" }));
+    assert!(post("kv/range", json!({ "key": "anNvbg==" })).contains("aGVyZQ=="));
+    let put = agent.put(format!("{url}/v2/keys/old")).send_form([("value", "stored")]);
+    put.expect("the v2 API accepts a write");
+    let mut answer = agent.get(format!("{url}/v2/keys/old?quorum=true")).call().expect("a read");
+    assert!(answer.body_mut().read_to_string().expect("the body is complete").contains("stored"));
+}
