@@ -1,5 +1,5 @@
 //! Tests with members in containers. Members are disconnected, paused, killed, restarted and
-//! replaced while clients on the host write. Another test starts the compose file of `packaging`.
+//! replaced while clients on the host write. Other tests start the compose files of `packaging`.
 //!
 //! These tests need a Docker engine with the image of etcdd, and fail without it. Run them with
 //! `cargo xtask integration`, which provides both.
