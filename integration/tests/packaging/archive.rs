@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 51] = [
+const CONTENTS: [&str; 52] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -53,6 +53,7 @@ const CONTENTS: [&str; 51] = [
     "docs/operations.md",
     "docs/performance.md",
     "docs/proxy.md",
+    "docs/scaling.md",
     "docs/state-machines.md",
     "docs/storage-and-transport.md",
     "docs/testing.md",
