@@ -92,6 +92,24 @@ impl Cluster {
         Self::prepare_each(server, members, flags, |_, member| member.speak_tls())
     }
 
+    /// Starts members of the server under test on the journal at this URL. The cluster's name is
+    /// `test`, unless the flags have another one.
+    pub fn start_journaled(url: &str, members: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::prepare_journaled(url, members, flags);
+        cluster.start_all();
+        cluster
+    }
+
+    /// Prepares such members without starting them. Each can start and stop alone.
+    pub fn prepare_journaled(url: &str, members: usize, flags: &[&str]) -> Self {
+        let url = format!("--journal={url}");
+        let journal = ["--consensus=journal", &url, "--journal-cluster=test"];
+        let flags = [&journal[..], flags].concat();
+        let mut cluster = Self::prepare(Server::under_test(), members, &flags);
+        cluster.members.iter_mut().for_each(|member| member.remove_flags("--initial-cluster"));
+        cluster
+    }
+
     fn prepare_each(
         server: &Server,
         members: usize,

@@ -46,7 +46,7 @@ mod workload;
 pub use client::{Client, Consistency, Dialer, Failure, Record, Status, User};
 pub use cluster::{Cluster, Joining};
 pub use etcdctl::Etcdctl;
-pub use harness::{Missing, PATIENCE, Process, eventually, free_address, skip, succeed};
+pub use harness::{Missing, PATIENCE, Process, eventually, free_address, postgres, skip, succeed};
 pub use load::{Ledger, Load};
 pub use member::{Member, MemberNetwork};
 pub use pinned::PinnedLoad;

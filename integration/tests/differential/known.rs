@@ -185,6 +185,37 @@ pub(crate) const PROXY_AND_MEMBER: [Known; 5] = [
     },
 ];
 
+/// The differences between a cluster with a journal and a cluster with a quorum.
+pub(crate) const JOURNAL_AND_QUORUM: [Known; 2] = [
+    Known {
+        what: "`MemberAdd` and `MemberPromote`, if the caller may change members",
+        reason: "a journal has no quorum that a new member would change: members register \
+                 themselves, and both calls are not supported",
+        measure: Measure::Level(|step, ours, theirs| {
+            let is_change = step.calls("Cluster.MemberAdd") || step.calls("Cluster.MemberPromote");
+            let is_denied = DENIED.iter().any(|text| refused(theirs, text));
+            if is_change && !is_denied && refused(ours, NOT_CAPABLE) {
+                theirs.clone_from(ours);
+            }
+        }),
+    },
+    Known {
+        what: "learners in the list of members",
+        reason: "only the reference has added the learners of a script",
+        measure: Measure::Level(|_, _, theirs| {
+            let is_learner = |member: &Value| {
+                let flag = member.as_message().and_then(|one| one.get_field_by_name("isLearner"));
+                flag.is_some_and(|flag| flag.as_bool() == Some(true))
+            };
+            for message in &mut theirs.messages {
+                if let Some(Value::List(members)) = message.get_field_by_name_mut("members") {
+                    members.retain(|member| !is_learner(member));
+                }
+            }
+        }),
+    },
+];
+
 /// The differences between etcd 3.7 and 3.5.1. etcdd behaves like 3.7.
 pub(crate) const ETCD_3_7_AND_3_5: [Known; 14] = [
     Known {
@@ -298,6 +329,7 @@ const BAD_URLS: &str = "etcdserver: given member URLs are invalid";
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 const INVALID_SORT: &str = "etcdserver: invalid sort option";
+const NOT_CAPABLE: &str = "etcdserver: not capable";
 const NO_KEY: &str = "etcdserver: key not found";
 const NO_LEASE: &str = "etcdserver: requested lease not found";
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";

@@ -20,6 +20,7 @@
 //! writes it to a file. Once the difference is fixed, add this file to `scripts/`.
 //! `ETCDD_DIFFERENTIAL_SCRIPTS=<folder>` runs the scripts of another folder.
 //! `ETCDD_DIFFERENTIAL_PROXY=1` sends the requests of all scripts to etcdd through its gRPC proxy.
+//! `ETCDD_DIFFERENTIAL_JOURNAL=1` runs all scripts on a member with a journal in PostgreSQL.
 
 mod answer;
 mod callers;
@@ -65,10 +66,22 @@ const STEPS: usize = 1_000;
 const SEEDS_WITH_ACCOUNTS: Range<u64> = 0..3;
 const STEPS_WITH_ACCOUNTS: usize = 600;
 
-/// The kept scripts that always run through the proxy too, and the steps of a generated one.
+/// The kept scripts that always run through the proxy too.
 const SCRIPTS_FOR_PROXY: [&str; 4] =
     ["elections", "lease_keeps_keys", "locks_are_held_in_order", "permissions_of_roles"];
-const STEPS_FOR_PROXY: usize = 300;
+
+/// The kept scripts that always run on a journal too.
+const SCRIPTS_FOR_JOURNAL: [&str; 6] = [
+    "alarm_needs_no_name",
+    "elections",
+    "lease_keeps_keys",
+    "locks_are_held_in_order",
+    "member_learns",
+    "permissions_of_roles",
+];
+
+/// The steps of the generated script that always takes each of these routes.
+const STEPS_FOR_ROUTE: usize = 300;
 
 /// A script with this line does not run on etcd 3.5.1, because of a known difference.
 const NEWEST_ONLY: &str = "# 3.7 only";
@@ -141,22 +154,33 @@ fn kept_scripts_have_the_same_answers() {
 
 #[test]
 fn scripts_have_the_same_answers_through_the_proxy() {
-    let (reference, route) = (Reference::Etcd37, Route::Proxy);
+    try_route(Route::Proxy, &SCRIPTS_FOR_PROXY);
+}
+
+#[test]
+fn scripts_have_the_same_answers_on_a_journal() {
+    let _for_all_scripts = route::database();
+    try_route(Route::Journal, &SCRIPTS_FOR_JOURNAL);
+}
+
+/// Runs these kept scripts and a generated one by a route.
+fn try_route(route: Route, kept: &[&str]) {
+    let reference = Reference::Etcd37;
     let check = |name: &str, script: &Script, theirs: &[Answer]| {
         let ours = Session::run_by(route, Server::under_test(), script);
         let compared = reference.compare_answers_by(route, script, &ours, theirs);
-        compared.map_err(|difference| format!("{name}, through the proxy: {difference}"))
+        compared.map_err(|difference| format!("{name}, {route:?}: {difference}"))
     };
-    for_each(SCRIPTS_FOR_PROXY, |name| {
+    for_each(kept.iter().copied(), |name| {
         let text = fs::read_to_string(kept_scripts().join(name)).expect("scripts are text");
         let script = Script::parse(&text).unwrap_or_else(|why| panic!("{name}: {why}"));
         check(name, &script, &Session::run(&reference.server(), &script))
     });
-    let generator = Generator::new(SEEDS.start, STEPS_FOR_PROXY, Audience::Newest);
+    let generator = Generator::new(SEEDS.start, STEPS_FOR_ROUTE, Audience::Newest);
     let (script, theirs) = invent(generator, Vec::new());
     check("the generated script", &script, &theirs).unwrap_or_else(|why| panic!("{why}"));
     for Known { what, reason, .. } in route.known() {
-        println!("not compared through the proxy: {what}: {reason}");
+        println!("not compared by the route {route:?}: {what}: {reason}");
     }
 }
 

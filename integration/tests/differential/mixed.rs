@@ -1,5 +1,6 @@
 //! Generated scripts run on a cluster of etcd and etcdd, through each member in turn. Afterwards
 //! all members must have the same revision, hash, leases, alarms and revision of users and roles.
+//! One script runs in the same way on three members of a journal.
 //!
 //! `ETCDD_MIXED=all` selects more seeds and every version of etcd. That needs `integration/setup
 //! migration`. A version in place of `all`, such as `3.4`, selects these seeds for it alone.
@@ -17,6 +18,7 @@ use proto::etcdserverpb::{
 
 use crate::generator::{Audience, Generator};
 use crate::permissions::Proof;
+use crate::route;
 use crate::script::Step;
 use crate::session::Session;
 
@@ -58,6 +60,16 @@ fn generated_scripts_with_accounts_leave_equal_states() {
     run_all(Kind::WithAccounts);
 }
 
+#[test]
+fn a_generated_script_leaves_equal_states_on_a_journal() {
+    let (database, (_, seeds, steps)) = (route::database(), USUAL);
+    for seed in crate::seeds_or(0..seeds) {
+        let mut cluster = route::prepare_journaled(&database, MEMBERS, &[]);
+        cluster.start_all();
+        run(cluster, Server::under_test(), Kind::Plain, seed, crate::steps_or(steps));
+    }
+}
+
 fn run_all(kind: Kind) {
     let chosen = env::var("ETCDD_MIXED").ok().filter(|value| !value.is_empty());
     let (releases, seeds, steps) = if chosen.is_some() { ALL } else { USUAL };
@@ -69,13 +81,14 @@ fn run_all(kind: Kind) {
         // A cluster with etcd 3.4 cannot have authentication while it is open.
         if kind == Kind::Plain || etcd.version >= (3, 5, 0) {
             for seed in crate::seeds_or(0..seeds) {
-                run(&etcd, kind, seed, crate::steps_or(steps));
+                run(start(&etcd, kind, seed), &etcd, kind, seed, crate::steps_or(steps));
             }
         }
     }
 }
 
-fn run(etcd: &Server, kind: Kind, seed: u64, steps: usize) {
+/// Runs a script on a cluster whose oldest program is `etcd`.
+fn run(cluster: Cluster, etcd: &Server, kind: Kind, seed: u64, steps: usize) {
     let name = format!("etcd {}, {kind:?}, seed {seed}", etcd.minor_version());
     println!("{name}");
     let audience = if etcd.version >= (3, 7, 0) { Audience::Newest } else { Audience::All };
@@ -83,7 +96,7 @@ fn run(etcd: &Server, kind: Kind, seed: u64, steps: usize) {
         Kind::Plain => Generator::new(seed, steps, audience),
         Kind::WithAccounts => Generator::with_accounts(seed, steps, audience),
     };
-    let mut session = Session::on(start(etcd, kind, seed));
+    let mut session = Session::on(cluster);
     let (mut count, mut revision) = (0_usize, 0_i64);
     while let Some(step) = generator.next_step() {
         let Some(step) = adapt(step, etcd, session.server(), kind) else { continue };

@@ -1,19 +1,29 @@
 //! The way by which requests reach etcdd.
 
 use std::env;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
-use integration::{Relay, Server};
+use integration::postgres::Postgres;
+use integration::{Cluster, Relay, Server};
+use parking_lot::Mutex;
 
 use crate::known::{self, Known};
 
 /// The proxy shows the members in their list, and accepts messages as long as a member does.
 const PROXY_FLAGS: [&str; 2] = ["--advertise-client-url=", "--max-send-bytes=2097152"];
 
+/// A journal's leader steps down if its database stalls for an election timeout. With this one, the
+/// minimum TTL is still one second, as for the other servers.
+const JOURNAL_ELECTION_TIMEOUT: &str = "--election-timeout=600";
+
 /// The way of the requests of a script.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Route {
     /// To the member.
     Direct,
+    /// To a member whose journal is in PostgreSQL.
+    Journal,
     /// Through the gRPC proxy of etcdd.
     Proxy,
 }
@@ -21,8 +31,13 @@ pub(crate) enum Route {
 impl Route {
     /// The route to etcdd that the environment chooses.
     pub(crate) fn chosen() -> Self {
-        let is_set = env::var_os("ETCDD_DIFFERENTIAL_PROXY").is_some_and(|value| value == "1");
-        if is_set { Self::Proxy } else { Self::Direct }
+        let is_set = |name: &str| env::var_os(name).is_some_and(|value| value == "1");
+        match (is_set("ETCDD_DIFFERENTIAL_JOURNAL"), is_set("ETCDD_DIFFERENTIAL_PROXY")) {
+            (false, false) => Self::Direct,
+            (true, false) => Self::Journal,
+            (false, true) => Self::Proxy,
+            (true, true) => panic!("scripts take one route: choose the journal or the proxy"),
+        }
     }
 
     /// The route to this server. A reference is always asked directly.
@@ -34,6 +49,7 @@ impl Route {
     pub(crate) fn known(self) -> &'static [Known] {
         match self {
             Self::Direct => &[],
+            Self::Journal => &known::JOURNAL_AND_QUORUM,
             Self::Proxy => &known::PROXY_AND_MEMBER,
         }
     }
@@ -42,4 +58,21 @@ impl Route {
 /// Starts a proxy for the member at this URL.
 pub(crate) fn start_proxy(url: &str) -> Relay {
     Relay::proxy(Server::under_test(), &[url.to_owned()], &PROXY_FLAGS)
+}
+
+/// The database of all journals. It runs while a caller keeps it.
+pub(crate) fn database() -> Arc<Postgres> {
+    static RUNNING: Mutex<Weak<Postgres>> = Mutex::new(Weak::new());
+    let mut running = RUNNING.lock();
+    let database = running.upgrade().unwrap_or_else(|| Arc::new(Postgres::start()));
+    *running = Arc::downgrade(&database);
+    database
+}
+
+/// Prepares the members of a new cluster in this database.
+pub(crate) fn prepare_journaled(database: &Postgres, members: usize, flags: &[&str]) -> Cluster {
+    static CLUSTERS: AtomicU64 = AtomicU64::new(0);
+    let name = format!("--journal-cluster=script-{}", CLUSTERS.fetch_add(1, Ordering::Relaxed));
+    let flags = [flags, &[JOURNAL_ELECTION_TIMEOUT, name.as_str()]].concat();
+    Cluster::prepare_journaled(&database.url(), members, &flags)
 }

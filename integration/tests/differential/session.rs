@@ -2,9 +2,11 @@
 //! bytes over gRPC.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
+use integration::postgres::Postgres;
 use integration::{Cluster, PATIENCE, Relay, Server, eventually};
 use prost::Message;
 use prost_reflect::{DynamicMessage, MethodDescriptor};
@@ -21,7 +23,7 @@ use crate::answer::{Addresses, Answer, Refusal};
 use crate::callers::{Caller, Callers};
 use crate::calls::StartedCall;
 use crate::certificates::{CLIENT_CERTIFICATES, Certificates};
-use crate::route::{Route, start_proxy};
+use crate::route::{self, Route, start_proxy};
 use crate::script::{Script, Step};
 use crate::streams::WatchStream;
 
@@ -43,9 +45,16 @@ const FLAGS: [&str; 3] = ["--heartbeat-interval=20", "--election-timeout=200", "
 /// The first release of etcd that always recovers correctly from SIGKILL.
 const FIRST_SAFE_TO_KILL: (u32, u32, u32) = (3, 5, 3);
 
+/// How often a script runs at most, if the leader of a journal steps down each time.
+const ATTEMPTS_MAX: usize = 3;
+
 /// A running server, a connection to it, and the watch streams on it.
 pub(crate) struct Session {
     cluster: Cluster,
+    /// The database of the journal, if the cluster has one.
+    database: Option<Arc<Postgres>>,
+    /// Whether a process that was killed since has lost its leadership.
+    had_election: bool,
     /// The member to which requests are sent.
     position: usize,
     /// The proxy to which requests are sent, if they take that route.
@@ -70,11 +79,15 @@ impl Session {
 
     fn start_by(route: Route, server: &Server, flags: &[String]) -> Self {
         let flags: Vec<&str> = FLAGS.into_iter().chain(flags.iter().map(String::as_str)).collect();
-        let mut cluster = Cluster::prepare(server, 1, &flags);
+        let database = (route == Route::Journal).then(route::database);
+        let mut cluster = match &database {
+            Some(database) => route::prepare_journaled(database, 1, &flags),
+            None => Cluster::prepare(server, 1, &flags),
+        };
         let certificates =
             flags.contains(&CLIENT_CERTIFICATES).then(|| Certificates::prepare(&mut cluster));
         cluster.start_all();
-        Self::connect_by(route, cluster, certificates)
+        Self { database, ..Self::connect_by(route, cluster, certificates) }
     }
 
     /// Connects to the first member of a running cluster.
@@ -96,6 +109,8 @@ impl Session {
         let channel = connect(&runtime, url);
         Self {
             cluster,
+            database: None,
+            had_election: false,
             position: 0,
             proxy,
             runtime,
@@ -129,12 +144,19 @@ impl Session {
         Self::run_by(Route::to(server), server, script)
     }
 
-    /// The same, by this route.
+    /// The same, by this route. The script runs again if a stalled database has caused an election,
+    /// because requests may fail during that.
     pub(crate) fn run_by(route: Route, server: &Server, script: &Script) -> Vec<Answer> {
-        let mut session = Self::start_by(route, server, &script.flags);
-        let mut answers: Vec<Answer> =
-            script.steps.iter().map(|step| session.answer(step, None)).collect();
-        answers.push(session.finish());
+        let mut answers = Vec::new();
+        for _ in 0..ATTEMPTS_MAX {
+            let mut session = Self::start_by(route, server, &script.flags);
+            answers = script.steps.iter().map(|step| session.answer(step, None)).collect();
+            let is_spoiled = session.is_spoiled();
+            answers.push(session.finish());
+            if !is_spoiled {
+                break;
+            }
+        }
         answers
     }
 
@@ -249,7 +271,13 @@ impl Session {
         self.revision > known
     }
 
+    /// Whether the only member of a journal has stepped down.
+    fn is_spoiled(&mut self) -> bool {
+        self.had_election || self.database.is_some() && self.cluster.had_unplanned_election()
+    }
+
     fn restart(&mut self) {
+        self.had_election = self.is_spoiled();
         self.streams.clear();
         self.calls.clear();
         let member = &mut self.cluster.members[self.position];
