@@ -210,6 +210,21 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     layer(
+        "crates/machine/hosting",
+        &[
+            UNITS,
+            "crates/backend/contract",
+            "crates/core/node",
+            "crates/core/pipeline",
+            "crates/journal/contract",
+            "crates/raftlog/contract",
+            "crates/server/metrics",
+            "crates/storage/home",
+            "crates/transport/contract",
+        ],
+        &[],
+    ),
+    layer(
         "crates/server/datadir",
         &[
             UNITS,
@@ -227,6 +242,9 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/go",
             "crates/etcd/proto",
             "crates/etcd/urls",
+            "crates/journal/contract",
+            "crates/journal/postgres",
+            "crates/machine/hosting",
             "crates/raftlog/contract",
             "crates/raftlog/rocksdb",
             "crates/raftlog/sled",
@@ -236,21 +254,6 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     // Crates that run the pipeline: with threads, or in a simulation.
-    layer(
-        "crates/machine/hosting",
-        &[
-            UNITS,
-            "crates/backend/contract",
-            "crates/core/node",
-            "crates/core/pipeline",
-            "crates/journal/contract",
-            "crates/raftlog/contract",
-            "crates/server/metrics",
-            "crates/storage/home",
-            "crates/transport/contract",
-        ],
-        &[],
-    ),
     layer(
         "crates/machine/replica",
         &[
@@ -490,6 +493,7 @@ const LAYERS: &[Layer] = &[
             "crates/backend/contract",
             "crates/client/client",
             "crates/consensus/contract",
+            "crates/consensus/journal",
             "crates/consensus/raft",
             "crates/consensus/raftrs",
             "crates/core/node",
@@ -500,6 +504,7 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/srv",
             "crates/etcd/tls",
             "crates/etcd/urls",
+            "crates/journal/contract",
             "crates/raftlog/contract",
             "crates/server/api",
             "crates/server/budget",
@@ -525,6 +530,7 @@ const LAYERS: &[Layer] = &[
             "crates/client/client",
             "crates/core/state",
             "crates/etcd/tls",
+            "crates/journal/contract",
             "crates/server/host",
             "crates/transport/contract",
         ],
