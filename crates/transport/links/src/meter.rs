@@ -29,6 +29,11 @@ impl Meters {
         Arc::clone(self.0.lock().entry(peer).or_default())
     }
 
+    /// Drops the counts of a member that is no peer any more.
+    pub(crate) fn forget(&self, peer: NodeId) {
+        self.0.lock().remove(&peer);
+    }
+
     /// What was exchanged with this peer, if anything ever was.
     pub(crate) fn traffic(&self, peer: NodeId) -> Option<Traffic> {
         self.0.lock().get(&peer).map(|meter| meter.traffic())

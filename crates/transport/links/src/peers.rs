@@ -16,8 +16,8 @@ use crate::snapshot::{self, OutgoingSnapshot};
 use crate::verdicts::Verdicts;
 use crate::{Introduction, Meters, Options, PeerLink, Refusal, Remote};
 
-/// The most strangers: callers of this cluster that are not among this member's peers. A cluster
-/// does not gain more members than that while one member is away.
+/// The most strangers: callers of this cluster that are not among this member's peers. Further
+/// ones are admitted when some of these have become peers or are gone.
 const STRANGERS_MAX: usize = 16;
 
 /// What a transport uses to connect to peers.
@@ -180,6 +180,7 @@ impl<D: Dialer> Peers<D> {
             table.peers.remove(id);
             table.strangers.remove(id);
             table.removed.insert(*id);
+            self.local.meters.forget(*id);
         }
     }
 
@@ -251,6 +252,12 @@ impl<D: Dialer> Peers<D> {
         let peer = Peer { id: caller.from, urls: caller.urls.clone() };
         if table.strangers.get(&caller.from).is_some_and(|remote| remote.line.peer == peer) {
             return Ok(());
+        }
+        // A member that has ended before it was added is never removed.
+        if table.strangers.len() >= STRANGERS_MAX {
+            for (id, _) in table.strangers.extract_if(.., |_, remote| remote.is_gone()) {
+                self.local.meters.forget(id);
+            }
         }
         let is_full = table.strangers.len() >= STRANGERS_MAX;
         if peer.urls.is_empty() || (is_full && !table.strangers.contains_key(&caller.from)) {

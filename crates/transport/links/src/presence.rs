@@ -40,6 +40,11 @@ impl Presence {
         OpenStream(self.clone())
     }
 
+    /// Whether a stream is open.
+    pub(crate) fn has_streams(&self) -> bool {
+        self.0.borrow().open > 0
+    }
+
     /// Waits until the last stream has closed and `refuses` returns true. The probes after one loss
     /// take at most `patience`. Each loss ends at most one call.
     pub(crate) async fn ended<F>(&self, patience: Duration, refuses: &impl Fn() -> F)

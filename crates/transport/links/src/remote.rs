@@ -25,6 +25,7 @@ pub struct Remote<D: Dialer> {
     /// The state that the tasks share.
     pub line: Arc<PeerLink<D>>,
     tasks: Mutex<JoinSet<()>>,
+    created: Instant,
 }
 
 /// The state that the tasks of a peer share. Tasks hold this and not the [`Remote`], because the
@@ -66,7 +67,13 @@ impl<D: Dialer> Remote<D> {
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             sends_snapshot: AtomicBool::new(false),
         });
-        Self { line, tasks: Mutex::default() }
+        Self { line, tasks: Mutex::default(), created: Instant::now() }
+    }
+
+    /// Whether the peer has no stream, although it has had the time to open one.
+    pub(crate) fn is_gone(&self) -> bool {
+        !self.line.presence.has_streams()
+            && self.created.elapsed() > self.line.local.options.connect_timeout
     }
 
     /// Runs a task for this peer. It ends at the latest when this [`Remote`] is dropped.
