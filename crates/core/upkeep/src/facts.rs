@@ -30,6 +30,8 @@ pub(crate) struct Facts {
     pub(crate) replacements: u64,
     /// Whether this member is being repaired.
     pub(crate) is_in_repair: bool,
+    /// Whether members register themselves and expire, because the cluster has a journal.
+    pub(crate) has_journal: bool,
 }
 
 impl Facts {
@@ -37,6 +39,12 @@ impl Facts {
     pub(crate) fn learn(&mut self, state: &Published) {
         self.state = state.closed();
         self.has_keys = !self.is_open() || has_keys(state);
+        self.connected.retain(|id, _| !state.members.removed.contains(id));
+    }
+
+    /// Whether this member has yet to add itself to the members. It can lead before that.
+    pub(crate) fn is_unregistered(&self) -> bool {
+        self.has_journal && !self.state.members.current.contains_key(&self.config.node)
     }
 
     /// Whether the alarm CORRUPT names this member.

@@ -72,6 +72,7 @@ impl Upkeep {
                 connected: BTreeMap::new(),
                 replacements: 0,
                 is_in_repair: false,
+                has_journal: false,
             },
             publication: Publication::Waiting(now),
             agreement: Agreement::default(),
@@ -90,6 +91,13 @@ impl Upkeep {
         };
         upkeep.io.deadline = Some(now);
         upkeep
+    }
+
+    /// The same upkeep, for a member that registers itself in a cluster with a journal.
+    #[must_use]
+    pub fn with_journal(mut self) -> Self {
+        self.facts.has_journal = true;
+        self
     }
 
     /// Handles an event, and everything that is due.

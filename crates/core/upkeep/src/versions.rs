@@ -51,6 +51,7 @@ impl Publication {
         let Config { node, name, client_urls, .. } = &facts.config;
         *self = match *self {
             Self::Done => return None,
+            _ if facts.is_unregistered() => return None,
             // A restarted member with the same name and URLs has nothing to propose.
             _ if is_published(&facts.state, *node, name, client_urls) => Self::Done,
             Self::Waiting(until) => {
@@ -80,6 +81,8 @@ pub(crate) struct Agreement {
     term: Term,
     /// The pause after it.
     pause: Duration,
+    /// The members that it has asked.
+    asked: Vec<NodeId>,
     phase: AgreementPhase,
 }
 
@@ -99,7 +102,9 @@ impl Agreement {
         self.phase = match &mut self.phase {
             AgreementPhase::Following => {
                 // A leader that is not ready may not have applied the present version and level.
-                let term = facts.leading.filter(|_| !facts.is_open())?;
+                let term =
+                    facts.leading.filter(|_| !facts.is_open() && !facts.is_unregistered())?;
+                self.asked = facts.members().collect();
                 let is_new = mem::replace(&mut self.term, term) != term;
                 self.pause = if is_new { RETRY_AFTER } else { ASK_EVERY.min(self.pause * 2) };
                 let survey = Survey::begin(io, facts.members(), Question::Version(()));
@@ -136,7 +141,10 @@ impl Agreement {
                 AgreementPhase::Pausing(io.now + self.pause)
             }
             AgreementPhase::Pausing(until) => {
-                if facts.leading == Some(self.term) {
+                // A member that has expired may have been the only one that did not answer.
+                let has_expired = facts.has_journal
+                    && self.asked.iter().any(|id| facts.state.members.removed.contains(id));
+                if facts.leading == Some(self.term) && !has_expired {
                     io.wait_until(*until)?;
                 }
                 AgreementPhase::Following
