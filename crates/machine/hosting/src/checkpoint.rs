@@ -26,7 +26,6 @@ const VERSION: u8 = 1;
 
 /// Why the pieces of a checkpoint were not stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum StoreError {
     /// The records cannot be read.
     #[error(transparent)]

@@ -92,6 +92,15 @@ impl<T> Waiters<T> {
         self.shard(ticket).as_ref().is_some_and(|shard| shard.contains_key(&ticket))
     }
 
+    /// The tickets of all requests that wait.
+    pub fn tickets(&self) -> Vec<Ticket> {
+        let mut tickets = Vec::new();
+        for shard in &self.shards {
+            tickets.extend(shard.lock().iter().flat_map(HashMap::keys).copied());
+        }
+        tickets
+    }
+
     /// Takes a ticket out, if its request still waits.
     pub fn take(&self, ticket: Ticket) -> Option<oneshot::Sender<T>> {
         self.remove(ticket).map(|waiter| waiter.answer)

@@ -1,5 +1,6 @@
 //! The configuration of a member.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,7 +10,11 @@ use pipeline::Inline;
 use state::Version;
 use upkeep::Checks;
 
-use crate::disks::Scratch;
+use crate::disks::{OpenJournal, Scratch};
+
+/// The default of [`Journaling::checkpoint_bytes_min`]. A new member reads and applies this much in
+/// about a second.
+pub const CHECKPOINT_BYTES_MIN: u64 = 32 << 20;
 
 /// Settings of a member.
 #[derive(Clone, Debug)]
@@ -89,5 +94,35 @@ pub struct Resources {
 impl Default for Resources {
     fn default() -> Self {
         Self { memory: Memory::unlimited(), upkeep_slowdown: scheduler::DEFAULT_SLOWDOWN }
+    }
+}
+
+/// The settings of a member whose consensus has a journal.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Journaling {
+    /// Makes a connection. Consensus has one, and each checkpoint has another.
+    pub open: OpenJournal,
+    /// The URLs at which peers reach the member. It registers them.
+    pub peer_urls: Vec<String>,
+    /// The leader stores a checkpoint when the journal's entries exceed this size and half of the
+    /// state.
+    pub checkpoint_bytes_min: u64,
+}
+
+impl Journaling {
+    /// The default settings for this journal and these URLs.
+    #[must_use]
+    pub fn new(open: OpenJournal, peer_urls: Vec<String>) -> Self {
+        Self { open, peer_urls, checkpoint_bytes_min: CHECKPOINT_BYTES_MIN }
+    }
+}
+
+impl fmt::Debug for Journaling {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Journaling")
+            .field("peer_urls", &self.peer_urls)
+            .field("checkpoint_bytes_min", &self.checkpoint_bytes_min)
+            .finish_non_exhaustive()
     }
 }

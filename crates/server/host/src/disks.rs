@@ -1,6 +1,9 @@
-//! Work on the disks outside the way of a put: syncs, long reads, hashes, snapshots and free space.
+//! Work on the disks outside the way of a put: syncs, long reads, hashes, snapshots, checkpoints
+//! and free space.
 
+mod checkpoints;
 mod defragment;
+mod detached;
 mod engine_sync;
 mod from_etcd;
 mod hashes;
@@ -13,8 +16,10 @@ pub(crate) mod space;
 mod stores;
 mod to_etcd;
 
+pub(crate) use self::checkpoints::{Checkpoints, Wanted};
 pub use self::defragment::Defragmented;
 pub(crate) use self::defragment::Defragmenter;
+pub use self::detached::OpenJournal;
 pub(crate) use self::engine_sync::EngineSync;
 pub(crate) use self::from_etcd::EtcdSnapshots;
 pub(crate) use self::hashes::CompactionHashes;

@@ -1,5 +1,6 @@
 //! Why a request failed, and why a member has stopped.
 
+use consensus::Loss;
 use units::{Index, NodeId};
 use upkeep::RepairError;
 pub use upkeep::{RequestError as Error, TimeoutCause};
@@ -20,7 +21,7 @@ pub enum StopReason {
     /// The log and the engine are intact, but do not fit together. The text says why.
     #[error("the raft log does not fit the engine: {0}")]
     LogAndEngineMismatch(String),
-    /// The member was removed from the cluster.
+    /// The member was removed from the cluster. A member with a journal may have expired.
     #[error("the member was removed from the cluster")]
     Removed,
     /// The member was asked to stop.
@@ -34,7 +35,15 @@ pub enum StopReason {
 /// The end of the text of a member whose log is outdated.
 const OUTDATED: &str = "its data directory is an old copy or was emptied";
 
+/// The beginning of the text of a member whose journal has lost entries.
+const LOST: &str = "the journal's database has lost acknowledged entries";
+
 impl StopReason {
+    /// The journal lacks entries that it has acknowledged.
+    pub(crate) fn lost(loss: Loss) -> Self {
+        Self::Unfit(format!("{LOST}: {loss}"))
+    }
+
     /// The log lacks entries that the member has acknowledged to a leader, and perhaps votes.
     pub(crate) fn outdated(leader: NodeId, index: Index) -> Self {
         Self::Unfit(format!(
@@ -84,6 +93,12 @@ impl Ending {
     #[must_use]
     pub fn is_outdated(&self) -> bool {
         matches!(self, Self::Unfit(why) if why.ends_with(OUTDATED))
+    }
+
+    /// Whether the member has stopped because its journal has lost acknowledged entries.
+    #[must_use]
+    pub fn is_journal_loss(&self) -> bool {
+        matches!(self, Self::Unfit(why) if why.starts_with(LOST))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use budget::Memory;
+use journal::FaultKind;
 use metrics::Page;
 use node::Urgency;
 use proto::ApplyRule;
@@ -81,6 +82,27 @@ impl Handle {
     #[must_use]
     pub fn watch_published(&self) -> watch::Receiver<Arc<Published>> {
         self.0.latest.watch_published()
+    }
+
+    /// Whether a journal orders and stores this member's entries.
+    #[must_use]
+    pub fn has_journal(&self) -> bool {
+        self.0.latest.journal.is_some()
+    }
+
+    /// The journal's present fault. It ends when such a call succeeds, or when this member follows
+    /// a leader again.
+    #[must_use]
+    pub fn journal_fault(&self) -> Option<journal::Fault> {
+        self.0.latest.journal.as_ref()?.fault()
+    }
+
+    /// The kind of that fault, unless the database only cannot be reached. While there is one,
+    /// proposals and linearizable reads fail at once with [`Error::NoLeader`]. Those that wait
+    /// already fail with [`Error::TimedOut`].
+    #[must_use]
+    pub fn journal_refusal(&self) -> Option<FaultKind> {
+        self.0.latest.journal_refusal()
     }
 
     /// The status of the node: consensus, and what waits.
@@ -399,6 +421,8 @@ impl Handle {
     }
 
     /// Stops the member. A leader first transfers leadership to another voter, if one is connected.
+    /// A member with a journal removes itself from the list of members.
+    ///
     /// The member then finishes the work that it has accepted, and makes it durable. When this
     /// returns, the engine and the log can be opened again, even if clones of this handle remain.
     ///

@@ -1,10 +1,12 @@
 //! What a member knows at the moment: its leader and its applied state.
 
 mod history;
+mod journal_health;
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use journal::FaultKind;
 use metrics::Page;
 use node::{Leadership, Role};
 use parking_lot::Mutex;
@@ -14,7 +16,8 @@ use tokio::sync::{Notify, watch};
 use tracing::info;
 use units::{NodeId, Term};
 
-use history::History;
+use self::history::History;
+pub(crate) use self::journal_health::{JournalAccess, JournalHealth};
 
 /// The current leader, as far as this member knows.
 #[derive(Clone, Copy, Debug)]
@@ -46,11 +49,18 @@ pub(crate) struct Latest {
     history: Mutex<History>,
     /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
     pub(crate) v2_changed: Notify,
+    /// `None` if the member has no journal.
+    pub(crate) journal: Option<Arc<JournalHealth>>,
 }
 
 impl Latest {
     /// The state at a start, before a leader is known.
-    pub(crate) fn new(identity: Identity, term: Term, published: Arc<Published>) -> Self {
+    pub(crate) fn new(
+        identity: Identity,
+        term: Term,
+        published: Arc<Published>,
+        journal: Option<Arc<JournalHealth>>,
+    ) -> Self {
         let leadership = Leadership { term, leader: None, role: Role::Follower };
         let leading = LeaderStatus { leadership, ready: false, elected: None, changes: 0 };
         let mut history = History::default();
@@ -62,7 +72,13 @@ impl Latest {
             published,
             history: Mutex::new(history),
             v2_changed: Notify::new(),
+            journal,
         }
+    }
+
+    /// The fault of the journal because of which requests are refused.
+    pub(crate) fn journal_refusal(&self) -> Option<FaultKind> {
+        self.journal.as_ref()?.refusal()
     }
 
     /// The newest state that can be read.
@@ -120,6 +136,10 @@ impl Latest {
     /// Changes the leadership, and logs a new role or leader.
     pub(crate) fn set_leadership(&self, leadership: Leadership) {
         let node = self.identity.node;
+        // A member leads only after a write of the journal, and its followers make no calls.
+        if let Some(journal) = self.journal.as_ref().filter(|_| leadership.leader.is_some()) {
+            journal.works(JournalAccess::Write);
+        }
         self.leading.send_modify(|leading| {
             log_role(node, leading.leadership, leadership);
             let Leadership { term, leader, .. } = leading.leadership;

@@ -12,6 +12,10 @@
 //! machine for checks, repairs and versions, and `upkeep_tasks` carries out its tasks. The clock,
 //! the queues and the files of snapshots are those of `hosting`.
 //!
+//! A member [with a journal](start_journaled) has three more jobs. `threads::journal_calls` makes
+//! the calls of consensus, `disks::checkpoints` stores and fetches checkpoints, and
+//! `requests::registration` keeps the list of members.
+//!
 //! # Modules
 //!
 //! Each job is a struct that holds the jobs that it uses. A module imports only modules in the rows
@@ -25,11 +29,11 @@
 //! | `requests` | proposals, reads, leases, watches, changes of members and of the leader |
 //! | `threads` | the threads, and the pipeline's effects |
 //! | `config`, `log_lines`, `tokens` | settings, etcd's log lines, and the tokens of users |
-//! | `disks` | syncs, long reads, hashes, snapshots and free space |
+//! | `disks` | syncs, long reads, hashes, snapshots, checkpoints and free space |
 //! | `shutdown` | stops the member at once |
 //! | `peers` | the transport, its connections, and questions to other members |
 //! | `queues` | the work that waits for the threads, and the callers that wait for answers |
-//! | `latest`, `monitoring` | the newest leader and state; counters and histograms |
+//! | `latest`, `monitoring` | the newest leader, state and journal fault; all metrics |
 //! | `error` | why a request has failed, and why a member has stopped |
 //!
 //! # Invariants
@@ -76,11 +80,11 @@ mod threads;
 mod tokens;
 mod upkeep_tasks;
 
-pub use config::{Config, Resources};
+pub use config::{CHECKPOINT_BYTES_MIN, Config, Journaling, Resources};
 pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
 pub use disks::{
-    AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, Pace, Scratch, SnapshotChunk,
-    join_parallel, send_snapshot_file,
+    AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, OpenJournal, Pace, Scratch,
+    SnapshotChunk, join_parallel, send_snapshot_file,
 };
 pub use error::{Ending, Error, StopReason, TimeoutCause, Unrepaired};
 pub use handle::Handle;
@@ -90,7 +94,7 @@ pub use monitoring::{DurationsByKind, Metrics};
 pub use pipeline::{Inline, fit_log, foreign_history};
 pub use requests::{LeaseKeys, WatchStream};
 pub use rescue::Rescue;
-pub use start::{MakeConsensus, Parts, bootstrap, start, start_with};
+pub use start::{MakeConsensus, Parts, bootstrap, start, start_journaled, start_with};
 pub use upkeep::{Checks, RepairError};
 
 // The names under which these items were released.

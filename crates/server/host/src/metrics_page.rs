@@ -58,6 +58,9 @@ impl MetricsPage {
         self.show_keys(page).await;
         self.show_memory(page);
         self.metrics.show(page);
+        if let Some(health) = &self.latest.journal {
+            self.metrics.journal.show(page, health.fault().as_ref(), health.head().as_ref());
+        }
         if let Some(syncs) = self.spool.syncs() {
             page.histogram("etcd_snap_db_fsync_duration_seconds", &[], syncs);
         }
@@ -136,7 +139,8 @@ impl MetricsPage {
     fn show_peers(&self, page: &mut Page, published: &Published) {
         let Some(transport) = self.peers.transport() else { return };
         let own = self.latest.identity.node.to_string();
-        for id in &published.members.removed {
+        // With a journal, each start of a member would add a series for ever.
+        for id in published.members.removed.iter().filter(|_| self.latest.journal.is_none()) {
             let id = id.to_string();
             let labels = [("Local", &*own), ("Remote", &*id)];
             page.add("etcd_network_known_peers", &labels, false);

@@ -3,6 +3,7 @@
 //! Each metric is a field that its code updates in place. `families` shows them under etcd's names.
 
 mod families;
+mod journal_metrics;
 
 use std::collections::BTreeMap;
 use std::panic::RefUnwindSafe;
@@ -15,6 +16,7 @@ use raftlog::WriteCost;
 use state::{CommandKind, Compacted, Tally};
 use units::NodeId;
 
+use self::journal_metrics::JournalMetrics;
 use crate::error::Error;
 
 /// The lowest bound and the number of bounds of etcd's histograms for work of the disk.
@@ -43,6 +45,7 @@ pub struct Metrics {
     /// Promotions that failed, by the reason.
     promotions_failed: Mutex<Vec<(Error, u64)>>,
     pub(crate) log: LogMetrics,
+    pub(crate) journal: JournalMetrics,
     pub(crate) engine: EngineMetrics,
     pub(crate) keyspace: KeyspaceMetrics,
     pub(crate) leases: LeaseMetrics,
@@ -156,6 +159,7 @@ impl Default for Metrics {
             promotions: Counter::default(),
             promotions_failed: Mutex::default(),
             log: LogMetrics { bytes: Counter::default(), writes: of_disk(), syncs: of_disk() },
+            journal: JournalMetrics::new(durations(1, 18)),
             engine: EngineMetrics {
                 writes: of_disk(),
                 syncs: of_disk(),

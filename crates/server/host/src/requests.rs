@@ -7,6 +7,7 @@ mod leases;
 mod members;
 mod open;
 pub(crate) mod own_proposals;
+mod registration;
 pub(crate) mod v2_expiry;
 mod watches;
 
@@ -32,6 +33,7 @@ pub(crate) use self::handover::Handover;
 pub use self::leases::LeaseKeys;
 pub(crate) use self::leases::Leases;
 pub(crate) use self::members::MemberChanges;
+pub(crate) use self::registration::Registration;
 pub use self::watches::WatchStream;
 use crate::config::Config;
 use crate::disks::space::FreeSpace;
@@ -278,6 +280,9 @@ impl Requests {
 
     /// Sends a request to the node.
     fn send(&self, ticket: Ticket, event: Event) -> Result<Sent<'_>, Error> {
+        if self.latest.journal_refusal().is_some() {
+            return Err(Error::NoLeader);
+        }
         let answered = self.queues.waiters.register(ticket)?;
         if let Err(error) = self.submit(Work::Event(event)) {
             // There is nothing to withdraw, and the queue may be full.
@@ -319,6 +324,8 @@ impl Requests {
         // As in etcd, a connection that is younger than the request counts as lost.
         let connected = match leader {
             None => true,
+            // A leader with a journal needs no other member.
+            Some(_) if self.latest.leads() && self.latest.journal.is_some() => true,
             Some(leader) if leader == self.latest.identity.node => {
                 let voters = &self.latest.published().conf_state.voters;
                 self.peers.connected(voters, began.elapsed()) > voters.len() / 2

@@ -17,7 +17,7 @@ use crate::metrics_page::MetricsPage;
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
 use crate::queues::Queues;
-use crate::requests::{Answers, Handover, Leases, MemberChanges, Requests};
+use crate::requests::{Answers, Handover, Leases, MemberChanges, Registration, Requests};
 use crate::shutdown::Shutdown;
 use crate::threads::Threads;
 use crate::tokens::Tokens;
@@ -40,6 +40,7 @@ pub(crate) struct Running {
     pub(crate) handover: Arc<Handover>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) members: Arc<MemberChanges>,
+    pub(crate) registration: Option<Arc<Registration>>,
     pub(crate) answers: Arc<Answers>,
     pub(crate) upkeep: Arc<UpkeepTasks>,
     pub(crate) defragmenter: Defragmenter,
@@ -62,17 +63,24 @@ pub(crate) struct Teardown {
     pub(crate) runtime: Runtime,
     pub(crate) threads: Threads,
     pub(crate) upkeep_task: JoinHandle<()>,
+    pub(crate) checkpoints_task: Option<JoinHandle<()>>,
 }
 
 impl Running {
-    /// Stops the member, in this order: a leader transfers leadership; the node accepts no more
-    /// work; the log writes the entries that it was given; the state machine applies the entries
-    /// that it was given; the engine is synced. After the last read has ended, the engine and the
-    /// log are closed.
+    /// Stops the member, in this order: a leader transfers leadership; a member with a journal
+    /// unregisters; the node accepts no more work; the log writes the entries that it was given;
+    /// the state machine applies the entries that it was given; the engine is synced. After the
+    /// last read has ended, the engine and the log are closed.
     pub(crate) async fn stop(&self) {
         // If several callers stop the member, all of them return after it has stopped.
         let mut teardown = self.teardown.lock().await;
+        if self.registration.is_some() {
+            self.shutdown.begin_leaving();
+        }
         self.handover.before_stop().await;
+        if let Some(registration) = &self.registration {
+            registration.leave().await;
+        }
         let Some(teardown) = teardown.take() else { return };
         // This is a task of its own, so that the member stops completely even if the caller drops
         // this future.
@@ -95,6 +103,9 @@ impl Teardown {
         // Closing the engine waits for a running defragmentation, so this call ends it early.
         self.stores.with(|open| open.backend.close_soon());
         drop(self.upkeep_task.await);
+        if let Some(task) = self.checkpoints_task {
+            drop(task.await);
+        }
         self.reads.close().await;
         self.hashes.close().await;
         // On a thread for blocking calls, because closing may write files.

@@ -1,11 +1,12 @@
 //! Stops a member at once, from any thread.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hosting::{Pause, panic_message};
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::sleep;
 
@@ -26,12 +27,21 @@ pub(crate) struct Shutdown {
     pub(crate) sync_pause: Pause,
     /// The wait between two checks of the disks.
     pub(crate) space_pause: Pause,
+    /// Whether the member removes itself from the cluster, because it was asked to stop.
+    is_leaving: AtomicBool,
+    /// Is notified when such a member learns that it was removed.
+    pub(crate) left: Notify,
 }
 
 impl Shutdown {
     pub(crate) fn new(queues: Arc<Queues>, peers: Arc<Peers>, runtime: Runtime) -> Self {
-        let (reason, sync_pause, space_pause) = Default::default();
-        Self { reason, queues, peers, runtime, sync_pause, space_pause }
+        let (reason, sync_pause, space_pause, is_leaving, left) = Default::default();
+        Self { reason, queues, peers, runtime, sync_pause, space_pause, is_leaving, left }
+    }
+
+    /// From now on, the removal of this member is no reason to stop at once.
+    pub(crate) fn begin_leaving(&self) {
+        self.is_leaving.store(true, Ordering::Relaxed);
     }
 
     /// Stops the member, unless it has stopped before. Work that waits is dropped, and requests
@@ -65,6 +75,9 @@ impl Shutdown {
 
     /// Stops the member after a short while, because it was removed from the cluster.
     pub(crate) fn stop_removed(self: &Arc<Self>) {
+        if self.is_leaving.load(Ordering::Relaxed) {
+            return self.left.notify_one();
+        }
         let shutdown = Arc::clone(self);
         self.spawn(async move {
             sleep(REMOVED_GRACE).await;

@@ -24,7 +24,7 @@ use watch::Hub;
 
 use self::recovery::force_new_cluster;
 use self::wiring::Foundation;
-use crate::config::{Config, Resources};
+use crate::config::{Config, Journaling, Resources};
 use crate::disks::space::{Space, SpaceLevel};
 use crate::disks::{MeteredEngine, MeteredLog, Pace, Stores};
 use crate::error::{Ending, StopReason};
@@ -88,9 +88,48 @@ pub fn start(parts: Parts, config: Config, peers: Vec<Peer>) -> Result<Handle, E
 /// Those of [`start()`].
 pub fn start_with(
     parts: Parts,
+    config: Config,
+    peers: Vec<Peer>,
+    resources: Resources,
+) -> Result<Handle, Ending> {
+    launch(parts, config, peers, resources, None)
+}
+
+/// Starts a member whose consensus has a journal. Its log must have an ID that no member has had.
+/// The member registers itself, and is [ready](Handle::ready) then.
+///
+/// No quorum exists, so the settings about it have no effect. The member is not repaired, because
+/// it can start again with an empty engine.
+///
+/// # Errors
+///
+/// Those of [`start()`], and when the state is open for etcd or a new cluster is forced.
+pub fn start_journaled(
+    parts: Parts,
+    config: Config,
+    resources: Resources,
+    journaling: Journaling,
+) -> Result<Handle, Ending> {
+    if config.force_new_cluster {
+        return Err(Ending::Unfit("cannot force a new cluster: a journal has no quorum".into()));
+    }
+    let config = Config {
+        hasten_first_election: false,
+        strict_changes: false,
+        members_max: None,
+        scratch: None,
+        auto_repair: false,
+        ..config
+    };
+    launch(parts, config, Vec::new(), resources, Some(journaling))
+}
+
+fn launch(
+    parts: Parts,
     mut config: Config,
     peers: Vec<Peer>,
     resources: Resources,
+    journaling: Option<Journaling>,
 ) -> Result<Handle, Ending> {
     let Parts { log: mut opened, backend, consensus, transport, inbox, mut space, runtime } = parts;
     let metrics = Arc::new(Metrics::default());
@@ -111,10 +150,14 @@ pub fn start_with(
     space.check(SpaceLevel::Ample);
 
     let clock = Clock::start();
-    let ids = Ids::new(identity.node, unix_ms());
+    // With a journal, many members come and go, and some have the same low bits in their IDs.
+    let has_journal = journaling.is_some();
+    let ids =
+        if has_journal { Ids::random(identity.node) } else { Ids::new(identity.node, unix_ms()) };
     let log = opened.marker.position;
     let applied = marker(&published);
     let machine_of_consensus = consensus(clock.now(), config.consensus.clone(), begin);
+    check_journal(journaling.as_ref(), &*machine_of_consensus, &published)?;
     let term = machine_of_consensus.status().term;
     // The node counts the tickets of its reads up from this one. No member may use a ticket of
     // another start or another member again, so it is drawn like the ids of requests.
@@ -132,9 +175,10 @@ pub fn start_with(
     let log_writer = LogWriter::new(Box::new(metered_log));
     let applier = applier(machine, hub, &config, pace);
     let upkeep = upkeep(clock, &config, &published, &*transport);
+    let upkeep = if has_journal { upkeep.with_journal() } else { upkeep };
     let foundation = Foundation {
         queues: Arc::new(Queues::new(orderer, log_writer, applier, upkeep, clock)),
-        latest: Arc::new(Latest::new(identity, term, published)),
+        latest: Arc::new(Latest::new(identity, term, published, has_journal.then(Arc::default))),
         config: Arc::new(config),
         ids: Arc::new(ids),
         spool: Arc::new(spool.measured(of_disk())),
@@ -144,6 +188,7 @@ pub fn start_with(
         clock,
         metrics,
         runtime,
+        journaling,
     };
     Ok(Handle(Arc::new(foundation.start(space, &inbox, transport, peers))))
 }
@@ -184,6 +229,23 @@ fn check_members(max: Option<usize>, published: &Published) -> Result<(), StopRe
         ))),
         _ => Ok(()),
     }
+}
+
+/// Rejects a journal that the consensus or the state does not fit, and the lack of one.
+fn check_journal(
+    journaling: Option<&Journaling>,
+    consensus: &dyn Consensus,
+    published: &Published,
+) -> Result<(), StopReason> {
+    let why = match (consensus.has_journal(), journaling) {
+        (true, None) => "the chosen consensus needs a journal",
+        (false, Some(_)) => "the chosen consensus uses no journal",
+        (true, Some(_)) if published.open_version().is_some() => {
+            "a cluster that is open for etcd cannot use a journal"
+        }
+        _ => return Ok(()),
+    };
+    Err(StopReason::Unfit(why.into()))
 }
 
 /// Makes the log match the engine, or explains why they do not belong together.

@@ -1,6 +1,8 @@
-//! A member's six threads: one for each owner of the pipeline, and two for the disks.
+//! A member's six threads: one for each owner of the pipeline, and two for the disks. A member
+//! with a journal has a seventh.
 
 mod effects;
+pub(crate) mod journal_calls;
 
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
@@ -8,7 +10,7 @@ use std::thread::{Builder, JoinHandle};
 use machine_etcd::run_upkeep;
 use pipeline::{LogWork, run_applier, run_log_writer, run_orderer};
 
-pub(crate) use self::effects::{Effects, OwnProposal};
+pub(crate) use self::effects::{Effects, JournalJobs, OwnProposal};
 use crate::disks::space::{self, Space};
 use crate::error::StopReason;
 use crate::queues::Queues;
@@ -22,11 +24,13 @@ pub(crate) struct Threads {
     upkeep: JoinHandle<()>,
     engine_sync: JoinHandle<()>,
     space: JoinHandle<()>,
+    journal: Option<Arc<JournalJobs>>,
 }
 
 impl Threads {
     pub(crate) fn start(effects: &Arc<Effects>, space: Space) -> Self {
         Self {
+            journal: effects.journal.clone(),
             log_writer: spawn(effects, "keep", |effects| {
                 effects
                     .queues
@@ -62,6 +66,9 @@ impl Threads {
         drop(self.upkeep.join());
         queues.orderer.close();
         drop(self.orderer.join());
+        if let Some(journal) = self.journal {
+            journal.close();
+        }
         // The log syncs only writes that the node waits for. `Finish` syncs the others.
         queues.log_writer.post(LogWork::Finish);
         queues.log_writer.close();

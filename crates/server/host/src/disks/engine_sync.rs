@@ -13,7 +13,7 @@ use node::{Event, TrimPolicy};
 use units::{Entry, Index};
 
 use super::Stores;
-use crate::error::StopReason;
+use crate::error::{Ending, StopReason};
 use crate::latest::Latest;
 use crate::queues::Queues;
 use crate::shutdown::Shutdown;
@@ -50,11 +50,20 @@ impl EngineSync {
         {
             has_room = self.sync(&mut durable)?;
         }
-        // If the member has failed, its engine is not used any more.
-        if !self.shutdown.has_stopped() {
+        if self.syncs_at_end() {
             self.sync(&mut durable)?;
         }
         Ok(())
+    }
+
+    /// If the member has failed, its engine is not used any more. An expiry and a loss are no
+    /// faults of the engine, and after a loss it may have the only copy of acknowledged writes.
+    fn syncs_at_end(&self) -> bool {
+        let reason = self.shutdown.watch_reason().borrow().clone();
+        reason.is_none_or(|reason| {
+            let is_intact = reason == StopReason::Removed || Ending::from(reason).is_journal_loss();
+            is_intact && self.latest.journal.is_some()
+        })
     }
 
     /// Counts entries that were applied, because many bytes make a sync due.

@@ -62,6 +62,10 @@ impl Answers {
         &self,
         transition: ClusterTransition,
     ) -> Result<Result<(), Vec<String>>, Error> {
+        // etcd cannot use a journal.
+        if self.latest.journal.is_some() && matches!(transition, ClusterTransition::Reopen(_)) {
+            return Err(Error::NotCapable);
+        }
         let id = self.ids.draw();
         let answer = self.queues.questions.register(Ticket(id))?;
         self.queues.upkeep.post(Event::Migrate { id: QuestionId(id), transition });

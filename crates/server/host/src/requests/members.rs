@@ -63,7 +63,8 @@ impl MemberChanges {
         id: NodeId,
         token: Option<&str>,
     ) -> Result<Arc<Members>, Error> {
-        if self.latest.leads() {
+        // With a journal, no member is a learner, so the leader need not be asked.
+        if self.latest.leads() || self.latest.journal.is_some() {
             match self.promote_here(id).await {
                 // This member has just lost the leadership, so the new leader is asked.
                 Err(Error::NotLeader) => {}
@@ -86,6 +87,9 @@ impl MemberChanges {
 
     /// Makes a learner a voter, on the leader.
     pub(crate) async fn promote_here(&self, id: NodeId) -> Result<Arc<Members>, Error> {
+        if self.latest.journal.is_some() {
+            return Err(Error::NotCapable);
+        }
         let promoted = self.promote_if_ready(id).await;
         if !matches!(promoted, Err(Error::NotLeader)) {
             self.metrics.promoted(promoted.as_ref().err().copied());
@@ -132,6 +136,10 @@ impl MemberChanges {
     /// Checks that the cluster can add this member. A new voter raises the quorum at once, but
     /// counts towards it only after it has started.
     fn may_add(&self, member: &Member) -> Result<(), Error> {
+        if self.latest.journal.is_some() {
+            warn!("cannot add a member: with a journal, each member registers itself at its start");
+            return Err(Error::NotCapable);
+        }
         let members = Arc::clone(&self.latest.published().members);
         if let Some(max) = self.config.members_max.filter(|max| members.current.len() >= *max) {
             warn!(max, "cannot add a member: the part chosen by --consensus allows no more");

@@ -10,9 +10,11 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use transport::{Peer, Transport};
 
-use crate::config::Config;
+use crate::config::{Config, Journaling};
 use crate::disks::space::{FreeSpace, Space};
-use crate::disks::{CompactionHashes, Defragmenter, EngineSync, EtcdSnapshots, Reads, Stores};
+use crate::disks::{
+    Checkpoints, CompactionHashes, Defragmenter, EngineSync, EtcdSnapshots, Reads, Stores, Wanted,
+};
 use crate::inbox::{Inbox, QUESTIONS_MAX, Recipients};
 use crate::latest::Latest;
 use crate::log_lines;
@@ -21,11 +23,12 @@ use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
 use crate::requests::{
-    Answers, Handover, Leases, MemberChanges, Requests, doubts, own_proposals, v2_expiry,
+    Answers, Handover, Leases, MemberChanges, Registration, Requests, doubts, own_proposals,
+    v2_expiry,
 };
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
-use crate::threads::{Effects, OwnProposal, Threads};
+use crate::threads::{Effects, JournalJobs, OwnProposal, Threads, journal_calls};
 use crate::tokens::Tokens;
 use crate::upkeep_tasks::UpkeepTasks;
 
@@ -52,6 +55,7 @@ pub(super) struct Foundation {
     pub(super) spool: Arc<Spool>,
     pub(super) stores: Arc<Stores>,
     pub(super) runtime: Runtime,
+    pub(super) journaling: Option<Journaling>,
 }
 
 impl Foundation {
@@ -65,7 +69,7 @@ impl Foundation {
     ) -> Running {
         let (proposer, proposals) = mpsc::unbounded_channel();
         let (upkeep_sender, upkeep_effects) = mpsc::unbounded_channel();
-        let effects = Arc::new(self.effects(proposer, upkeep_sender));
+        let effects = self.effects(proposer, upkeep_sender);
         let (answers, upkeep) = self.requests(&effects);
         let recipients = Arc::new(wire!(Recipients {
             self: [free_space, latest, metrics, queues, spool, runtime],
@@ -91,15 +95,14 @@ impl Foundation {
         log_lines::starting(&self.latest, self.config.state.quota_bytes);
 
         let threads = Threads::start(&effects, space);
-        effects.shutdown.spawn(own_proposals::run(Arc::clone(&upkeep.requests), proposals));
-        let expiry = v2_expiry::run(Arc::clone(&upkeep.requests), Arc::clone(&effects.reads));
-        effects.shutdown.spawn(expiry);
-        effects.shutdown.spawn(doubts::run(Arc::clone(&upkeep.requests)));
+        let registration = self.spawn_proposers(&effects, &upkeep.requests, proposals);
+        let checkpoints = effects.journal.as_ref().map(|jobs| Arc::clone(&jobs.checkpoints).run());
         self.spawn_tasks(&effects, Arc::clone(&upkeep.handover));
         let teardown = wire!(Teardown {
             self: [latest, queues, stores, runtime],
             effects: [hashes, peers, reads, shutdown];
             threads,
+            checkpoints_task: checkpoints.map(|task| self.runtime.spawn(task)),
             upkeep_task: self.runtime.spawn(Arc::clone(&upkeep).run(upkeep_effects))
         });
         let defragmenter = wire!(Defragmenter {
@@ -117,7 +120,7 @@ impl Foundation {
             effects: [peers, reads, shutdown, tokens],
             answers: [leases],
             upkeep: [handover, members, requests];
-            answers,
+            answers, registration,
             upkeep,
             defragmenter,
             page,
@@ -126,12 +129,12 @@ impl Foundation {
         })
     }
 
-    /// Creates the jobs of `peers`, `disks` and `threads`.
+    /// Creates the jobs of `peers`, `disks` and `threads`. Starts the thread of a journal.
     fn effects(
         &self,
         own_proposals: mpsc::UnboundedSender<OwnProposal>,
         upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
-    ) -> Effects {
+    ) -> Arc<Effects> {
         let Self { config, ids, latest, queues, runtime, .. } = self;
         let peers = Arc::new(Peers::new(latest.clone(), ids.clone()));
         let shutdown = Arc::new(Shutdown::new(queues.clone(), peers.clone(), runtime.clone()));
@@ -145,16 +148,63 @@ impl Foundation {
             durable_index: AtomicU64::new(0),
             unsynced_bytes: AtomicU64::new(0)
         }));
-        wire!(Effects {
+        let (calls, queued_calls) = std::sync::mpsc::channel();
+        let journal = self.checkpoints(&shutdown).map(|checkpoints| {
+            let (health, reporting) =
+                (Arc::clone(&checkpoints.health), parking_lot::Mutex::new(()));
+            Arc::new(JournalJobs { calls, reporting, checkpoints, health })
+        });
+        let effects = Arc::new(wire!(Effects {
             self: [config, clock, latest, metrics, queues, spool, stores, runtime];
-            peers, shutdown, hashes, engine_sync, own_proposals, upkeep_effects,
+            peers, shutdown, hashes, engine_sync, own_proposals, upkeep_effects, journal,
             reads: Arc::new(reads),
             second_engine: Arc::default(),
             snapshot_states: parking_lot::Mutex::default(),
             may_differ: Notify::new(),
             tokens: Arc::new(Tokens::new(config.token_ttl)),
             timers_handled_ms: AtomicU64::new(0)
-        })
+        }));
+        if let Some(journaling) = &self.journaling {
+            journal_calls::start(&effects, Arc::clone(&journaling.open), queued_calls);
+        }
+        effects
+    }
+
+    /// Creates the job for checkpoints, if the member has a journal.
+    fn checkpoints(&self, shutdown: &Arc<Shutdown>) -> Option<Arc<Checkpoints>> {
+        let (journaling, health) = (self.journaling.as_ref()?, self.latest.journal.clone()?);
+        Some(Arc::new(wire!(Checkpoints {
+            self: [free_space, latest, metrics, queues, spool, runtime],
+            journaling: [open];
+            health,
+            bytes_min: journaling.checkpoint_bytes_min,
+            election_timeout: self.config.consensus.election_timeout,
+            pace: Arc::clone(&self.stores.pace),
+            shutdown: Arc::clone(shutdown),
+            to_store: Wanted::nothing(),
+            to_fetch: Wanted::nothing()
+        })))
+    }
+
+    /// Starts the tasks that propose without a client. Returns the one that a journal adds.
+    fn spawn_proposers(
+        &self,
+        effects: &Effects,
+        requests: &Arc<Requests>,
+        proposals: mpsc::UnboundedReceiver<OwnProposal>,
+    ) -> Option<Arc<Registration>> {
+        effects.shutdown.spawn(own_proposals::run(Arc::clone(requests), proposals));
+        effects.shutdown.spawn(v2_expiry::run(Arc::clone(requests), Arc::clone(&effects.reads)));
+        effects.shutdown.spawn(doubts::run(Arc::clone(requests)));
+        let (journaling, health) = (self.journaling.as_ref()?, self.latest.journal.clone()?);
+        let registration = Arc::new(wire!(Registration {
+            effects: [config, latest, peers, shutdown],
+            journaling: [peer_urls];
+            health,
+            requests: Arc::clone(requests)
+        }));
+        effects.shutdown.spawn(Arc::clone(&registration).run());
+        Some(registration)
     }
 
     /// Creates the jobs of `requests` and `upkeep_tasks`.

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use backend::Records;
 use bytes::Bytes;
+use consensus::JournalEffect;
 use hosting::{BlockingQueue, Clock, Export, Spool, on_the_wire, read_entries};
+use journal::RequestTicket;
 use machine::Snapshot;
 use machine_etcd::{Context, Effect as MachineEffect, Request, upkeep_event};
 use node::{Event, Marker, SpoolTicket, Ticket};
@@ -19,16 +22,18 @@ use state::open::Doubt;
 use state::{Applied, Command, Compacted, Machine, Published, TABLES};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, mpsc};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 use transport::{Source, UnreadableSnapshot};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::ReadRequest;
 
 use crate::config::Config;
-use crate::disks::{CompactionHashes, EngineSync, Reads, SecondEngine, Stores, snapshot_for_etcd};
+use crate::disks::{
+    Checkpoints, CompactionHashes, EngineSync, Reads, SecondEngine, Stores, snapshot_for_etcd,
+};
 use crate::error::{Error, StopReason};
-use crate::latest::Latest;
+use crate::latest::{JournalHealth, Latest};
 use crate::log_lines;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, SnapshotPurpose};
@@ -39,6 +44,28 @@ use crate::tokens::Tokens;
 /// A command that the state machine wants proposed. With a term, only this member may propose it,
 /// as the leader of that term.
 pub(crate) type OwnProposal = (Box<Command>, Option<Term>);
+
+/// A call that consensus has requested.
+pub(crate) type JournalCall = (RequestTicket, journal::Request);
+
+/// The jobs that carry out the effects for a journal.
+pub(crate) struct JournalJobs {
+    /// Takes the calls for the journal's thread, one at a time. `None` ends the thread.
+    pub(crate) calls: Sender<Option<JournalCall>>,
+    /// That thread holds this lock while it may run the node and the state machine.
+    pub(crate) reporting: Mutex<()>,
+    pub(crate) checkpoints: Arc<Checkpoints>,
+    pub(crate) health: Arc<JournalHealth>,
+}
+
+impl JournalJobs {
+    /// Ends the journal's thread, without waiting for its call. The node's queue must be closed.
+    pub(crate) fn close(&self) {
+        // The thread may have ended already.
+        drop(self.calls.send(None));
+        drop(self.reporting.lock());
+    }
+}
 
 /// The key of the field `put`. Fields are encoded in the order of their numbers, so an encoded put
 /// begins with it, and its header follows.
@@ -62,6 +89,7 @@ pub(crate) struct Effects {
     pub(crate) stores: Arc<Stores>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) runtime: Runtime,
+    pub(crate) journal: Option<Arc<JournalJobs>>,
     /// Takes the commands that the state machine wants proposed.
     pub(crate) own_proposals: mpsc::UnboundedSender<OwnProposal>,
     /// Takes the effects of upkeep that need Tokio.
@@ -138,6 +166,7 @@ impl Environment for Effects {
             Effect::HandingOver { to, lag } => {
                 log_lines::transfers::stalled(self.latest.identity.node, to, lag);
             }
+            Effect::Journal(effect) => self.use_journal(effect)?,
             Effect::Leadership(leadership) => self.latest.set_leadership(leadership),
             Effect::LeaderReady { .. } => self.latest.set_ready(),
             Effect::Outdated { leader, index } => return Err(StopReason::outdated(leader, index)),
@@ -292,6 +321,27 @@ impl Effects {
         if is_late && self.latest.leads() && self.latest.published().members.current.len() > 1 {
             self.metrics.late_heartbeats.add(1);
         }
+    }
+
+    fn use_journal(&self, effect: JournalEffect) -> Result<(), StopReason> {
+        let jobs = self.journal.as_ref().expect("a consensus with a journal starts with one");
+        match effect {
+            // The thread is gone if the member has stopped.
+            JournalEffect::Call { ticket, request } => {
+                drop(jobs.calls.send(Some((ticket, request))))
+            }
+            JournalEffect::Fetch(checkpoint) => jobs.checkpoints.to_fetch.set(checkpoint),
+            JournalEffect::Stop(loss) => {
+                error!(
+                    "local-member-id" = %self.latest.identity.node,
+                    "applied-index" = self.latest.peek(|state| state.applied.index.0),
+                    "evidence" = %loss,
+                    "the journal's database has lost acknowledged entries; stopping"
+                );
+                return Err(StopReason::lost(loss));
+            }
+        }
+        Ok(())
     }
 
     /// Makes a state visible, unless the transport cannot serve its cluster.

@@ -5,6 +5,7 @@ mod elections;
 mod failover;
 mod faults;
 mod full_disks;
+mod journaled;
 mod leases;
 mod levels;
 mod members;

@@ -1,0 +1,233 @@
+//! Stores the leader's state in the journal, and fetches it for a member that is behind.
+//!
+//! Each checkpoint has a connection of its own, so that appends do not wait for its pieces.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use consensus::JournalEvent;
+use go::{format_duration, format_size};
+use hosting::checkpoint::{self, StoreError};
+use hosting::{Spool, entropy};
+use journal::{Checkpoint, CheckpointId, Error, Fault, FaultKind, Fence, Head, Journal};
+use node::{Event, checkpoint_header};
+use parking_lot::Mutex;
+use pipeline::OrderWork;
+use proto::etcdserverpb::AlarmType;
+use state::Published;
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::detached::{DetachedJournal, OpenJournal};
+use super::pace::Pace;
+use super::space::FreeSpace;
+use crate::latest::{JournalAccess, JournalHealth, Latest};
+use crate::monitoring::Metrics;
+use crate::queues::Queues;
+use crate::shutdown::Shutdown;
+
+/// The pause after a checkpoint that was not stored, in election timeouts. Each attempt can read
+/// the whole state, and the journal only grows meanwhile.
+const RETRY_AFTER_TIMEOUTS: u32 = 10;
+
+/// Stores and fetches checkpoints.
+pub(crate) struct Checkpoints {
+    pub(crate) open: OpenJournal,
+    /// The size of the journal's entries up to which no checkpoint is stored.
+    pub(crate) bytes_min: u64,
+    pub(crate) election_timeout: Duration,
+    pub(crate) health: Arc<JournalHealth>,
+    pub(crate) free_space: Arc<FreeSpace>,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) pace: Arc<Pace>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) spool: Arc<Spool>,
+    pub(crate) runtime: Runtime,
+    pub(crate) to_store: Wanted<Fence>,
+    pub(crate) to_fetch: Wanted<Checkpoint>,
+}
+
+/// The newest request for some work.
+pub(crate) struct Wanted<T> {
+    request: Mutex<Option<T>>,
+    arrived: Notify,
+}
+
+impl<T> Wanted<T> {
+    pub(crate) fn nothing() -> Self {
+        Self { request: Mutex::new(None), arrived: Notify::new() }
+    }
+
+    pub(crate) fn set(&self, request: T) {
+        *self.request.lock() = Some(request);
+        self.arrived.notify_one();
+    }
+
+    async fn next(&self) -> T {
+        loop {
+            let request = self.request.lock().take();
+            match request {
+                Some(request) => return request,
+                None => self.arrived.notified().await,
+            }
+        }
+    }
+}
+
+impl Checkpoints {
+    /// Requests a checkpoint if the head after an append of this member shows that one is due.
+    pub(crate) fn note_append(&self, fence: Fence, head: &Head) {
+        if head.bytes > self.bytes_min && self.latest.peek(|state| self.is_due(head, state)) {
+            self.to_store.set(fence);
+        }
+    }
+
+    /// Works until the member stops. No view of the engine and no file is in use afterwards.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let storing = async {
+            while let Some(fence) = self.shutdown.unless_stopped(self.to_store.next()).await {
+                let Some(stored) = self.blocking(move |this| this.store(fence)).await else {
+                    break;
+                };
+                if let Err(error) = stored {
+                    warn!("error" = %error, "failed to store a checkpoint; retrying");
+                    let pause = sleep(self.election_timeout * RETRY_AFTER_TIMEOUTS);
+                    self.shutdown.unless_stopped(pause).await;
+                }
+            }
+        };
+        let fetching = async {
+            let mut logged = None;
+            while let Some(wanted) = self.shutdown.unless_stopped(self.to_fetch.next()).await {
+                let Some(fetched) = self.blocking(move |this| this.fetch(wanted)).await else {
+                    break;
+                };
+                if let Err(error) = &fetched {
+                    if logged.as_ref() != Some(error) {
+                        warn!("error" = %error, "failed to fetch a checkpoint; retrying");
+                    }
+                    self.shutdown.unless_stopped(sleep(self.election_timeout)).await;
+                }
+                logged = fetched.err();
+                self.queues.orderer.post(OrderWork::Journal(JournalEvent::Fetched));
+            }
+        };
+        tokio::join!(storing, fetching);
+    }
+
+    /// Runs work on a thread for blocking calls; `None` if the member has stopped meanwhile.
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Option<T> {
+        let this = Arc::clone(self);
+        let done = self.runtime.spawn_blocking(move || work(&this)).await;
+        let done = done.map_err(|panic| self.shutdown.unfinished(panic)).ok();
+        done.filter(|_| !self.shutdown.has_stopped())
+    }
+
+    /// Whether the journal has outgrown the state. The alarm CORRUPT prevents a checkpoint, because
+    /// every new member would begin with the data that may be wrong.
+    fn is_due(&self, head: &Head, state: &Published) -> bool {
+        head.bytes > self.bytes_min.max(state.size() / 2)
+            && state.applied.index > head.trimmed
+            && !state.alarms.any(AlarmType::Corrupt)
+    }
+
+    /// Stores the published state, and trims the journal. Ends early if this member does not lead.
+    fn store(&self, fence: Fence) -> Result<(), Fault> {
+        let leads = || {
+            let leadership = self.latest.leading().leadership;
+            (leadership.term, leadership.leader) == (fence.term, Some(fence.leader))
+        };
+        match self.store_with(&mut self.connect(&leads), fence) {
+            Err(Error::Unknown(fault)) if leads() => Err(fault),
+            // The next leader stores its own checkpoint.
+            _ => Ok(()),
+        }
+    }
+
+    fn store_with(&self, journal: &mut dyn Journal, fence: Fence) -> Result<(), Error> {
+        // This removes the pieces of attempts that have failed. Its head also shows if the request
+        // is older than the last checkpoint.
+        let head = journal.trim(fence)?;
+        let (began, state) = (Instant::now(), self.latest.published());
+        if !self.is_due(&head, &state) {
+            return Ok(());
+        }
+        let records = self.pace.awaited_records(Box::new(state::Export::new(&state)));
+        let (id, marker) = (CheckpointId(entropy()), machine_etcd::marker(&state));
+        let stored = match checkpoint::store(journal, id, &marker, records) {
+            Ok(stored) => stored,
+            Err(StoreError::Journal(fault)) => return Err(fault.into()),
+            Err(StoreError::Engine(fault)) => {
+                self.shutdown.stop(fault.into());
+                return Ok(());
+            }
+        };
+        drop(state);
+        journal.put_checkpoint(fence, stored)?;
+        self.health.note_head(journal.trim(fence)?);
+        self.metrics.journal.checkpoints.add(1);
+        log(&stored, began, "stored a checkpoint, and trimmed the journal");
+        Ok(())
+    }
+
+    /// Reads a checkpoint into the spool, and offers it to the node.
+    fn fetch(&self, wanted: Checkpoint) -> Result<(), String> {
+        let (began, always) = (Instant::now(), || true);
+        let mut journal = self.connect(&always);
+        let (marker, mut pieces) = match checkpoint::read(&mut journal, wanted) {
+            Ok(read) => read,
+            Err(fault) => return self.unreadable(&mut journal, wanted, &fault),
+        };
+        let spool = match self.spool.receive(&mut pieces, &|| self.free_space.spare()) {
+            Ok(spool) => spool,
+            Err(error) => {
+                let Some(fault) = pieces.fault().cloned() else { return Err(error.0) };
+                return self.unreadable(&mut journal, wanted, &fault);
+            }
+        };
+        self.health.works(JournalAccess::Data);
+        self.metrics.spooled.took(began.elapsed());
+        log(&wanted, began, "fetched a checkpoint");
+        let from = self.latest.identity.node;
+        let header = checkpoint_header(from, &marker);
+        self.queues.post(Event::SnapshotReceived { from, header, spool });
+        Ok(())
+    }
+
+    /// Reports a fault, unless pieces are missing because the leader has stored a newer checkpoint.
+    fn unreadable(
+        &self,
+        journal: &mut dyn Journal,
+        wanted: Checkpoint,
+        fault: &Fault,
+    ) -> Result<(), String> {
+        let is_other = |head: Option<Head>| head.is_none_or(|head| head.checkpoint != Some(wanted));
+        let is_replaced = fault.kind == FaultKind::Damaged && journal.head().is_ok_and(is_other);
+        if is_replaced || self.shutdown.has_stopped() {
+            return Ok(());
+        }
+        self.health.failed(fault, JournalAccess::Data);
+        Err(fault.to_string())
+    }
+
+    fn connect<'a>(&'a self, is_wanted: &'a (dyn Fn() -> bool + Sync)) -> DetachedJournal<'a> {
+        let open = Arc::clone(&self.open);
+        DetachedJournal::new(open, &self.metrics, &self.shutdown, &self.runtime, is_wanted)
+    }
+}
+
+fn log(checkpoint: &Checkpoint, began: Instant, message: &str) {
+    info!(
+        "index" = checkpoint.position.index.0,
+        "size" = format_size(checkpoint.bytes),
+        "took" = format_duration(began.elapsed()),
+        "{message}"
+    );
+}

@@ -1,0 +1,63 @@
+//! The metrics of a member that has a journal.
+
+use std::collections::BTreeMap;
+
+use journal::{Error, Fault, FaultKind, Head};
+use metrics::{Counter, Histogram, Page};
+use parking_lot::Mutex;
+
+/// The calls of the journal, and the checkpoints.
+#[derive(Debug)]
+pub(crate) struct JournalMetrics {
+    /// The number of calls, by their name and outcome.
+    calls: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
+    /// How long appends took that were done.
+    pub(crate) appends: Histogram,
+    /// The checkpoints that this member has stored.
+    pub(crate) checkpoints: Counter,
+}
+
+impl JournalMetrics {
+    pub(super) fn new(appends: Histogram) -> Self {
+        Self { calls: Mutex::default(), appends, checkpoints: Counter::default() }
+    }
+
+    /// Counts a call.
+    pub(crate) fn count<T, E>(&self, call: &'static str, result: &Result<T, E>)
+    where
+        E: Clone + Into<Error>,
+    {
+        let error: Option<Error> = result.as_ref().err().cloned().map(Into::into);
+        let outcome = match error {
+            None => "done",
+            Some(Error::Fenced) => "fenced",
+            Some(Error::Unknown(_)) => "unknown",
+        };
+        *self.calls.lock().entry((call, outcome)).or_default() += 1;
+    }
+
+    /// Adds the metrics, with the present fault and the last head that this member has seen.
+    pub(crate) fn show(&self, page: &mut Page, fault: Option<&Fault>, head: Option<&Head>) {
+        page.add("etcdd_journal_healthy", &[], fault.is_none());
+        if let Some(fault) = fault {
+            page.add("etcdd_journal_fault", &[("kind", label(fault.kind))], true);
+        }
+        page.add("etcdd_journal_bytes", &[], head.map_or(0, |head| head.bytes));
+        for (&(call, outcome), &count) in &*self.calls.lock() {
+            page.add("etcdd_journal_calls_total", &[("call", call), ("outcome", outcome)], count);
+        }
+        page.histogram("etcdd_journal_append_duration_seconds", &[], &self.appends);
+        page.add("etcdd_journal_checkpoints_total", &[], self.checkpoints.get());
+    }
+}
+
+fn label(kind: FaultKind) -> &'static str {
+    match kind {
+        FaultKind::Damaged => "damaged",
+        FaultKind::Full => "full",
+        FaultKind::ReadOnly => "read_only",
+        FaultKind::Refused => "refused",
+        FaultKind::Unreachable => "unreachable",
+        _ => "other",
+    }
+}

@@ -1,0 +1,281 @@
+//! Members that take the order of their entries from a journal.
+
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use backend::{MemBackend, MemDisk};
+use consensus_journal::Journaled;
+use host::testing::config;
+use host::{Ending, Error, Handle, Inbox, Journaling, Parts, Resources, Space, start_journaled};
+use journal::{FaultKind, Head, Journal, Mishap, Shared};
+use metrics::Page;
+use raftlog::Identity;
+use raftlog::memory::Disk;
+use state::open::ClusterTransition;
+use state::{Level, Machine, MemberChange, Published, Version};
+use tempfile::TempDir;
+use tokio::runtime::Handle as Runtime;
+use transport::memory::Network;
+use units::{Index, NodeId};
+
+use crate::world::{CLUSTER, local, member, poll, put, read, until, urls, value_in, within, write};
+
+/// Small, so that a few writes lead to a checkpoint.
+const CHECKPOINT_BYTES_MIN: u64 = 8 << 10;
+
+/// A journal, and the network of its members.
+struct Cluster {
+    journal: Shared,
+    network: Network,
+}
+
+/// A member that has started with empty disks.
+struct Started {
+    id: NodeId,
+    handle: Handle,
+    engine: MemDisk,
+    _folder: TempDir,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let mut journal = Shared::default();
+        journal.create(CLUSTER, None).expect("the journal is new");
+        Self { journal, network: Network::default() }
+    }
+
+    /// Starts a member with the peer URL of the member `address`.
+    fn start_at(&self, id: u64, address: u64) -> Started {
+        let (id, engine, inbox) = (NodeId(id), MemDisk::new(), Arc::new(Inbox::default()));
+        let parts = Parts {
+            log: Disk::new().create(Identity { node: id, cluster: CLUSTER }).expect("it is new"),
+            backend: Arc::new(MemBackend::open(&engine).expect("it is new")),
+            consensus: Box::new(|now, config, start| {
+                Box::new(Journaled::new(now, config, start, CLUSTER))
+            }),
+            transport: Arc::new(self.network.join(CLUSTER, id, inbox.clone())),
+            inbox,
+            space: Space::of_disks(Vec::new()),
+            runtime: Runtime::current(),
+        };
+        let folder = TempDir::new().expect("there is room for a folder");
+        let mut config = config(id, folder.path().join("snapshots"));
+        // Only the end of a member syncs its last writes.
+        config.sync_every = Duration::from_secs(600);
+        let journal = self.journal.clone();
+        let open = move || -> Box<dyn Journal> { Box::new(journal.clone()) };
+        let mut journaling = Journaling::new(Arc::new(open), urls(NodeId(address)));
+        journaling.checkpoint_bytes_min = CHECKPOINT_BYTES_MIN;
+        let handle = start_journaled(parts, config, Resources::default(), journaling);
+        Started { id, handle: handle.expect("the member starts"), engine, _folder: folder }
+    }
+
+    /// Starts a member, and waits until it is registered.
+    async fn join(&self, id: u64) -> Started {
+        let started = self.start_at(id, id);
+        within("a registration", started.handle.ready()).await.expect("the member runs");
+        started
+    }
+
+    fn kill(&self, started: Started) {
+        drop(started.handle);
+        self.network.leave(started.id);
+    }
+
+    fn head(&self) -> Head {
+        self.journal.clone().head().expect("the journal works").expect("the cluster exists")
+    }
+}
+
+impl Started {
+    async fn until_members(&self, ids: &[u64]) {
+        until(&self.handle, "the members", |seen| members(seen) == ids).await;
+    }
+
+    async fn until_leaderless(&self) {
+        let mut leading = self.handle.watch_leading();
+        drop(within("no leader", leading.wait_for(|seen| seen.leadership.leader.is_none())).await);
+    }
+
+    async fn stop(self) {
+        assert_eq!(within("a stop", self.handle.stop()).await, Ending::Asked);
+    }
+
+    async fn metrics(&self) -> String {
+        let mut page = Page::default();
+        self.handle.show(&mut page).await;
+        page.finish()
+    }
+}
+
+fn members(state: &Published) -> Vec<u64> {
+    state.members.current.keys().map(|id| id.0).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_start_and_stop_down_to_none() {
+    let cluster = Cluster::new();
+    let one = cluster.join(1).await;
+    until(&one.handle, "the level", |seen| seen.level == Level::NEWEST).await;
+    let (two, three) = tokio::join!(cluster.join(2), cluster.join(3));
+    write(&two.handle, "a", "1").await;
+    assert_eq!(read(&three.handle, "a").await.as_deref(), Some("1"));
+    one.stop().await;
+    three.until_members(&[2, 3]).await;
+    two.stop().await;
+    three.until_members(&[3]).await;
+    write(&three.handle, "b", "2").await;
+    three.stop().await;
+
+    let four = cluster.start_at(4, 3);
+    four.until_members(&[4]).await;
+    assert_eq!(local(&four.handle, "a").as_deref(), Some("1"));
+    assert_eq!(local(&four.handle, "b").as_deref(), Some("2"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_member_starts_from_the_checkpoint_of_a_trimmed_journal() {
+    let cluster = Cluster::new();
+    let (one, value) = (cluster.join(1).await, "v".repeat(1_000));
+    write(&one.handle, "first", "1").await;
+    within("a trim", async {
+        while cluster.head().trimmed == Index(0) {
+            write(&one.handle, "many", &value).await;
+        }
+    })
+    .await;
+    write(&one.handle, "last", "2").await;
+    cluster.kill(one);
+
+    let two = cluster.join(2).await;
+    assert_eq!(local(&two.handle, "first").as_deref(), Some("1"));
+    assert_eq!(local(&two.handle, "last").as_deref(), Some("2"));
+    let metrics = two.metrics().await;
+    assert!(metrics.contains(r#"etcdd_journal_calls_total{call="piece",outcome="done"}"#));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_member_expires_and_leaves_no_metrics() {
+    let cluster = Cluster::new();
+    let (one, two, three) = (cluster.join(1).await, cluster.join(2).await, cluster.join(3).await);
+    one.until_members(&[1, 2, 3]).await;
+    cluster.kill(two);
+    three.until_members(&[1, 3]).await;
+    let remote = format!("Remote=\"{}\"", NodeId(2));
+    assert!(!three.metrics().await.contains(&remote));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_cut_off_learns_of_its_expiry() {
+    let cluster = Cluster::new();
+    let (one, two) = (cluster.join(1).await, cluster.join(2).await);
+    one.until_members(&[1, 2]).await;
+    cluster.network.cut(one.id, two.id);
+    cluster.network.cut(two.id, one.id);
+    // Either of them can be the leader.
+    let expired = tokio::select! {
+        () = one.until_members(&[1]) => one.handle.published().members.removed.clone(),
+        () = two.until_members(&[2]) => two.handle.published().members.removed.clone(),
+    };
+    cluster.network.mend();
+    let expired = if expired.contains(&one.id) { &one } else { &two };
+    assert_eq!(within("its end", expired.handle.ended()).await, Ending::Removed);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_the_peer_url_of_a_running_one_is_refused() {
+    let cluster = Cluster::new();
+    let one = cluster.join(1).await;
+    write(&one.handle, "a", "1").await;
+    let two = cluster.start_at(2, 1);
+    let ending = within("its end", two.handle.ended()).await;
+    assert!(ending.to_string().contains("already advertises the peer URL"), "{ending}");
+    assert_eq!(read(&one.handle, "a").await.as_deref(), Some("1"));
+    assert_eq!(one.handle.published().members.current[&one.id].peer_urls, urls(one.id));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_stops_after_a_loss_and_keeps_the_lost_writes() {
+    let cluster = Cluster::new();
+    let one = cluster.join(1).await;
+    let saved = cluster.journal.save();
+    write(&one.handle, "lost", "1").await;
+    cluster.journal.restore(saved);
+    let ending = within("its end", one.handle.ended()).await;
+    assert!(ending.is_journal_loss(), "{ending}");
+    assert!(ending.to_string().contains("database has lost acknowledged entries"), "{ending}");
+    assert_eq!(within("a stop", one.handle.stop()).await, ending);
+    one.engine.crash(0);
+    let engine = Arc::new(MemBackend::open(&one.engine).expect("the member has closed it"));
+    let machine = Machine::open(engine, one.handle.config().state).expect("the engine is sound");
+    assert_eq!(value_in(machine.published(), "lost").as_deref(), Some("1"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreachable_journal_is_no_leader_until_it_returns() {
+    let cluster = Cluster::new();
+    let one = cluster.join(1).await;
+    write(&one.handle, "a", "1").await;
+    cluster.journal.set_mishap(Mishap::Unreachable);
+    one.until_leaderless().await;
+    let fault = poll("a fault", || one.handle.journal_fault()).await;
+    assert_eq!((fault.kind, one.handle.journal_refusal()), (FaultKind::Unreachable, None));
+    assert!(one.metrics().await.contains("\netcdd_journal_healthy 0\n"));
+    assert_eq!(local(&one.handle, "a").as_deref(), Some("1"));
+    cluster.journal.set_mishap(Mishap::None);
+    write(&one.handle, "a", "2").await;
+    assert!(one.metrics().await.contains("\netcdd_journal_healthy 1\n"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_or_read_only_journal_refuses_requests_until_it_works() {
+    let cluster = Cluster::new();
+    let one = cluster.join(1).await;
+    let handle = &one.handle;
+    for (mishap, kind) in [(Mishap::Full, FaultKind::Full), (Mishap::ReadOnly, FaultKind::ReadOnly)]
+    {
+        write(handle, "a", "1").await;
+        cluster.journal.set_mishap(mishap);
+        assert!(handle.propose(put("b", "1")).await.is_err());
+        assert_eq!(poll("a refusal", || handle.journal_refusal()).await, kind);
+        assert_eq!(handle.propose(put("refused", "1")).await, Err(Error::NoLeader));
+        assert_eq!(handle.linearize().await, Err(Error::NoLeader));
+        cluster.journal.set_mishap(Mishap::None);
+        poll("the fault's end", || handle.journal_fault().is_none().then_some(())).await;
+    }
+    write(handle, "a", "2").await;
+    assert_eq!(local(handle, "refused"), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_does_not_wait_for_a_blocked_call() {
+    let cluster = Cluster::new();
+    let (one, two) = (cluster.join(1).await, cluster.join(2).await);
+    let (journal, (release, released)) = (cluster.journal.clone(), mpsc::channel::<()>());
+    let (blocks, blocked) = tokio::sync::oneshot::channel();
+    let blocking = thread::spawn(move || {
+        journal.with(|_| {
+            blocks.send(()).expect("the test waits");
+            released.recv().expect_err("nothing is sent");
+        });
+    });
+    blocked.await.expect("the thread runs");
+    // The leader steps down when its append has not returned for an election timeout.
+    one.until_leaderless().await;
+    tokio::join!(one.stop(), two.stop());
+    drop(release);
+    blocking.join().expect("the thread has not panicked");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_are_not_added_or_promoted_and_etcd_cannot_join() {
+    let cluster = Cluster::new();
+    let one = cluster.join(1).await;
+    let id = NodeId(2);
+    for change in [MemberChange::Add(member(id)), MemberChange::Promote { id }] {
+        assert_eq!(one.handle.change(change).await, Err(Error::NotCapable));
+    }
+    let reopen = ClusterTransition::Reopen(Version { major: 3, minor: 6, patch: 0 });
+    assert_eq!(one.handle.migrate(reopen).await, Err(Error::NotCapable));
+}
