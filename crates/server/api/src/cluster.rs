@@ -118,7 +118,9 @@ impl Service {
                 }
             }
         }
-        self.handle.change(change).await.map_err(error::of_host)
+        let failed =
+            |why| error::of_journal(&self.handle, why).unwrap_or_else(|| error::of_host(why));
+        self.handle.change(change).await.map_err(failed)
     }
 }
 

@@ -3,7 +3,7 @@
 //! Clients recognize errors by their texts, so the texts are a contract. They equal those of
 //! `ErrGRPC…` in etcd's client library.
 
-use host::TimeoutCause;
+use host::{Handle, TimeoutCause};
 use proto::{ApplyRule, Reason};
 use state::check::InvalidRequest;
 use state::open::Forbidden;
@@ -284,6 +284,32 @@ pub(crate) fn of_read(error: host::Error) -> Status {
         host::Error::NoLeader => timed_out(),
         error => of_host(error),
     }
+}
+
+/// The status for a write that has failed because of a fault of the member's journal, if it has.
+/// A write that was proposed before the fault may still be applied.
+pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> {
+    let fault = handle.journal_refusal()?;
+    match error {
+        // Clients retry after `Unavailable` until their deadline, and do not show the text.
+        host::Error::NoLeader => Some(Status::failed_precondition(format!("etcdd: {fault}"))),
+        host::Error::TimedOut(_) => {
+            Some(Status::unavailable(format!("etcdd: {fault}; the write may still be applied")))
+        }
+        _ => None,
+    }
+}
+
+/// Like [`of_proposal`], but names a fault of the journal.
+pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
+    of_journal(handle, error).unwrap_or_else(|| of_proposal(error))
+}
+
+/// Like [`of_read`], but names a fault of the journal.
+pub(crate) fn of_linearizing(handle: &Handle, error: host::Error) -> Status {
+    let is_late = matches!(error, host::Error::TimedOut(_));
+    let cause = if is_late { host::Error::NoLeader } else { error };
+    of_journal(handle, cause).unwrap_or_else(|| of_read(error))
 }
 
 /// The status for a transfer of leadership that failed.

@@ -210,6 +210,12 @@ impl Service {
             Some("true") => Freshness::Serializable,
             _ => Freshness::Linearizable,
         };
+        // The page needs no login, so it names only the kind of the fault.
+        if freshness == Freshness::Linearizable
+            && let Some(fault) = self.handle.journal_refusal()
+        {
+            return Some(format!("JOURNAL ERROR:{fault}"));
+        }
         if freshness == Freshness::Linearizable && self.leader().is_none() {
             return Some("RAFT NO LEADER".to_owned());
         }

@@ -71,7 +71,7 @@ impl Service {
             host::Error::Refused(Refusal::KeyLength) => Status::failed_precondition(format!(
                 "etcdd: a cluster can have up to {LIMITS_MAX} quotas, and as many limits of users"
             )),
-            why => error::of_proposal(why),
+            why => error::of_write(&self.handle, why),
         })
     }
 }

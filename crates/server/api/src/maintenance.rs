@@ -46,6 +46,8 @@ impl Service {
         let published = self.handle.published();
         let status = self.handle.status().await.map_err(error::of_host)?.consensus;
         let (size, in_use) = self.sizes(&published);
+        let mut errors = errors(status.leader, &published);
+        errors.extend(self.handle.journal_fault().map(|fault| fault.to_string()));
         Ok(StatusResponse {
             header: Some(self.header()),
             version: VERSION.to_owned(),
@@ -54,7 +56,7 @@ impl Service {
             raft_index: status.commit.0,
             raft_term: status.term.0,
             raft_applied_index: published.applied.index.0,
-            errors: errors(status.leader, &published),
+            errors,
             db_size_in_use: bytes(in_use),
             is_learner: self.is_learner(),
             storage_version: published

@@ -15,6 +15,10 @@ impl Service {
         _: &Caller,
         request: MemberRepairRequest,
     ) -> Result<MemberRepairResponse, Status> {
+        // Such a member is repaired by a start with an empty data directory.
+        if self.handle.has_journal() {
+            return Err(error::not_capable());
+        }
         let id = NodeId(request.id);
         if !self.handle.published().members.current.contains_key(&id) {
             return Err(error::of_host(Refusal::MemberNotFound.into()));

@@ -193,7 +193,8 @@ impl Service {
         if forbidden.is_none() && self.options.quota.allows(size, cost) {
             // An `async` block would have room for the proposal's future twice.
             return Either::Left(self.handle.propose(command).map(move |outcome| {
-                self.tenants.check_outcome(outcome.map_err(error::of_proposal)?)
+                let outcome = outcome.map_err(|why| error::of_write(&self.handle, why))?;
+                self.tenants.check_outcome(outcome)
             }));
         }
         let forbidden = forbidden.map(error::forbidden);
@@ -223,7 +224,7 @@ impl Service {
 
     /// Waits until reads on this member see every write that was completed before.
     pub(crate) async fn linearize(&self) -> Result<(), Status> {
-        self.handle.linearize().await.map_err(error::of_read)
+        self.handle.linearize().await.map_err(|why| error::of_linearizing(&self.handle, why))
     }
 
     /// Runs a read that may wait for the disk, on a thread for blocking calls. It waits in no fair
