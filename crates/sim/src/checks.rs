@@ -6,11 +6,12 @@
 //! expires early, [`order`] that an order explains what clients saw, without any other knowledge,
 //! [`requests`] that each request is applied at most once, [`retention`] that automatic compaction
 //! keeps enough history, [`upkeep`] alarms, repairs and promotions, and [`watching`] what watchers
-//! receive.
+//! receive. With a journal, [`histories`] checks that members apply only its durable entries.
 
 pub(crate) mod answers;
 pub(crate) mod consensus;
 pub(crate) mod durable;
+pub(crate) mod histories;
 pub(crate) mod history;
 pub(crate) mod leases;
 pub(crate) mod order;

@@ -51,6 +51,12 @@ pub enum FaultKind {
     GarbageTail,
     /// The leader loses its connections to all other members, but not to clients.
     IsolateLeader,
+    /// For a while, a member's calls to the journal fail.
+    JournalCut,
+    /// For a while, the calls of all members to the journal fail.
+    JournalDown,
+    /// The journal's engine fails over, and takes back writes that were not done.
+    JournalFailover,
     /// A clock is set forward or back.
     Jump,
     /// A member's process dies. The data that it wrote stays in the page cache.
@@ -61,6 +67,8 @@ pub enum FaultKind {
     LoseEngine,
     /// The leader ends, is paused or is isolated, and returns soon.
     LoseLeader,
+    /// The journal's engine fails over, and loses writes that were done.
+    LossyFailover,
     /// All links are restored.
     Mend,
     /// One link is restored.
@@ -115,13 +123,15 @@ pub enum FaultKind {
     SyncError,
     /// A member's disks are lost.
     Wipe,
+    /// The disks of all members are lost. Their entries are in a journal.
+    WipeAll,
     /// A write to a log fails, or creating, renaming or removing a file.
     WriteError,
 }
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 55] = [
         Self::AddMember,
         Self::AddLearner,
         Self::ClientDies,
@@ -139,11 +149,15 @@ impl FaultKind {
         Self::FullDisk,
         Self::GarbageTail,
         Self::IsolateLeader,
+        Self::JournalCut,
+        Self::JournalDown,
+        Self::JournalFailover,
         Self::Jump,
         Self::Kill,
         Self::LoseDirectory,
         Self::LoseEngine,
         Self::LoseLeader,
+        Self::LossyFailover,
         Self::Mend,
         Self::MendOne,
         Self::Migrate,
@@ -171,6 +185,7 @@ impl FaultKind {
         Self::Storm,
         Self::SyncError,
         Self::Wipe,
+        Self::WipeAll,
         Self::WriteError,
     ];
 }

@@ -31,6 +31,12 @@
 //! quarter of all runs, some members start without the rules for a lost leader, like an earlier
 //! release.
 //!
+//! With [`ConsensusPart::Journal`], the entries are in a journal whose calls fail, arrive late or
+//! are taken back by a failover (`world/database.rs`). Each start is a member with a new ID and a
+//! log in memory. Clients and checks are the same, except that the journal takes the place of the
+//! quorum (`checks/histories.rs`). Some of these runs end with a failover that loses acknowledged
+//! entries (`world/settling.rs`). They have no users and no upkeep.
+//!
 //! # Invariants
 //!
 //! - A run depends on its seed alone, not on real clocks, threads or memory addresses.
@@ -44,6 +50,7 @@
 //! as when a disk counts as full and how members forward requests. `api` is not simulated either:
 //! clients name their user without a token, and watch and compact without permission. The tasks of
 //! `upkeep` and the files of a data directory are imitated (`world/tasks.rs`, `world/offline.rs`).
+//! So are the registration, expiry and checkpoints of members with a journal (`world/duties.rs`).
 //!
 //! # Where to start
 //!

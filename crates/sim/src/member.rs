@@ -2,6 +2,7 @@
 
 pub(crate) mod distortion;
 pub(crate) mod facts;
+mod journaled;
 pub(crate) mod pacer;
 mod queue;
 mod recording;
@@ -10,11 +11,11 @@ pub(crate) mod upkeep;
 
 use ::upkeep::OfflineRepair;
 use bytes::Bytes;
-use consensus::Misfit;
+use consensus::{JournalEffect, Misfit};
 use node::Lane;
 use raftlog::{Identity, LogReader, Marker, Opened};
 use state::{Command, Common, Completion, Level, Version};
-use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
+use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use watch::{LazyResponse, ReadRequest, StreamId};
 
 use crate::checks::durable::DurableData;
@@ -26,15 +27,13 @@ use crate::clock::Clock;
 use crate::disk::{Backup, Disk, LogDisk};
 use crate::machine::{Machine, Records};
 use crate::parameters::Parameters;
+use crate::part::CLUSTER;
 use crate::random::Random;
 use crate::stop::{MemberStop, fault};
 
 use self::upkeep::Offline;
 use facts::Fact;
 use running::{Running, Worker};
-
-/// The cluster that every member belongs to.
-const CLUSTER: ClusterId = ClusterId(0xe7cd);
 
 /// The version and the level of the newest program.
 pub(crate) const NEWEST: Common =
@@ -72,7 +71,7 @@ pub(crate) struct Member {
     /// Whether it has stopped because it was removed from the cluster.
     pub(crate) removed: bool,
     /// Whether it never restarts, because its disks are lost or damaged, or because the healed
-    /// cluster must work without it.
+    /// cluster must work without it. With a journal, a member with a new ID may have its disks.
     pub(crate) lost: bool,
     /// The next start loses power after this many calls to the log's disk.
     pub(crate) power_off_in_start: Option<u64>,
@@ -120,6 +119,8 @@ pub(crate) enum MemberEffect {
     Completed(Vec<Completion>),
     /// End the watch streams, because a repair has canceled their watchers.
     EndStreams,
+    /// Call the journal.
+    Journal(JournalEffect),
     /// Propose a command. If a term is given, only as its leader.
     Propose { command: Box<Command>, by_leader_of: Option<Term> },
     /// Answer a read from the member's state, which was here when the read was released.
@@ -247,14 +248,25 @@ impl Member {
             }
         };
         self.installing = None;
+        self.run(now, (opened, machine), start, (seed, parameters));
+        Ok(())
+    }
+
+    /// Runs the member with a log and a state machine that fit together.
+    fn run(
+        &mut self,
+        now: Time,
+        (opened, machine): (Opened, (Machine, state::Machine)),
+        start: consensus::Start,
+        (seed, parameters): (u64, &Parameters),
+    ) {
         self.lives.demoted();
-        let begin = node::Start { applied, log: opened.marker.position };
+        let begin = node::Start { applied: machine.0.applied(), log: opened.marker.position };
         let local = self.clock.says(now);
         self.past.begins(local, machine.0.revision());
         let (name, program, binds) = ((self.id, self.incarnation), self.program, self.binds);
         let options = running::Options { name, seed, program, binds, parameters };
         self.running = Some(Running::new(local, (opened, machine), (start, begin), &options));
-        Ok(())
     }
 
     /// Begins to fetch a copy, because the member has no engine or an outdated log.

@@ -4,6 +4,7 @@ mod damage;
 mod data;
 mod failover;
 mod inspection;
+mod journaled;
 mod membership;
 
 use std::time::Duration;
@@ -22,6 +23,18 @@ use crate::world::{World, WorldEvent};
 
 pub(crate) use damage::Replacement;
 pub(crate) use data::Ambush;
+
+/// The faults that `journaled.rs` injects in a run with a journal.
+const WITH_JOURNAL: [FaultKind; 8] = [
+    FaultKind::AddMember,
+    FaultKind::JournalCut,
+    FaultKind::JournalDown,
+    FaultKind::JournalFailover,
+    FaultKind::Remove,
+    FaultKind::Stop,
+    FaultKind::Wipe,
+    FaultKind::WipeAll,
+];
 
 const fn millis(low: u64, high: u64) -> std::ops::RangeInclusive<Duration> {
     Duration::from_millis(low)..=Duration::from_millis(high)
@@ -44,7 +57,12 @@ impl World {
             return Ok(());
         }
         self.log.add(self.now, || format!("{kind} at {one}"));
-        if self.inject(kind, one, &ids)? {
+        let happens = if self.database.is_some() && WITH_JOURNAL.contains(&kind) {
+            self.inject_with_journal(kind, one, &ids)?
+        } else {
+            self.inject(kind, one, &ids)?
+        };
+        if happens {
             self.count_fault(kind);
         }
         self.update_connections()

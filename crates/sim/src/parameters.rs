@@ -85,6 +85,23 @@ pub(crate) struct Parameters {
     /// The settings of the members' upkeep, if they run it.
     pub(crate) upkeep: Option<UpkeepParameters>,
     pub(crate) failover: FailoverParameters,
+    /// The behaviour of the journal, if the members use one.
+    pub(crate) journal: Option<JournalParameters>,
+}
+
+/// What a journal does to calls.
+#[derive(Clone, Debug)]
+pub(crate) struct JournalParameters {
+    /// How long a call takes to arrive, and its answer.
+    pub(crate) delay: RangeInclusive<Duration>,
+    /// Calls and answers that are held up, often for longer than an election timeout.
+    pub(crate) spike_permille: u64,
+    /// Calls that meet a fault.
+    pub(crate) faulty_permille: u64,
+    /// In how many of its rounds of duties the leader stores a checkpoint.
+    pub(crate) checkpoint_permille: u64,
+    /// Whether the run ends with a failover that loses acknowledged entries.
+    pub(crate) is_lossy: bool,
 }
 
 /// What decides how members deal with a lost leader.
@@ -244,6 +261,21 @@ const FAILOVER_GROUPS: [(u64, &[FaultKind]); 3] = [
     (500, &[FaultKind::DeafFollower, FaultKind::DeafFollower]),
 ];
 
+/// Faults that a run with a journal does not have, because its members' logs are in memory.
+const OF_LOG_DISKS: &[FaultKind] =
+    &[FaultKind::CrashInRecovery, FaultKind::FullDisk, FaultKind::PowerOff];
+
+/// Like [`GROUPS`], for the runs with a journal.
+const JOURNAL_GROUPS: [(u64, &[FaultKind]); 7] = [
+    (300, &[FaultKind::JournalCut, FaultKind::JournalCut]),
+    (150, &[FaultKind::JournalCut, FaultKind::JournalCut, FaultKind::Drift, FaultKind::Freeze]),
+    (200, &[FaultKind::JournalDown]),
+    (600, &[FaultKind::JournalFailover, FaultKind::JournalFailover]),
+    (300, &[FaultKind::Wipe]),
+    (150, &[FaultKind::WipeAll]),
+    (250, &[FaultKind::AddMember, FaultKind::Remove]),
+];
+
 impl Parameters {
     pub(crate) fn draw(random: &mut Random) -> Self {
         let kinds = Self::draw_kinds(random);
@@ -289,6 +321,7 @@ impl Parameters {
             retention: random.permille(250).then(|| *random.pick(&RETENTIONS)),
             upkeep: None,
             failover: FailoverParameters::default(),
+            journal: None,
         }
     }
 
@@ -365,6 +398,26 @@ impl Parameters {
         let kept_permille = *random.pick(&[0, 0, 300]);
         self.kinds.retain(|kind| !DAMAGE.contains(kind) && random.permille(kept_permille));
         add_groups(&mut self.kinds, &FAILOVER_GROUPS, random);
+    }
+
+    /// Lets the members use a journal. They have the newest program, no users, and no upkeep.
+    pub(crate) fn with_journal(mut self, random: &mut Random) -> Self {
+        let has_faults = !self.kinds.is_empty();
+        let absent = [OF_LOG_DISKS, DISKS, DAMAGE, MEMBERSHIP];
+        self.kinds.retain(|kind| !absent.iter().any(|kinds| kinds.contains(kind)));
+        if has_faults {
+            add_groups(&mut self.kinds, &JOURNAL_GROUPS, random);
+        }
+        self.failover.unbound_permille = 0;
+        let journal = JournalParameters {
+            delay: random.pick(&[millis(0, 2), millis(1, 20), millis(5, 100)]).clone(),
+            spike_permille: *random.pick(&[0, 0, 10, 50]),
+            faulty_permille: *random.pick(&[0, 20, 100, 300]),
+            checkpoint_permille: *random.pick(&[0, 50, 400]),
+            is_lossy: random.permille(300),
+        };
+        let (part, reads) = (ConsensusPart::Journal, ReadPolicy::Quorum);
+        Self { part, reads, mixed: false, users: false, journal: Some(journal), ..self }
     }
 
     /// Whether all clocks run at the simulation's rate.

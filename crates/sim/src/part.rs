@@ -1,9 +1,13 @@
 //! The choice of the consensus implementation.
 
 use consensus::{Config, Consensus, Start};
+use consensus_journal::Journaled;
 use consensus_raftrs::Raftrs;
 use raft::Raft;
-use units::Time;
+use units::{ClusterId, Time};
+
+/// The cluster that every member belongs to.
+pub(crate) const CLUSTER: ClusterId = ClusterId(0xe7cd);
 
 /// The part for the contract `consensus` that the members of a world use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,11 +19,16 @@ pub enum ConsensusPart {
     Raftrs,
     /// Each member uses one of the two, and may use the other one after a restart.
     Either,
+    /// The one that takes the order of entries from a journal.
+    Journal,
 }
 
 impl ConsensusPart {
     /// All choices.
-    pub const ALL: [Self; 3] = [Self::Raft, Self::Raftrs, Self::Either];
+    pub const ALL: [Self; 4] = [Self::Raft, Self::Raftrs, Self::Either, Self::Journal];
+
+    /// The choices with which the members form a quorum.
+    pub const RAFTS: [Self; 3] = [Self::Raft, Self::Raftrs, Self::Either];
 
     /// The name of the choice on the command line.
     #[must_use]
@@ -28,6 +37,7 @@ impl ConsensusPart {
             Self::Raft => "raft",
             Self::Raftrs => "raftrs",
             Self::Either => "either",
+            Self::Journal => "journal",
         }
     }
 
@@ -37,6 +47,7 @@ impl ConsensusPart {
             Self::Raft => false,
             Self::Raftrs => true,
             Self::Either => config.seed.is_multiple_of(2),
+            Self::Journal => return Box::new(Journaled::new(now, config, start, CLUSTER)),
         };
         if by_raftrs {
             Box::new(Raftrs::new(now, config, start))

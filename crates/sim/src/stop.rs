@@ -7,6 +7,8 @@ use crate::checks::Violation;
 pub(crate) enum MemberStop {
     /// Its disk has failed or is damaged, so the member must stop.
     Fault(String),
+    /// It has found that the journal has lost entries.
+    Loss(consensus::Loss),
     /// Its log lacks entries that it has acknowledged.
     Outdated,
     /// The cluster uses a command that the member's program does not support.

@@ -94,6 +94,7 @@ fn calm(members: usize) -> Parameters {
         retention: None,
         upkeep: None,
         failover: FailoverParameters::default(),
+        journal: None,
     }
 }
 

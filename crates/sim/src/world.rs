@@ -2,14 +2,18 @@
 
 mod calls;
 mod checking;
+mod database;
 mod dispatch;
+mod duties;
 mod effects;
 mod healing;
+mod journaled;
 mod migration;
 mod offline;
 mod pending;
 mod programs;
 mod run;
+mod settling;
 mod tasks;
 
 use std::collections::BTreeMap;
@@ -18,12 +22,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus::JournalEvent;
+use journal::Checkpoint;
 use node::{Event, Ticket};
 use state::Published;
 use units::{ConfState, Index, NodeId, Time};
 use upkeep::TaskId;
 use watch::{ReadRequest, StreamId};
 
+use crate::checks::histories::Histories;
 use crate::checks::leases::Renewals;
 use crate::checks::upkeep::UpkeepChecks;
 use crate::checks::{Checks, Violation};
@@ -34,11 +41,13 @@ use crate::member::{Member, MemberOutput};
 use crate::nemesis::{Ambush, Replacement};
 use crate::network::Network;
 use crate::parameters::Parameters;
+use crate::part::ConsensusPart;
 use crate::random::Random;
 use crate::tally::RunLog;
 use crate::tally::Trace;
 use crate::workload::{Clients, Streams, WatchClient};
 
+use database::{Database, JournalCall};
 use pending::{Call, Caller, TaskResult, Tasks};
 pub use run::{Failure, Options, Oracles, Report, run};
 
@@ -64,6 +73,11 @@ pub(crate) enum WorldEvent {
         from: Caller,
         to: NodeId,
         call: Call,
+    },
+    /// A member's call reaches the journal.
+    Journal {
+        from: NodeId,
+        call: Box<JournalCall>,
     },
     /// A request reaches a member that answers it from its own state.
     Local {
@@ -123,9 +137,13 @@ pub(crate) enum WorldEvent {
 
 /// A future event of one member. It is dropped if the member restarts before.
 pub(crate) enum MemberEvent {
+    /// A member with a journal does the work of its `host`.
+    Duties,
     EngineSync,
     /// A task of upkeep ends, unless it has ended before.
     Finished(TaskId, Box<TaskResult>),
+    /// The result of a call to the journal arrives, with the checkpoint that the call has read.
+    Journal(Box<(JournalEvent, Option<Checkpoint>)>),
     Node(Box<Event>),
     ReadChanges(ReadRequest),
     ReadLog {
@@ -164,6 +182,9 @@ pub(crate) struct World {
     /// What the upkeep of each member waits for.
     tasks: BTreeMap<NodeId, Tasks>,
     pub(crate) network: Network,
+    /// The journal, if the members use one.
+    pub(crate) database: Option<Database>,
+    histories: Histories,
     pub(crate) clients: Clients,
     /// How many clients send requests.
     clients_on: usize,
@@ -187,6 +208,11 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
         let drawn = Parameters::draw(&mut Random::new(seed).stream("parameters", 0));
+        if options.part == ConsensusPart::Journal {
+            let drawn = drawn.with_failover(&mut Random::new(seed).stream("failover", 0));
+            let drawn = drawn.with_journal(&mut Random::new(seed).stream("journal", 0));
+            return Self::of(drawn, seed, options);
+        }
         let drawn = drawn.with_upkeep(&mut Random::new(seed).stream("upkeep", 0));
         let drawn = drawn.with_failover(&mut Random::new(seed).stream("failover", 0));
         Self::of(Parameters { part: options.part, ..drawn }, seed, options)
@@ -211,6 +237,8 @@ impl World {
             newest_state: None,
             tasks: BTreeMap::new(),
             network: Network::new(parameters.network.clone(), root.stream("network", 0)),
+            database: parameters.journal.clone().map(|it| Database::new(it, &root)),
+            histories: Histories::default(),
             clients: Clients::new(parameters.clients, parameters.keys, &root),
             clients_on: options.clients_max.min(parameters.clients),
             watch_clients: (0..parameters.watchers as u64).map(watching).collect(),
@@ -236,10 +264,13 @@ impl World {
         self.log.add(self.now, || format!("{:?}", self.parameters));
         for id in &founders {
             self.make(*id);
-            self.draw_program(*id);
-            let member = self.members.get_mut(id).expect("the member was just created");
-            let founded = member.found(&founders, &commands, &mut self.checks);
-            self.finish_step(*id, MemberOutput::with_effects(founded.map(|()| Vec::new())))?;
+            // With a journal, members register themselves after their start.
+            if self.database.is_none() {
+                self.draw_program(*id);
+                let member = self.members.get_mut(id).expect("the member was just created");
+                let founded = member.found(&founders, &commands, &mut self.checks);
+                self.finish_step(*id, MemberOutput::with_effects(founded.map(|()| Vec::new())))?;
+            }
             self.start(*id)?;
         }
         for client in 0..self.clients_on {

@@ -134,6 +134,11 @@ impl Checks {
         Ok(())
     }
 
+    /// Records an entry that a journal holds durably. That commits it.
+    pub(crate) fn is_durable(&mut self, entry: &Entry) {
+        self.decided.insert(entry.index, (entry.term, entry.term));
+    }
+
     /// State machine safety: all members apply the same entry at an index, and no request is
     /// applied twice. The first member that applies an entry passes it to the model.
     pub(crate) fn handed_out(&mut self, entry: &Entry) -> Result<(), Violation> {

@@ -31,6 +31,11 @@ impl DurableData {
         self.promised.term
     }
 
+    /// The newest hard state that the member has persisted.
+    pub(crate) fn hard_state(&self) -> HardState {
+        self.promised
+    }
+
     /// Records a write to the log. A crash may or may not keep it.
     pub(crate) fn given(&mut self, entries: &[Entry], state: Option<HardState>) {
         self.given.extend(entries.iter().map(|entry| (entry.index, entry.term)));

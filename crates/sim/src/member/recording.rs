@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Body, Change, Consensus, Effect, FailoverTiming, Leadership, Marker, Message, ReadTicket,
-    Refused, Role, Status, WriteTicket,
+    Body, Change, Consensus, Effect, FailoverTiming, JournalEffect, JournalEvent, Leadership,
+    Marker, Message, ReadTicket, Refused, Role, Status, WriteTicket,
 };
 use raftlog::{Fault, LogReader, RaftLog};
 use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Term, Time};
@@ -189,6 +189,19 @@ impl Consensus for RecordingConsensus {
 
     fn campaign_early(&mut self, now: Time) {
         self.machine.campaign_early(now);
+        self.look();
+    }
+
+    fn has_journal(&self) -> bool {
+        self.machine.has_journal()
+    }
+
+    fn poll_journal(&mut self) -> Option<JournalEffect> {
+        self.machine.poll_journal()
+    }
+
+    fn handle_journal(&mut self, now: Time, event: JournalEvent) {
+        self.machine.handle_journal(now, event);
         self.look();
     }
 }

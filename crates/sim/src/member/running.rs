@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Limits, Role};
+use consensus::{JournalEffect, JournalEvent, Limits, Role};
 use machine_etcd::{
     Context, Effect as MachineEffect, EtcdMachine, Request, run_upkeep, upkeep_event,
 };
@@ -270,6 +270,11 @@ impl Running {
         self.outside().leads
     }
 
+    /// The status of its consensus machine; `None` while a thread uses the node.
+    pub(crate) fn status(&self) -> Option<consensus::Status> {
+        self.orderer.0.borrow().owner().map(|orderer| orderer.node().status().consensus)
+    }
+
     /// Runs the threads whose timers are due.
     pub(crate) fn wake(&mut self) -> Result<(), MemberStop> {
         let now = self.now();
@@ -345,7 +350,16 @@ impl Running {
 
     /// Passes an event to the node.
     pub(crate) fn handle(&mut self, event: Event) -> Result<(), MemberStop> {
-        if let Some(work) = submit(self, OrderWork::Event(event))? {
+        self.order(OrderWork::Event(event))
+    }
+
+    /// Passes the result of a call to the journal to the node.
+    pub(crate) fn handle_journal(&mut self, event: JournalEvent) -> Result<(), MemberStop> {
+        self.order(OrderWork::Journal(event))
+    }
+
+    fn order(&self, work: OrderWork) -> Result<(), MemberStop> {
+        if let Some(work) = submit(self, work)? {
             self.orderer.push(work);
         }
         Ok(())
@@ -547,6 +561,8 @@ impl Environment for Running {
             },
             Effect::DiscardSnapshot { spool } => drop(self.outside().spooled.remove(&spool)),
             Effect::HandingOver { .. } => self.facts.note(Fact::Note("stalled leader hands over")),
+            Effect::Journal(JournalEffect::Stop(loss)) => return Err(MemberStop::Loss(loss)),
+            Effect::Journal(effect) => self.request(MemberEffect::Journal(effect)),
             Effect::Leadership(leadership) => {
                 let leads = leadership.role == Role::Leader;
                 self.outside().leads = leads.then_some(leadership.term);

@@ -10,7 +10,7 @@ use crate::member::described;
 use crate::world::World;
 
 /// The maximum number of members, not counting removed and lost ones.
-const MEMBERS_MAX: usize = 7;
+pub(super) const MEMBERS_MAX: usize = 7;
 
 impl World {
     /// Requests a membership change from this member. Returns whether such a change is possible.

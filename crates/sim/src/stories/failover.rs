@@ -89,7 +89,8 @@ fn another_leads(world: &World, former: u64) -> bool {
 
 #[test]
 fn requests_at_followers_are_answered_within_350_ms_after_the_leader_is_killed() {
-    for (part, members) in ConsensusPart::ALL.into_iter().flat_map(|part| [(part, 3), (part, 5)]) {
+    for (part, members) in ConsensusPart::RAFTS.into_iter().flat_map(|part| [(part, 3), (part, 5)])
+    {
         let (mut story, leader) = Story::settled(with_reports(part, members));
         let (expected, killed) = (story.asks_each(followers(leader, members as u64)), story.0.now);
         story.kill(leader);
@@ -104,7 +105,7 @@ fn requests_at_followers_are_answered_within_350_ms_after_the_leader_is_killed()
 /// They are not committed.
 #[test]
 fn requests_at_followers_are_answered_while_the_leader_is_frozen() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, leader) = Story::settled(with_reports(part, 3));
         story.pause(leader, 5 * SECOND);
         let expected = story.asks_each(followers(leader, 3));
@@ -118,7 +119,7 @@ fn requests_at_followers_are_answered_while_the_leader_is_frozen() {
 
 #[test]
 fn the_clients_of_a_deposed_leader_are_answered_when_it_returns() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, leader) = Story::settled(with_reports(part, 3));
         story.cut_off(leader);
         let expected = story.asks_each([leader]);
@@ -133,7 +134,7 @@ fn the_clients_of_a_deposed_leader_are_answered_when_it_returns() {
 /// The planted bug `ReproposedEarly` repeats it then.
 #[test]
 fn a_proposal_that_the_next_leader_has_is_not_repeated() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, leader) = Story::settled(with_reports(part, 3));
         let (before, expected) = (story.0.checks.decided(), story.0.clients.answered + 1);
         story.asks(leader % 3 + 1, put("b", "committed"));
@@ -150,7 +151,7 @@ fn a_proposal_that_the_next_leader_has_is_not_repeated() {
 /// repeats the put.
 #[test]
 fn a_proposal_that_a_snapshot_may_contain_has_an_unknown_outcome() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let parameters = Parameters { kept_entries: 0, ..with_reports(part, 3) };
         let (mut story, leader) = Story::settled(parameters);
         let (follower, ids) = (leader % 3 + 1, story.0.ids());
@@ -170,7 +171,7 @@ fn a_proposal_that_a_snapshot_may_contain_has_an_unknown_outcome() {
 /// The planted bug `ForwardTakenTwice` appends both copies.
 #[test]
 fn a_duplicated_proposal_is_appended_once() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, leader) = Story::settled(with_reports(part, 3));
         let expected = story.0.clients.answered + 1;
         let sent = story.intercepts_put(leader % 3 + 1);
@@ -185,7 +186,7 @@ fn a_duplicated_proposal_is_appended_once() {
 /// planted bug `ForwardOutlivesTerm` appends it.
 #[test]
 fn a_delayed_proposal_is_dropped_although_its_receiver_leads_again() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, leader) = Story::settled(with_reports(part, 3));
         let expected = story.0.clients.answered + 1;
         let sent = story.intercepts_put(leader % 3 + 1);
@@ -201,7 +202,7 @@ fn a_delayed_proposal_is_dropped_although_its_receiver_leads_again() {
 /// proposer cannot know that it is lost. The planted bug `UnboundReproposed` repeats it.
 #[test]
 fn a_proposal_for_a_leader_without_binding_is_not_repeated() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, proposer) = Story::settled(with_reports(part, 3));
         let (old, next) = (proposer % 3 + 1, (proposer + 1) % 3 + 1);
         story.kill(old);
@@ -222,7 +223,7 @@ fn a_proposal_for_a_leader_without_binding_is_not_repeated() {
 /// The reports come at different times between two heartbeats.
 #[test]
 fn a_false_report_to_one_follower_changes_no_term() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, leader) = Story::settled(with_reports(part, 3));
         let elections = story.count("election");
         for follower in followers(leader, 3) {
@@ -238,7 +239,7 @@ fn a_false_report_to_one_follower_changes_no_term() {
 
 #[test]
 fn a_leader_whose_log_stalls_hands_over_within_two_seconds() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, leader) = Story::settled(with_reports(part, 3));
         story.0.stall_log(NodeId(leader), 8 * SECOND);
         let (expected, stalled) = (story.asks_each(followers(leader, 3)), story.0.now);
@@ -254,7 +255,7 @@ fn a_leader_whose_log_stalls_hands_over_within_two_seconds() {
 
 #[test]
 fn a_leader_does_not_hand_over_if_all_logs_are_slow() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (mut story, leader) = Story::settled(with_reports(part, 3));
         story.0.slow_down_logs(60 * SECOND);
         for value in 0..10 {

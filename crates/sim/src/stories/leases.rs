@@ -34,7 +34,7 @@ impl Story {
 /// No leader lasts for a whole TTL, and each has restarted a short time before.
 #[test]
 fn a_dead_lease_ends_and_a_live_one_stays_while_leaders_change_again_and_again() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let mut story = Story::like(with_reports(part, 3));
         story.grants(LIVE);
         story.grants(DEAD);
@@ -56,7 +56,7 @@ fn a_dead_lease_ends_and_a_live_one_stays_while_leaders_change_again_and_again()
 /// `CheckpointAfterRenewal` answers the keep-alive at once.
 #[test]
 fn a_keep_alive_waits_for_the_removal_of_a_checkpoint_that_is_under_way() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let (sync, checkpoint_every) = (exactly(100 * MILLISECOND), Some(Duration::from_secs(2)));
         let mut story = Story::like(Parameters { sync, checkpoint_every, ..with_reports(part, 3) });
         story.passes(Duration::from_secs(1));
@@ -73,7 +73,7 @@ fn a_keep_alive_waits_for_the_removal_of_a_checkpoint_that_is_under_way() {
 /// The successor is elected at once, while the former leader still answers keep-alives.
 #[test]
 fn a_lease_lasts_for_its_ttl_after_a_renewal_by_a_leader_that_is_cut_off() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let mut story = Story::like(with_reports(part, 3));
         story.grants(LIVE);
         story.passes(200 * MILLISECOND);

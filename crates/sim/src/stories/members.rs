@@ -19,7 +19,7 @@ fn voters(story: &Story) -> &[NodeId] {
 /// that it is the only one.
 #[test]
 fn the_last_voter_learns_from_a_rejected_vote_that_it_is_alone() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         the_last_voter_learns(part);
     }
 }
@@ -48,7 +48,7 @@ fn the_last_voter_learns(part: ConsensusPart) {
 /// of the removed voter for ever.
 #[test]
 fn no_member_leaves_before_the_leader_has_persisted_the_commit() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         no_member_leaves_too_soon(part);
     }
 }
@@ -77,7 +77,7 @@ fn no_member_leaves_too_soon(part: ConsensusPart) {
 /// leader.
 #[test]
 fn the_last_voter_leads_after_removals_through_lagging_members() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         three_become_one(part);
     }
 }
@@ -100,7 +100,7 @@ fn three_become_one(part: ConsensusPart) {
 /// a member that was disconnected and needs a snapshot. Then one of them leads.
 #[test]
 fn a_removed_leader_replicates_to_a_lagging_member_before_it_leaves() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let mut story = Story::by(part, 3);
         let leader = story.leader();
         let away = leader % 3 + 1;
@@ -126,7 +126,7 @@ fn a_removed_leader_replicates_to_a_lagging_member_before_it_leaves() {
 /// nevertheless. So the simulator must not rely on a leader's effects to learn of its commits.
 #[test]
 fn an_entry_that_a_leader_commits_while_it_steps_down_is_committed() {
-    for part in ConsensusPart::ALL {
+    for part in ConsensusPart::RAFTS {
         let engine_sync = exactly(Duration::from_secs(1_000));
         // An attempt to hand over would restart the timer at which the leader steps down.
         let failover = FailoverParameters { unbound_permille: 1_000, ..Default::default() };

@@ -23,8 +23,9 @@ impl World {
         if self.quiet || self.clients.waits(client).is_some() {
             return Ok(());
         }
-        let voters = self.newest().voters;
-        let running: Vec<NodeId> = voters.into_iter().filter(|id| self.serves(*id)).collect();
+        // With a journal, a member may not know that it has expired, and still has clients.
+        let known = if self.database.is_some() { self.ids() } else { self.newest().voters };
+        let running: Vec<NodeId> = known.into_iter().filter(|id| self.serves(*id)).collect();
         let (keys, floor) = (self.clients.keys, self.clients.history.floor());
         let only_reads = self.parameters.readers && client % 2 == 1;
         let session = &mut self.clients.sessions[client];

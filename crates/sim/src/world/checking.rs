@@ -18,6 +18,11 @@ use crate::stop::MemberStop;
 impl World {
     /// Checks one action of a member.
     pub(super) fn check(&mut self, id: NodeId, fact: Fact) -> Result<(), MemberStop> {
+        let applies = self.database.is_none() || self.check_with_journal(id, &fact)?;
+        if applies { self.check_fact(id, fact) } else { Ok(()) }
+    }
+
+    fn check_fact(&mut self, id: NodeId, fact: Fact) -> Result<(), MemberStop> {
         let Self { checks, members, parameters, .. } = self;
         let member = members.get_mut(&id).expect("the member exists");
         match fact {

@@ -79,6 +79,10 @@ impl World {
             WorldEvent::ClientTimeout { ticket } => self.gives_up(ticket),
             WorldEvent::Call { from, to, call } => self.call_arrives(from, to, call),
             WorldEvent::Inspection => self.inspect(),
+            WorldEvent::Journal { from, call } => {
+                self.journal_receives(from, *call);
+                Ok(())
+            }
             WorldEvent::Local { node, ticket } => self.answer_locally(node, ticket),
             WorldEvent::Member { node, incarnation, what } => {
                 let member = &self.members[&node];
@@ -151,6 +155,7 @@ impl World {
 
     fn execute_for_member(&mut self, id: NodeId, what: MemberEvent) -> Result<(), Violation> {
         match what {
+            MemberEvent::Duties => self.do_duties(id),
             MemberEvent::EngineSync => {
                 self.with_member(id, |running, _| running.sync_engine())?;
                 if self.running(id).is_some() {
@@ -159,6 +164,10 @@ impl World {
                 Ok(())
             }
             MemberEvent::Finished(task, result) => self.finish(id, task, *result),
+            MemberEvent::Journal(result) => {
+                let (event, found) = *result;
+                self.journal_answers(id, event, found)
+            }
             MemberEvent::Timeout(ticket) => self.time_out(id, ticket),
             MemberEvent::Node(event) => self.send_to_node(id, *event),
             MemberEvent::ReadChanges(request) => self.with_member(id, |running, _| {
@@ -170,6 +179,8 @@ impl World {
                 self.with_member(id, |running, _| running.read_log((first, last, bytes_max)))
             }
             MemberEvent::Runs(worker) => self.with_member(id, |running, _| running.run(worker)),
+            // Without a quorum, no other member depends on this one.
+            MemberEvent::Stops if self.database.is_some() => self.stop(id),
             MemberEvent::Stops => self.leave(id),
             MemberEvent::Synced => self.with_member(id, |running, _| running.synced()),
             MemberEvent::Watch(event) => self.with_member(id, |running, _| {

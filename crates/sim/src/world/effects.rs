@@ -38,6 +38,7 @@ impl World {
         match effects {
             Ok(effects) => effects.into_iter().try_for_each(|effect| self.carry_out(id, effect)),
             Err(MemberStop::Fault(why)) => self.ends(id, &why),
+            Err(MemberStop::Loss(loss)) => self.stops_for_loss(id, loss),
             Err(MemberStop::Outdated) => self.is_outdated(id),
             Err(MemberStop::TooOld) => self.is_too_old(id),
             Err(MemberStop::Violation(violation)) => Err(violation),
@@ -48,6 +49,7 @@ impl World {
         match effect {
             MemberEffect::Completed(completions) => self.complete(id, &completions)?,
             MemberEffect::EndStreams => self.close_streams(id)?,
+            MemberEffect::Journal(effect) => self.call_journal(id, effect),
             MemberEffect::Propose { command, by_leader_of } => {
                 self.propose(id, *command, by_leader_of)?
             }
@@ -173,6 +175,9 @@ impl World {
         let member = &self.members[&id];
         if member.is_up() || member.removed || member.lost {
             return Ok(());
+        }
+        if self.database.is_some() {
+            return self.start_journaled(id);
         }
         self.replace_program(id);
         self.draw_binding(id);

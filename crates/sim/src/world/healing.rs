@@ -6,6 +6,7 @@ use std::time::Duration;
 use node::{Event, Intake};
 use units::NodeId;
 
+use super::database::Database;
 use super::{MemberEvent, World, WorldEvent};
 use crate::checks::{Violation, ensure};
 use crate::kinds::FaultKind;
@@ -32,28 +33,7 @@ impl World {
     /// Ends all faults. All members restart, or only a majority of the voters does. All links work.
     /// The cluster must finish its outstanding work within a bounded time.
     pub(crate) fn heal(&mut self) -> Result<(), Violation> {
-        // Events that are due come first. A pause may end at this moment, and an event that was
-        // waiting for its end could undo the healing, for example by reporting a full disk.
-        while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= self.now) {
-            self.step()?;
-        }
-        self.log.add(self.now, || "all is healed".into());
-        self.injects_faults = false;
-        self.network.calm();
-        self.read_responses_at_once();
-        self.keep_minority_down()?;
-        for id in self.ids() {
-            let now = self.now;
-            let member = self.members.get_mut(&id).expect("the member exists");
-            member.clock.mend(now);
-            member.power_off_in_start = None;
-            member.mend_syncs();
-            member.running.iter().for_each(|running| running.distorter.arm(None));
-            self.make_room(id)?;
-            self.start(id)?;
-        }
-        self.ambush = Ambush::default();
-        self.update_connections()?;
+        self.end_faults()?;
         let liveness =
             if self.parameters.has_data_faults() { LIVENESS_OF_REPAIRS } else { LIVENESS };
         let (begun, since) = (self.now, self.events);
@@ -91,6 +71,33 @@ impl World {
         }
     }
 
+    /// Repairs the network, the journal, clocks and disks, and starts the members.
+    pub(super) fn end_faults(&mut self) -> Result<(), Violation> {
+        // Events that are due come first. A pause may end at this moment, and an event that was
+        // waiting for its end could undo the healing, for example by reporting a full disk.
+        while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= self.now) {
+            self.step()?;
+        }
+        self.log.add(self.now, || "all is healed".into());
+        self.injects_faults = false;
+        self.network.calm();
+        self.database.iter_mut().for_each(Database::mend);
+        self.read_responses_at_once();
+        self.keep_minority_down()?;
+        for id in self.ids() {
+            let now = self.now;
+            let member = self.members.get_mut(&id).expect("the member exists");
+            member.clock.mend(now);
+            member.power_off_in_start = None;
+            member.mend_syncs();
+            member.running.iter().for_each(|running| running.distorter.arm(None));
+            self.make_room(id)?;
+            self.start(id)?;
+        }
+        self.ambush = Ambush::default();
+        self.update_connections()
+    }
+
     /// Keeps a minority of the voters down, so that the majority must work without them. This is
     /// skipped if the voters may still change, because the remaining ones might not be a majority
     /// then.
@@ -104,8 +111,9 @@ impl World {
             ];
             changes.contains(kind) || DAMAGE.contains(kind)
         };
-        let settled =
-            !self.parameters.kinds.iter().any(may_change) && !self.parameters.has_data_faults();
+        let settled = !self.parameters.kinds.iter().any(may_change)
+            && !self.parameters.has_data_faults()
+            && self.database.is_none();
         if self.parameters.kinds.is_empty() || !settled || self.nemesis.permille(600) {
             return Ok(());
         }

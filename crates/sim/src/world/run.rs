@@ -98,8 +98,13 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
         while world.events < options.events {
             world.step()?;
         }
-        world.heal()?;
-        world.explain()
+        if world.loses_entries() {
+            world.lose_entries(options.events / 2)?;
+        } else {
+            world.heal()?;
+        }
+        let explained = world.explain()?;
+        world.settle().map(|()| explained)
     }));
     let violation = match end {
         Ok(Ok(explained)) => return Ok(world.report(explained)),

@@ -1,6 +1,6 @@
 //! Seeds that every change must pass. `cargo xtask sim` runs many more.
 
-use sim::{ConsensusPart, Options, run};
+use sim::{ConsensusPart, Options, Tally, run};
 
 /// The number of events of a run: a few seconds of a cluster with faults.
 const EVENTS: u64 = 2_000;
@@ -8,6 +8,17 @@ const EVENTS: u64 = 2_000;
 /// Seeds in which a leader removes itself while others are behind. Consensus parts have failed
 /// here.
 const OF_LEAVING: [u64; 1] = [2_105];
+
+/// Situations that the runs with a journal must contain.
+const OF_JOURNALS: [&str; 7] = [
+    "journal trimmed",
+    "journal: write fenced",
+    "journal: write unknown",
+    "loss found",
+    "member removed",
+    "put",
+    "snapshot installed",
+];
 
 fn run_worlds(seeds: impl IntoIterator<Item = u64>, part: ConsensusPart) {
     for seed in seeds {
@@ -30,6 +41,20 @@ fn worlds_with_raftrs_violate_no_invariant() {
 #[test]
 fn worlds_with_mixed_consensus_violate_no_invariant() {
     run_worlds((1..=50).chain(OF_LEAVING), ConsensusPart::Either);
+}
+
+#[test]
+fn worlds_with_a_journal_violate_no_invariant_and_meet_its_faults() {
+    let mut tally = Tally::default();
+    for seed in 1..=60 {
+        match run(seed, &Options { part: ConsensusPart::Journal, ..Options::of(EVENTS) }) {
+            Ok(report) => tally.join(&report.tally),
+            Err(failure) => panic!("seed {seed}: {}", failure.violation),
+        }
+    }
+    for situation in OF_JOURNALS {
+        assert!(tally.iter().any(|(what, _)| what == situation), "no run has: {situation}");
+    }
 }
 
 #[test]

@@ -22,9 +22,9 @@ const USAGE: &str = "usage:
       tests that the checks find each planted bug (needs the feature planted)
 
 options for one and for many seeds:
-  --consensus raft|raftrs|either  consensus implementation of the members (default: raft)
-  --order-alone                   check what clients see only by the search for an order
-  --plant Bug                     plant this bug (needs the feature planted)";
+  --consensus NAME  consensus of the members: raft (default), raftrs, either or journal
+  --order-alone     check what clients see only by the search for an order
+  --plant Bug       plant this bug (needs the feature planted)";
 
 /// The number of events before a world is healed.
 const EVENTS: u64 = 2_000;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 #[cfg(feature = "planted")]
-use sim::{Oracles, Violation};
+use sim::{ConsensusPart, Options, Oracles, Violation};
 #[cfg(feature = "planted")]
 use units::planted::PlantedBug;
 
@@ -54,6 +54,16 @@ const SEEN_BY_CLIENTS: [PlantedBug; 4] = [
     PlantedBug::StaleRead,
 ];
 
+/// Bugs in the consensus part `journal`. All others are looked for with `raft`.
+#[cfg(feature = "planted")]
+const OF_JOURNAL: [PlantedBug; 5] = [
+    PlantedBug::FencedBatchRepeated,
+    PlantedBug::HistoryUnchecked,
+    PlantedBug::ReadUnconfirmed,
+    PlantedBug::UnknownTakenAsDone,
+    PlantedBug::VisibleEntryApplied,
+];
+
 /// Prints how soon the bug is found. Returns whether it was found.
 #[cfg(feature = "planted")]
 fn is_found(bug: PlantedBug, judge: Oracles) -> bool {
@@ -87,9 +97,10 @@ struct Found {
 fn look_for(bug: PlantedBug, judge: Oracles) -> Option<Found> {
     let begun = crate::soak::cpu_time()?;
     PlantedBug::plant(Some(bug));
+    let part = if OF_JOURNAL.contains(&bug) { ConsensusPart::Journal } else { ConsensusPart::Raft };
     let mut found = None;
     for seed in 1..=SEEDS_MAX {
-        let failure = sim::run(seed, &sim::Options { judge, ..sim::Options::of(crate::EVENTS) });
+        let failure = sim::run(seed, &Options { part, judge, ..Options::of(crate::EVENTS) });
         // If the search is tested alone, violations that other checks find do not count.
         let counts = |it: &Violation| judge == Oracles::Both || it.is_of_order();
         let failure = failure.err().filter(|failure| counts(&failure.violation));

@@ -1,0 +1,43 @@
+//! The start of a member whose entries are in a journal.
+
+use std::mem;
+
+use raftlog::memory;
+use units::{HardState, Index, Time};
+
+use super::Member;
+use crate::machine::Machine;
+use crate::parameters::Parameters;
+use crate::stop::MemberStop;
+
+impl Member {
+    /// Takes the engine and the witness of a member that has ended. The witness is the last hard
+    /// state that was synced.
+    pub(crate) fn inherit(&mut self, former: &mut Self) {
+        mem::swap(&mut self.disk, &mut former.disk);
+        let witness = HardState { commit: Index(0), ..former.durable.hard_state() };
+        self.durable.given(&[], Some(witness));
+        self.durable.synced();
+    }
+
+    /// Starts the member with a new log in memory, which begins at the engine's position.
+    pub(crate) fn start_journaled(
+        &mut self,
+        now: Time,
+        run: (u64, &Parameters),
+    ) -> Result<(), MemberStop> {
+        assert_eq!(self.incarnation, 0, "each start has a new ID");
+        self.incarnation += 1;
+        let machine = Machine::open((self.id, self.program.level), &self.disk, run.1)?;
+        let (applied, disk) = (machine.0.applied(), memory::Disk::new());
+        let mut log = disk.create(self.identity())?.log;
+        log.append(&[], Some(self.durable.hard_state()))?;
+        log.install(&applied)?;
+        drop(log);
+        let opened = disk.open()?;
+        let start = consensus::Start::of(&opened, &applied);
+        let start = start.expect("the log begins at the engine's position");
+        self.run(now, (opened, machine), start, run);
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! Faults of a journal, and operations on members that have no quorum.
+
+use state::MemberChange;
+use units::NodeId;
+
+use super::membership::MEMBERS_MAX;
+use super::millis;
+use crate::checks::Violation;
+use crate::kinds::FaultKind;
+use crate::world::{World, WorldEvent};
+
+impl World {
+    /// Injects a fault that only a run with a journal has, or that means something else there.
+    /// Returns whether it happened.
+    pub(super) fn inject_with_journal(
+        &mut self,
+        kind: FaultKind,
+        one: NodeId,
+        ids: &[NodeId],
+    ) -> Result<bool, Violation> {
+        let until = self.now + self.nemesis.duration(&millis(100, 4_000));
+        match kind {
+            FaultKind::AddMember if ids.len() < MEMBERS_MAX => {
+                let id = self.unused_id();
+                self.make(id);
+                self.start(id)?;
+            }
+            FaultKind::JournalCut => {
+                match self.leader(ids).filter(|_| self.nemesis.permille(500)) {
+                    // Then nothing but its clock tells the leader that it is replaced.
+                    Some(leader) => {
+                        self.database().cut_off(leader, until);
+                        self.isolate_leader(ids);
+                        self.at(until, WorldEvent::Reconnect { node: leader });
+                    }
+                    None => self.database().cut_off(one, until),
+                }
+            }
+            FaultKind::JournalDown => ids.iter().for_each(|id| self.database().cut_off(*id, until)),
+            FaultKind::JournalFailover => self.database().fail_over(),
+            FaultKind::Remove if ids.len() > 1 => {
+                self.member(one).lost = true;
+                self.kill(one)?;
+            }
+            FaultKind::Stop if self.running(one).is_some() => {
+                self.propose_change(one, &MemberChange::Remove { id: one })?;
+                return self.stop_cleanly(one, ids);
+            }
+            FaultKind::Wipe => self.delete_disk(one)?,
+            FaultKind::WipeAll => ids.iter().try_for_each(|id| self.delete_disk(*id))?,
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,197 @@
+//! The journal of a simulated cluster: a primary and its standby, with random faults and delays.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use journal::{
+    Checkpoint, CheckpointId, Faulty, FaultyConnection, Fence, Head, Journal, Memory, Mishap,
+    Request, RequestTicket,
+};
+use raftlog::Marker;
+use units::{Entry, Index, NodeId, Term, Time};
+
+use crate::checks::histories::Prefix;
+use crate::machine::Records;
+use crate::parameters::JournalParameters;
+use crate::part::CLUSTER;
+use crate::random::Random;
+
+/// What can happen to a call. A run has some of these, so that each also occurs alone.
+const MISHAPS: [Mishap; 9] = [
+    Mishap::AnswerLost,
+    Mishap::Deposed,
+    Mishap::Full,
+    Mishap::HeldBack,
+    Mishap::NotDurable,
+    Mishap::ReadOnly,
+    Mishap::RequestLost,
+    Mishap::Twice,
+    Mishap::Unreachable,
+];
+
+/// The delay of a call or an answer that is held up.
+const SPIKE: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(3);
+
+/// The most writes of entries that a lossy failover takes back, unless it takes a whole reign. The
+/// new history must outgrow the lost one within a run.
+const LOST_WRITES_MAX: usize = 8;
+
+/// A member's call to the journal.
+pub(crate) enum JournalCall {
+    /// Read a checkpoint.
+    Fetch(Checkpoint),
+    /// A call of the consensus machine.
+    Request(RequestTicket, Request),
+    /// A call of the leader's host, which stores a checkpoint.
+    Store(StoreStep, Fence, Checkpoint),
+}
+
+/// The calls that store a checkpoint, in order.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum StoreStep {
+    Piece,
+    Checkpoint,
+    Trim,
+}
+
+/// The content of a checkpoint.
+#[derive(Clone)]
+pub(super) struct Stored {
+    pub(super) marker: Marker,
+    pub(super) records: Records,
+    /// The entries from which it follows.
+    pub(super) prefix: Prefix,
+}
+
+/// How often each member writes a key without a client.
+#[derive(Clone, Copy)]
+pub(super) enum Writes {
+    Never,
+    Once,
+    Always,
+}
+
+/// The journal, and what the simulation knows about its use.
+pub(crate) struct Database {
+    pub(super) parameters: JournalParameters,
+    pub(super) random: Random,
+    journal: Faulty,
+    mishaps: Vec<Mishap>,
+    /// Until when each member cannot reach the journal.
+    cut: BTreeMap<NodeId, Time>,
+    /// The members that have reached a deposed primary. It looks like a journal with a loss.
+    pub(super) misled: BTreeSet<NodeId>,
+    has_failed_over: bool,
+    /// Durable states to which a lossy failover can go back, the oldest first.
+    recent: VecDeque<Memory>,
+    /// The last such state before the newest reign.
+    before_reign: Memory,
+    pub(super) checkpoints: BTreeMap<CheckpointId, Stored>,
+    /// The members that are storing a checkpoint.
+    pub(super) storing: BTreeSet<NodeId>,
+    pub(super) writes: Writes,
+}
+
+impl Database {
+    /// A journal in which the cluster was just created.
+    pub(super) fn new(parameters: JournalParameters, root: &Random) -> Self {
+        let (mut random, mut journal) = (root.stream("database", 0), Faulty::default());
+        journal.connect(Mishap::None).create(CLUSTER, None).expect("the journal is empty");
+        Self {
+            parameters,
+            mishaps: MISHAPS.into_iter().filter(|_| random.permille(400)).collect(),
+            random,
+            cut: BTreeMap::new(),
+            misled: BTreeSet::new(),
+            has_failed_over: false,
+            recent: VecDeque::from([journal.durable().clone()]),
+            before_reign: journal.durable().clone(),
+            journal,
+            checkpoints: BTreeMap::new(),
+            storing: BTreeSet::new(),
+            writes: Writes::Never,
+        }
+    }
+
+    /// How long a call or an answer is on its way.
+    pub(super) fn delay(&mut self) -> Duration {
+        let is_held_up = self.random.permille(self.parameters.spike_permille);
+        let range = if is_held_up { SPIKE } else { self.parameters.delay.clone() };
+        self.random.duration(&range)
+    }
+
+    /// The connection for a member's next call. A write that was held back may arrive before it.
+    pub(super) fn connection(&mut self, now: Time, from: NodeId) -> FaultyConnection<'_> {
+        if self.journal.held() > 0 && self.random.permille(300) {
+            let number = self.random.below(self.journal.held());
+            self.journal.release(number);
+        }
+        let mishap = if self.cut.get(&from).is_some_and(|until| now < *until) {
+            Mishap::Unreachable
+        } else if !self.mishaps.is_empty() && self.random.permille(self.parameters.faulty_permille)
+        {
+            *self.random.pick(&self.mishaps)
+        } else {
+            Mishap::None
+        };
+        if mishap == Mishap::Deposed && self.has_failed_over {
+            self.misled.insert(from);
+        }
+        self.journal.connect(mishap)
+    }
+
+    /// Whether this leader begins to store a checkpoint.
+    pub(super) fn is_due(&mut self, leader: NodeId) -> bool {
+        !self.storing.contains(&leader) && self.random.permille(self.parameters.checkpoint_permille)
+    }
+
+    /// The durable entries from this one on. If there are any, a lossy failover can go back to the
+    /// present state.
+    pub(super) fn take_durable(&mut self, first: Index) -> Vec<Entry> {
+        let durable = self.journal.durable();
+        let page = durable.page(first, Term(u64::MAX), usize::MAX).expect("the cluster exists");
+        if self.parameters.is_lossy && !page.entries.is_empty() {
+            let former = self.recent.back().expect("a state is always kept");
+            if head(former).term < page.head.term {
+                self.before_reign = former.clone();
+            }
+            if self.recent.len() > LOST_WRITES_MAX {
+                self.recent.pop_front();
+            }
+            self.recent.push_back(durable.clone());
+        }
+        page.entries
+    }
+
+    /// Lets the calls of a member fail until this time.
+    pub(crate) fn cut_off(&mut self, id: NodeId, until: Time) {
+        self.cut.insert(id, until);
+    }
+
+    /// Promotes the standby, which has all writes that were done.
+    pub(crate) fn fail_over(&mut self) {
+        self.journal.fail_over();
+        self.has_failed_over = true;
+    }
+
+    /// Takes back the last writes that were done, or the newest reign. Returns the last entry that
+    /// remains.
+    pub(super) fn lose_writes(&mut self) -> Index {
+        let recent = &self.recent[self.random.below(self.recent.len())];
+        let saved = if self.random.permille(500) { recent } else { &self.before_reign };
+        self.journal.restore(saved.clone());
+        self.has_failed_over = true;
+        head(self.journal.durable()).last
+    }
+
+    /// Ends all faults. Writes that were held back can still arrive.
+    pub(super) fn mend(&mut self) {
+        self.cut.clear();
+        (self.parameters.faulty_permille, self.parameters.spike_permille) = (0, 0);
+    }
+}
+
+fn head(memory: &Memory) -> Head {
+    memory.current_head().expect("the cluster exists")
+}
