@@ -19,7 +19,8 @@ use crate::parameters::DAMAGE;
 /// It is long because slow disks can cause a long queue.
 const LIVENESS: Duration = Duration::from_secs(60);
 
-/// The same if members may need a repair. They pause for up to a minute between attempts.
+/// The same if members may need a repair, or read a whole journal. They pause for up to a minute
+/// between attempts of a repair, and a page of the journal can have a single batch.
 const LIVENESS_OF_REPAIRS: Duration = Duration::from_secs(150);
 
 /// The simulated time within which the cluster must finish its work, even if it commits entries.
@@ -34,8 +35,8 @@ impl World {
     /// The cluster must finish its outstanding work within a bounded time.
     pub(crate) fn heal(&mut self) -> Result<(), Violation> {
         self.end_faults()?;
-        let liveness =
-            if self.parameters.has_data_faults() { LIVENESS_OF_REPAIRS } else { LIVENESS };
+        let is_slow = self.parameters.has_data_faults() || self.database.is_some();
+        let liveness = if is_slow { LIVENESS_OF_REPAIRS } else { LIVENESS };
         let (begun, since) = (self.now, self.events);
         let mut progress = (self.checks.decided(), begun);
         let agreed = self.clients.agreed;

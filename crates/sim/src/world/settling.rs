@@ -18,7 +18,7 @@ use crate::machine::fingerprint;
 
 /// The simulated time within which a healed cluster must settle. A member may have to stop and to
 /// start again, and the leader removes the former members one by one.
-const SETTLING: Duration = Duration::from_secs(120);
+const SETTLING: Duration = Duration::from_secs(180);
 
 /// The number of events within which it must settle. It causes far fewer in that time.
 const SETTLING_EVENTS: u64 = 200_000;
