@@ -85,12 +85,15 @@ impl Conversion {
         tell: &mut dyn FnMut(Progress),
     ) -> Result<Converted, Error> {
         let parts = parts.into();
-        let stopped = Stopped::find(&parts, &self.data_dir, self.wal_dir.as_deref())?;
+        let stopped = Stopped::find_convertible(&parts, &self.data_dir, self.wal_dir.as_deref())?;
         let from = stopped.chosen.names.clone();
         let to = PartNames {
             log: self.raft_log.clone().unwrap_or_else(|| from.log.clone()),
             engine: self.backend.clone().unwrap_or_else(|| from.engine.clone()),
         };
+        if to.is_of_journal() {
+            return Err(Error::DataDir(format!("--raft-log={}: there is no such log", to.log)));
+        }
         let next = choose(&parts, &to)?;
         check_keeps(&next)?;
         // The source is locked before anything is created, so that a refusal leaves no output.
@@ -164,6 +167,24 @@ impl Stopped {
         Ok(Self { chosen: choose(parts, &names)?, log, engine: member.join(&names.engine), root })
     }
 
+    /// Like [`find`](Self::find), but refuses a journal's member, because it has no raft log.
+    pub(crate) fn find_convertible(
+        parts: &Parts,
+        root: &Path,
+        wal_dir: Option<&Path>,
+    ) -> Result<Self, Error> {
+        let stopped = Self::find(parts, root, wal_dir)?;
+        if stopped.chosen.names.is_of_journal() {
+            return Err(Error::DataDir(format!(
+                "{} belongs to a journal's member, and cannot be converted: to change the engine, \
+                 start the member with an empty directory; to leave the journal, run etcdutl \
+                 snapshot save and restore the file",
+                root.display()
+            )));
+        }
+        Ok(stopped)
+    }
+
     /// Locks the log and the engine.
     pub(crate) fn hold(&self) -> Result<Source, Error> {
         check_there(&self.chosen, &self.log, &self.engine)?;
@@ -201,7 +222,8 @@ impl Stopped {
                 })?;
                 false
             }
-            Err(StartMismatch::EngineAhead) => true,
+            // The engine of a journal's member is all of its state.
+            Err(StartMismatch::EngineAhead) => !self.chosen.names.is_of_journal(),
             Err(StartMismatch::LogAhead) => {
                 return Err(Error::DataDir(format!(
                     "the raft log in {} begins after the engine's last entry: use a copy that \
@@ -229,6 +251,9 @@ fn choose(parts: &Parts, names: &PartNames) -> Result<ChosenStores, Error> {
     }
     if names.engine == IN_MEMORY && parts.engines.get(IN_MEMORY).is_none() {
         return Err(keeps_nothing("--backend=memory"));
+    }
+    if names.is_of_journal() {
+        return Ok(parts.choose_for_journal(Some(&names.engine))?);
     }
     Ok(parts.choose(Some(&names.log), Some(&names.engine))?)
 }

@@ -4,6 +4,7 @@
 //!   DIR/member/parts    the names of the parts that wrote the other entries
 //!   DIR/member/wal      the raft log of the part `wal`; others use raft-NAME (see also --wal-dir)
 //!   DIR/member/lsm      the engine of the part `lsm`; others use NAME
+//!   DIR/member/witness  instead of a raft log, what a journal's member knows of its journal
 //!   DIR/member/spool    snapshots that are being received
 //!   DIR/member/repair   the files of a repair
 //!   DIR/member/reserve  space that is freed when the disk is nearly full
@@ -24,12 +25,13 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use self::note::into_journal;
 use self::owner::check_ours;
 use crate::etcd::separate;
 use crate::{ChosenStores, Error, LogSite};
 
-pub(crate) use self::note::FILE as NOTE;
 pub use self::note::PartNames;
+pub(crate) use self::note::{FILE as NOTE, IN_JOURNAL};
 pub(crate) use self::owner::{COMMITTED, CONVERTING, LEAVING, Owner, write_placeholder};
 pub(crate) use home::sync_names as sync_directory;
 
@@ -105,6 +107,21 @@ impl DataDir {
         Ok(Self { member, log, engine, spool, root, has_engine, has_log })
     }
 
+    /// Like [`inspect`](Self::inspect), for a journal's member. Its engine may be missing.
+    ///
+    /// # Errors
+    ///
+    /// When other parts or etcd wrote the directory.
+    pub fn inspect_for_journal(
+        site: &DataLocation<'_>,
+        chosen: &ChosenStores,
+    ) -> Result<Self, Error> {
+        if Owner::of(site.root)? == Owner::Etcd {
+            return Err(into_journal(site.root));
+        }
+        Self::inspect_for_repair(site, chosen)
+    }
+
     /// Creates the missing directories in which these parts store their data, and notes the names
     /// of the parts. A new directory also gets its [placeholder](Self::write_placeholder).
     ///
@@ -144,7 +161,11 @@ impl DataDir {
 /// The name of the log's directory. It contains the part's name, so that no part opens the log of
 /// another one.
 pub(crate) fn log_folder(part: &str) -> String {
-    if part == "wal" { part.to_owned() } else { format!("raft-{part}") }
+    match part {
+        "wal" => part.to_owned(),
+        IN_JOURNAL => "witness".to_owned(),
+        _ => format!("raft-{part}"),
+    }
 }
 
 fn make(dir: &Path, failure: &str) -> Result<(), Error> {

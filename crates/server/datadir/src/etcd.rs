@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   snapshot file ──► Restore ──► directory of etcdd, for a new cluster
+//!   snapshot file ──► JournalRestore ──► a new cluster in a journal
 //!   etcd's directory ──► adopt ──► directory of etcdd ──► Conversion::to_etcd ──► etcd's
 //!   directory of either ──► Save ──► snapshot file
 //! ```
@@ -22,6 +23,7 @@ mod exchange;
 mod handover;
 mod import;
 mod inspect;
+mod into_journal;
 mod layout;
 mod leave;
 mod parallel;
@@ -40,6 +42,7 @@ pub use self::exchange::{former_files, remove_former_files};
 pub(crate) use self::import::{Import, hold};
 pub(crate) use self::inspect::check_digest;
 pub use self::inspect::{HashKv, Status, cluster_version, hash_kv, status};
+pub use self::into_journal::{JournalRestore, Restored};
 pub(crate) use self::layout::wal_folder;
 use self::layout::{DB, WAL, snap_folder};
 pub use self::restore::{Restore, founders};

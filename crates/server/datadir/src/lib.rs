@@ -19,18 +19,19 @@
 //!
 //! # What it does not know
 //!
-//! Flags, running members and connections.
+//! Flags and running members. It connects only to a journal, for a restore.
 //!
 //! # Where to start
 //!
 //! [`Parts`], then [`DataDir`] and [`Conversion`]. [`etcd`] reads and writes snapshot files and
-//! the data directories of etcd.
+//! the data directories of etcd. A member with a [journal](Journals) keeps only a [`LocalCopy`].
 
 mod convert;
 mod copy;
 mod directory;
 mod error;
 pub mod etcd;
+mod local_copy;
 mod log;
 mod machine;
 mod parts;
@@ -43,7 +44,11 @@ pub use convert::{Conversion, Converted};
 pub use copy::StateCopy;
 pub use directory::{DataDir, DataLocation, PartNames, raise_descriptors_max};
 pub use error::{Error, Unavailable};
-pub use parts::{Choices, ChosenStores, EnginePart, LogPart, LogSite, PartKind, Parts};
+pub use local_copy::LocalCopy;
+pub use parts::{
+    Choices, ChosenStores, EnginePart, JournalConnector, JournalLocation, JournalPart, Journals,
+    LogPart, LogSite, PartKind, Parts, random_id,
+};
 pub use progress::{Progress, Step, throttled};
 
 // A released name, which programs may still use.

@@ -1,15 +1,21 @@
-//! The available engines and raft logs, and the choice of one of each.
+//! The available engines, raft logs and journals, and the choice of one of each.
 
 mod choices;
 mod engine;
+mod journal;
 mod log;
+mod witness;
 
 use std::fmt;
 use std::sync::Arc;
 
 pub use self::choices::{Choices, PartKind};
 pub use self::engine::EnginePart;
+pub use self::journal::{JournalConnector, JournalLocation, JournalPart, Journals, random_id};
 pub use self::log::{LogPart, LogSite};
+pub(crate) use self::witness::WitnessFile;
+use self::witness::WitnessPart;
+use crate::directory::IN_JOURNAL;
 use crate::{PartNames, Unavailable};
 
 /// The available engines and raft logs.
@@ -52,6 +58,17 @@ impl Parts {
         let (log_name, log) = self.logs.choose(log)?;
         let (engine_name, engine) = self.engines.choose(engine)?;
         Ok(ChosenStores { log, engine, names: PartNames { log: log_name, engine: engine_name } })
+    }
+
+    /// Chooses the engine of a journal's member. Such a member has no choice of a log.
+    ///
+    /// # Errors
+    ///
+    /// When an engine with this name is not available.
+    pub fn choose_for_journal(&self, engine: Option<&str>) -> Result<ChosenStores, Unavailable> {
+        let (name, engine) = self.engines.choose(engine)?;
+        let names = PartNames { log: IN_JOURNAL.to_owned(), engine: name };
+        Ok(ChosenStores { log: Arc::new(WitnessPart), engine, names })
     }
 }
 

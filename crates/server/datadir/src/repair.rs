@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::directory::{refused, sync_directory};
+use crate::target::make;
 use crate::{DataDir, Error};
 
 impl DataDir {
@@ -103,11 +104,7 @@ impl DataDir {
     ///
     /// When the file system reports an error, or `fit_log` fails.
     pub fn adopt_copy(&self, fit_log: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
-        if self.engine.exists() {
-            let former = self.former();
-            removed(&former, fs::remove_dir_all(&former))?;
-            self.rename(&self.engine, &former)?;
-        }
+        self.set_engine_aside()?;
         fit_log()?;
         self.rename(&self.copy(), &self.engine)?;
         self.clear_outdated()
@@ -126,6 +123,22 @@ impl DataDir {
         let (note, copy) = (self.damage_note(), self.copy());
         removed(&note, fs::remove_file(&note))?;
         removed(&copy, fs::remove_dir_all(&copy))
+    }
+
+    /// The text of [`note_damage`](Self::note_damage), if there is that note.
+    pub(crate) fn damage(&self) -> Result<Option<String>, Error> {
+        read_note(&self.damage_note())
+    }
+
+    /// Moves the engine out of its place atomically, if there is one. Returns its new path.
+    pub(crate) fn set_engine_aside(&self) -> Result<PathBuf, Error> {
+        let former = self.former();
+        if self.engine.exists() {
+            make(&self.repair())?;
+            removed(&former, fs::remove_dir_all(&former))?;
+            self.rename(&self.engine, &former)?;
+        }
+        Ok(former)
     }
 
     fn write_note(&self, note: &Path, text: &str) -> Result<(), Error> {

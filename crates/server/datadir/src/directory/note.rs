@@ -16,6 +16,10 @@ const TITLE: &str = "etcdd data directory 1";
 /// The content of the note while a conversion is writing the directory.
 const UNFINISHED: &str = "etcdd data directory, not finished\n";
 
+/// Stands for the raft log of a journal's member. No part can have this name, so every release that
+/// knows no journals refuses the directory.
+pub(crate) const IN_JOURNAL: &str = "in_journal";
+
 /// The names of the parts that write a data directory. A part cannot read the data of another one.
 /// If it took the directory for an empty one, the member would lose its votes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,15 +45,29 @@ impl PartNames {
         if found == *self {
             return Ok(());
         }
-        Err(Error::DataDir(format!(
-            "{} was written with --raft-log={} --backend={}, and cannot be read with \
-             --raft-log={} --backend={}",
-            member.display(),
-            found.log,
-            found.engine,
-            self.log,
-            self.engine
-        )))
+        let shown = member.display();
+        Err(Error::DataDir(match (found.is_of_journal(), self.is_of_journal()) {
+            (false, false) => format!(
+                "{shown} was written with --raft-log={} --backend={}, and cannot be read with \
+                 --raft-log={} --backend={}",
+                found.log, found.engine, self.log, self.engine
+            ),
+            (false, true) => return Err(into_journal(member)),
+            (true, false) => format!(
+                "{shown} belongs to a journal's member, and needs --consensus=journal: to leave \
+                 the journal, save a snapshot and restore it with etcdutl snapshot restore"
+            ),
+            (true, true) => format!(
+                "{shown} was written with --backend={}: remove it to use --backend={}, and the \
+                 member loads its state from the journal again",
+                found.engine, self.engine
+            ),
+        }))
+    }
+
+    /// Whether these are the parts of a journal's member.
+    pub(crate) fn is_of_journal(&self) -> bool {
+        self.log == IN_JOURNAL
     }
 
     /// Whether the directory has a note.
@@ -147,6 +165,16 @@ impl PartNames {
         name(&making, path, |making, path| fs::hard_link(making, path))?;
         sync_directory(member)
     }
+}
+
+/// The error for a journal's member that is given the directory of a member with a raft log.
+pub(super) fn into_journal(directory: &Path) -> Error {
+    Error::DataDir(format!(
+        "{} belongs to a member with a raft log, and cannot be used with --consensus=journal: to \
+         move the cluster, save a snapshot, load it with etcdutl snapshot restore --journal, and \
+         start the members with empty data directories",
+        directory.display()
+    ))
 }
 
 /// Renames a file, unless the new name is taken. A link does this atomically. If the file system

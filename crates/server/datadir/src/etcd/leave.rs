@@ -42,7 +42,7 @@ impl Conversion {
         tell: &mut dyn FnMut(Progress),
     ) -> Result<Converted, Error> {
         let (_, wal) = parts.logs.choose(Some(WAL))?;
-        let stopped = Stopped::find(parts, &self.data_dir, self.wal_dir.as_deref())?;
+        let stopped = Stopped::find_convertible(parts, &self.data_dir, self.wal_dir.as_deref())?;
         let source = stopped.hold()?;
         let target = Target::begin(&self.output_dir, &[&stopped.root, source.log()])?;
         let converted = target.undo_on_error(|| {
@@ -95,7 +95,7 @@ impl Conversion {
         tell: Tell<'_>,
     ) -> Result<(Converted, Source), Error> {
         let (_, wal) = parts.logs.choose(Some(WAL))?;
-        let stopped = Stopped::find(parts, &self.data_dir, self.wal_dir.as_deref())?;
+        let stopped = Stopped::find_convertible(parts, &self.data_dir, self.wal_dir.as_deref())?;
         if stopped.root != self.data_dir {
             return Err(Error::DataDir(format!(
                 "the member's data is in {}: convert it with --output-dir",

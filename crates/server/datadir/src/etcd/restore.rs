@@ -27,6 +27,9 @@ use crate::{ChosenStores, Error, Progress, log, machine};
 /// and comparing it only one. With two cores, the hash therefore takes the time that is left over.
 const DIGEST_NICE: i32 = 8;
 
+/// The term of a restored state.
+const FIRST_TERM: Term = Term(1);
+
 /// A snapshot file, and the member that is to start with its content. The fields are the flags of
 /// `etcdutl snapshot restore`.
 #[derive(Clone, Debug)]
@@ -85,16 +88,13 @@ impl Restore {
         if let Some(path) = self.wal_dir.as_ref().filter(|path| path.exists()) {
             return Err(Error::DataDir(format!("wal-dir {path:?} exists")));
         }
-        let database = Database::open(&self.snapshot)?;
-        let length = fs::metadata(&self.snapshot)
-            .map_err(|error| refused("stat", &self.snapshot, &error))?
-            .len();
-        self.require_digest(digest::is_present(length))?;
+        let file = SnapshotFile { path: &self.snapshot, skips_hash_check: self.skips_hash_check };
+        let database = file.open()?;
         let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let new_parents: Vec<_> = self.data_dir.ancestors().skip(1).take_while(is_new).collect();
         let target = Target::begin(&self.data_dir, &[])?;
         let written = target.undo_on_error(|| {
-            let backend = self.load(&database, (chosen, &target), tell)?;
+            let backend = file.load(&database, (chosen, &target), tell)?;
             self.write(backend, (identity, &members), (chosen, &target))
         });
         if written.is_err() {
@@ -113,63 +113,19 @@ impl Restore {
         self.membership().map_err(Error::DataDir)
     }
 
-    /// Creates the target's engine, while another thread checks the file's SHA-256. A wrong one
-    /// ends the loading.
-    fn load(
-        &self,
-        database: &Database,
-        (chosen, target): (&ChosenStores, &Target),
-        tell: Tell<'_>,
-    ) -> Result<Arc<dyn Backend>, Error> {
-        let check = || self.require_digest(self.skips_hash_check || check_digest(&self.snapshot)?);
-        let is_abandoned = &database.is_abandoned;
-        let check = move || {
-            home::lower_priority(DIGEST_NICE);
-            check().inspect_err(|_| is_abandoned.store(true, Ordering::Relaxed))
-        };
-        let (checked, loaded) =
-            in_parallel("sha256", check, || database.load(chosen, target, tell))?;
-        // A wrong digest is reported first, because it explains the other errors.
-        checked.and(loaded)
-    }
-
-    fn require_digest(&self, is_present: bool) -> Result<(), Error> {
-        if is_present || self.skips_hash_check {
-            return Ok(());
-        }
-        Err(Error::DataDir(format!(
-            "snapshot missing hash but --skip-hash-check=false ({})",
-            self.snapshot.display()
-        )))
-    }
-
     fn write(
         &self,
         backend: Arc<dyn Backend>,
         (identity, members): (Identity, &Members),
         (chosen, target): (&ChosenStores, &Target),
     ) -> Result<(), Error> {
-        // As in etcd, the log continues as if one entry had added each member.
-        let applied = Position { term: Term(1), index: Index(members.current.len() as u64) };
-        // With a v2 store or limits, the last of these entries raises the level instead.
-        let level = Some(database::needed_level(&*backend.view())?).filter(|it| *it > Level::FIRST);
-        let index = Index(applied.index.0 - u64::from(level.is_some()));
-        database::set_members(&*backend, members, Position { index, ..applied })?;
-        if self.bump > 0 && database::bump(&*backend, self.bump)?.is_none() {
-            let text = format!("--bump-revision={}: the revision would be too large", self.bump);
-            return Err(Error::DataDir(text));
-        }
-        let mut machine = machine::open(&backend, 0)?;
-        if let Some(level) = level {
-            raise(&mut machine, level, applied)?;
-        }
-        machine::compact(&mut machine)?;
+        let machine = found(&backend, members, self.bump)?;
         backend.sync()?;
         let in_member = || target.member.join(log_folder(&chosen.names.log));
         let folder = self.wal_dir.clone().unwrap_or_else(in_member);
         parent(&folder).map_or(Ok(()), make)?;
         let mut opened = chosen.log.create(&site(&folder), identity)?;
-        let state = HardState { term: applied.term, ..HardState::default() };
+        let state = HardState { term: FIRST_TERM, ..HardState::default() };
         // The log begins after the marker, so members that join later receive the whole state.
         let begun = log::begin(&mut *opened.log, state, &machine::marker(machine.published()));
         drop((opened, machine, backend));
@@ -212,6 +168,78 @@ impl Restore {
         let identity = Identity { node, cluster: ids::cluster(current.keys().copied()) };
         Ok((identity, Members { current, removed: BTreeSet::new() }))
     }
+}
+
+/// A snapshot file that is restored.
+pub(super) struct SnapshotFile<'a> {
+    pub(super) path: &'a Path,
+    pub(super) skips_hash_check: bool,
+}
+
+impl SnapshotFile<'_> {
+    /// Opens the file, and checks that it has a SHA-256.
+    pub(super) fn open(&self) -> Result<Database, Error> {
+        let database = Database::open(self.path)?;
+        let about = fs::metadata(self.path).map_err(|error| refused("stat", self.path, &error))?;
+        self.require_digest(digest::is_present(about.len()))?;
+        Ok(database)
+    }
+
+    /// Creates the target's engine, while another thread checks the file's SHA-256. A wrong one
+    /// ends the loading.
+    pub(super) fn load(
+        &self,
+        database: &Database,
+        (chosen, target): (&ChosenStores, &Target),
+        tell: Tell<'_>,
+    ) -> Result<Arc<dyn Backend>, Error> {
+        let check = || self.require_digest(self.skips_hash_check || check_digest(self.path)?);
+        let is_abandoned = &database.is_abandoned;
+        let check = move || {
+            home::lower_priority(DIGEST_NICE);
+            check().inspect_err(|_| is_abandoned.store(true, Ordering::Relaxed))
+        };
+        let (checked, loaded) =
+            in_parallel("sha256", check, || database.load(chosen, target, tell))?;
+        // A wrong digest is reported first, because it explains the other errors.
+        checked.and(loaded)
+    }
+
+    fn require_digest(&self, is_present: bool) -> Result<(), Error> {
+        if is_present || self.skips_hash_check {
+            return Ok(());
+        }
+        Err(Error::DataDir(format!(
+            "snapshot missing hash but --skip-hash-check=false ({})",
+            self.path.display()
+        )))
+    }
+}
+
+/// Makes a loaded engine the first state of a cluster with these members, and raises its revision
+/// by `bump`.
+pub(super) fn found(
+    backend: &Arc<dyn Backend>,
+    members: &Members,
+    bump: u64,
+) -> Result<Machine, Error> {
+    // As in etcd, the log continues as if one entry had added each member. The index 0 would stand
+    // for an empty engine.
+    let applied = Position { term: FIRST_TERM, index: Index(members.current.len().max(1) as u64) };
+    // With a v2 store or limits, the last of these entries raises the level instead.
+    let level = Some(database::needed_level(&*backend.view())?).filter(|it| *it > Level::FIRST);
+    let index = Index(applied.index.0 - u64::from(level.is_some()));
+    database::set_members(&**backend, members, Position { index, ..applied })?;
+    if bump > 0 && database::bump(&**backend, bump)?.is_none() {
+        let text = format!("--bump-revision={bump}: the revision would be too large");
+        return Err(Error::DataDir(text));
+    }
+    let mut machine = machine::open(backend, 0)?;
+    if let Some(level) = level {
+        raise(&mut machine, level, applied)?;
+    }
+    machine::compact(&mut machine)?;
+    Ok(machine)
 }
 
 /// Applies an entry that raises the level, so that programs that lack it refuse the member.

@@ -1,0 +1,100 @@
+//! The data of a journal's member: an engine that may be lost, and a witness.
+
+use std::sync::Arc;
+
+use backend::{Backend, Fault};
+use raftlog::{Identity, Marker, Opened};
+use tracing::warn;
+use units::{ClusterId, Index, NodeId};
+
+use crate::parts::{WitnessFile, random_id};
+use crate::{DataDir, Error, machine};
+
+/// The locked engine and witness of a journal's member.
+pub struct LocalCopy {
+    backend: Arc<dyn Backend>,
+    /// Where the engine's state ends.
+    marker: Marker,
+    witness: WitnessFile,
+}
+
+impl LocalCopy {
+    /// Opens the copy in a directory that was [made](DataDir::make). An engine that is damaged, or
+    /// [noted](DataDir::note_damage) as damaged, is set aside and replaced by an empty one.
+    ///
+    /// # Errors
+    ///
+    /// When another process uses the directory, when the witness is damaged or was removed, or when
+    /// the disk fails.
+    pub fn open(
+        data: &DataDir,
+        open_engine: impl Fn() -> Result<Arc<dyn Backend>, Fault>,
+    ) -> Result<Self, Error> {
+        let witness = WitnessFile::lock(&data.log)?;
+        let open = || -> Result<_, Error> {
+            let backend = open_engine()?;
+            let marker = machine::marker(&*machine::published(&backend)?);
+            Ok((backend, marker))
+        };
+        let replace = |why: &str| -> Result<_, Error> {
+            let path = data.set_engine_aside()?;
+            warn!(
+                "error" = why,
+                "path" = %path.display(),
+                "set the damaged engine aside; loading the state from the journal"
+            );
+            open()
+        };
+        let (backend, marker) = match data.damage()? {
+            Some(why) => replace(&why)?,
+            None => match open() {
+                Err(Error::Engine(fault @ Fault::Corrupt { .. })) => replace(&fault.to_string())?,
+                opened => opened?,
+            },
+        };
+        data.end_repair()?;
+        let copy = Self { backend, marker, witness };
+        if copy.has_state() && copy.witness.cluster().is_none() {
+            return Err(Error::DataDir(format!(
+                "the witness in {} is missing, so the member cannot verify the journal: remove the \
+                 data directory, and the member loads its state from the journal again",
+                data.log.display()
+            )));
+        }
+        Ok(copy)
+    }
+
+    /// Whether the engine has applied entries.
+    #[must_use]
+    pub fn has_state(&self) -> bool {
+        self.marker.position.index > Index(0)
+    }
+
+    /// The cluster from which the copy has data; `None` if the member has received none.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.witness.cluster().filter(|_| self.has_state() || self.witness.has_reign())
+    }
+
+    /// Draws a new member ID. Returns the engine, and an empty log that continues after its state.
+    /// The log holds the directory's lock.
+    ///
+    /// # Errors
+    ///
+    /// When the copy has data of another cluster, or when the disk fails.
+    pub fn begin(self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
+        if let Some(known) = self.cluster().filter(|known| *known != cluster) {
+            return Err(Error::DataDir(format!(
+                "the data directory belongs to cluster {known}, but the cluster in the journal has \
+                 the ID {cluster}: check --journal and --journal-cluster; if the cluster was \
+                 created again or restored, remove the data directory, after saving its data with \
+                 etcdutl snapshot save --data-dir if that is needed"
+            )));
+        }
+        let identity = Identity { node: NodeId(random_id()), cluster };
+        Ok((self.backend, self.witness.into_log(identity, &self.marker)?))
+    }
+}
+
+#[cfg(test)]
+mod tests;

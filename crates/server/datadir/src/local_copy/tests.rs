@@ -1,0 +1,198 @@
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use backend::{Backend, Fault};
+use journal::{Journal, Memory};
+use raftlog::Opened;
+use state::Command;
+use tempfile::TempDir;
+use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
+
+use super::LocalCopy;
+use crate::etcd::{JournalRestore, Save, defragment, status};
+use crate::{ChosenStores, Conversion, DataDir, DataLocation, Error, Parts, StateCopy, machine};
+
+const CLUSTER: ClusterId = ClusterId(7);
+const REIGN: HardState = HardState { term: Term(3), vote: Some(NodeId(9)), commit: Index(0) };
+const APPLIED: Position = Position { term: Term(3), index: Index(1) };
+
+struct Fixture {
+    folder: TempDir,
+    root: PathBuf,
+    chosen: ChosenStores,
+}
+
+impl Fixture {
+    fn empty() -> Self {
+        let folder = TempDir::new().unwrap();
+        let chosen = Parts::compiled_in().choose_for_journal(None).unwrap();
+        Self { root: folder.path().join("data"), folder, chosen }
+    }
+
+    /// The directory of a stopped member that has seen a leader, and applied a put.
+    fn used() -> Self {
+        let fixture = Self::empty();
+        let (backend, mut opened) = fixture.begin(CLUSTER).unwrap();
+        opened.log.append(&[], Some(REIGN)).unwrap();
+        let mut command = Command::default();
+        command.put.get_or_insert_default().key = "a".into();
+        let (Position { term, index }, data) = (APPLIED, state::encode(&command));
+        let entry = Entry { kind: EntryKind::Normal, term, index, data };
+        machine::open(&backend, 0).unwrap().apply(Time::default(), &[entry]).unwrap();
+        backend.sync().unwrap();
+        fixture
+    }
+
+    fn site(&self) -> DataLocation<'_> {
+        DataLocation { root: &self.root, wal_dir: None, skips_syncs: false }
+    }
+
+    fn data(&self) -> Result<DataDir, Error> {
+        DataDir::inspect_for_journal(&self.site(), &self.chosen)
+    }
+
+    fn open(&self) -> Result<LocalCopy, Error> {
+        let data = self.data()?;
+        data.make(&self.chosen)?;
+        LocalCopy::open(&data, || self.chosen.engine.open_for_tools(&data.engine))
+    }
+
+    fn begin(&self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
+        self.open()?.begin(cluster)
+    }
+
+    /// Saves a snapshot, and returns a restore of it.
+    fn saved(&self) -> JournalRestore {
+        let file = self.folder.path().join("snapshot");
+        let save = Save { data_dir: self.root.clone(), wal_dir: None, file: file.clone() };
+        let saved = save.run(&Parts::compiled_in(), &mut |_| {}).unwrap();
+        assert_eq!((saved.revision, saved.outdated_log), (2, None));
+        let scratch = self.folder.path().join("scratch");
+        fs::create_dir(&scratch).unwrap();
+        JournalRestore { snapshot: file, scratch, skips_hash_check: false, bump: 0 }
+    }
+}
+
+fn assert_refused<T>(result: Result<T, Error>, words: &str) {
+    let text = result.err().expect(words).to_string();
+    assert!(text.contains(words), "{text}");
+}
+
+#[test]
+fn each_start_has_a_new_id_and_continues_after_the_engine_with_the_witness() {
+    let fixture = Fixture::used();
+    let first = fixture.begin(CLUSTER).unwrap().1.identity;
+    let (_backend, opened) = fixture.begin(CLUSTER).unwrap();
+    assert_ne!(opened.identity.node, first.node);
+    assert_eq!(opened.hard_state, HardState { commit: APPLIED.index, ..REIGN });
+    assert_eq!((opened.marker.position, opened.last), (APPLIED, APPLIED));
+    assert_eq!(opened.log.reader().bounds(), (Index(2), Index(1)));
+    assert_refused(fixture.open(), "in use by another process");
+}
+
+#[test]
+fn only_a_copy_with_data_is_bound_to_its_cluster() {
+    let fixture = Fixture::empty();
+    drop(fixture.begin(CLUSTER).unwrap());
+    assert_eq!(fixture.open().unwrap().cluster(), None);
+    drop(fixture.begin(ClusterId(8)).unwrap());
+    assert_refused(Fixture::used().begin(ClusterId(8)), "belongs to cluster 7");
+}
+
+#[test]
+fn a_damaged_engine_is_set_aside_and_the_witness_stays() {
+    for is_noted in [false, true] {
+        let fixture = Fixture::used();
+        let data = fixture.data().unwrap();
+        let former = data.member.join("repair/former");
+        if is_noted {
+            data.note_damage("a read has failed").unwrap();
+        }
+        let copy = LocalCopy::open(&data, || {
+            if !former.exists() {
+                return Err(Fault::Corrupt { file: "a".to_owned(), what: "b".to_owned() });
+            }
+            fixture.chosen.engine.open_for_tools(&data.engine)
+        });
+        let copy = copy.unwrap();
+        assert_eq!((copy.has_state(), copy.cluster()), (false, Some(CLUSTER)));
+        assert_eq!(copy.begin(CLUSTER).unwrap().1.hard_state, REIGN);
+        assert_eq!(data.damage(), Ok(None));
+    }
+}
+
+#[test]
+fn a_witness_that_is_changed_or_removed_is_refused() {
+    let fixture = Fixture::used();
+    let path = fixture.root.join("member/witness/reign");
+    let intact = fs::read(&path).unwrap();
+    for at in 0..intact.len() {
+        let mut changed = intact.clone();
+        changed[at] ^= 1;
+        fs::write(&path, changed).unwrap();
+        assert_refused(fixture.open(), "is damaged");
+    }
+    fs::remove_file(&path).unwrap();
+    assert_refused(fixture.open(), "is missing");
+}
+
+#[test]
+fn raft_and_a_journal_refuse_the_directories_of_each_other() {
+    let raft = Parts::compiled_in().choose(None, None).unwrap();
+    assert_refused(DataDir::inspect(&Fixture::used().site(), &raft), "needs --consensus=journal");
+    let fixture = Fixture::empty();
+    DataDir::inspect(&fixture.site(), &raft).unwrap().make(&raft).unwrap();
+    assert_refused(fixture.data(), "etcdutl snapshot restore --journal");
+    let fixture = Fixture::empty();
+    fs::create_dir_all(fixture.root.join("member/snap")).unwrap();
+    fs::write(fixture.root.join("member/snap/db"), "a database of etcd").unwrap();
+    assert_refused(fixture.data(), "etcdutl snapshot restore --journal");
+}
+
+#[test]
+fn tools_read_the_directory_but_do_not_convert_it() {
+    let (fixture, parts) = (Fixture::used(), Parts::compiled_in());
+    defragment(&parts, &fixture.root).unwrap();
+    assert_eq!(status(&fixture.saved().snapshot).unwrap().revision, 2);
+    let scratch = fixture.folder.path().join("copy");
+    let copy = StateCopy::of_directory(&parts, &fixture.root, None, &scratch).unwrap();
+    assert_eq!(copy.identity.map(|identity| identity.cluster), Some(CLUSTER));
+    let conversion = Conversion {
+        data_dir: fixture.root.clone(),
+        wal_dir: None,
+        output_dir: fixture.folder.path().join("output"),
+        backend: None,
+        raft_log: None,
+    };
+    assert_refused(conversion.to_etcd(&parts, &mut |_| {}), "cannot be converted");
+    assert_refused(conversion.run(parts, &mut |_| {}), "cannot be converted");
+}
+
+#[test]
+fn a_restore_creates_a_cluster_without_members_once() {
+    let (fixture, mut journal) = (Fixture::used(), Memory::default());
+    let restore = JournalRestore { bump: 10, ..fixture.saved() };
+    let restored = restore.run(&fixture.chosen, &mut journal, &mut |_| {}).unwrap();
+    let head = journal.head().unwrap().unwrap();
+    assert_eq!((head.cluster, restored.revision), (restored.cluster, 12));
+    let checkpoint = head.checkpoint.unwrap();
+    let (marker, _) = hosting::checkpoint::read(&mut journal, checkpoint).unwrap();
+    assert_eq!((marker.position.index, marker.conf_state.voters), (head.last, Vec::new()));
+    assert_eq!(fs::read_dir(&restore.scratch).unwrap().count(), 0);
+    // The cluster is checked before the file.
+    fs::remove_file(&restore.snapshot).unwrap();
+    assert_refused(restore.run(&fixture.chosen, &mut journal, &mut |_| {}), "already has");
+}
+
+#[test]
+fn a_damaged_snapshot_creates_no_cluster_and_leaves_no_files() {
+    let (fixture, mut journal) = (Fixture::used(), Memory::default());
+    let restore = fixture.saved();
+    let mut bytes = fs::read(&restore.snapshot).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&restore.snapshot, bytes).unwrap();
+    assert!(restore.run(&fixture.chosen, &mut journal, &mut |_| {}).is_err());
+    assert_eq!(journal.head(), Ok(None));
+    assert_eq!(fs::read_dir(&restore.scratch).unwrap().count(), 0);
+}
