@@ -33,6 +33,10 @@ pub(crate) async fn convert(
     peers: Bound,
     ports: Ports,
 ) -> Result<Bound, Error> {
+    // A journal's member refuses etcd's directory.
+    if chosen.journal.is_some() {
+        return Ok(peers);
+    }
     let adoption = Adoption {
         data_dir: config.data_dir.clone(),
         wal_dir: config.wal_dir.clone(),

@@ -12,7 +12,8 @@ use budget::Shares;
 use consensus::{Limits, ReadPolicy};
 use datadir::{DataDir, LogSite};
 use host::{
-    Ending, Handle, Inbox, Inline, MakeConsensus, Parts, Resources, Scratch, Space, StopReason,
+    Ending, Handle, Inbox, Inline, Journaling, MakeConsensus, Parts, Resources, Scratch, Space,
+    StopReason,
 };
 use links::SNAPSHOT_BYTES_PER_SECOND;
 use node::TrimPolicy;
@@ -66,6 +67,11 @@ const KEPT_BYTES_MAX: u64 = 64 << 20;
 /// The log is also trimmed when this many bytes can go, although fewer than `--snapshot-count`
 /// entries can. It is not trimmed more often, because each trim costs a sync.
 const TRIM_STEP_BYTES: u64 = 16 << 20;
+
+/// A journal's member has its log in memory, and peers that lag read the journal. A trim costs no
+/// sync.
+const JOURNAL_TRIM: TrimPolicy =
+    TrimPolicy { kept_entries_max: 0, kept_bytes_max: 0, step_entries: 1_000, step_bytes: 1 << 20 };
 
 /// The largest frame between members, in bytes. This is far more than this member's requests may
 /// have, because another member may allow larger ones. An entry that cannot be sent would block all
@@ -252,18 +258,28 @@ impl Plan {
     /// Opens the engine or creates it, and thereby locks it. Before this, the disks are checked. If
     /// one is nearly full, its reserve is freed, so that files on it can be opened.
     pub(crate) fn engine(&self) -> Result<Engine, Error> {
+        let space = self.space();
+        Ok((self.open_engine().map_err(Error::Engine)?, space))
+    }
+
+    /// The first step of [`engine`](Self::engine).
+    pub(crate) fn space(&self) -> Space {
         let data = &self.data;
         // If the log is on another disk, that disk's reserve is in the log's directory. The
         // directory above it may not belong to this member.
         let directories = [&data.member, &data.log, &data.engine, &data.spool].map(Clone::clone);
-        let space = Space::of_directories(&directories);
+        Space::of_directories(&directories)
+    }
+
+    /// The second step of [`engine`](Self::engine).
+    pub(crate) fn open_engine(&self) -> Result<Arc<dyn Backend>, Fault> {
         let Shares { engine_cache, memtables, .. } = self.resources.memory.shares();
-        let engine = self.chosen.stores.engine.open_within(&data.engine, engine_cache, memtables);
-        let engine = engine.map_err(Error::Engine)?;
+        let part = &self.chosen.stores.engine;
+        let engine = part.open_within(&self.data.engine, engine_cache, memtables)?;
         if self.config.bootstrap_defrag_bytes > 0 {
-            defragment(&*engine, self.config.bootstrap_defrag_bytes).map_err(Error::Engine)?;
+            defragment(&*engine, self.config.bootstrap_defrag_bytes)?;
         }
-        Ok((engine, space))
+        Ok(engine)
     }
 
     /// Checks that an engine without a log is empty. If so, an earlier start ended before it
@@ -314,16 +330,21 @@ impl Plan {
         let inbox = Arc::new(Inbox::default());
         let (transport, carried) =
             self.transport(log.identity, among_peers, Arc::clone(&inbox) as _)?;
-        let consensus = Arc::clone(&self.chosen.consensus);
+        let (consensus, cluster) = (self.chosen.consensus.clone(), log.identity.cluster);
         let consensus: MakeConsensus =
-            Box::new(move |now, config, start| consensus.make(now, config, start));
+            Box::new(move |now, config, start| consensus.make(now, config, start, cluster));
         let runtime = Runtime::current();
         let parts = Parts { log, backend, consensus, transport, inbox, space, runtime };
         // As in etcd, the flag has no effect on a member without data.
         let force_new_cluster = self.config.cluster.force_new && is_restarted;
-        let scratch = Some(self.scratch());
-        let config = host::Config { force_new_cluster, scratch, ..self.host_config() };
-        let handle = host::start_with(parts, config, peers, self.resources.clone());
+        let (usual, resources) = (self.host_config(), self.resources.clone());
+        let handle = if let Some(journaling) = self.journaling() {
+            let config = host::Config { trim: JOURNAL_TRIM, ..usual };
+            host::start_journaled(parts, config, resources, journaling)
+        } else {
+            let config = host::Config { force_new_cluster, scratch: Some(self.scratch()), ..usual };
+            host::start_with(parts, config, peers, resources)
+        };
         let handle = handle.map_err(|ending| match ending.into() {
             StopReason::LogAndEngineMismatch(what) => {
                 let (log, engine) = (self.data.log.display(), self.data.engine.display());
@@ -338,6 +359,15 @@ impl Plan {
             self.data.clear_outdated()?;
         }
         Ok((handle, carried))
+    }
+
+    fn journaling(&self) -> Option<Journaling> {
+        let connector = self.chosen.journal.clone()?;
+        let peer_urls = self.config.advertise_peer_urls.to_strings();
+        let mut journaling = Journaling::new(Arc::new(move || connector.open()), peer_urls);
+        journaling.checkpoint_bytes_min =
+            self.config.cluster.journal.as_ref()?.checkpoint_bytes_min;
+        Some(journaling)
     }
 
     /// Starts the transport.

@@ -1,8 +1,10 @@
 //! What a member is assembled from, besides its configuration.
 
 use std::fmt;
+use std::sync::Arc;
 
 use axum::Router;
+use datadir::{JournalPart, Journals};
 use host::Handle;
 
 use crate::parts::ChosenParts;
@@ -14,7 +16,8 @@ use crate::{BadConfig, Config, Error, Member, Parts};
 /// parts and routes.
 pub struct Assembly {
     parts: Parts,
-    routes: Routes,
+    journals: Journals,
+    routes: Option<Routes>,
     pub(crate) commands: &'static [(&'static str, &'static str)],
 }
 
@@ -31,7 +34,19 @@ impl Assembly {
     /// These parts, and etcd's API alone.
     #[must_use]
     pub fn of(parts: Parts) -> Self {
-        Self { parts, routes: Box::new(|_| Router::new()), commands: &[] }
+        Self { parts, journals: Journals::compiled_in(), routes: None, commands: &[] }
+    }
+
+    /// Also offers this part for `--journal`, if its URL has this scheme. `--consensus=journal`
+    /// needs the feature `consensus-journal`.
+    ///
+    /// # Panics
+    ///
+    /// When the scheme is not a [valid name](crate::Choices::offer) of a part.
+    #[must_use]
+    pub fn with_journal(mut self, scheme: &str, part: Arc<dyn JournalPart>) -> Self {
+        self.journals.offer(scheme, part);
+        self
     }
 
     /// Also serves these routes on the client URLs. They replace the routes of an earlier call.
@@ -43,7 +58,7 @@ impl Assembly {
     /// the member panics when it starts, after it has created its directory.
     #[must_use]
     pub fn serving(self, make: impl FnOnce(&Handle) -> Router + Send + 'static) -> Self {
-        Self { routes: Box::new(make), ..self }
+        Self { routes: Some(Box::new(make)), ..self }
     }
 
     /// Lists these commands in the help of [`run_of`](crate::run_of), each with its arguments and
@@ -54,7 +69,8 @@ impl Assembly {
     }
 
     /// Starts a member, and returns when it has joined its cluster and serves clients. This takes
-    /// until a majority of the members runs. If the future is dropped, the member ends.
+    /// until a majority of the members runs, or until the journal answers. If the future is
+    /// dropped, the member ends.
     ///
     /// # Errors
     ///
@@ -66,7 +82,10 @@ impl Assembly {
     /// Chooses the parts, and adapts the configuration to them.
     pub(crate) fn settle(self, config: Config) -> Result<Settled, BadConfig> {
         check_front_ends(&config)?;
-        let (config, chosen) = self.parts.settle(config)?;
+        let (config, mut chosen) = self.parts.settle(config)?;
+        if let Some(journal) = &config.cluster.journal {
+            chosen.journal = Some(self.journals.connector(&journal.location)?);
+        }
         Ok(Settled { config, chosen, routes: self.routes, restart: Restart::default() })
     }
 }
@@ -97,8 +116,20 @@ fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Resul
 pub(crate) struct Settled {
     pub(crate) config: Config,
     pub(crate) chosen: ChosenParts,
-    pub(crate) routes: Routes,
+    pub(crate) routes: Option<Routes>,
     pub(crate) restart: Restart,
+}
+
+impl Settled {
+    /// The same for another start; `None` if it has routes, because they can be made only once.
+    pub(crate) fn again(&self) -> Option<Self> {
+        self.routes.is_none().then(|| Self {
+            config: self.config.clone(),
+            chosen: self.chosen.clone(),
+            routes: None,
+            restart: self.restart.clone(),
+        })
+    }
 }
 
 impl fmt::Debug for Assembly {

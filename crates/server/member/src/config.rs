@@ -1,5 +1,6 @@
 //! The configuration of a member.
 
+mod advertise;
 mod advice;
 mod cluster;
 mod compaction;
@@ -28,7 +29,7 @@ use urls::{BadUrl, Scheme, Url, Urls};
 use self::gates::Gates;
 use crate::Error;
 
-pub use self::cluster::ClusterConfig;
+pub use self::cluster::{ClusterConfig, JournalConfig};
 pub use self::compaction::{AutoCompaction, CompactionSteps};
 pub use self::diagnostics::{DiagnosticsConfig, TracingConfig};
 pub(crate) use self::flags::{Invocation, Misuse, Remark, SHADOWED, Settings, help, parse, usage};

@@ -10,6 +10,12 @@ use crate::bootstrap::Refused;
 use crate::config::BadConfig;
 use crate::repair::with_remedy;
 
+/// What an operator can do when a journal has lost acknowledged entries.
+pub(crate) const LOSS_REMEDY: &str = "stop all members of this cluster; to keep their data, run \
+     etcdutl snapshot save --data-dir on each directory, and restore the file with the highest \
+     revision under a new name with etcdutl snapshot restore --journal --journal-cluster; to \
+     accept the loss, remove the data directories of all members and start them again";
+
 /// Why a member does not start, or why it ended. The message is one line, with etcd's words where
 /// etcd has some.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,7 +30,7 @@ pub enum Error {
     #[error("{0}")]
     DataDir(String),
     /// The member has ended.
-    #[error("{}", if .0.is_outdated() { with_remedy(.0) } else { .0.to_string() })]
+    #[error("{}", describe(.0))]
     Ended(Ending),
     /// The engine cannot be used.
     #[error("{0}")]
@@ -58,6 +64,16 @@ pub enum Error {
     /// The flags cannot be read, or do not ask for a member.
     #[error("{0}")]
     Usage(String),
+}
+
+fn describe(ending: &Ending) -> String {
+    if ending.is_outdated() {
+        with_remedy(ending)
+    } else if ending.is_journal_loss() {
+        format!("{ending}; {LOSS_REMEDY}")
+    } else {
+        ending.to_string()
+    }
 }
 
 impl From<datadir::Error> for Error {

@@ -54,11 +54,12 @@ pub use self::member::Member;
 pub use assembly::Assembly;
 pub use config::{
     AutoCompaction, BadConfig, ClusterConfig, ClusterState, CompactionSteps, Config,
-    DiagnosticsConfig, HttpConfig, LeaseCheckpoints, TracingConfig,
+    DiagnosticsConfig, HttpConfig, JournalConfig, LeaseCheckpoints, TracingConfig,
 };
 pub use conversion::Conversion;
 pub use datadir::{
-    Choices, Converted, EnginePart, LogPart, LogSite, Progress, Step, raise_descriptors_max,
+    Choices, Converted, EnginePart, JournalConnector, JournalLocation, JournalPart, LogPart,
+    LogSite, Progress, Step, raise_descriptors_max,
 };
 pub use error::Error;
 pub use host::{Handle, Unrepaired};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Api, Logins, ProgramInfo};
+use axum::Router;
 use budget::Holder;
 use datadir::DataDir;
 use host::{Ending, Handle};
@@ -28,7 +29,7 @@ use crate::diagnostics::Diagnostics;
 use crate::front_ends::{ClientPort, ConsoleSettings, FrontEnds};
 use crate::parts::ChosenParts;
 use crate::security::Security;
-use crate::start::{begin, blocking};
+use crate::start::{Begun, begin, blocking};
 use crate::{Assembly, Config, Error, adoption, ask, corruption, repair, survey};
 
 /// etcd warns of higher limits than these, and operators search their logs for its lines.
@@ -98,33 +99,29 @@ impl Member {
         plan.note_whether_restored(&begun.log);
         let (identity, is_restarted) = (begun.log.identity, begun.is_restarted);
         let (workers, among_peers) = among_peers(&mut peers)?;
-        let started = blocking(&plan, |plan| plan.start(begun, among_peers)).await;
-        let (handle, mut carried) = match started.inspect_err(note) {
-            Ok(started) => started,
-            Err(error) => {
-                // The transport may have sockets on that thread. They are free when this returns.
-                workers.end().await;
-                return Err(error);
-            }
-        };
+        let (handle, mut carried, workers) = start(&plan, begun, among_peers, workers).await?;
+        // A new member has no data, and a majority has just confirmed a repaired one.
+        let is_checked = config.initial_corrupt_check && is_restarted && !is_repaired;
         let was_open = is_open(&handle);
         if was_open {
             adoption::write_placeholder(&plan).await;
-        } else if config.initial_corrupt_check && is_restarted && !is_repaired {
-            // A new member has no data, and a majority has just confirmed a repaired one.
+        } else if is_checked && plan.chosen.journal.is_none() {
             corruption::check(&handle).await.inspect_err(note)?;
         }
         let stop = watch::Sender::new(false);
         let (api, port) = api_of(&handle, &plan, logins, &diagnostics, stop.subscribe());
-        let port = port.with_router(routes(&handle));
+        let port = port.with_router(routes.map_or_else(Router::new, |make| make(&handle)));
         carried.served = carried.served.merge(api.peers());
         let peers = serve_peers(peers, carried, workers, &plan)?;
         let checks = checks.map(|bound| serve_checks(bound, &api, &plan)).transpose()?;
         announce_peers(config, identity.node);
 
-        joined(&handle).await.inspect_err(note)?;
+        joined(&plan, &handle).await.inspect_err(note)?;
         if was_open || is_open(&handle) {
             check_beside_etcd(&plan, &handle).await?;
+        } else if is_checked && plan.chosen.journal.is_some() {
+            // The members in its own state may have been gone before it joined.
+            corruption::check(&handle).await.inspect_err(note)?;
         }
         let _placeholder = adoption::keep_etcd_out(&plan, &handle).await;
         announce_membership(&plan, &handle);
@@ -158,11 +155,13 @@ impl Member {
     ///
     /// # Errors
     ///
-    /// When it failed.
+    /// When it failed. A journal's member also returns [`Ending::Removed`] as an error, because it
+    /// may only have expired. It can start again after [`stop`](Self::stop). Also call `stop` after
+    /// a [loss](Ending::is_journal_loss), so that the member's data is on its disk.
     pub async fn ended(&self) -> Result<(), Error> {
         match self.handle.ended().await {
             Ending::Asked => Ok(()),
-            Ending::Removed => {
+            Ending::Removed if self.plan.chosen.journal.is_none() => {
                 let error = "the member has been permanently removed from the cluster";
                 info!("{error}");
                 warn!("error" = error, "server error");
@@ -210,6 +209,24 @@ impl Member {
         match ending {
             Ending::Asked | Ending::Removed => Ok(()),
             ending => Err(Error::Ended(ending)),
+        }
+    }
+}
+
+/// Starts the member's threads and its transport. Returns the thread for peers again.
+async fn start(
+    plan: &Arc<Plan>,
+    begun: Begun,
+    among_peers: AmongPeers,
+    workers: Workers,
+) -> Result<(Handle, Carried, Workers), Error> {
+    match blocking(plan, |plan| plan.start(begun, among_peers)).await {
+        Ok((handle, carried)) => Ok((handle, carried, workers)),
+        Err(error) => {
+            plan.note_damage(&error);
+            // The transport may have sockets on that thread. They are free when this returns.
+            workers.end().await;
+            Err(error)
         }
     }
 }
@@ -270,7 +287,8 @@ fn introduce(config: &Config, chosen: &ChosenParts, data: &DataDir) {
             "quota exceeds the maximum value"
         );
     }
-    if !(chosen.stores.log.is_durable() && chosen.stores.engine.is_durable()) {
+    let is_durable = chosen.stores.log.is_durable() && chosen.stores.engine.is_durable();
+    if !is_durable && chosen.journal.is_none() {
         warn!(
             "raft-log" = chosen.stores.names.log,
             "backend" = chosen.stores.names.engine,
@@ -427,7 +445,7 @@ impl Drop for Serving {
 
 /// Waits until the cluster knows the member, and the member has applied what the cluster has
 /// committed. Also returns if the member ends before.
-async fn joined(handle: &Handle) -> Result<(), Error> {
+async fn joined(plan: &Plan, handle: &Handle) -> Result<(), Error> {
     let mut joined = handle.ready().await;
     while joined.is_ok() {
         // A restarted member already knows its cluster, but the cluster must also have a leader.
@@ -437,7 +455,9 @@ async fn joined(handle: &Handle) -> Result<(), Error> {
             Err(_) => sleep(JOIN_PAUSE).await,
         }
     }
-    Err(Error::Ended(handle.ended().await))
+    // The stop syncs the engine, which is all that a journal's member stores.
+    let has_journal = plan.chosen.journal.is_some();
+    Err(Error::Ended(if has_journal { handle.stop().await } else { handle.ended().await }))
 }
 
 fn is_open(handle: &Handle) -> bool {
@@ -494,6 +514,7 @@ fn api_of(
     let (config, limits) = (&plan.config, api_options(plan));
     let facts = ProgramInfo { features: config.features(), runtime: GO_VERSION };
     let api = Api::new(handle.clone(), limits, logins, stopping.clone()).with_facts(facts);
+    let api = if config.cluster.learner_serves { api.with_serving_learner() } else { api };
     let settings = config.shared_settings();
     let api = api.with_metrics(move |page| {
         for (name, value) in &settings {

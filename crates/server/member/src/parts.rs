@@ -7,14 +7,18 @@
 //! ```
 
 mod consensus;
+mod journal;
 mod transport;
 
 use std::sync::Arc;
 
-use datadir::{Choices, EnginePart, LogPart};
+use ::consensus::{Consensus, Start};
+use datadir::{Choices, EnginePart, JournalConnector, LogPart};
+use units::{ClusterId, Time};
 use urls::{Scheme, Url};
 
 pub use self::consensus::ConsensusPart;
+use self::journal::MakeJournaled;
 pub use self::transport::{
     Carrier, IncomingTunnels, OpeningTunnel, TransportOptions, TransportPart, TransportSite, Tunnel,
 };
@@ -37,10 +41,42 @@ pub struct Parts {
 }
 
 /// The chosen part of each kind.
+#[derive(Clone)]
 pub(crate) struct ChosenParts {
     pub(crate) stores: datadir::ChosenStores,
     pub(crate) transport: Arc<dyn TransportPart>,
-    pub(crate) consensus: Arc<dyn ConsensusPart>,
+    pub(crate) consensus: ChosenConsensus,
+    /// The journal for `--consensus=journal`. The [`Assembly`](crate::Assembly) chooses it.
+    pub(crate) journal: Option<JournalConnector>,
+}
+
+/// The chosen consensus.
+#[derive(Clone)]
+pub(crate) enum ChosenConsensus {
+    Journaled(MakeJournaled),
+    Part(Arc<dyn ConsensusPart>),
+}
+
+impl ChosenConsensus {
+    pub(crate) fn make(
+        &self,
+        now: Time,
+        config: ::consensus::Config,
+        start: Start,
+        cluster: ClusterId,
+    ) -> Box<dyn Consensus> {
+        match self {
+            Self::Journaled(make) => make(now, config, start, cluster),
+            Self::Part(part) => part.make(now, config, start),
+        }
+    }
+
+    pub(crate) fn members_max(&self) -> Option<usize> {
+        match self {
+            Self::Journaled(_) => None,
+            Self::Part(part) => part.members_max(),
+        }
+    }
 }
 
 impl From<&Parts> for datadir::Parts {
@@ -58,7 +94,8 @@ impl Parts {
         Self { logs, engines, transports, consensus }
     }
 
-    /// Checks that the configuration's parts are available and support its other settings.
+    /// Checks that the configuration's parts are available and support its other settings. A
+    /// journal's URL is checked only when the member starts.
     ///
     /// # Errors
     ///
@@ -74,6 +111,14 @@ impl Parts {
     /// When a named part is not available, or when there is no part of a kind.
     pub(crate) fn choose(&self, config: &Config) -> Result<ChosenParts, BadConfig> {
         let stores = datadir::Parts::from(self);
+        if let Some(make) = journal::choose(config).map_err(BadConfig::Part)? {
+            return Ok(ChosenParts {
+                stores: stores.choose_for_journal(config.backend.as_deref())?,
+                transport: self.choose_transport(config)?,
+                consensus: ChosenConsensus::Journaled(make),
+                journal: None,
+            });
+        }
         let stores = stores.choose(config.raft_log.as_deref(), config.backend.as_deref())?;
         let transport = self.choose_transport(config)?;
         let (name, consensus) = self.consensus.choose(config.consensus.as_deref())?;
@@ -84,7 +129,8 @@ impl Parts {
                  --initial-cluster has {members} members"
             )));
         }
-        Ok(ChosenParts { stores, transport, consensus })
+        let consensus = ChosenConsensus::Part(consensus);
+        Ok(ChosenParts { stores, transport, consensus, journal: None })
     }
 
     /// Chooses the parts, and adapts the configuration to them.

@@ -5,13 +5,16 @@
 //!
 //! An outdated log lacks entries and votes that the member has promised to keep. Such a member does
 //! not start before a repair has succeeded.
+//!
+//! A journal's member notes damage in the same way, also without the flag. Its next start sets the
+//! engine aside, and loads the state from the journal.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use std::{env, fmt, thread};
+use std::{env, fmt, io, thread};
 
 use backend::Fault;
 use datadir::DataDir;
@@ -42,31 +45,41 @@ pub(crate) const OPEN_REMEDY: &str = "a cluster that is open for etcd has no rep
 pub(crate) struct Restart(Arc<AtomicBool>);
 
 impl Restart {
-    /// If damage is noted, replaces this process with a new start of the same program. That ends
-    /// all threads of the failed engine, and keeps the process id.
+    /// If damage is noted, [executes the program again](execute_again).
     pub(crate) fn if_due(&self, cause: &Error) {
-        if !self.0.load(Ordering::SeqCst) {
-            return;
+        if self.0.load(Ordering::SeqCst) {
+            error!("error" = %cause, "the data of this member is damaged; restarting to repair it");
+            let error = execute_again();
+            warn!("error" = %error, "failed to restart; the next start repairs this member");
         }
-        error!("error" = %cause, "the data of this member is damaged; restarting to repair it");
-        thread::sleep(RESTART_PAUSE);
-        let error = match env::current_exe() {
-            Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
-            Err(error) => error,
-        };
-        warn!("error" = %error, "failed to restart; the next start repairs this member");
     }
 }
 
-/// Whether a start may replace the engine. With `--force-new-cluster`, there is no member to ask.
+/// Replaces this process with a new start of the same program. That ends all threads, also those of
+/// a failed engine, and keeps the process id. Returns only if it fails.
+pub(crate) fn execute_again() -> io::Error {
+    thread::sleep(RESTART_PAUSE);
+    match env::current_exe() {
+        Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
+}
+
+/// Whether a start may fetch a copy from peers. With `--force-new-cluster`, there are none.
 fn is_enabled(config: &Config, chosen: &ChosenParts) -> bool {
     let is_durable = chosen.stores.engine.is_durable() && chosen.stores.log.is_durable();
-    config.cluster.auto_repair && !config.cluster.force_new && is_durable
+    config.cluster.auto_repair
+        && !config.cluster.force_new
+        && is_durable
+        && chosen.journal.is_none()
 }
 
 /// Inspects the data directory. A missing engine and an outdated log are errors unless they can be
 /// repaired.
 pub(crate) fn inspect(config: &Config, chosen: &ChosenParts) -> Result<DataDir, Error> {
+    if chosen.journal.is_some() {
+        return Ok(DataDir::inspect_for_journal(&config.site(), &chosen.stores)?);
+    }
     let data = DataDir::inspect_for_repair(&config.site(), &chosen.stores)?;
     if is_enabled(config, chosen) {
         return Ok(data);
@@ -146,7 +159,8 @@ impl Plan {
         );
         // Without a log the member has no id, so a restart would only meet the damage again.
         let has_log = || inspect(&self.config, &self.chosen).is_ok_and(|data| data.has_log);
-        if is_damage && is_enabled(&self.config, &self.chosen) && has_log() {
+        let is_repairable = self.chosen.journal.is_some() || is_enabled(&self.config, &self.chosen);
+        if is_damage && is_repairable && has_log() {
             match self.data.note_damage(&cause.to_string()) {
                 Ok(()) => self.restart.0.store(true, Ordering::SeqCst),
                 Err(error) => warn!("error" = %error, "failed to prepare a repair"),

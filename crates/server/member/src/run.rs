@@ -18,6 +18,7 @@ use crate::config::{
     Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, help, parse, usage,
 };
 use crate::log::{Log, last_word};
+use crate::repair::execute_again;
 use crate::{Assembly, BadConfig, Config, Error, Member, notify};
 
 /// The exit code of Go's programs when a flag is invalid.
@@ -26,9 +27,13 @@ const EXIT_SYNTAX: u8 = 2;
 /// The exit code of Go's programs when they panic.
 const EXIT_PANIC: u8 = 2;
 
+/// The log line of a journal's member that has expired, or was removed.
+const STARTING_AGAIN: &str = "starting again as a new member";
+
 /// Does what the arguments (without the program's name) and the environment ask for: shows the help
-/// or the version, or runs a member until it receives SIGTERM or SIGINT. With `--auto-repair`, a
-/// damaged engine makes the process execute its own program again.
+/// or the version, or runs a member until it receives SIGTERM or SIGINT. With `--auto-repair` or
+/// a journal, a damaged engine makes the process execute its own program again. A journal's member
+/// that has expired starts again with a new ID.
 #[must_use]
 pub fn run(
     arguments: impl IntoIterator<Item = String>,
@@ -88,9 +93,21 @@ pub fn run_of(
     drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
     info!("args" = ?without_secrets(&arguments), "Running: ");
     remark(&settings, &settled.config);
-    let restart = settled.restart.clone();
-    match serve(settled, notify.as_deref()) {
+    serve_to_the_end(settled, notify.as_deref(), &log)
+}
+
+/// Runs the member, and reports how it has ended.
+fn serve_to_the_end(settled: Settled, notify: Option<&str>, log: &Log) -> ExitCode {
+    let (restart, has_journal) = (settled.restart.clone(), settled.chosen.journal.is_some());
+    match serve(settled, notify) {
         Ok(()) => ExitCode::SUCCESS,
+        // It has expired during its start, or has routes that cannot be made again.
+        Err(Error::Ended(Ending::Removed)) if has_journal => {
+            warn!("{STARTING_AGAIN}");
+            let error = execute_again().to_string();
+            last_word(log, LogLevel::Fatal, "failed to restart", ("error", &error));
+            ExitCode::FAILURE
+        }
         // An administrator has removed the member, so this is not a failure.
         Err(Error::Ended(Ending::Removed)) => {
             warn!("the member has been permanently removed from the cluster");
@@ -103,7 +120,7 @@ pub fn run_of(
                 // etcd's message for every error that prevents a start.
                 _ => "discovery failed",
             };
-            last_word(&log, LogLevel::Fatal, message, ("error", &error.to_string()));
+            last_word(log, LogLevel::Fatal, message, ("error", &error.to_string()));
             ExitCode::FAILURE
         }
     }
@@ -214,22 +231,37 @@ fn remark(settings: &Settings, config: &Config) {
     settings.warn(config);
 }
 
-fn serve(settled: Settled, notify: Option<&str>) -> Result<(), Error> {
+fn serve(mut settled: Settled, notify: Option<&str>) -> Result<(), Error> {
     runtime()?.block_on(async {
         // Without these handlers, a signal during the start would kill the process.
         let mut told_to_stop = pin!(stop_signal()?);
-        let starting = Member::assemble(settled);
-        let member = tokio::select! {
-            member = starting => member?,
-            // The member serves no clients yet, so it can end at once.
-            () = &mut told_to_stop => return Ok(()),
-        };
-        notify::ready(notify);
-        tokio::select! {
-            ended = member.ended() => return ended,
-            () = told_to_stop => {}
+        loop {
+            let again = settled.again();
+            let member = tokio::select! {
+                member = Member::assemble(settled) => member?,
+                // The member serves no clients yet, so it can end at once.
+                () = &mut told_to_stop => return Ok(()),
+            };
+            notify::ready(notify);
+            let ended = tokio::select! {
+                ended = member.ended() => Some(ended),
+                () = &mut told_to_stop => None,
+            };
+            match (ended, again) {
+                (None, _) => return member.stop().await,
+                // Only a journal's member reports its removal as an error.
+                (Some(Err(Error::Ended(Ending::Removed))), Some(again)) => {
+                    member.stop().await?;
+                    warn!("{STARTING_AGAIN}");
+                    settled = again;
+                }
+                // The stop syncs the engine, which may have the only copy of acknowledged writes.
+                (Some(Err(Error::Ended(ending))), _) if ending.is_journal_loss() => {
+                    return member.stop().await.and(Err(Error::Ended(ending)));
+                }
+                (Some(ended), _) => return ended,
+            }
         }
-        member.stop().await
     })
 }
 

@@ -1,7 +1,10 @@
 //! Decides how a member starts, once, from its data directory and its flags.
 
+mod journal;
+
 use std::sync::Arc;
 
+use datadir::{JournalConnector, LocalCopy};
 use raftlog::Opened;
 use state::Version;
 use tokio::task::spawn_blocking;
@@ -9,11 +12,13 @@ use tracing::{info, warn};
 use transport::Peer;
 use units::NodeId;
 
+use self::journal::{IfMissing, await_cluster};
 use crate::ask::Expected;
 use crate::assemble::{Engine, Plan};
 use crate::bootstrap::{Origin, origin};
 use crate::config::ClusterState;
 use crate::discovery::discover;
+use crate::error::LOSS_REMEDY;
 use crate::{Error, ask, survey};
 
 /// How a member starts.
@@ -34,13 +39,16 @@ pub(crate) struct Begun {
     pub(crate) log: Opened,
     /// The other members, if its own state does not know them yet.
     pub(crate) peers: Vec<Peer>,
-    /// Whether it was a member before.
+    /// Whether it was a member before. A journal's member has another ID nevertheless.
     pub(crate) is_restarted: bool,
 }
 
 /// Opens the engine and log, or creates them.
 pub(crate) async fn begin(plan: &Arc<Plan>) -> Result<Begun, Error> {
-    let begun = Start::decide(plan).await?.carry_out(plan).await?;
+    let begun = match &plan.chosen.journal {
+        Some(connector) => begin_with_journal(plan, connector).await?,
+        None => Start::decide(plan).await?.carry_out(plan).await?,
+    };
     // An interrupted repair leaves its copy behind.
     blocking(plan, |plan| Ok(plan.data.end_repair()?)).await?;
     let Begun { log, is_restarted, .. } = &begun;
@@ -61,6 +69,44 @@ pub(crate) async fn begin(plan: &Arc<Plan>) -> Result<Begun, Error> {
         if *is_restarted { "restarting" } else { "starting" }
     );
     Ok(begun)
+}
+
+/// Waits for the journal, and opens the local copy. An empty directory stays empty until then.
+async fn begin_with_journal(
+    plan: &Arc<Plan>,
+    connector: &JournalConnector,
+) -> Result<Begun, Error> {
+    let open = |plan: &Plan| -> Result<_, Error> {
+        if !plan.data.has_log {
+            plan.data.make(&plan.chosen.stores)?;
+        }
+        let space = plan.space();
+        Ok((LocalCopy::open(&plan.data, || plan.open_engine())?, space))
+    };
+    let is_used = plan.data.has_log || plan.data.has_engine;
+    let local = if is_used { Some(blocking(plan, open).await?) } else { None };
+    let known = local.as_ref().and_then(|(copy, _)| copy.cluster());
+    let is_new = known.is_none() && plan.config.initial_cluster_state == ClusterState::New;
+    let if_missing = if is_new { IfMissing::Create } else { IfMissing::Report };
+    let Some(cluster) = await_cluster(connector, if_missing).await? else {
+        let missing = format!("the journal {connector} has no cluster with this name");
+        return Err(Error::Bootstrap(match known {
+            Some(known) => format!(
+                "{missing}, but {} has data of cluster {known}: check --journal and \
+                 --journal-cluster; if both are right, the journal has lost the cluster: \
+                 {LOSS_REMEDY}",
+                plan.config.data_dir.display()
+            ),
+            None => format!("{missing}, and --initial-cluster-state=existing does not create it"),
+        }));
+    };
+    blocking(plan, move |plan| {
+        let (copy, space) = local.map_or_else(|| open(plan), Ok)?;
+        let is_restarted = copy.has_state();
+        let (backend, log) = copy.begin(cluster)?;
+        Ok(Begun { engine: (backend, space), log, peers: Vec::new(), is_restarted })
+    })
+    .await
 }
 
 impl Start {

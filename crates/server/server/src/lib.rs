@@ -13,9 +13,9 @@ pub mod guide;
 pub use member::{
     Assembly, AutoCompaction, BadConfig, Carrier, Choices, ClusterConfig, ClusterState,
     CompactionSteps, Config, ConsensusPart, Conversion, Converted, DiagnosticsConfig, EnginePart,
-    Error, Handle, HttpConfig, IncomingTunnels, Keepalive, LeaseCheckpoints, LogPart, LogSite,
-    Member, OpeningTunnel, Parts, Passage, Progress, Scheme, Step, TracingConfig, TransportOptions,
-    TransportPart, TransportSite, Tunnel, Unrepaired, Url, Visiting, Visitors,
-    raise_descriptors_max, run, run_of, tls,
+    Error, Handle, HttpConfig, IncomingTunnels, JournalConfig, JournalConnector, JournalLocation,
+    JournalPart, Keepalive, LeaseCheckpoints, LogPart, LogSite, Member, OpeningTunnel, Parts,
+    Passage, Progress, Scheme, Step, TracingConfig, TransportOptions, TransportPart, TransportSite,
+    Tunnel, Unrepaired, Url, Visiting, Visitors, raise_descriptors_max, run, run_of, tls,
 };
 pub use profile::ProfiledAllocator;

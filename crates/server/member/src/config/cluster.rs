@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use budget::Memory;
 use client::Credentials;
+use datadir::JournalLocation;
 use host::{Checks, Resources};
 use srv::Domain;
 use urls::Urls;
@@ -46,12 +47,26 @@ pub struct ClusterConfig {
     pub discovery_token: String,
     /// `--discovery-endpoints`, and the other flags for the client of the discovery service.
     pub discovery_client: client::Options,
+    /// The flags for a journal; `None` if none names one.
+    pub journal: Option<JournalConfig>,
+    /// `--learner-serves`: whether this member answers all calls of clients while it is a learner.
+    pub learner_serves: bool,
     /// `--memory-limit`, in bytes; `None` for a share of the memory that the process may use.
     pub memory_limit: Option<u64>,
     /// `--upkeep-slowdown`
     pub upkeep_slowdown: u32,
     /// `--discovery-insecure-transport`, for the log.
     pub(super) discovery_insecure_transport: bool,
+}
+
+/// The journal from which a member with `--consensus=journal` takes the order of entries.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct JournalConfig {
+    /// `--journal`, `--journal-cluster` and `--journal-password-file`.
+    pub location: JournalLocation,
+    /// `--journal-checkpoint-bytes`: no checkpoint is stored while the entries are smaller.
+    pub checkpoint_bytes_min: u64,
 }
 
 impl ClusterConfig {
@@ -76,6 +91,8 @@ impl ClusterConfig {
             discovery_srv: (!name.is_empty()).then_some(Domain { name, suffix }),
             discovery_token,
             discovery_client: discovery_client(settings)?,
+            journal: journal(settings),
+            learner_serves: settings.bool("learner-serves"),
             memory_limit: memory_limit(settings.text("memory-limit"))
                 .map_err(BadConfig::Cluster)?,
             upkeep_slowdown: u32::try_from(settings.uint("upkeep-slowdown")).unwrap_or(u32::MAX),
@@ -105,15 +122,25 @@ impl ClusterConfig {
 /// The given members, or this member alone. Discovery finds the others when the member starts.
 pub(super) fn initial_cluster(settings: &Settings) -> Result<BTreeMap<String, Urls>, BadConfig> {
     let name = settings.text("name");
-    // As in etcd, only `--name` changes the default.
-    if discoveries(settings) == 0 && (settings.is_given("initial-cluster") || name == NAME_DEFAULT)
-    {
+    // As in etcd, only `--name` changes the default. A journal's member needs no list.
+    let has_default = name == NAME_DEFAULT && settings.text("journal").is_empty();
+    if discoveries(settings) == 0 && (settings.is_given("initial-cluster") || has_default) {
         return urls::parse_cluster(settings.text("initial-cluster"))
             .map_err(BadConfig::InitialCluster);
     }
     // A member without a name is rejected later, when its name is looked up in this list.
     let name = if name.is_empty() { NAME_DEFAULT } else { name };
     Ok(BTreeMap::from([(name.to_owned(), settings.urls("initial-advertise-peer-urls"))]))
+}
+
+fn journal(settings: &Settings) -> Option<JournalConfig> {
+    let flags = ["journal", "journal-cluster", "journal-password-file"];
+    let texts = flags.map(|flag| settings.text(flag));
+    let [url, cluster, password_file] = texts;
+    texts.iter().any(|text| !text.is_empty()).then(|| JournalConfig {
+        location: JournalLocation::new(url, cluster, password_file),
+        checkpoint_bytes_min: settings.uint("journal-checkpoint-bytes"),
+    })
 }
 
 /// How many kinds of discovery are set.

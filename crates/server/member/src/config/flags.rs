@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use api::secrets::{HIDDEN, SECRETS};
+use api::secrets::{HIDDEN, SECRETS, without_login};
 
+use super::advertise::{own_addresses, reachable};
 use super::file::ConfigFile;
 use super::former::FormerFlag;
 use super::gates::Gates;
@@ -133,7 +134,10 @@ pub(crate) fn parse(
     let file = files.into_iter().find(|file| !file.is_empty()).map(str::to_owned);
     match file {
         Some(file) => settings = Settings::from_file(&file, settings.remarks)?,
-        None => settings.take_variables(variables)?,
+        None => {
+            settings.take_variables(variables)?;
+            settings.advertise_listeners()?;
+        }
     }
     settings.remark_idle();
     Ok(Invocation::Run(settings))
@@ -182,6 +186,7 @@ impl Settings {
                 })
             })?;
         }
+        settings.advertise_listeners()?;
         // Without a file, a member that listens on other client URLs must advertise some. With one,
         // etcd advertises its default.
         settings.given.entry("advertise-client-urls").or_insert(Origin::File);
@@ -203,6 +208,7 @@ impl Settings {
                 return arguments.next().map_or(Ok(None), |next| Err(not_a_flag(&next)));
             }
             if body.starts_with(['-', '=']) {
+                let argument = without_login(&argument);
                 return Err(Misuse::Syntax(format!("bad flag syntax: {argument}")));
             }
             let (name, value) = match body.split_once('=') {
@@ -320,8 +326,8 @@ impl Settings {
         }
         let unknown = variables.into_iter().map(|(name, value)| {
             // Images of etcd have variables of their own, such as `ETCD_ROOT_PASSWORD`.
-            let is_secret = ["PASS", "SECRET"].iter().any(|word| name.contains(word));
-            format!("{name}={}", if is_secret { HIDDEN } else { &value })
+            let is_secret = ["JOURNAL", "PASS", "SECRET"].iter().any(|word| name.contains(word));
+            format!("{name}={}", without_login(if is_secret { HIDDEN } else { &value }))
         });
         self.remarks.extend(unknown.map(Remark::UnknownVariable));
         wrong.map_or(Ok(()), |wrong| Err(Misuse::Refused(wrong)))
@@ -339,6 +345,30 @@ impl Settings {
             self.values.insert(flag.name, value);
         }
         self.given.insert(flag.name, origin);
+        Ok(())
+    }
+
+    /// Lets a journal's member advertise the URLs on which it listens, unless it is given others.
+    /// The host `0.0.0.0` becomes an address of this machine, because members need different URLs.
+    fn advertise_listeners(&mut self) -> Result<(), Misuse> {
+        if self.text("journal").is_empty() {
+            return Ok(());
+        }
+        for (listen, advertise) in [
+            ("listen-client-urls", "advertise-client-urls"),
+            ("listen-peer-urls", "initial-advertise-peer-urls"),
+        ] {
+            let source = if self.is_given(advertise) { advertise } else { listen };
+            let Some(origin) = self.given.get(source).copied() else { continue };
+            let urls = reachable(&self.urls(source), own_addresses).ok_or_else(|| {
+                Misuse::Refused(format!(
+                    "--{advertise} must name an address, because the host name of this machine has \
+                     none that others can reach"
+                ))
+            })?;
+            let flag = find(advertise).expect("the table has both flags");
+            self.set(flag, &urls, origin).map_err(Misuse::Refused)?;
+        }
         Ok(())
     }
 
@@ -446,7 +476,7 @@ fn without_argument(name: &str) -> Misuse {
 }
 
 fn not_a_flag(argument: &str) -> Misuse {
-    Misuse::Refused(format!("{argument:?} is not a valid flag"))
+    Misuse::Refused(format!("{:?} is not a valid flag", without_login(argument)))
 }
 
 const PREFIX: &str = "ETCD_";

@@ -34,7 +34,7 @@ impl Config {
 
     /// The settings that should be equal on all members: the names of their flags, and their values
     /// as these flags take them.
-    pub(crate) fn shared_settings(&self) -> [(&'static str, String); 9] {
+    pub(crate) fn shared_settings(&self) -> Vec<(&'static str, String)> {
         let (mode, retention) = match self.auto_compaction {
             // The mode has no effect then.
             disabled if disabled.retention().is_none() => ("periodic", "0".to_owned()),
@@ -42,17 +42,24 @@ impl Config {
             AutoCompaction::Revision(kept) => ("revision", kept.to_string()),
         };
         let quota = self.quota_bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string());
-        [
+        let mut settings = vec![
             ("auto-compaction-mode", mode.to_owned()),
             ("auto-compaction-retention", retention),
             ("election-timeout", self.election_timeout.as_millis().to_string()),
             ("heartbeat-interval", self.heartbeat.as_millis().to_string()),
+            ("learner-serves", self.cluster.learner_serves.to_string()),
             ("max-learners", self.learners_max.to_string()),
             ("max-request-bytes", self.request_bytes_max.to_string()),
             ("max-txn-ops", self.txn_ops_max.to_string()),
             ("pre-vote", self.pre_vote.to_string()),
             ("quota-backend-bytes", quota),
-        ]
+        ];
+        // Members with other kinds of consensus can be mixed.
+        if let Some(journal) = &self.cluster.journal {
+            settings.push(("consensus", "journal".to_owned()));
+            settings.push(("journal-checkpoint-bytes", journal.checkpoint_bytes_min.to_string()));
+        }
+        settings
     }
 
     fn member(&self) -> [Field; 13] {

@@ -41,13 +41,14 @@ pub(crate) enum Group {
     Features,
     Unsafe,
     Parts,
+    Journal,
     Upkeep,
     Command,
 }
 
 impl Group {
     /// All groups, in the order of the help.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Command,
         Self::Member,
         Self::Clustering,
@@ -59,6 +60,7 @@ impl Group {
         Self::Features,
         Self::Unsafe,
         Self::Parts,
+        Self::Journal,
         Self::Upkeep,
     ];
 
@@ -74,6 +76,7 @@ impl Group {
             Self::Features => "Features",
             Self::Unsafe => "Unsafe feature",
             Self::Parts => "Parts (etcdd's own)",
+            Self::Journal => "Journal (etcdd's own)",
             Self::Upkeep => "Upkeep (etcdd's own)",
             Self::Command => "Command",
         }
@@ -100,7 +103,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 124] = [
+pub(crate) static FLAGS: [Flag; 129] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -258,8 +261,8 @@ pub(crate) static FLAGS: [Flag; 124] = [
         SettingType::Text,
         "",
         Group::Parts,
-        "consensus: raft, raftrs, or solo (for a single member); empty chooses the first one \
-         compiled in",
+        "consensus: raft, raftrs, solo (for a single member), or journal (with --journal); empty \
+         chooses the first one compiled in",
     ),
     ours(
         "corrupt-check-time",
@@ -544,7 +547,42 @@ pub(crate) static FLAGS: [Flag; 124] = [
         Group::Member,
         "skip most of the first election wait at boot",
     ),
+    ours(
+        "journal",
+        SettingType::Text,
+        "",
+        Group::Journal,
+        "URL of the journal for --consensus=journal, as in postgres://USER@HOST:5432/DATABASE",
+    ),
+    ours(
+        "journal-checkpoint-bytes",
+        SettingType::Uint,
+        "33554432",
+        Group::Journal,
+        "store a checkpoint when the journal's entries exceed this size and half of the state",
+    ),
+    ours(
+        "journal-cluster",
+        SettingType::Text,
+        "",
+        Group::Journal,
+        "name of the cluster in the journal; the first member creates it",
+    ),
+    ours(
+        "journal-password-file",
+        SettingType::Text,
+        "",
+        Group::Journal,
+        "file with the password for the journal",
+    ),
     ours("key-file", SettingType::Text, "", Group::Security, "client listener key"),
+    ours(
+        "learner-serves",
+        SettingType::Bool,
+        "false",
+        Group::Features,
+        "as a learner, answer all calls of clients",
+    ),
     ours(
         "listen-client-http-urls",
         SettingType::Urls,

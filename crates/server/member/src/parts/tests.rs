@@ -140,3 +140,29 @@ fn a_transport_is_known_by_the_urls_that_it_understands() {
     parts.transports.offer("mine", quic);
     assert_eq!(peer_urls(&parts, &flags), ["quic://127.0.0.1:2380"; 3]);
 }
+
+#[test]
+fn a_journal_excludes_the_settings_of_raft() {
+    let parts = Parts::compiled_in();
+    let journal = ["--consensus=journal", "--journal=postgres://a:secret@localhost/b"];
+    for (more, words) in [
+        ("--consensus=raft", "--journal and its flags need --consensus=journal"),
+        ("--journal=", "--consensus=journal needs --journal"),
+        ("--journal-checkpoint-bytes=0", "--journal-checkpoint-bytes must be >0"),
+        ("--initial-cluster=a=http://localhost:1,b=http://localhost:2", "--initial-cluster with"),
+        ("--discovery-srv=localhost", "--discovery-srv cannot"),
+        ("--discovery-endpoints=localhost:1 --discovery-token=a", "--discovery-endpoints cannot"),
+        ("--force-new-cluster", "--force-new-cluster cannot"),
+        ("--auto-promote-learners", "--auto-promote-learners cannot"),
+        ("--wal-dir=a", "--wal-dir cannot"),
+        ("--raft-log=wal", "--raft-log cannot"),
+    ] {
+        let flags: Vec<&str> = journal.into_iter().chain(more.split(' ')).collect();
+        let text = refused(&parts, &flags);
+        assert!(text.starts_with(words), "{text}");
+    }
+    // The default of `--initial-cluster` would need another transport.
+    let flags = [&journal[..], &["--listen-peer-urls=quic://127.0.0.1:1"]].concat();
+    assert_eq!(peer_urls(&parts, &flags), ["quic://127.0.0.1:1"; 3]);
+    assert!(!format!("{:?}", Config::from_flags(journal)).contains("secret"));
+}

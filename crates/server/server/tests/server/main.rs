@@ -5,6 +5,7 @@ mod checks;
 mod convert;
 mod embedded;
 mod formats;
+mod journal;
 mod member;
 mod metrics;
 mod parts;

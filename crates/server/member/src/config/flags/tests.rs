@@ -310,3 +310,28 @@ fn unknown_variables_show_no_password() {
     let settings = try_settings(&[], &[("ETCD_ROOT_PASSWORD", "secret")]).expect("it only warns");
     assert_eq!(settings.remarks, [Remark::UnknownVariable("ETCD_ROOT_PASSWORD=(hidden)".into())]);
 }
+
+#[test]
+fn the_url_of_a_journal_is_in_no_remark_and_no_error() {
+    let url = "postgres://user:secret@localhost/database";
+    let variables = ["ETCD_JOURNAL", "ETCD_JOURNAL_URL", "ETCD_DATABASE"].map(|name| (name, url));
+    let settings = try_settings(&[], &variables).expect("it only warns");
+    assert_eq!((settings.text("journal"), settings.remarks.len()), (url, 3));
+    assert!(!format!("{:?}", settings.remarks).contains("secret"), "{:?}", settings.remarks);
+    for argument in [url.to_owned(), format!("---journal={url}"), format!("--jornal={url}")] {
+        let text = refusal(&[&argument], &[]).to_string();
+        assert!(!text.contains("secret"), "{text}");
+    }
+}
+
+#[test]
+fn a_journals_member_advertises_its_listeners() {
+    let read = settings(&[
+        "--journal=postgres://localhost/database",
+        "--listen-peer-urls=http://127.0.0.2:1",
+        "--listen-client-urls=http://127.0.0.2:2",
+        "--advertise-client-urls=http://localhost:3",
+    ]);
+    assert_eq!(read.urls("initial-advertise-peer-urls").to_string(), "http://127.0.0.2:1");
+    assert_eq!(read.urls("advertise-client-urls").to_string(), "http://localhost:3");
+}

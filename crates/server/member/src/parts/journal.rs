@@ -1,0 +1,62 @@
+//! `--consensus=journal`: the settings that it excludes, and its machine.
+
+use ::consensus::{Consensus, Start};
+use units::{ClusterId, Time};
+
+use crate::Config;
+
+/// The value of `--consensus`. This consensus is no [`ConsensusPart`](super::ConsensusPart),
+/// because it also needs a journal and its cluster's ID.
+const NAME: &str = "journal";
+
+/// Creates the machine.
+pub(super) type MakeJournaled =
+    fn(Time, ::consensus::Config, Start, ClusterId) -> Box<dyn Consensus>;
+
+#[cfg(feature = "consensus-journal")]
+const MAKE: Option<MakeJournaled> = Some(|now, config, start, cluster| {
+    Box::new(consensus_journal::Journaled::new(now, config, start, cluster))
+});
+
+#[cfg(not(feature = "consensus-journal"))]
+const MAKE: Option<MakeJournaled> = None;
+
+/// The machine for a configuration with a journal; `None` for other configurations.
+pub(super) fn choose(config: &Config) -> Result<Option<MakeJournaled>, String> {
+    let journal = match (config.consensus.as_deref() == Some(NAME), &config.cluster.journal) {
+        (false, None) => return Ok(None),
+        (false, Some(_)) => {
+            return Err("--journal and its flags need --consensus=journal".to_owned());
+        }
+        (true, journal) => journal.as_ref().filter(|journal| !journal.location.url.is_empty()),
+    };
+    let make = MAKE
+        .ok_or("--consensus=journal is not compiled in: build with the feature journal-postgres")?;
+    let journal = journal.ok_or("--consensus=journal needs --journal, the journal's URL")?;
+    if journal.checkpoint_bytes_min == 0 {
+        return Err("--journal-checkpoint-bytes must be >0".to_owned());
+    }
+    match contradiction(config) {
+        Some((flag, why)) => Err(format!("{flag} cannot be used with --consensus=journal: {why}")),
+        None => Ok(Some(make)),
+    }
+}
+
+/// A setting that assumes raft, and why a journal's member has no use for it.
+fn contradiction(config: &Config) -> Option<(&'static str, &'static str)> {
+    const REGISTERS: &str = "members find each other through the journal";
+    const NO_LOG: &str = "the journal is the log";
+    let cluster = &config.cluster;
+    let has_log = config.raft_log.as_deref().is_some_and(|log| log != "memory");
+    [
+        (config.initial_cluster.len() > 1, "--initial-cluster with several members", REGISTERS),
+        (cluster.discovery_srv.is_some(), "--discovery-srv", REGISTERS),
+        (!cluster.discovery_token.is_empty(), "--discovery-endpoints", REGISTERS),
+        (cluster.force_new, "--force-new-cluster", "a single member needs no quorum"),
+        (cluster.auto_promote_learners, "--auto-promote-learners", "there are no learners"),
+        (config.wal_dir.is_some(), "--wal-dir", NO_LOG),
+        (has_log, "--raft-log", NO_LOG),
+    ]
+    .into_iter()
+    .find_map(|(is_set, flag, why)| is_set.then_some((flag, why)))
+}

@@ -1,0 +1,54 @@
+//! Members with a journal that the program offers.
+
+use std::fs;
+use std::sync::Arc;
+
+use ::journal::Shared;
+use server::{Assembly, Error, JournalConnector, JournalLocation, JournalPart, Member};
+
+use crate::seat::{Seat, get, put, stop, within};
+
+#[derive(Default)]
+struct InMemory(Shared);
+
+impl JournalPart for InMemory {
+    fn connector(&self, location: &JournalLocation) -> Result<JournalConnector, String> {
+        let shared = self.0.clone();
+        Ok(JournalConnector::new(location.cluster.clone(), move || Box::new(shared.clone())))
+    }
+}
+
+async fn start(seat: &Seat, journal: &Arc<InMemory>, more: &[&str]) -> Result<Member, Error> {
+    let flags = ["--consensus=journal", "--journal=own://", "--journal-cluster=a"];
+    let assembly = Assembly::usual().with_journal("own", Arc::<InMemory>::clone(journal));
+    within("the member", assembly.start(seat.alone(&[&flags[..], more].concat()))).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_has_its_keys_and_a_new_id_with_and_without_its_directory() {
+    let (seat, journal) = (Seat::new("one"), Arc::default());
+    let member = start(&seat, &journal, &[]).await.expect("it creates the cluster");
+    let first = member.handle().identity();
+    put(&seat, "a", "1").await;
+    stop(member).await;
+    for is_emptied in [false, true] {
+        if is_emptied {
+            fs::remove_dir_all(seat.alone(&[]).data_dir).expect("it is there");
+        }
+        let member = start(&seat, &journal, &[]).await.expect("it finds the cluster");
+        let identity = member.handle().identity();
+        assert!(identity.cluster == first.cluster && identity.node != first.node);
+        assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
+        stop(member).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_data_does_not_create_its_cluster_again() {
+    let (seat, empty) = (Seat::new("one"), Arc::default());
+    let refused = start(&seat, &empty, &["--initial-cluster-state=existing"]).await.err();
+    assert!(refused.is_some_and(|error| error.to_string().contains("does not create it")));
+    stop(start(&seat, &Arc::default(), &[]).await.expect("it creates the cluster")).await;
+    let text = start(&seat, &empty, &[]).await.err().expect("the cluster is missing").to_string();
+    assert!(text.contains("the journal has lost the cluster"), "{text}");
+}
