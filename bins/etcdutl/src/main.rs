@@ -6,7 +6,7 @@
 //!
 //! The program reads arguments and data directories. It prints results to standard output, and
 //! progress and errors to standard error. Flags, output formats and exit codes follow `etcdutl` of
-//! etcd 3.7. It reads no environment variables and opens no connections.
+//! etcd 3.7. Only `snapshot restore --journal` reads environment variables and opens a connection.
 //!
 //! # Invariants
 //!

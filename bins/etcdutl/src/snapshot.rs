@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use cmdline::failure::{Exit, Failure, write_out};
 use cmdline::flags::{Flag, FlagType, Parsed};
 use cmdline::table;
-use datadir::Parts;
-use datadir::etcd::{self, HashKv, Restore, Save, Saved, Status};
+use datadir::etcd::{self, HashKv, JournalRestore, Restore, Save, Saved, Status};
+use datadir::{JournalLocation, Journals, Parts};
 use serde_json::json;
 
 use crate::call::{Format, given, log, log_values, progress, require, when_unused};
 
 /// The flags of `snapshot restore`, sorted by name.
-pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
+pub(crate) static RESTORE_FLAGS: [Flag; 15] = [
     Flag::new(
         "backend",
         FlagType::String,
@@ -42,6 +42,9 @@ pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
         "no effect: the file is not mapped into memory",
     )
     .default("10737418240"),
+    Flag::new("journal", FlagType::String, "URL of a journal in which to create the cluster"),
+    Flag::new("journal-cluster", FlagType::String, "name of the new cluster in the journal"),
+    Flag::new("journal-password-file", FlagType::String, "file with the journal's password"),
     Flag::new("mark-compacted", FlagType::Bool, "compact all revisions below the raised one"),
     Flag::new("name", FlagType::String, "name of this member").default("default"),
     Flag::new("raft-log", FlagType::String, "raft log: wal (default), rocksdb or sled"),
@@ -51,6 +54,20 @@ pub(crate) static RESTORE_FLAGS: [Flag; 12] = [
         FlagType::String,
         "directory to create for the raft log, if not in --data-dir",
     ),
+];
+
+/// The flags of `snapshot restore` for a journal.
+const JOURNAL_FLAGS: [&str; 3] = ["journal", "journal-cluster", "journal-password-file"];
+
+/// The flags of `snapshot restore` that describe a member. A cluster in a journal begins with none.
+const MEMBER_FLAGS: [&str; 7] = [
+    "data-dir",
+    "initial-advertise-peer-urls",
+    "initial-cluster",
+    "initial-cluster-token",
+    "name",
+    "raft-log",
+    "wal-dir",
 ];
 
 pub(crate) static SAVE_FLAGS: [Flag; 2] = [
@@ -154,6 +171,9 @@ pub(crate) fn restore(call: &Parsed) -> Result<(), Failure> {
         // The wrong name of the flag is etcd's.
         return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0"));
     }
+    if JOURNAL_FLAGS.iter().any(|flag| call.given(flag)) {
+        return restore_into_journal(call, path, bump);
+    }
     let chosen = Parts::compiled_in().choose(given(call, "raft-log"), given(call, "backend"));
     let chosen = chosen.map_err(datadir::Error::from)?;
     let name = call.string("name");
@@ -181,6 +201,38 @@ pub(crate) fn restore(call: &Parsed) -> Result<(), Failure> {
     log_values("restoring snapshot", &fields);
     restore.run(&chosen, &mut progress())?;
     log_members(&restore)?;
+    log_values("restored snapshot", &fields);
+    Ok(())
+}
+
+fn restore_into_journal(call: &Parsed, path: &Path, bump: u64) -> Result<(), Failure> {
+    require(call, &["journal", "journal-cluster"])?;
+    if let Some(flag) = MEMBER_FLAGS.iter().find(|flag| call.given(flag)) {
+        return Err(Failure::arguments(format!(
+            "--{flag} cannot be used with --journal: the members start with empty data \
+             directories, and register themselves"
+        )));
+    }
+    let [url, cluster, password_file] = JOURNAL_FLAGS.map(|flag| call.string(flag));
+    let location = JournalLocation::new(url, cluster, password_file);
+    let connector = Journals::compiled_in().connector(&location).map_err(datadir::Error::from)?;
+    let chosen = Parts::compiled_in().choose_for_journal(given(call, "backend"));
+    let chosen = chosen.map_err(datadir::Error::from)?;
+    let restore = JournalRestore {
+        snapshot: path.to_owned(),
+        scratch: std::env::temp_dir(),
+        skips_hash_check: call.bool("skip-hash-check"),
+        bump,
+    };
+    let mut fields = vec![
+        ("path", json!(path.to_string_lossy())),
+        ("journal", json!(connector.to_string())),
+        ("journal-cluster", json!(cluster)),
+    ];
+    log_values("restoring snapshot", &fields);
+    let restored = restore.run(&chosen, &mut *connector.open(), &mut progress())?;
+    fields.push(("cluster-id", json!(restored.cluster.to_string())));
+    fields.push(("revision", json!(restored.revision)));
     log_values("restored snapshot", &fields);
     Ok(())
 }

@@ -66,7 +66,9 @@ static SNAPSHOT: [Command; 3] = [
         "restore",
         "<filename>",
         "Creates the data directory of a member of a new cluster.\n\n\
-         Restore all members from the same file, with the same --initial-cluster and token.",
+         Restore all members from the same file, with the same --initial-cluster and token.\n\n\
+         With --journal, it creates the cluster in that journal instead, once for all members.\n\
+         The directory in TMPDIR, or /tmp, then needs free space for two copies of the data.",
         snapshot::restore,
     )
     .flags(&snapshot::RESTORE_FLAGS),

@@ -68,6 +68,20 @@ fn invalid_arguments_are_reported_and_create_no_output() {
 }
 
 #[test]
+fn a_restore_into_a_journal_refuses_contradictory_flags_without_showing_the_password() {
+    let journal = "--journal=unknown://user:secret@localhost/database";
+    for (flags, words) in [
+        (&[journal][..], "\"journal-cluster\" not set"),
+        (&["--journal-cluster=a"], "\"journal\" not set"),
+        (&[journal, "--journal-cluster=a", "--data-dir=b"], "--data-dir cannot be used"),
+        (&[journal, "--journal-cluster=a"], "there is no such kind of journal"),
+    ] {
+        let (code, _, err) = ours(&[&["snapshot", "restore", "file"], flags].concat());
+        assert!(code != Some(0) && err.contains(words) && !err.contains("secret"), "{err}");
+    }
+}
+
+#[test]
 fn commands_and_flags_are_completed_in_a_shell() {
     let complete = |words: &str| {
         let script = format!(
