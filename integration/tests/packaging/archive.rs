@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 52] = [
+const CONTENTS: [&str; 53] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -47,6 +47,7 @@ const CONTENTS: [&str; 52] = [
     "docs/high-availability.md",
     "docs/inspecting.md",
     "docs/install.md",
+    "docs/journal.md",
     "docs/kubernetes.md",
     "docs/limits.md",
     "docs/migration.md",
