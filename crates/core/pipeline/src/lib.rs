@@ -54,5 +54,5 @@ pub use environment::{Environment, Inline};
 pub use log::{LogWriter, Work as LogWork};
 pub use order::{Orderer, Work as OrderWork};
 pub use queue::{Next, Owner, Queue, Rejected, WorkQueue};
-pub use run::{report_written, run_applier, run_log_writer, run_orderer, submit};
+pub use run::{report_journal, report_written, run_applier, run_log_writer, run_orderer, submit};
 pub use start::{bootstrap, fit_log, foreign_history, reconcile};

@@ -8,7 +8,7 @@
 use alloc::vec::Vec;
 
 use machine::StateMachine;
-use node::Event;
+use node::{Event, JournalEvent};
 
 use crate::apply::{Applier, Work as StateWork};
 use crate::environment::{Environment, Inline};
@@ -75,6 +75,18 @@ pub fn report_written<E: Environment>(
     // This thread still holds the log's owner, so nothing can be written inline.
     let inline = Inline { keep: false, ..environment.inline() };
     report(environment, events.into_iter().map(Work::Event).collect(), inline)
+}
+
+/// Runs on the journal's thread. Reports the result of a call to the node.
+///
+/// # Errors
+///
+/// When the member must stop.
+pub fn report_journal<E: Environment>(
+    environment: &E,
+    event: JournalEvent,
+) -> Result<(), E::StopReason> {
+    report(environment, Vec::from([Work::Journal(event)]), environment.inline())
 }
 
 /// Runs on the state machine's thread. Does the queued work, and then one step of the background
