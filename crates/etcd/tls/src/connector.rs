@@ -30,7 +30,7 @@ use tower_service::Service;
 
 use crate::reloading::Reloading;
 use crate::secured::Secured;
-use crate::verify::{OfServers, Refusal, Rules};
+use crate::verify::{HostCheck, OfServers, Refusal, Rules};
 use crate::words::{Failure, in_words};
 use crate::{Error, Handshake, Pair, Refused, Settings, read};
 
@@ -57,6 +57,7 @@ pub struct Connector {
     local_address: Option<IpAddr>,
     route: Route,
     server_name: Option<String>,
+    host_check: HostCheck,
 }
 
 /// What a connection is opened to.
@@ -108,6 +109,7 @@ impl Connector {
             local_address: None,
             route: Route::Host,
             server_name,
+            host_check: HostCheck::Required,
         }
     }
 
@@ -132,6 +134,13 @@ impl Connector {
         Self { route: Route::UnixSocket(path.into()), ..self }
     }
 
+    /// Accepts a server's valid certificate for any host, as PostgreSQL's `verify-ca` does. That is
+    /// safe only with an authority that certifies no other servers.
+    #[must_use]
+    pub fn with_any_host(self) -> Self {
+        Self { host_check: HostCheck::Skipped, ..self }
+    }
+
     /// The configuration for the next handshake.
     ///
     /// # Errors
@@ -149,7 +158,7 @@ impl Connector {
     /// When the files are not usable and never were.
     pub fn handshake(&self) -> Result<Handshake<ClientConfig>, Error> {
         let prepared = self.prepared.current()?;
-        Handshake::new(|refusal| Ok(prepared.configure(refusal)))
+        Handshake::new(|refusal| Ok(prepared.configure(refusal, self.host_check)))
     }
 
     /// Connects to a host, which is a name or an address, with TLS.
@@ -358,10 +367,11 @@ impl Prepared {
         Ok(Self { config, servers })
     }
 
-    fn configure(&self, refusal: &Refusal) -> ClientConfig {
+    fn configure(&self, refusal: &Refusal, host_check: HostCheck) -> ClientConfig {
         let mut config = self.config.clone();
         let algorithms = config.crypto_provider().signature_verification_algorithms;
         let verifier = OfServers::new(self.servers.as_ref(), algorithms, refusal);
+        let verifier = verifier.with_host_check(host_check);
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         config
     }

@@ -132,7 +132,7 @@ impl Rules {
         let malformed = |why: String| {
             let whose = match usage {
                 Usage::Client => "client certificate",
-                Usage::Server(_) => "certificate from server",
+                Usage::Server(_) | Usage::AnyServer => "certificate from server",
             };
             let why = format!("tls: failed to parse {whose}: {why}");
             (Fault::Invalid(Problem::Other), Box::new(Refused { why, names: Names::default() }))
@@ -245,6 +245,14 @@ pub(crate) struct OfServers {
     rules: Option<Arc<Rules>>,
     algorithms: WebPkiSupportedAlgorithms,
     refusal: Refusal,
+    host_check: HostCheck,
+}
+
+/// Whether a server's certificate must be valid for its host.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum HostCheck {
+    Required,
+    Skipped,
 }
 
 impl OfServers {
@@ -253,7 +261,12 @@ impl OfServers {
         algorithms: WebPkiSupportedAlgorithms,
         refusal: &Refusal,
     ) -> Self {
-        Self { rules: rules.cloned(), algorithms, refusal: refusal.clone() }
+        let host_check = HostCheck::Required;
+        Self { rules: rules.cloned(), algorithms, refusal: refusal.clone(), host_check }
+    }
+
+    pub(crate) fn with_host_check(self, host_check: HostCheck) -> Self {
+        Self { host_check, ..self }
     }
 }
 
@@ -268,7 +281,11 @@ impl ServerCertVerifier for OfServers {
     ) -> Result<ServerCertVerified, rustls::Error> {
         if let Some(rules) = &self.rules {
             let name = name.to_str();
-            let checked = rules.check(certificate, others, Usage::Server(&name), now);
+            let usage = match self.host_check {
+                HostCheck::Required => Usage::Server(&name),
+                HostCheck::Skipped => Usage::AnyServer,
+            };
+            let checked = rules.check(certificate, others, usage, now);
             // Go's clients send the same alert for every problem.
             checked.map_err(|(_, refused)| self.refusal.keep(*refused, BAD_CERTIFICATE))?;
         }

@@ -27,6 +27,8 @@ pub(crate) enum Usage<'a> {
     Client,
     /// It authenticates the server with this name or address.
     Server(&'a str),
+    /// It authenticates a server, with any name.
+    AnyServer,
 }
 
 /// Why a certificate is not valid.
@@ -101,6 +103,7 @@ impl Authorities {
         certificate.check_time(now)?;
         let purpose = match usage {
             Usage::Client => OF_CLIENTS,
+            Usage::AnyServer => OF_SERVERS,
             Usage::Server(host) => {
                 certificate.check_host(host).map_err(InvalidCertificate::other)?;
                 OF_SERVERS
