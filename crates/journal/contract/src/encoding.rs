@@ -131,7 +131,7 @@ mod tests {
     fn random_entries(rng: &mut Rng) -> Vec<Entry> {
         let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
         let count = rng.u64(1..6);
-        let entry = |offset| Entry {
+        let entry = |offset: u64| Entry {
             kind: kinds[rng.usize(..kinds.len())],
             term: TERM,
             index: Index(FIRST.0 + offset),

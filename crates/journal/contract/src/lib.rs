@@ -30,6 +30,8 @@
 #![no_std]
 
 extern crate alloc;
+#[cfg(feature = "suite")]
+extern crate std;
 
 mod contract;
 mod encoding;
@@ -39,6 +41,8 @@ mod memory;
 mod request;
 #[cfg(feature = "memory")]
 mod shared;
+#[cfg(feature = "suite")]
+pub mod suite;
 
 pub use contract::{Error, Fault, FaultKind, Journal, PIECE_BYTES_MAX};
 pub use encoding::{decode_entries, encode_entries};

@@ -1,0 +1,121 @@
+//! The tests that every journal must pass. A part's own crate implements [`World`], and calls
+//! [`run`] in a test. All tests share the engine, because starting one can take long.
+//!
+//! To the engine, a lost answer and a duplicate are the same: a call arrives again.
+
+mod checkpoints;
+mod entries;
+mod failovers;
+mod terms;
+
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use units::{ClusterId, Entry, EntryKind, Index, NodeId, Position, Term};
+
+use crate::{Batch, Checkpoint, CheckpointId, Error, Fence, Head, Journal, Page};
+
+/// An engine under test, at first without clusters.
+pub trait World {
+    /// A new connection to the journal of a cluster.
+    fn connect(&mut self, cluster: &str) -> Box<dyn Journal>;
+
+    /// Keeps writes from becoming durable until [`World::fail_over`], if the engine can do that.
+    fn withhold_durability(&mut self);
+
+    /// Crashes the primary, and waits until a new connection can write. This is called once.
+    fn fail_over(&mut self);
+}
+
+/// Runs all tests.
+///
+/// # Panics
+///
+/// If the journal breaks a promise of the contract.
+pub fn run(world: &mut dyn World) {
+    terms::a_cluster_is_created_once(world);
+    terms::an_acquisition_needs_an_unchanged_head(world);
+    terms::one_of_racing_members_wins(world);
+    terms::a_write_needs_the_whole_fence(world);
+    entries::an_append_takes_effect_once(world);
+    entries::an_empty_batch_raises_beat_and_commit(world);
+    entries::reads_stay_within_their_bounds(world);
+    entries::a_page_is_from_one_moment(world);
+    entries::clusters_do_not_affect_each_other(world);
+    checkpoints::a_cluster_begins_with_a_complete_checkpoint(world);
+    checkpoints::a_checkpoint_has_conditions(world);
+    checkpoints::a_trim_keeps_what_is_needed(world);
+    checkpoints::a_late_trim_does_not_damage_a_checkpoint(world);
+    failovers::writes_that_are_done_survive(world);
+}
+
+// The IDs do not fit into signed numbers.
+const CLUSTER: ClusterId = ClusterId(u64::MAX - 1);
+const LEADER: NodeId = NodeId(u64::MAX);
+const OTHER: NodeId = NodeId(1 << 63);
+const FENCE: Fence = Fence { cluster: CLUSTER, term: Term(1), leader: LEADER };
+
+const FENCED: Result<Head, Error> = Err(Error::Fenced);
+
+/// A new cluster in which [`FENCE`] holds. It ends at index 1.
+fn led(world: &mut dyn World, name: &str) -> Box<dyn Journal> {
+    let mut journal = world.connect(name);
+    let created = journal.create(CLUSTER, None).expect("the name is new");
+    journal.acquire(&created, FENCE.term, LEADER).expect("the head is unchanged");
+    journal
+}
+
+/// The entries from `first` to `last` in the term of [`FENCE`], each with 100 bytes.
+fn commands(first: u64, last: u64) -> Vec<Entry> {
+    let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
+    let entry = |index: u64| {
+        let byte = index.to_le_bytes()[0];
+        let kind = kinds[usize::from(byte) % kinds.len()];
+        Entry { kind, term: FENCE.term, index: Index(index), data: vec![byte; 100].into() }
+    };
+    (first..=last).map(entry).collect()
+}
+
+/// The batch with these [`commands`]. It reports that all earlier ones are durable.
+fn batch(first: u64, last: u64) -> Batch {
+    Batch { after: Index(first - 1), commit: Index(first - 1), entries: commands(first, last) }
+}
+
+#[track_caller]
+fn append(journal: &mut dyn Journal, first: u64, last: u64) -> Head {
+    journal.append(FENCE, &batch(first, last)).expect("the fence holds, and the batch is the next")
+}
+
+#[track_caller]
+fn head(journal: &mut dyn Journal) -> Head {
+    journal.head().expect("the engine has no fault").expect("the cluster exists")
+}
+
+#[track_caller]
+fn read(journal: &mut dyn Journal, first: u64, bytes_max: usize) -> Page {
+    let page = journal.read(Index(first), Term(0), bytes_max);
+    page.expect("the engine has no fault").expect("the cluster exists")
+}
+
+/// A checkpoint of two pieces, in the term of [`FENCE`].
+fn checkpoint(id: u64, index: u64) -> Checkpoint {
+    let position = Position { term: FENCE.term, index: Index(index) };
+    Checkpoint { id: CheckpointId(u64::MAX - id), position, pieces: 2, bytes: 2 }
+}
+
+#[track_caller]
+fn put_pieces(journal: &mut dyn Journal, checkpoint: Checkpoint) {
+    for number in 0..checkpoint.pieces {
+        journal.put_piece(checkpoint.id, number, b"p").expect("the engine has no fault");
+    }
+}
+
+/// Whether all that [`put_pieces`] stores can be read.
+fn has_pieces(journal: &mut dyn Journal, checkpoint: Checkpoint) -> bool {
+    (0..checkpoint.pieces).all(|number| {
+        let piece = journal.piece(checkpoint.id, number).expect("the engine has no fault");
+        piece == Some(Bytes::from_static(b"p"))
+    })
+}
