@@ -44,9 +44,14 @@ const LAYERS: &[Layer] = &[
     layer("crates/etcd/locks", &["crates/etcd/proto"], &[]),
     // Contracts of the parts. `consensus` reads the log through the types of `raftlog`.
     layer("crates/backend/contract", &["crates/core/scheduler"], &[]),
+    layer("crates/journal/contract", &[UNITS], &[]),
     layer("crates/raftlog/contract", &[UNITS], &[]),
     layer("crates/transport/contract", &[UNITS], &[]),
-    layer("crates/consensus/contract", &[UNITS, "crates/raftlog/contract"], &[]),
+    layer(
+        "crates/consensus/contract",
+        &[UNITS, "crates/journal/contract", "crates/raftlog/contract"],
+        &[],
+    ),
     // Deterministic state machines, and their contract.
     layer("crates/core/mvcc", &[UNITS, "crates/backend/contract"], &["crates/etcd/proto"]),
     layer("crates/core/v2", &["crates/backend/contract", "crates/core/mvcc"], &[]),
@@ -124,6 +129,7 @@ const LAYERS: &[Layer] = &[
     layer("crates/storage/sled", &["crates/storage/home"], &[]),
     layer("crates/transport/links", &[UNITS, "crates/transport/contract"], &[]),
     // Parts.
+    layer("crates/journal/postgres", &[UNITS, "crates/etcd/tls", "crates/journal/contract"], &[]),
     layer("crates/consensus/raft", &[UNITS, "crates/consensus/contract"], &[]),
     // Its tests run clusters in which some members use one part, and some the other.
     layer(

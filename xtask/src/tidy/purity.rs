@@ -29,6 +29,8 @@ const PURE: &[Pure] = &[
     // `once_cell`: computes the keys that a user can access when they are first needed.
     pure("crates/core/auth", &["bytes", "once_cell"]),
     pure("crates/core/lease", &[]),
+    // `crc32c`: the checksum of a batch.
+    pure("crates/journal/contract", &["bytes", "crc32c", "parking_lot"]),
     pure("crates/machine/contract", &["bytes"]),
     pure("crates/machine/etcd", &["bytes"]),
     // `sha2`: a hash stands for the end of a long key.

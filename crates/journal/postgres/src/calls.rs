@@ -1,0 +1,229 @@
+//! The calls of the contract. Each one runs a function of the schema.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use journal::{
+    Batch, Checkpoint, CheckpointId, Error, Fault, FaultKind, Fence, Head, Journal, Page,
+};
+use tokio::runtime::{self, Runtime};
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
+use units::{ClusterId, Index, NodeId, Term};
+
+use crate::connect::Servers;
+use crate::rows::{self, ordered};
+use crate::session::{Parameter, Session};
+
+/// The limit of one read, for any `bytes_max`. A page is one row, and must arrive in time.
+const PAGE_BYTES_MAX: usize = 32 << 20;
+
+// The parameters are the cluster's name, then numbers, and then data.
+const CREATE: &str = "SELECT * FROM etcdd_create($1, $2, $3, $4, $5, $6, $7)";
+const ACQUIRE: &str = "SELECT * FROM etcdd_acquire($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+const APPEND: &str = "SELECT * FROM etcdd_append($1, $2, $3, $4, $5, $6, $7, $8)";
+const READ: &str = "SELECT (head).*, reign_terms, reign_leaders, reign_firsts, batch_terms, \
+    batch_firsts, batches FROM etcdd_read($1, $2, $3, $4)";
+const PUT_PIECE: &str = "SELECT FROM etcdd_put_piece($1, $2, $3, $4, $5)";
+const PIECE: &str = "SELECT * FROM etcdd_piece($1, $2, $3)";
+const PUT_CHECKPOINT: &str =
+    "SELECT * FROM etcdd_put_checkpoint($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+const TRIM: &str = "SELECT * FROM etcdd_trim($1, $2, $3, $4)";
+const SWEEP: &str = "SELECT FROM etcdd_sweep($1, $2, $3, $4) AS deleted WHERE deleted";
+const VACUUM: &str = "VACUUM etcdd_pieces, etcdd_batches";
+
+/// One connection to the journal of a cluster. Its calls block, so async code must not make them.
+pub struct Postgres {
+    servers: Arc<Servers>,
+    /// The session, and the number of its host.
+    session: Option<(Session, usize)>,
+    runtime: Option<Runtime>,
+}
+
+/// The arguments of a function, after the cluster's name.
+#[derive(Default)]
+struct Arguments<'a> {
+    numbers: Vec<Option<i64>>,
+    data: Vec<Option<&'a [u8]>>,
+}
+
+impl Postgres {
+    pub(crate) fn new(servers: Arc<Servers>) -> Self {
+        Self { servers, session: None, runtime: None }
+    }
+
+    /// Runs a call in the session, and connects before that if there is none.
+    fn run<T>(
+        &mut self,
+        call: impl AsyncFnOnce(&mut Session) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        let runtime = self.runtime.take().map_or_else(new_runtime, Ok)?;
+        let runtime = self.runtime.insert(runtime);
+        let (mut session, host) = match self.session.take() {
+            Some(open) => open,
+            None => runtime.block_on(self.servers.connect())?,
+        };
+        let result = runtime.block_on(call(&mut session));
+        if result.is_ok() {
+            self.session = Some((session, host));
+        } else {
+            self.servers.avoid(host);
+        }
+        result
+    }
+
+    /// Runs a statement that returns at most one row.
+    fn query(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Option<Row>, Fault> {
+        let servers = Arc::clone(&self.servers);
+        let mut parameters: Vec<Parameter<'_>> =
+            Vec::with_capacity(1 + arguments.numbers.len() + arguments.data.len());
+        parameters.push((&servers.settings.cluster, Type::TEXT));
+        for number in &arguments.numbers {
+            parameters.push((number, Type::INT8));
+        }
+        for data in &arguments.data {
+            parameters.push((data, Type::BYTEA));
+        }
+        let mut rows = self.run(async |session: &mut Session| {
+            session.query(text, &parameters).await?.without_warning()
+        })?;
+        Ok(rows.pop())
+    }
+
+    fn write(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Head, Error> {
+        let row = self.query(text, arguments)?.ok_or(Error::Fenced)?;
+        Ok(rows::head(&row)?)
+    }
+
+    /// Makes the space of deleted rows usable. Autovacuum would come only after further
+    /// checkpoints. It remains responsible if this fails, for example because the role does not own
+    /// the tables.
+    fn vacuum(&mut self) {
+        let vacuumed =
+            self.run(async |session: &mut Session| session.script(VACUUM).await?.without_warning());
+        if let Err(fault) = vacuumed {
+            tracing::warn!(error = %fault.detail, "the journal's VACUUM has not completed");
+        }
+    }
+}
+
+impl Journal for Postgres {
+    fn head(&mut self) -> Result<Option<Head>, Fault> {
+        Ok(self.read(Index(0), Term(u64::MAX), 0)?.map(|page| page.head))
+    }
+
+    fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error> {
+        let arguments = Arguments::default().id(cluster.0).checkpoint(from)?;
+        self.write(CREATE, &arguments)
+    }
+
+    fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error> {
+        let mut arguments = Arguments::default().id(seen.cluster.0).ordered(&[seen.term.0])?;
+        arguments.numbers.push(seen.leader.map(|leader| leader.0.cast_signed()));
+        let arguments = arguments.ordered(&[seen.beat, seen.last.0, term.0])?.id(leader.0);
+        let data = Batch::opening(term, seen.last).encode(term);
+        self.write(ACQUIRE, &arguments.data(data.as_deref()))
+    }
+
+    fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error> {
+        let data = batch.encode(fence.term);
+        let indexes = [batch.after.0, batch.commit.0, batch.last().0];
+        let arguments = Arguments::fence(fence)?.ordered(&indexes)?.data(data.as_deref());
+        self.write(APPEND, &arguments)
+    }
+
+    fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
+        let bytes_max = bytes_max.min(PAGE_BYTES_MAX);
+        let bounds = [first.0, since.0, bytes_max as u64];
+        let bounds = bounds.map(|bound| bound.min(i64::MAX.cast_unsigned()));
+        let row = self.query(READ, &Arguments::default().ordered(&bounds)?)?;
+        row.map(|row| rows::page(&row, first, bytes_max)).transpose()
+    }
+
+    fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault> {
+        let numbers = [u64::from(number), u64::from(crc32c::crc32c(data))];
+        let arguments = Arguments::default().id(id.0).ordered(&numbers)?.data(Some(data));
+        self.query(PUT_PIECE, &arguments).map(drop)
+    }
+
+    fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error> {
+        self.write(PUT_CHECKPOINT, &Arguments::fence(fence)?.checkpoint(Some(checkpoint))?)
+    }
+
+    fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
+        let arguments = Arguments::default().id(id.0).ordered(&[u64::from(number)])?;
+        self.query(PIECE, &arguments)?.as_ref().map(rows::piece).transpose()
+    }
+
+    fn trim(&mut self, fence: Fence) -> Result<Head, Error> {
+        let arguments = Arguments::fence(fence)?;
+        let head = self.write(TRIM, &arguments)?;
+        // This ends, because the leader stores no checkpoint meanwhile.
+        while self.query(SWEEP, &arguments)?.is_some() {}
+        // VACUUM keeps the rows that a running append can see. A write of the head waits for it.
+        self.query(TRIM, &arguments)?;
+        self.vacuum();
+        Ok(head)
+    }
+
+    fn rest(&mut self) {
+        if let Some((session, _)) = self.session.take() {
+            session.close();
+        }
+        if let Some(runtime) = self.runtime.take() {
+            // Dropping it would wait for a lookup of a name that has timed out.
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        self.rest();
+    }
+}
+
+impl fmt::Debug for Postgres {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings = &self.servers.settings;
+        f.debug_tuple("Postgres").field(&settings.url.to_string()).field(&settings.cluster).finish()
+    }
+}
+
+impl<'a> Arguments<'a> {
+    fn fence(fence: Fence) -> Result<Self, Fault> {
+        Ok(Self::default().id(fence.cluster.0).ordered(&[fence.term.0])?.id(fence.leader.0))
+    }
+
+    fn id(mut self, id: u64) -> Self {
+        self.numbers.push(Some(id.cast_signed()));
+        self
+    }
+
+    fn ordered(mut self, numbers: &[u64]) -> Result<Self, Fault> {
+        for number in numbers {
+            self.numbers.push(Some(ordered(*number)?));
+        }
+        Ok(self)
+    }
+
+    fn checkpoint(mut self, checkpoint: Option<Checkpoint>) -> Result<Self, Fault> {
+        let Some(Checkpoint { id, position, pieces, bytes }) = checkpoint else {
+            self.numbers.extend([None::<i64>; 5]);
+            return Ok(self);
+        };
+        self.id(id.0).ordered(&[position.term.0, position.index.0, u64::from(pieces), bytes])
+    }
+
+    fn data(mut self, data: Option<&'a [u8]>) -> Self {
+        self.data.push(data);
+        self
+    }
+}
+
+fn new_runtime() -> Result<Runtime, Fault> {
+    runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
+        Fault::new(FaultKind::Unreachable, format!("a runtime cannot be created: {error}"))
+    })
+}

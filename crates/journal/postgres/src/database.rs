@@ -1,0 +1,49 @@
+//! Where the journal of a cluster is.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::{env, fmt};
+
+use crate::calls::Postgres;
+use crate::connect::Servers;
+use crate::settings::{BadSettings, Settings};
+
+/// A database, and the name of a cluster in it. `Display` shows the URL without the password.
+#[derive(Clone)]
+pub struct Database(Arc<Servers>);
+
+impl Database {
+    /// Checks the settings and their files, but does not connect. The password comes from the URL
+    /// or from the file, and otherwise from the variable `PGPASSWORD`.
+    ///
+    /// # Errors
+    ///
+    /// If the URL or the name is invalid, if a file cannot be used, or if both the URL and the file
+    /// give a password.
+    pub fn new(
+        url: &str,
+        cluster: &str,
+        password_file: Option<&Path>,
+    ) -> Result<Self, BadSettings> {
+        let settings = Settings::new(url, cluster, password_file, env::var_os("PGPASSWORD"))?;
+        Ok(Self(Arc::new(Servers::new(settings))))
+    }
+
+    /// A journal that connects in its first call.
+    #[must_use]
+    pub fn open(&self) -> Postgres {
+        Postgres::new(Arc::clone(&self.0))
+    }
+}
+
+impl fmt::Display for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0.settings.url)
+    }
+}
+
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Database").field(&self.to_string()).field(&self.0.settings.cluster).finish()
+    }
+}

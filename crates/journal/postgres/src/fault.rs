@@ -1,0 +1,71 @@
+//! Which kind of fault an error of the server or of the connection is.
+
+use std::error::Error as _;
+use std::io;
+use std::time::Duration;
+
+use journal::{Fault, FaultKind};
+
+pub(crate) fn of_error(error: &tokio_postgres::Error) -> Fault {
+    // The server's details and hints are left out, because they can quote stored data.
+    if let Some(error) = error.as_db_error() {
+        let (code, message) = (error.code().code(), error.message());
+        return Fault::new(kind_of(code, message), format!("{message} (SQLSTATE {code})"));
+    }
+    let is_lost = match error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
+        // Errors of TLS have the kind `InvalidData`.
+        Some(error) => error.kind() != io::ErrorKind::InvalidData,
+        None => error.is_closed(),
+    };
+    let kind = if is_lost { FaultKind::Unreachable } else { FaultKind::Refused };
+    match error.source() {
+        Some(source) => Fault::new(kind, format!("{error}: {source}")),
+        None => Fault::new(kind, error.to_string()),
+    }
+}
+
+pub(crate) fn timed_out(timeout: Duration) -> Fault {
+    Fault::new(FaultKind::Unreachable, format!("no answer within {timeout:?}"))
+}
+
+/// The codes are in the appendix "PostgreSQL Error Codes" of its manual.
+fn kind_of(code: &str, message: &str) -> FaultKind {
+    match (code.get(..2).unwrap_or_default(), code) {
+        (_, "53100") => FaultKind::Full,
+        (_, "25006") => FaultKind::ReadOnly,
+        // A key is violated only if rows exist that the head does not know.
+        ("23", _) | (_, "XX001" | "XX002") => FaultKind::Damaged,
+        // Features, values, users, databases, schemas, rights, and errors that our functions raise.
+        ("0A" | "22" | "28" | "3D" | "3F" | "42" | "P0", _) => FaultKind::Refused,
+        // PgBouncer has this one code for all its errors.
+        (_, "08P01") if message.contains("authentication failed") => FaultKind::Refused,
+        _ => FaultKind::Unreachable,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    //! The kinds of the errors that operators meet.
+
+    use super::*;
+
+    #[test]
+    fn codes_have_kinds() {
+        let kinds = [
+            ("53100", "could not extend file", FaultKind::Full),
+            ("53300", "too many clients already", FaultKind::Unreachable),
+            ("25006", "cannot execute UPDATE", FaultKind::ReadOnly),
+            ("XX001", "invalid page in block 7", FaultKind::Damaged),
+            ("28P01", "password authentication failed", FaultKind::Refused),
+            ("42501", "permission denied", FaultKind::Refused),
+            ("55P03", "lock timeout", FaultKind::Unreachable),
+            ("57P01", "terminating connection", FaultKind::Unreachable),
+            ("08P01", "SASL authentication failed", FaultKind::Refused),
+            ("08P01", "query_wait_timeout", FaultKind::Unreachable),
+            ("", "", FaultKind::Unreachable),
+        ];
+        for (code, message, kind) in kinds {
+            assert_eq!(kind_of(code, message), kind, "{code}: {message}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! A journal in PostgreSQL.
+//!
+//! ```text
+//!   URL, name ──► Database ── open ──► Postgres ── one statement ──► a function in the schema
+//!                                                                        │
+//!                        etcdd_heads   etcdd_reigns   etcdd_batches   etcdd_pieces
+//! ```
+//!
+//! Many clusters share the tables. The first connection creates them.
+//!
+//! # Invariants
+//!
+//! - Each statement is a whole transaction, and takes one round trip. So a member that freezes
+//!   holds no lock.
+//! - A session has no state, so that a pooler can give each transaction to another one.
+//! - A write is done only if its commit has waited for the disk and the synchronous standbys, and
+//!   the server has sent no warning.
+//! - Only a server that accepts writes is read. A connection is closed if a statement fails.
+//! - Names are parameters. No error and no log line contains the password.
+//!
+//! # What it does not know
+//!
+//! Whether the server has synchronous standbys, and how one of them is promoted.
+//!
+//! # Where to start
+//!
+//! [`Database`], then `src/schema/1.sql`, which contains the conditions of all calls.
+
+mod calls;
+mod connect;
+mod database;
+mod fault;
+mod rows;
+mod schema;
+mod secure;
+mod session;
+mod settings;
+mod url;
+
+pub use calls::Postgres;
+pub use database::Database;
+pub use settings::BadSettings;
+pub use url::redact;

@@ -1,0 +1,90 @@
+//! Checks a server after connecting, and creates or migrates the tables.
+
+use std::cmp::Ordering;
+
+use journal::{Fault, FaultKind};
+use tokio_postgres::Row;
+
+use crate::rows::column;
+use crate::session::Session;
+
+/// The detail of the fault for a server that follows another one.
+pub(crate) const STANDBY: &str = "the server is a standby";
+
+/// Each step leads to the next version. Running members check the version only when they connect.
+/// So a step must drop or rename the functions that earlier releases must not call.
+const STEPS: [&str; 1] = [include_str!("schema/1.sql")];
+
+const PROBE: &str = "SELECT pg_is_in_recovery() AS is_standby, \
+    current_setting('transaction_read_only') = 'on' AS is_read_only, \
+    current_setting('transaction_isolation') AS isolation, \
+    to_regclass('etcdd_schema') IS NOT NULL AS has_tables";
+
+const VERSION: &str = "SELECT max(version)::bigint AS version FROM etcdd_schema";
+
+/// Lets one member migrate at a time. The number is "etcdd" in ASCII.
+const BEGINNING: &str = "SELECT pg_advisory_xact_lock(435744367716);
+    CREATE TABLE IF NOT EXISTS etcdd_schema (version integer PRIMARY KEY);";
+
+/// Checks that the server is a primary that accepts writes. Returns the version of its tables.
+pub(crate) async fn probe(session: &mut Session) -> Result<usize, Fault> {
+    let row = single(session, PROBE).await?;
+    if column::<bool>(&row, "is_standby")? {
+        return Err(Fault::new(FaultKind::ReadOnly, STANDBY));
+    }
+    if column::<bool>(&row, "is_read_only")? {
+        return Err(Fault::new(FaultKind::ReadOnly, "default_transaction_read_only is on"));
+    }
+    let isolation: &str = column(&row, "isolation")?;
+    if isolation != "read committed" {
+        let why = format!(
+            "default_transaction_isolation is \"{isolation}\": set it to \"read committed\" for \
+             this role"
+        );
+        return Err(Fault::new(FaultKind::Refused, why));
+    }
+    if !column::<bool>(&row, "has_tables")? {
+        return Ok(0);
+    }
+    let version: Option<i64> = column(&single(session, VERSION).await?, "version")?;
+    let version = version.and_then(|version| usize::try_from(version).ok());
+    version.ok_or_else(|| Fault::new(FaultKind::Damaged, "etcdd_schema contains no version"))
+}
+
+/// Brings the tables from this version to the present one. If they have it, no statement runs.
+pub(crate) async fn migrate(session: &mut Session, mut version: usize) -> Result<(), Fault> {
+    let known = STEPS.len();
+    if version < known {
+        session.script(&migration()).await?.without_warning()?;
+        // A member of a later release may have been faster.
+        version = probe(session).await?;
+    }
+    let why = match version.cmp(&known) {
+        Ordering::Equal => return Ok(()),
+        Ordering::Greater => "upgrade etcdd",
+        Ordering::Less => "the migration has had no effect",
+    };
+    let why = format!("the tables have version {version}, and this release has {known}: {why}");
+    Err(Fault::new(FaultKind::Refused, why))
+}
+
+/// The statements of one transaction. Each step runs unless another member has run it.
+fn migration() -> String {
+    let steps = STEPS.iter().zip(1_u32..).map(|(step, version)| {
+        format!(
+            "DO $step$ BEGIN
+             IF NOT EXISTS (SELECT FROM etcdd_schema WHERE version >= {version}) THEN
+             {step}
+             INSERT INTO etcdd_schema VALUES ({version});
+             END IF;
+             END $step$;"
+        )
+    });
+    [BEGINNING.to_owned()].into_iter().chain(steps).collect::<Vec<_>>().join("\n")
+}
+
+/// Runs a query that has one row. A session can begin with warnings that do not concern it.
+async fn single(session: &mut Session, query: &str) -> Result<Row, Fault> {
+    let row = session.query(query, &[]).await?.value.pop();
+    row.ok_or_else(|| Fault::new(FaultKind::Refused, format!("no row for: {query}")))
+}

@@ -1,0 +1,84 @@
+//! Our TLS for `tokio-postgres`, with channel binding.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use aws_lc_rs::digest::{self, SHA256, SHA384, SHA512};
+use tls::{Connector, Secured};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+
+/// Performs the handshake with one host, after the server has agreed to TLS.
+pub(crate) struct Encryption<'a> {
+    pub(crate) connector: &'a Connector,
+    pub(crate) host: &'a str,
+}
+
+/// A connection with TLS.
+pub(crate) struct Encrypted(Secured<TcpStream>);
+
+impl<'a> TlsConnect<TcpStream> for Encryption<'a> {
+    type Stream = Encrypted;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Encrypted>> + 'a>>;
+
+    fn connect(self, stream: TcpStream) -> Self::Future {
+        Box::pin(async move { self.connector.over(stream, self.host).await.map(Encrypted) })
+    }
+}
+
+impl TlsStream for Encrypted {
+    fn channel_binding(&self) -> ChannelBinding {
+        let (_, connection) = self.0.get_ref();
+        let certificate = connection.peer_certificates().and_then(|chain| chain.first());
+        match certificate.and_then(|certificate| end_point(certificate)) {
+            Some(hash) => ChannelBinding::tls_server_end_point(hash),
+            None => ChannelBinding::none(),
+        }
+    }
+}
+
+impl AsyncRead for Encrypted {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, bytes)
+    }
+}
+
+impl AsyncWrite for Encrypted {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
+/// The hash of a certificate by the function of its signature (RFC 5929, section 4.1). Returns
+/// `None` for other signatures than those of RSA and ECDSA with SHA-2.
+fn end_point(der: &[u8]) -> Option<Vec<u8>> {
+    let signature = Certificate::from_der(der).ok()?.signature_algorithm.oid.to_string();
+    let algorithm = match signature.as_str() {
+        "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" => &SHA256,
+        "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" => &SHA384,
+        "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" => &SHA512,
+        _ => return None,
+    };
+    Some(digest::digest(algorithm, der).as_ref().to_vec())
+}

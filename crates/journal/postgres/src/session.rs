@@ -1,0 +1,121 @@
+//! One open connection. It makes progress only during a call, on the caller's thread.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use journal::{Fault, FaultKind};
+use tokio::net::TcpStream;
+use tokio::time;
+use tokio_postgres::error::Severity;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{AsyncMessage, Client, Connection, Row};
+
+use crate::fault;
+use crate::secure::Encrypted;
+
+/// How long a statement may take. That is ample for a batch of some MiB, and a member finds a new
+/// primary soon after the old one has vanished. It exceeds `lock_timeout` in the schema.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A value with its type. With the types, a statement needs no round trip to prepare it.
+pub(crate) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
+/// A connection after its login. It must not be used after a fault.
+pub(crate) struct Session {
+    client: Client,
+    connection: Connection<TcpStream, Encrypted>,
+}
+
+/// The result of a statement that has succeeded.
+pub(crate) struct Reply<T> {
+    pub(crate) value: T,
+    /// The last warning that the server has sent since the previous statement.
+    warning: Option<String>,
+}
+
+impl Session {
+    pub(crate) fn new(client: Client, connection: Connection<TcpStream, Encrypted>) -> Self {
+        Self { client, connection }
+    }
+
+    /// Runs one statement, and waits for its commit.
+    pub(crate) async fn query(
+        &mut self,
+        text: &str,
+        parameters: &[Parameter<'_>],
+    ) -> Result<Reply<Vec<Row>>, Fault> {
+        drive(&mut self.connection, self.client.query_typed(text, parameters)).await
+    }
+
+    /// Runs statements without parameters, in one transaction.
+    pub(crate) async fn script(&mut self, text: &str) -> Result<Reply<()>, Fault> {
+        drive(&mut self.connection, self.client.batch_execute(text)).await
+    }
+
+    /// Tells the server that the session ends, if that is possible without waiting.
+    pub(crate) fn close(self) {
+        let Self { client, mut connection } = self;
+        drop(client);
+        // If this fails, the server notices the closed socket, and only logs it.
+        let _sent = connection.poll_message(&mut Context::from_waker(Waker::noop()));
+    }
+}
+
+impl<T> Reply<T> {
+    /// If the wait for a synchronous standby is cancelled, the server reports success with a
+    /// warning. That warning has no code of its own, and its text is translated. So every warning
+    /// makes the outcome unknown.
+    pub(crate) fn without_warning(self) -> Result<T, Fault> {
+        match self.warning {
+            Some(warning) => {
+                Err(Fault::new(FaultKind::Unreachable, format!("the server warns: {warning}")))
+            }
+            None => Ok(self.value),
+        }
+    }
+}
+
+/// Polls a call and its connection together. The connection returns a warning before it passes on
+/// later messages, so a call cannot end before its warnings are known.
+async fn drive<T>(
+    connection: &mut Connection<TcpStream, Encrypted>,
+    call: impl Future<Output = Result<T, tokio_postgres::Error>>,
+) -> Result<Reply<T>, Fault> {
+    let mut call = pin!(call);
+    let mut warning = None;
+    let both = poll_fn(|context| {
+        let lost = poll_connection(connection, context, &mut warning);
+        match (call.as_mut().poll(context), lost) {
+            // The server's last words say more than the closed connection.
+            (Poll::Ready(Err(error)), _) => Poll::Ready(Err(fault::of_error(&error))),
+            (_, Poll::Ready(fault)) => Poll::Ready(Err(fault)),
+            (Poll::Ready(Ok(value)), Poll::Pending) => Poll::Ready(Ok(value)),
+            (Poll::Pending, Poll::Pending) => Poll::Pending,
+        }
+    });
+    let answered = time::timeout(STATEMENT_TIMEOUT, both).await;
+    let value = answered.map_err(|_| fault::timed_out(STATEMENT_TIMEOUT))??;
+    Ok(Reply { value, warning })
+}
+
+/// Is ready when the connection is lost.
+fn poll_connection(
+    connection: &mut Connection<TcpStream, Encrypted>,
+    context: &mut Context<'_>,
+    warning: &mut Option<String>,
+) -> Poll<Fault> {
+    loop {
+        match std::task::ready!(connection.poll_message(context)) {
+            Some(Ok(AsyncMessage::Notice(notice)))
+                if matches!(notice.parsed_severity(), Some(Severity::Warning) | None) =>
+            {
+                *warning = Some(notice.message().to_owned());
+            }
+            Some(Ok(_)) => {}
+            Some(Err(error)) => return Poll::Ready(fault::of_error(&error)),
+            None => return Poll::Ready(Fault::new(FaultKind::Unreachable, "connection closed")),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Servers that are read-only, silent, without their standby, or damaged.
+
+use std::net::TcpListener;
+use std::thread;
+
+use harness::postgres::{Postgres, Replication, USER, url_of};
+use harness::{PATIENCE, eventually, free_address};
+use journal::{CheckpointId, Error, FaultKind, Journal};
+use units::{Index, Term};
+
+use crate::{append, led, open, unknown};
+
+#[test]
+fn a_read_only_database_is_reported_until_it_accepts_writes() {
+    let server = Postgres::start();
+    let url = url_of(&[&free_address(), server.address()]);
+    let mut journal = led(&url, "a");
+    let mut reader = open(&url, "a");
+    reader.head().unwrap();
+    server.set("default_transaction_read_only", "on");
+    // An open session gets the setting by a signal.
+    let fault = eventually(PATIENCE, "a fault", || reader.head().err().ok_or("none"));
+    assert_eq!(fault.kind, FaultKind::ReadOnly, "{fault}");
+    journal.rest();
+    assert_eq!(unknown(append(&mut journal, 1)).kind, FaultKind::ReadOnly);
+    server.set("default_transaction_read_only", "off");
+    append(&mut journal, 1).unwrap();
+}
+
+#[test]
+fn a_standby_is_never_read() {
+    let mut primary = Postgres::start();
+    let standby = primary.standby(Replication::Asynchronous);
+    led(&primary.url(), "a");
+    primary.wait_for_replay(&standby);
+    assert_eq!(open(&standby.url(), "a").head().unwrap_err().kind, FaultKind::ReadOnly);
+    primary.kill();
+    let both = url_of(&[primary.address(), standby.address()]);
+    let fault = open(&both, "a").head().unwrap_err();
+    assert_eq!(fault.kind, FaultKind::Unreachable);
+    assert!(fault.detail.contains(primary.address()) && fault.detail.contains("standby"));
+}
+
+#[test]
+fn a_silent_host_does_not_hide_the_next_one() {
+    let server = Postgres::start();
+    let silent = TcpListener::bind(free_address()).unwrap();
+    let silent_address = silent.local_addr().unwrap().to_string();
+    assert_eq!(open(&url_of(&[&silent_address, server.address()]), "a").head(), Ok(None));
+}
+
+#[test]
+fn a_call_times_out_and_the_next_one_gets_its_own_answer() {
+    let server = Postgres::start();
+    let mut journal = led(&server.url(), "a");
+    server.freeze();
+    let fault = unknown(append(&mut journal, 1));
+    server.thaw();
+    assert_eq!(fault.kind, FaultKind::Unreachable);
+    assert_eq!(append(&mut journal, 7), Err(Error::Fenced));
+}
+
+#[test]
+fn a_cancelled_wait_for_the_standby_is_unknown_with_any_settings_of_the_role() {
+    let primary = Postgres::start();
+    primary.sql(&format!(
+        "alter role {USER} set synchronous_commit = off;
+         alter role {USER} set client_min_messages = error"
+    ));
+    let mut standby = primary.standby(Replication::Synchronous);
+    let mut journal = led(&primary.url(), "a");
+    standby.kill();
+    let fault = thread::scope(|scope| {
+        let writing = scope.spawn(|| append(&mut journal, 1));
+        let cancel =
+            "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'";
+        primary.wait_for(cancel, "t");
+        unknown(writing.join().unwrap())
+    });
+    assert!(fault.detail.contains("canceling wait for synchronous replication"), "{fault}");
+    assert_eq!(journal.head().unwrap().unwrap().last, Index(2));
+}
+
+#[test]
+fn changed_and_missing_data_is_damage() {
+    let server = Postgres::start();
+    let mut journal = led(&server.url(), "a");
+    for after in 1..6 {
+        append(&mut journal, after).unwrap();
+    }
+    journal.put_piece(CheckpointId(1), 0, b"piece").unwrap();
+    server.sql(
+        "update etcdd_pieces set data = 'other';
+         update etcdd_batches set data = set_byte(data, 0, 1) where last_index = 2;
+         delete from etcdd_batches where last_index in (4, 6)",
+    );
+    let faults = (1..=6).map(|first| journal.read(Index(first), Term(0), 1).err());
+    let kinds: Vec<_> = faults.map(|fault| fault.map(|fault| fault.kind)).collect();
+    assert_eq!(kinds, [None, Some(FaultKind::Damaged)].repeat(3));
+    assert_eq!(journal.piece(CheckpointId(1), 0).unwrap_err().kind, FaultKind::Damaged);
+}

@@ -1,0 +1,112 @@
+//! The creation of the tables, their rights, and the space that they take.
+
+use std::sync::Barrier;
+use std::thread;
+
+use harness::postgres::{PASSWORD, Postgres, USER};
+use journal::{Batch, Checkpoint, CheckpointId, FaultKind, Journal, PIECE_BYTES_MAX};
+use units::{Index, Position, Term};
+
+use crate::{FENCE, append, led, open, unknown};
+
+#[test]
+fn members_that_start_at_once_create_the_tables_once() {
+    let server = Postgres::start();
+    let (url, start) = (&server.url(), &Barrier::new(8));
+    thread::scope(|scope| {
+        for member in 0..8 {
+            scope.spawn(move || {
+                start.wait();
+                led(url, &format!("cluster {member}"));
+            });
+        }
+    });
+    assert_eq!(server.sql("select count(*) from etcdd_heads; table etcdd_schema"), "8\n1");
+}
+
+#[test]
+fn existing_tables_need_no_right_to_create() {
+    let server = Postgres::start();
+    server.sql(&format!("create role guest login password '{PASSWORD}'"));
+    let url = format!("{}?user=guest", server.url());
+    assert_eq!(open(&url, "a").head().unwrap_err().kind, FaultKind::Refused);
+    open(&server.url(), "a").head().unwrap();
+    server.sql("grant select, insert, update, delete on all tables in schema public to guest");
+    led(&url, "a").trim(FENCE).unwrap();
+}
+
+#[test]
+fn a_later_version_and_another_isolation_level_are_refused() {
+    let server = Postgres::start();
+    led(&server.url(), "a");
+    let changes = [
+        ("insert into etcdd_schema values (99)".to_owned(), "version 99"),
+        (
+            format!("alter role {USER} set default_transaction_isolation = serializable"),
+            "isolation",
+        ),
+    ];
+    for (change, named) in changes {
+        server.sql(&change);
+        let fault = open(&server.url(), "a").head().unwrap_err();
+        assert!(fault.kind == FaultKind::Refused && fault.detail.contains(named), "{fault}");
+    }
+}
+
+#[test]
+fn a_name_is_only_a_value() {
+    let server = Postgres::start();
+    let long = "n".repeat(255);
+    let names =
+        ["'; drop table etcdd_heads; --", "\"", "\\", "%", "$$", "a\nb", "名", long.as_str()];
+    for name in names {
+        append(&mut led(&server.url(), name), 1).unwrap();
+    }
+    assert_eq!(server.sql("select count(*) from etcdd_heads where last_index = 2"), "8");
+}
+
+#[test]
+fn a_term_that_the_database_cannot_order_is_refused() {
+    let server = Postgres::start();
+    let mut journal = led(&server.url(), "a");
+    let seen = journal.head().unwrap().unwrap();
+    let fault = unknown(journal.acquire(&seen, Term(1 << 63), FENCE.leader));
+    assert_eq!(fault.kind, FaultKind::Refused);
+}
+
+#[test]
+fn an_operator_deletes_one_cluster() {
+    let server = Postgres::start();
+    let [mut deleted, mut kept] = ["a", "b"].map(|name| led(&server.url(), name));
+    deleted.put_piece(CheckpointId(1), 0, b"piece").unwrap();
+    assert_eq!(server.sql("select etcdd_delete('a')"), "t");
+    assert_eq!(deleted.head(), Ok(None));
+    let names = "select name from etcdd_reigns union select name from etcdd_batches \
+                 union select name from etcdd_pieces";
+    assert_eq!(server.sql(names), "b");
+    append(&mut kept, 1).unwrap();
+}
+
+#[test]
+fn trimmed_space_is_used_again_without_autovacuum() {
+    let server = Postgres::start();
+    server.set("autovacuum", "off");
+    let mut journal = led(&server.url(), "a");
+    let data = vec![7_u8; PIECE_BYTES_MAX];
+    for round in 1..=8 {
+        let mut batch = Batch::opening(FENCE.term, Index(round));
+        batch.entries[0].data = data.clone().into();
+        journal.append(FENCE, &batch).unwrap();
+        let (id, position) =
+            (CheckpointId(round), Position { term: FENCE.term, index: batch.last() });
+        journal.put_piece(id, 0, &data).unwrap();
+        let checkpoint = Checkpoint { id, position, pieces: 1, bytes: data.len() as u64 };
+        journal.put_checkpoint(FENCE, checkpoint).unwrap();
+        assert_eq!(journal.trim(FENCE).unwrap().bytes, 0);
+    }
+    // One batch and two checkpoints exist at a time, and 16 MiB were written.
+    let size = "select pg_total_relation_size('etcdd_batches') \
+                + pg_total_relation_size('etcdd_pieces')";
+    let bytes: usize = server.sql(size).parse().unwrap();
+    assert!(bytes < 5 * PIECE_BYTES_MAX, "{bytes} bytes");
+}
