@@ -7,7 +7,7 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
+use std::{mem, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -42,6 +42,8 @@ const TAIL_LINES: usize = 12;
 #[derive(Debug)]
 pub struct Postgres {
     address: String,
+    /// A process in whose network namespace the server runs; `None` for that of this process.
+    network: Option<u32>,
     process: Option<Process>,
     folder: TempDir,
 }
@@ -225,10 +227,22 @@ impl Postgres {
         self.kill();
         let (host, port) = split(&self.address);
         let mut command = unprivileged(&program("postgres"));
+        if let Some(pid) = self.network {
+            let inner = mem::replace(&mut command, Command::new("nsenter"));
+            command.arg(format!("--target={pid}")).arg("--net");
+            command.arg(inner.get_program()).args(inner.get_args());
+        }
         command.arg("-D").arg(self.data_dir()).args(["-h", host, "-p", port]);
         command.arg("-k").arg(self.folder.path());
         let ready = "database system is ready to accept";
         self.process = Some(start_server(&mut command, ready));
+    }
+
+    /// Restarts the server in the network namespace of a process, with the same address. This needs
+    /// root. [`Self::sql`] still reaches it.
+    pub fn move_to_network_of(&mut self, pid: u32) {
+        self.network = Some(pid);
+        self.restart();
     }
 
     /// Pauses all processes of the server. Its connections stay open, and get no answers.
@@ -256,7 +270,7 @@ impl Postgres {
 
     fn empty() -> Self {
         let folder = TempDir::with_prefix("etcdd-postgres-").expect("a folder can be created");
-        Self { address: free_address(), process: None, folder }
+        Self { address: free_address(), network: None, process: None, folder }
     }
 
     /// A client program that connects as the superuser, by the socket in the server's folder.

@@ -26,6 +26,7 @@ mod floods;
 mod frames;
 mod gateway;
 mod inspect;
+mod journal;
 mod lagging;
 mod limits;
 mod log_lines;

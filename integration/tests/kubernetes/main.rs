@@ -1,10 +1,11 @@
 //! The steps of `docs/kubernetes.md`, with the real `kubeadm` and `kube-apiserver` on three nodes,
-//! a migration from etcd node by node, and an API server behind the gRPC proxy.
+//! a migration from etcd node by node, an API server behind the gRPC proxy, and one on a journal.
 //!
 //! Each node has its own network and mount namespaces, and reaches only the other nodes. The test
 //! takes the place of the kubelet: it runs the commands of kubeadm's manifests. It needs root, and
 //! the programs of `integration/setup kubernetes`.
 
+mod journal;
 mod kubelet;
 mod migration;
 mod node;

@@ -86,6 +86,11 @@ impl Network {
 }
 
 impl Node {
+    /// The id of a process in this node's namespaces.
+    pub(crate) fn pid(&self) -> u32 {
+        self.namespaces.0.pid()
+    }
+
     /// Where the test finds a file of this node.
     pub(crate) fn path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))

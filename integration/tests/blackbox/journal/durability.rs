@@ -1,0 +1,102 @@
+//! Members, their disks and the primary are lost under load. No acknowledged write is lost or
+//! applied twice, and all members have the same hash.
+
+use harness::until;
+use integration::postgres::{PgBouncer, Postgres, Replication, url_of};
+use integration::{Cluster, Load, Member};
+
+use super::{QUICK, metric};
+
+const WRITERS: usize = 4;
+
+/// The number of acknowledged writes between two faults.
+const WRITES: u64 = 50;
+
+/// A few dozen writes exceed it.
+const EARLY_CHECKPOINTS: &str = "--journal-checkpoint-bytes=4096";
+
+#[test]
+fn acknowledged_writes_outlive_leaders() {
+    let database = Postgres::start();
+    let mut cluster = Cluster::start_journaled(&database.url(), 3, &QUICK);
+    let load = start_load(&cluster);
+    for _ in 0..2 {
+        cluster.kill_leader();
+        load.wait_for_more(WRITES);
+    }
+    cluster.start_all();
+    check(&mut cluster, load);
+}
+
+#[test]
+fn acknowledged_writes_outlive_the_primary_on_its_synchronous_standby() {
+    let mut primary = Postgres::start();
+    let standby = primary.standby(Replication::Synchronous);
+    // Members must pass over the standby while it is one.
+    let url = url_of(&[standby.address(), primary.address()]);
+    let mut cluster = Cluster::start_journaled(&url, 3, &QUICK);
+    let load = start_load(&cluster);
+    primary.kill();
+    standby.promote();
+    load.wait_for_more(WRITES);
+    assert_eq!(cluster.running().len(), 3, "a member has stopped after the failover");
+    // The other members keep their copies from before the failover.
+    cluster.members[0].kill();
+    cluster.members[0].wipe();
+    cluster.start_all();
+    check(&mut cluster, load);
+}
+
+#[test]
+fn acknowledged_writes_outlive_all_members_and_their_disks() {
+    let database = Postgres::start();
+    let mut cluster = Cluster::start_journaled(&database.url(), 3, &QUICK);
+    let load = start_load(&cluster);
+    assert_eq!(database.sql("select count(*) from etcdd_pieces"), "0");
+    cluster.members.iter_mut().for_each(|member| member.add_flag(EARLY_CHECKPOINTS.to_owned()));
+    replace_all(&mut cluster);
+    load.wait_for_more(WRITES);
+    replace_all_after_a_trim(&mut cluster, &database);
+    check(&mut cluster, load);
+}
+
+#[test]
+fn entries_and_checkpoints_pass_through_pgbouncer() {
+    let database = Postgres::start();
+    let pooler = PgBouncer::start(&database);
+    let flags = [&QUICK[..], &[EARLY_CHECKPOINTS]].concat();
+    let mut cluster = Cluster::start_journaled(&pooler.url(), 2, &flags);
+    let load = start_load(&cluster);
+    replace_all_after_a_trim(&mut cluster, &database);
+    check(&mut cluster, load);
+}
+
+fn start_load(cluster: &Cluster) -> Load {
+    let load = Load::start("load", cluster.endpoints(), WRITERS);
+    load.wait_for_more(WRITES);
+    load
+}
+
+/// Kills all members, and starts them with empty disks.
+fn replace_all(cluster: &mut Cluster) {
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members.iter_mut().for_each(Member::wipe);
+    cluster.start_all();
+}
+
+/// The same when the first entry is deleted, so that the members need the checkpoint.
+fn replace_all_after_a_trim(cluster: &mut Cluster, database: &Postgres) {
+    let has_stored = |member: &Member| metric(member, "etcdd_journal_checkpoints_total") > 0.0;
+    until("a checkpoint", || cluster.members.iter().any(has_stored));
+    database.wait_for("select count(*) from etcdd_batches where first_index = 1", "0");
+    replace_all(cluster);
+    for member in &mut cluster.members {
+        member.wait_for_log(&["fetched a checkpoint"]);
+    }
+}
+
+/// Checks that writes go on, and then that each member has exactly the writes of the load.
+fn check(cluster: &mut Cluster, load: Load) {
+    load.wait_for_more(WRITES);
+    cluster.check_only_writes(&load.finish());
+}

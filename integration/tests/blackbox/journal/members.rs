@@ -1,0 +1,72 @@
+//! Members come and go without `member add`, and the list of members follows.
+
+use integration::postgres::Postgres;
+use integration::{Cluster, PATIENCE, eventually, free_address};
+
+use super::{QUICK, etcdctl_at, has, put};
+
+#[test]
+fn members_come_and_go_down_to_none() {
+    let database = Postgres::start();
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 4, &QUICK);
+    for (position, listed) in ["m0", "m0 m1", "m0 m1 m2"].into_iter().enumerate() {
+        cluster.members[position].start();
+        wait_for_list(&cluster, 0, listed);
+    }
+    put(&cluster.members[2], "with-three");
+    let url = format!("--peer-urls=http://{}", free_address());
+    etcdctl_at(&cluster, 1).wait_for_refusal(&["member", "add", "other", &url], "not capable");
+
+    // A member that stops has left the list when it exits, unless it had no leader then.
+    eventually(PATIENCE, "a member that unregisters", || {
+        if !cluster.members[0].is_running() {
+            cluster.members[0].start();
+        }
+        cluster.terminate(0);
+        check_list(&cluster, 1, "m1 m2")
+    });
+    cluster.members[1].kill();
+    // One of three members is enough.
+    put(&cluster.members[2], "with-one");
+    wait_for_list(&cluster, 2, "m2");
+
+    cluster.terminate(2);
+    cluster.members[3].start();
+    assert!(has(&cluster.members[3], "with-three") && has(&cluster.members[3], "with-one"));
+    wait_for_list(&cluster, 3, "m3");
+    cluster.start_all();
+    wait_for_list(&cluster, 1, "m0 m1 m2 m3");
+    cluster.check_same_data();
+}
+
+#[test]
+fn a_leader_that_was_frozen_beyond_its_expiry_returns_as_a_new_member() {
+    let database = Postgres::start();
+    let mut cluster = Cluster::start_journaled(&database.url(), 2, &QUICK);
+    let frozen = cluster.leader();
+    let (other, former_id) = (1 - frozen, cluster.member_id(frozen));
+    cluster.members[frozen].pause();
+    put(&cluster.members[other], "meanwhile");
+    wait_for_list(&cluster, other, &format!("m{other}"));
+
+    cluster.members[frozen].resume();
+    assert!(has(&cluster.members[frozen], "meanwhile"), "the former leader's read is stale");
+    cluster.members[frozen].wait_for_log(&["starting again as a new member"]);
+    wait_for_list(&cluster, frozen, "m0 m1");
+    assert_ne!(cluster.member_id(frozen), former_id);
+    put(&cluster.members[frozen], "afterwards");
+    cluster.check_same_data();
+}
+
+#[track_caller]
+fn wait_for_list(cluster: &Cluster, position: usize, expected: &str) {
+    eventually(PATIENCE, expected, || check_list(cluster, position, expected));
+}
+
+/// Checks that a member lists exactly these names, which are sorted.
+fn check_list(cluster: &Cluster, position: usize, expected: &str) -> Result<(), String> {
+    let listed = etcdctl_at(cluster, position).attempt(&["member", "list"])?;
+    let mut names: Vec<&str> = listed.lines().filter_map(|line| line.split(", ").nth(2)).collect();
+    names.sort_unstable();
+    if names.join(" ") == expected { Ok(()) } else { Err(listed) }
+}
