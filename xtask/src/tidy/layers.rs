@@ -130,6 +130,11 @@ const LAYERS: &[Layer] = &[
     layer("crates/transport/links", &[UNITS, "crates/transport/contract"], &[]),
     // Parts.
     layer("crates/journal/postgres", &[UNITS, "crates/etcd/tls", "crates/journal/contract"], &[]),
+    layer(
+        "crates/consensus/journal",
+        &[UNITS, "crates/consensus/contract", "crates/journal/contract"],
+        &[],
+    ),
     layer("crates/consensus/raft", &[UNITS, "crates/consensus/contract"], &[]),
     // Its tests run clusters in which some members use one part, and some the other.
     layer(

@@ -26,6 +26,7 @@ const DERIVES: &str = "thiserror";
 const PURE: &[Pure] = &[
     pure("crates/backend/contract", &["bytes", "parking_lot"]),
     pure("crates/consensus/contract", &["bytes"]),
+    pure("crates/consensus/journal", &["bytes"]),
     // `once_cell`: computes the keys that a user can access when they are first needed.
     pure("crates/core/auth", &["bytes", "once_cell"]),
     pure("crates/core/lease", &[]),

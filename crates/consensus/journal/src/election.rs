@@ -1,0 +1,140 @@
+//! When a member acquires a term.
+//!
+//! The journal decides between candidates, so there are no votes. An acquisition fails if the
+//! leader has written since the head was read. These rules only keep a live leader in place.
+
+use core::time::Duration;
+
+use consensus::kit::Random;
+use journal::Head;
+use units::{NodeId, Term, Time};
+
+use crate::timing::Timing;
+
+/// Watches the journal's head.
+#[derive(Debug)]
+pub(crate) struct Election {
+    id: NodeId,
+    timing: Timing,
+    random: Random,
+    /// The patience with the first head after the start, if no peer could lead.
+    first_patience: Option<Duration>,
+    seen: Option<Seen>,
+    /// When the head was last read. `None` if it has probably changed since.
+    read_at: Option<Time>,
+    /// The term whose leader was reported as down, and until when the report counts.
+    report: Option<(Term, Time)>,
+    /// The term whose leader has asked this member to succeed it, and until when that counts.
+    invitation: Option<(Term, Time)>,
+    /// The latest acquisition that was requested.
+    attempt: Option<(Head, Term)>,
+}
+
+#[derive(Debug)]
+struct Seen {
+    head: Head,
+    /// The leader counts as lost if the head is unchanged until then.
+    expires_at: Time,
+}
+
+impl Election {
+    /// `voters` is the number of registered members at the start.
+    pub(crate) fn new(id: NodeId, timing: Timing, seed: u64, voters: usize) -> Self {
+        Self {
+            id,
+            timing,
+            // Members that are given the same seed still draw different timeouts.
+            random: Random::new(seed ^ id.0),
+            first_patience: (voters <= 1).then_some(timing.lone_patience),
+            seen: None,
+            read_at: None,
+            report: None,
+            invitation: None,
+            attempt: None,
+        }
+    }
+
+    /// Records a head whose history is verified. Returns whether a leader has written since the
+    /// last one.
+    pub(crate) fn observe(&mut self, now: Time, head: Head) -> bool {
+        self.read_at = Some(now);
+        if let Some(seen) = self.seen.as_mut().filter(|seen| is_unchanged(&seen.head, &head)) {
+            seen.head = head;
+            return false;
+        }
+        let first_patience = self.first_patience.take();
+        let patience = if head.leader.is_none_or(|leader| leader == self.id) {
+            Duration::ZERO
+        } else if counts(self.report, head.term, now) {
+            self.timing.short_patience
+        } else {
+            first_patience.unwrap_or_else(|| self.random.one_to_two(self.timing.election))
+        };
+        self.seen = Some(Seen { head, expires_at: now + patience });
+        true
+    }
+
+    /// Records a message of a leader.
+    pub(crate) fn leader_is_alive(&mut self) {
+        (self.read_at, self.report) = (None, None);
+    }
+
+    /// Records that the leader of the term was reported as down. Its last message came at
+    /// `received_at`.
+    pub(crate) fn leader_is_down(&mut self, term: Term, received_at: Time) {
+        (self.seen, self.read_at) = (None, None);
+        self.report = Some((term, received_at + self.timing.election));
+    }
+
+    /// Records that the leader of the term hands over to this member. A leader that still waits
+    /// repeats that at each heartbeat.
+    pub(crate) fn invite(&mut self, now: Time, term: Term) {
+        self.read_at = None;
+        self.invitation = Some((term, now + self.timing.silence));
+    }
+
+    pub(crate) fn is_invited(&self, now: Time, term: Term) -> bool {
+        counts(self.invitation, term, now)
+    }
+
+    /// Requires another read before an acquisition.
+    pub(crate) fn distrust_head(&mut self) {
+        self.read_at = None;
+    }
+
+    /// When to read the head next, if no leader sends messages.
+    pub(crate) fn poll_at(&self) -> Time {
+        self.read_at.map_or(Time::ZERO, |at| at + self.timing.poll)
+    }
+
+    /// The term of the head, and when its leader counts as lost. `None` if the head must be read
+    /// first.
+    pub(crate) fn expiry(&self) -> Option<(Term, Time)> {
+        let seen = self.seen.as_ref().filter(|_| self.read_at.is_some())?;
+        Some((seen.head.term, seen.expires_at))
+    }
+
+    /// The condition and the term of an acquisition. An earlier one may still take effect, so its
+    /// term is used again only with the same condition.
+    pub(crate) fn attempt(&mut self) -> Option<(Head, Term)> {
+        let head = self.seen.as_ref()?.head;
+        let term = match self.attempt {
+            Some((earlier, term)) if is_unchanged(&earlier, &head) => term,
+            Some((_, term)) => term.max(head.term).next(),
+            None => head.term.next(),
+        };
+        self.read_at = None;
+        self.attempt = Some((head, term));
+        self.attempt
+    }
+}
+
+/// Whether a report or an invitation applies to the term, and has not expired.
+fn counts(notice: Option<(Term, Time)>, term: Term, now: Time) -> bool {
+    notice.is_some_and(|(of, until)| of == term && now < until)
+}
+
+/// Whether no leader has written between two heads. Checkpoints and trims do not count.
+fn is_unchanged(a: &Head, b: &Head) -> bool {
+    (a.term, a.leader, a.beat, a.last) == (b.term, b.leader, b.beat, b.last)
+}

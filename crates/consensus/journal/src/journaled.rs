@@ -1,0 +1,512 @@
+//! The machine: its state, its messages and its role. The module `calls` has its use of the
+//! journal.
+
+mod calls;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::iter;
+use core::time::Duration;
+
+use bytes::Bytes;
+use consensus::kit::is_plausible;
+use consensus::{
+    Body, Change, Config, Consensus, Effect, FailoverTiming, JournalEffect, JournalEvent,
+    Leadership, Limits, Loss, Marker, Message, ReadTicket, Refused, Role, Start, Status,
+    WriteTicket,
+};
+use journal::{Checkpoint, Head, RequestTicket};
+use units::{
+    ClusterId, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time,
+};
+
+use crate::election::Election;
+use crate::feed::Feed;
+use crate::history::{Claim, Known};
+use crate::leader::Leader;
+use crate::local::LocalCopy;
+use crate::outbox::Outbox;
+use crate::peers::send_heartbeat;
+use crate::timing::Timing;
+
+/// A member whose entries a journal orders. See the [crate]'s documentation and [`Consensus`].
+#[derive(Debug)]
+pub struct Journaled {
+    id: NodeId,
+    cluster: ClusterId,
+    limits: Limits,
+    timing: Timing,
+    /// The latest time that was passed to a call.
+    now: Time,
+    conf: ConfState,
+    /// Whether this member has applied its own removal. It then never leads again.
+    is_removed: bool,
+    standing: Standing,
+    local: LocalCopy,
+    /// The newest leader that has sent a message, or this member's newest acquisition.
+    feed: Option<Feed>,
+    /// The newest term whose claim was verified.
+    verified: Term,
+    /// The commit index in the last page.
+    journal_commit: Index,
+    election: Election,
+    /// The call in flight, which has the ticket `ticket`.
+    call: Option<Call>,
+    ticket: RequestTicket,
+    /// A member that does not lead makes no call before this time.
+    paused_until: Time,
+    /// The last pause after a fault, or zero if the journal has worked since.
+    backoff: Duration,
+    /// The loss that the last page has shown, and its head. The next call probes that head.
+    doubt: Option<(Loss, Head)>,
+    /// The probes that were fenced since the last sound page.
+    fenced_probes: u32,
+    fetch: Option<Fetch>,
+    outbox: Outbox,
+    /// The leadership that the last [`Effect::Changed`] reported.
+    told: Leadership,
+}
+
+#[derive(Debug)]
+enum Standing {
+    Following,
+    /// This member has acquired a term, and reads the entries before it.
+    Elected,
+    Leading(Box<Leader>),
+    /// The journal has lost entries. The loss is taken out when it is reported.
+    Stopped(Option<Loss>),
+}
+
+/// A call of the journal, with what its answer needs.
+#[derive(Clone, Copy, Debug)]
+enum Call {
+    Acquire { seen: Head, term: Term },
+    Append { last: Index },
+    Probe(Loss),
+    Read { known: Known, bytes_max: usize },
+}
+
+/// A checkpoint that this member needs.
+#[derive(Clone, Copy, Debug)]
+enum Fetch {
+    /// It is requested when its reign is durable as the witness.
+    Wanted(Checkpoint),
+    Requested(Position),
+}
+
+impl Journaled {
+    /// Creates a member of the cluster with this ID. It starts with the state of its engine, and
+    /// with the witness as its hard state. Its log must contain only committed entries.
+    ///
+    /// # Panics
+    ///
+    /// If the start or the configuration contradicts itself.
+    #[must_use]
+    pub fn new(now: Time, config: Config, start: Start, cluster: ClusterId) -> Self {
+        let (id, timing) = (config.id, Timing::new(&config));
+        let conf = start.marker.conf_state.clone();
+        let mut machine = Self {
+            id,
+            cluster,
+            limits: config.limits,
+            timing,
+            now,
+            election: Election::new(id, timing, config.seed, conf.voters.len()),
+            conf,
+            is_removed: false,
+            standing: Standing::Following,
+            local: LocalCopy::new(config.limits, start),
+            feed: None,
+            verified: Term(0),
+            journal_commit: Index(0),
+            call: None,
+            ticket: RequestTicket(0),
+            paused_until: now,
+            backoff: Duration::ZERO,
+            doubt: None,
+            fenced_probes: 0,
+            fetch: None,
+            outbox: Outbox::new(id),
+            told: Leadership { term: Term(0), leader: None, role: Role::Follower },
+        };
+        machine.told = machine.leadership();
+        machine
+    }
+
+    fn advance(&mut self, now: Time) {
+        self.now = self.now.max(now);
+    }
+
+    /// The newest term that is known to be durable.
+    fn term(&self) -> Term {
+        let witnessed = self.local.witness().map_or(Term(0), |(term, _)| term);
+        self.verified.max(witnessed).max(self.local.last().term)
+    }
+
+    fn is_stopped(&self) -> bool {
+        matches!(self.standing, Standing::Stopped(_))
+    }
+
+    /// Whether a checkpoint is being fetched or installed.
+    fn is_restoring(&self) -> bool {
+        self.fetch.is_some() || self.local.is_installing()
+    }
+
+    /// The peer that leads, and when its last message arrived. A member that waits for a checkpoint
+    /// follows none, because the checkpoint would hide the outcome of its proposals.
+    fn followed(&self) -> Option<(NodeId, Time)> {
+        let feed = self.feed.as_ref()?;
+        let at = feed.received_at.filter(|at| self.now < *at + self.timing.election)?;
+        let is_current = feed.is_verified && feed.claim.term == self.term();
+        (is_current && !self.is_restoring() && !self.is_stopped())
+            .then_some((feed.claim.leader, at))
+    }
+
+    fn forward(&mut self, term: Option<Term>, body: Body) -> Result<(), Refused> {
+        let (leader, _) = self.followed().ok_or(Refused::NoLeader)?;
+        self.outbox.send(leader, term, body);
+        Ok(())
+    }
+
+    fn propose_entries(
+        &mut self,
+        proposals: impl Iterator<Item = (EntryKind, Bytes)>,
+    ) -> Result<(), Refused> {
+        if let Standing::Leading(leader) = &mut self.standing {
+            return leader.propose(proposals, self.limits.uncommitted_bytes_max);
+        }
+        if self.is_removed {
+            return Err(Refused::Removed);
+        }
+        self.forward(None, Body::Propose { entries: proposals.collect() })
+    }
+
+    /// Ends this member's leadership or its way to it.
+    fn step_down(&mut self) {
+        if let Standing::Leading(leader) = &self.standing {
+            leader.step_down(&mut self.outbox);
+        }
+        if !self.is_stopped() {
+            self.standing = Standing::Following;
+        }
+    }
+
+    /// Handles committed entries or a heartbeat of a leader.
+    fn receive_append(&mut self, claim: Claim, entries: Vec<Entry>) {
+        let Claim { term, leader, commit } = claim;
+        if term < self.term() || entries.iter().any(|one| one.term != term || one.index > commit) {
+            return;
+        }
+        if self.feed.as_ref().is_none_or(|feed| feed.claim.term < term) {
+            self.step_down();
+            self.feed = Some(Feed::new(claim));
+            // The journal has worked for this leader.
+            (self.paused_until, self.backoff) = (self.now, Duration::ZERO);
+        }
+        let is_sender = |feed: &&mut Feed| (feed.claim.term, feed.claim.leader) == (term, leader);
+        let Some(feed) = self.feed.as_mut().filter(is_sender) else { return };
+        if entries.is_empty() {
+            let matched = self.local.last().index;
+            self.outbox.send(leader, Some(term), Body::AppendAccepted { matched });
+        }
+        feed.received_at = Some(self.now);
+        feed.receive(commit, entries, self.limits.cached_bytes_max / 2);
+        self.election.leader_is_alive();
+        self.splice();
+    }
+
+    /// Moves the leader's entries that follow the local log into it, while there is room.
+    fn splice(&mut self) {
+        let is_restoring = self.is_restoring();
+        let Some(feed) = self.feed.as_mut().filter(|_| !is_restoring) else { return };
+        while self.local.has_room()
+            && let Some(entry) = feed.take_after(self.local.last())
+        {
+            self.local.push(entry);
+        }
+    }
+
+    /// Handles a message of a member that follows this one, or wants to. Forwarded requests that
+    /// are refused are lost, as the contract allows.
+    fn serve(&mut self, from: NodeId, term: Option<Term>, body: Body) {
+        let Standing::Leading(leader) = &mut self.standing else { return };
+        if !leader.peers.received(self.now, from) {
+            return;
+        }
+        let is_current = term == Some(leader.fence.term);
+        match body {
+            Body::AppendAccepted { matched } if is_current => {
+                leader.peers.answered(self.now, from, matched);
+            }
+            // A member without a leader has found this one in the journal.
+            Body::HeartbeatAnswer { .. } => {
+                send_heartbeat(from, self.local.last(), &mut self.outbox);
+            }
+            Body::Propose { entries } => _ = self.propose_entries(entries.into_iter()),
+            Body::ReadIndex { ticket } => _ = leader.read(from, ticket, &mut self.outbox),
+            Body::TransferLeader { transferee } if is_current => {
+                _ = self.transfer(self.now, transferee);
+            }
+            _ => {}
+        }
+    }
+
+    /// Installs a checkpoint if it is the requested one.
+    fn receive_checkpoint(&mut self, marker: Marker) {
+        let is_requested =
+            matches!(self.fetch, Some(Fetch::Requested(position)) if position == marker.position);
+        let is_needed = marker.position.index > self.local.last().index;
+        if is_requested && is_needed && !self.local.is_installing() {
+            self.local.install(marker, &mut self.outbox);
+        }
+    }
+
+    /// Makes a configuration take effect. A leader that it removes names a successor, so that the
+    /// others need not wait for an election timeout.
+    fn reconfigure(&mut self, conf: ConfState) {
+        self.is_removed |= self.conf.contains(self.id) && !conf.contains(self.id);
+        self.conf = conf;
+        if let Standing::Leading(leader) = &mut self.standing {
+            leader.peers.register(self.now, &self.conf);
+            if self.is_removed
+                && let Some(to) = leader.peers.successor(self.now, &self.conf)
+            {
+                self.outbox.send(to, Some(leader.fence.term), Body::TimeoutNow);
+            }
+        }
+        if self.is_removed {
+            self.step_down();
+        }
+    }
+
+    /// Creates the effects of all changes since the last call.
+    fn gather(&mut self) {
+        self.splice();
+        let leadership = self.leadership();
+        if leadership != self.told {
+            self.told = leadership;
+            self.outbox.push(Effect::Changed(leadership));
+        }
+        if let Standing::Leading(leader) = &mut self.standing {
+            if leader.peers.deadline().is_some_and(|at| at <= self.now) {
+                leader.peers.beat(self.now, &self.conf, self.local.last(), &mut self.outbox);
+            }
+            leader.invite(self.now, &mut self.outbox);
+        }
+        self.local.gather(&mut self.outbox);
+    }
+}
+
+impl Consensus for Journaled {
+    fn step(&mut self, now: Time, message: Message) {
+        self.advance(now);
+        let is_from_peer = is_plausible(&message, self.id);
+        let Message { from, term, body, .. } = message;
+        match (body, term) {
+            _ if self.is_stopped() => {}
+            (Body::Snapshot { marker }, _) if from == self.id => self.receive_checkpoint(marker),
+            _ if !is_from_peer => {}
+            (Body::Append { entries, commit, .. }, Some(term)) => {
+                self.receive_append(Claim { term, leader: from, commit }, entries);
+            }
+            // A write has confirmed the index after the request, so its term does not matter.
+            (Body::ReadIndexAnswer { ticket, index }, _) => {
+                self.outbox.push(Effect::ReadReady { ticket, index });
+            }
+            (Body::TimeoutNow, Some(term)) => {
+                let claim = self.feed.as_ref().map(|feed| (feed.claim.term, feed.claim.leader));
+                if claim == Some((term, from)) {
+                    self.election.invite(self.now, term);
+                }
+            }
+            (body, _) => self.serve(from, term, body),
+        }
+    }
+
+    fn propose(&mut self, now: Time, commands: Vec<Bytes>) -> Result<(), Refused> {
+        self.advance(now);
+        self.propose_entries(commands.into_iter().map(|data| (EntryKind::Normal, data)))
+    }
+
+    /// No majority depends on the configuration, so several changes may be unapplied at once.
+    fn propose_change(&mut self, now: Time, kind: EntryKind, data: Bytes) -> Result<(), Refused> {
+        self.advance(now);
+        self.propose_entries(iter::once((kind, data)))
+    }
+
+    fn apply_change(&mut self, now: Time, change: &Change) -> ConfState {
+        self.advance(now);
+        let mut conf = self.conf.clone();
+        for step in change.steps.iter().filter(|step| step.kind != ConfChangeKind::UpdateNode) {
+            conf.voters.retain(|id| *id != step.node);
+            conf.learners.retain(|id| *id != step.node);
+            match step.kind {
+                ConfChangeKind::AddNode => conf.voters.push(step.node),
+                ConfChangeKind::AddLearnerNode => conf.learners.push(step.node),
+                ConfChangeKind::RemoveNode | ConfChangeKind::UpdateNode => {}
+            }
+        }
+        conf.voters.sort_unstable();
+        conf.learners.sort_unstable();
+        self.reconfigure(conf);
+        self.conf.clone()
+    }
+
+    fn read_index(&mut self, now: Time, ticket: ReadTicket) -> Result<(), Refused> {
+        self.advance(now);
+        match &mut self.standing {
+            Standing::Leading(leader) => leader.read(self.id, ticket, &mut self.outbox),
+            _ => self.forward(None, Body::ReadIndex { ticket }),
+        }
+    }
+
+    fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), Refused> {
+        self.advance(now);
+        let Standing::Leading(leader) = &mut self.standing else {
+            return self.forward(Some(self.term()), Body::TransferLeader { transferee: to });
+        };
+        if to != self.id && !self.conf.voters.contains(&to) {
+            return Err(Refused::BadTransferee);
+        }
+        leader.transfer(self.now, to);
+        Ok(())
+    }
+
+    fn persisted(&mut self, now: Time, ticket: WriteTicket) {
+        self.advance(now);
+        self.local.persisted(ticket);
+    }
+
+    fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>) {
+        self.advance(now);
+        if let Some(effect) = self.local.entries_read(first, &entries) {
+            self.outbox.push(effect);
+        }
+    }
+
+    fn applied(&mut self, now: Time, index: Index) {
+        self.advance(now);
+        self.local.applied(index);
+    }
+
+    fn trimmed(&mut self, marker: &Marker) {
+        self.local.trimmed(marker.position.index);
+    }
+
+    fn snapshot_started(&mut self, _to: NodeId, _marker: &Marker) {}
+
+    fn snapshot_ended(&mut self, _now: Time, _to: NodeId, _arrived: bool) {}
+
+    fn snapshot_installed(&mut self, now: Time, marker: &Marker) {
+        self.advance(now);
+        self.local.installed(marker.position);
+        self.reconfigure(marker.conf_state.clone());
+    }
+
+    fn unreachable(&mut self, peer: NodeId) {
+        if let Standing::Leading(leader) = &mut self.standing {
+            leader.peers.unreachable(peer);
+        }
+    }
+
+    /// Only the journal shows whether a leader is alive, so the call has no effect.
+    fn hasten_election(&mut self, _now: Time, _by: Duration) {}
+
+    fn deadline(&self) -> Option<Time> {
+        let timer = match &self.standing {
+            Standing::Leading(leader) => Some(leader.deadline()),
+            _ => self.followed().map(|(_, at)| at + self.timing.election),
+        };
+        timer.into_iter().chain(self.call_at()).min()
+    }
+
+    fn handle_timeout(&mut self, now: Time) {
+        self.advance(now);
+        if let Standing::Leading(leader) = &mut self.standing
+            && !leader.handle_timeout(self.now)
+        {
+            self.step_down();
+        }
+    }
+
+    fn poll(&mut self) -> Option<Effect> {
+        if self.is_stopped() {
+            return None;
+        }
+        if self.outbox.is_empty() {
+            self.gather();
+        }
+        self.outbox.pop()
+    }
+
+    fn status(&self) -> Status {
+        let Leadership { term, leader, role } = self.leadership();
+        let commit = self.local.last().index;
+        let leading = match &self.standing {
+            Standing::Leading(leading) => Some(&**leading),
+            _ => None,
+        };
+        let peers = leading.map(|leading| leading.peers.status(self.now, &self.conf, commit));
+        Status {
+            id: self.id,
+            term,
+            vote: self.local.witness().filter(|(of, _)| *of == term).map(|(_, leader)| leader),
+            leader,
+            role,
+            commit,
+            applied: self.local.applied_index(),
+            last: leading.map_or(self.local.last(), Leader::last),
+            persisted: self.local.persisted_index(),
+            conf_state: self.conf.clone(),
+            transferee: leading.and_then(Leader::transferee),
+            peers: peers.unwrap_or_default(),
+        }
+    }
+
+    fn leadership(&self) -> Leadership {
+        let (leader, role) = match self.standing {
+            Standing::Leading(_) => (Some(self.id), Role::Leader),
+            _ => (self.followed().map(|(leader, _)| leader), Role::Follower),
+        };
+        Leadership { term: self.term(), leader, role }
+    }
+
+    fn failover_timing(&self) -> Option<FailoverTiming> {
+        Some(FailoverTiming::new(self.timing.heartbeat, self.timing.election))
+    }
+
+    /// The follower then reads the head, and acquires a term if that stays unchanged for a few
+    /// heartbeats. A live leader writes in that time, because it misses the follower's answers.
+    fn forget_leader(&mut self, now: Time) -> bool {
+        self.advance(now);
+        let (Some((_, at)), Some(feed)) = (self.followed(), &mut self.feed) else { return false };
+        feed.received_at = None;
+        self.election.leader_is_down(feed.claim.term, at);
+        true
+    }
+
+    fn has_journal(&self) -> bool {
+        true
+    }
+
+    fn poll_journal(&mut self) -> Option<JournalEffect> {
+        if let Standing::Stopped(loss) = &mut self.standing {
+            return loss.take().map(JournalEffect::Stop);
+        }
+        if let Some(Fetch::Wanted(checkpoint)) = self.fetch
+            && self.local.is_witness_durable()
+        {
+            self.fetch = Some(Fetch::Requested(checkpoint.position));
+            return Some(JournalEffect::Fetch(checkpoint));
+        }
+        self.start_call()
+    }
+
+    fn handle_journal(&mut self, now: Time, event: JournalEvent) {
+        self.advance(now);
+        match event {
+            JournalEvent::Answered { ticket, answer } => self.answered(ticket, answer),
+            JournalEvent::Fetched => self.fetched(),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The intervals of leaders and followers. They are in one place, because they depend on each
+//! other.
+
+use core::time::Duration;
+
+use consensus::Config;
+
+/// The intervals that follow from the configuration.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    /// Between two heartbeats to the followers.
+    pub(crate) heartbeat: Duration,
+    /// The shortest time for which the head must be unchanged before a takeover, unless more is
+    /// known about its leader.
+    pub(crate) election: Duration,
+    /// Between the requests of two writes of an idle leader.
+    pub(crate) beat: Duration,
+    /// A leader steps down this long after its last done write. So each write has at least an
+    /// election timeout.
+    pub(crate) tenure: Duration,
+    /// A follower polls the head after this time without a message of its leader.
+    pub(crate) silence: Duration,
+    /// Between two polls of the head.
+    pub(crate) poll: Duration,
+    /// For how long the head must be unchanged after the start of a member that has no peer which
+    /// could lead. It is longer than `beat`.
+    pub(crate) lone_patience: Duration,
+    /// For how long the head must be unchanged if its leader was reported as down. A live leader
+    /// misses the follower's answer after two heartbeats, and then writes at each heartbeat.
+    pub(crate) short_patience: Duration,
+    /// For how long after a follower's last answer the leader writes that often. A report counts
+    /// for one election timeout, and `short_patience` is at most another one.
+    pub(crate) haste: Duration,
+}
+
+impl Timing {
+    pub(crate) fn new(config: &Config) -> Self {
+        let (heartbeat, election) = (config.heartbeat, config.election_timeout);
+        assert!(
+            Duration::ZERO < heartbeat && heartbeat < election,
+            "the heartbeat interval must be positive and shorter than the election timeout"
+        );
+        Self {
+            heartbeat,
+            election,
+            beat: election / 2,
+            tenure: election.saturating_add(election / 2),
+            silence: (election / 2).max(heartbeat.saturating_mul(2)),
+            poll: election / 4,
+            lone_patience: election / 4 * 3,
+            short_patience: heartbeat.saturating_mul(4).min(election),
+            haste: election.saturating_mul(2),
+        }
+    }
+}

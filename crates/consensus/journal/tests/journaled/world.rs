@@ -1,0 +1,362 @@
+//! Members, their network and their journal. Messages and local disks take no time.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::{
+    Body, Config, Consensus, Effect, JournalEffect, JournalEvent, Limits, Loss, Marker, Message,
+    ReadPolicy, ReadTicket, Refused, Role, Start, WriteTicket,
+};
+use consensus_journal::Journaled;
+use journal::{
+    Checkpoint, CheckpointId, Faulty, Fence, Head, Journal, Mishap, Request, RequestTicket,
+};
+use units::{ClusterId, ConfState, Entry, HardState, Index, NodeId, Position, Time};
+
+pub(crate) const CLUSTER: ClusterId = ClusterId(7);
+
+/// Small limits, so that a few commands of [`World::put_large`] reach them.
+const LIMITS: Limits = Limits {
+    message_bytes_max: 4 << 10,
+    inflight_messages_max: 512,
+    inflight_bytes_max: 1 << 20,
+    uncommitted_bytes_max: 16 << 10,
+    cached_bytes_max: 8 << 10,
+    apply_bytes_max: 2 << 10,
+};
+
+/// The clock advances by this many milliseconds at once.
+const STEP_MS: u64 = 10;
+
+/// Members that are still busy after this many rounds at one time are in a loop.
+const ROUNDS_MAX: usize = 10_000;
+
+pub(crate) struct World {
+    pub(crate) now: Time,
+    pub(crate) journal: Faulty,
+    /// How long each write of the journal takes.
+    pub(crate) latency: Duration,
+    /// The links that lose all messages, by sender and receiver.
+    pub(crate) cut: BTreeSet<(u64, u64)>,
+    /// The messages that were delivered.
+    pub(crate) delivered: Vec<Message>,
+    /// The entries that any member has applied. All members must agree on them.
+    pub(crate) history: BTreeMap<Index, Entry>,
+    members: BTreeMap<u64, Member>,
+    conf: ConfState,
+}
+
+pub(crate) struct Member {
+    pub(crate) machine: Journaled,
+    /// What happens to its next calls, and to all after those.
+    pub(crate) mishaps: VecDeque<Mishap>,
+    pub(crate) mishap: Mishap,
+    pub(crate) calls: usize,
+    pub(crate) fetches: usize,
+    /// The number of fetches that will fail.
+    pub(crate) failing_fetches: usize,
+    pub(crate) loss: Option<Loss>,
+    /// The answer to each read request; `None` if it was lost.
+    pub(crate) reads: BTreeMap<u64, Option<Index>>,
+    /// The last entry that was handed out.
+    pub(crate) handed: Position,
+    /// Whether its process, its state machine or its log makes no progress.
+    pub(crate) is_frozen: bool,
+    pub(crate) holds_entries: bool,
+    pub(crate) holds_writes: bool,
+    /// The hard state that it has written last.
+    pub(crate) witness: HardState,
+    unapplied: Option<Index>,
+    unsynced: Option<WriteTicket>,
+    call: Option<(Time, RequestTicket, Request)>,
+}
+
+impl World {
+    /// A new cluster in which the members 1 to `count` are registered. None of them runs.
+    pub(crate) fn empty(count: u64) -> Self {
+        let mut journal = Faulty::default();
+        journal.connect(Mishap::None).create(CLUSTER, None).expect("the journal is empty");
+        Self {
+            now: Time::ZERO,
+            journal,
+            latency: Duration::ZERO,
+            cut: BTreeSet::new(),
+            delivered: Vec::new(),
+            history: BTreeMap::new(),
+            members: BTreeMap::new(),
+            conf: ConfState { voters: (1..=count).map(NodeId).collect(), ..ConfState::default() },
+        }
+    }
+
+    /// A quiet cluster that member 1 leads.
+    pub(crate) fn of(count: u64) -> Self {
+        let mut world = Self::empty(count);
+        for id in 1..=count {
+            world.start(id);
+        }
+        world.run(3000);
+        world.assert_led_by(1);
+        world
+    }
+
+    /// Starts a member with an empty directory.
+    pub(crate) fn start(&mut self, id: u64) {
+        self.start_at(id, Position::default(), HardState::default());
+    }
+
+    /// Starts a member with the directory of a former one.
+    pub(crate) fn restart(&mut self, id: u64, former: &Member) {
+        self.start_at(id, former.handed, former.witness);
+    }
+
+    fn start_at(&mut self, id: u64, position: Position, witness: HardState) {
+        let config = Config {
+            id: NodeId(id),
+            heartbeat: Duration::from_millis(100),
+            election_timeout: Duration::from_secs(1),
+            pre_vote: true,
+            check_quorum: true,
+            reads: ReadPolicy::Quorum,
+            limits: LIMITS,
+            seed: 1,
+        };
+        let start = Start {
+            marker: Marker { position, conf_state: self.conf.clone() },
+            hard_state: HardState { commit: position.index, ..witness },
+            runs: Vec::new(),
+            last: position,
+            applied: position.index,
+        };
+        let member = Member {
+            machine: Journaled::new(self.now, config, start, CLUSTER),
+            mishaps: VecDeque::new(),
+            mishap: Mishap::None,
+            calls: 0,
+            fetches: 0,
+            failing_fetches: 0,
+            loss: None,
+            reads: BTreeMap::new(),
+            handed: position,
+            is_frozen: false,
+            holds_entries: false,
+            holds_writes: false,
+            witness,
+            unapplied: None,
+            unsynced: None,
+            call: None,
+        };
+        self.members.insert(id, member);
+    }
+
+    pub(crate) fn kill(&mut self, id: u64) -> Member {
+        self.members.remove(&id).expect("the member runs")
+    }
+
+    pub(crate) fn ids(&self) -> Vec<u64> {
+        self.members.keys().copied().collect()
+    }
+
+    pub(crate) fn member(&mut self, id: u64) -> &mut Member {
+        self.members.get_mut(&id).expect("the member runs")
+    }
+
+    /// Calls a member's machine with the time.
+    pub(crate) fn with<T>(&mut self, id: u64, call: impl FnOnce(&mut Journaled, Time) -> T) -> T {
+        let now = self.now;
+        call(&mut self.member(id).machine, now)
+    }
+
+    pub(crate) fn propose(&mut self, id: u64, command: &str) -> Result<(), Refused> {
+        let command = Bytes::copy_from_slice(command.as_bytes());
+        self.with(id, |machine, now| machine.propose(now, vec![command]))
+    }
+
+    /// Proposes a command, and lets everything happen that takes no time.
+    pub(crate) fn put(&mut self, id: u64, command: &str) {
+        self.propose(id, command).expect("the member accepts commands");
+        self.settle();
+    }
+
+    /// Like [`put`](Self::put), with a command of 1 KiB.
+    pub(crate) fn put_large(&mut self, id: u64) -> Result<(), Refused> {
+        let result = self.propose(id, &"x".repeat(1 << 10));
+        self.settle();
+        result
+    }
+
+    pub(crate) fn read(&mut self, id: u64, ticket: u64) -> Result<(), Refused> {
+        self.with(id, |machine, now| machine.read_index(now, ReadTicket(ticket)))
+    }
+
+    pub(crate) fn set_mishap(&mut self, mishap: Mishap) {
+        self.members.values_mut().for_each(|member| member.mishap = mishap);
+    }
+
+    pub(crate) fn head(&self) -> Head {
+        self.journal.visible().current_head().expect("the cluster exists")
+    }
+
+    /// Stores a checkpoint of the leader's state, and trims the journal.
+    pub(crate) fn trim(&mut self, leader: u64) {
+        let position = self.member(leader).handed;
+        let fence = Fence { cluster: CLUSTER, term: position.term, leader: NodeId(leader) };
+        let checkpoint = Checkpoint { id: CheckpointId(1), position, pieces: 0, bytes: 0 };
+        let mut journal = self.journal.connect(Mishap::None);
+        if journal.put_checkpoint(fence, checkpoint).is_ok() {
+            journal.trim(fence).expect("the fence has just held");
+        }
+    }
+
+    /// The commands that were applied, in order.
+    pub(crate) fn commands(&self) -> Vec<&str> {
+        let data = self.history.values().map(|entry| &entry.data).filter(|data| !data.is_empty());
+        data.map(|data| str::from_utf8(data).expect("commands are text")).collect()
+    }
+
+    /// The number of calls of the running members.
+    pub(crate) fn calls(&self) -> usize {
+        self.members.values().map(|member| member.calls).sum()
+    }
+
+    pub(crate) fn leader_of(&self, id: u64) -> Option<u64> {
+        self.members[&id].machine.leadership().leader.map(|leader| leader.0)
+    }
+
+    /// The member that leads the highest term.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        let all = self.members.iter().map(|(id, member)| (*id, member.machine.leadership()));
+        let leading = all.filter(|(_, leadership)| leadership.role == Role::Leader);
+        leading.max_by_key(|(_, leadership)| leadership.term).map(|(id, _)| id)
+    }
+
+    /// Asserts that all members follow this one, and have applied the whole journal.
+    #[track_caller]
+    pub(crate) fn assert_led_by(&self, leader: u64) {
+        for (id, member) in &self.members {
+            assert_eq!(member.loss, None, "member {id}");
+            assert_eq!(self.leader_of(*id), Some(leader), "member {id}");
+            assert_eq!(member.handed.index, self.head().last, "member {id}");
+        }
+    }
+
+    pub(crate) fn run(&mut self, millis: u64) {
+        self.settle();
+        for _ in 0..millis / STEP_MS {
+            self.now = self.now + Duration::from_millis(STEP_MS);
+            self.settle();
+        }
+    }
+
+    /// Lets everything happen that is due.
+    pub(crate) fn settle(&mut self) {
+        for _ in 0..ROUNDS_MAX {
+            let mut is_busy = false;
+            for id in self.ids() {
+                is_busy |= !self.member(id).is_frozen && self.turn(id);
+            }
+            if !is_busy {
+                return;
+            }
+        }
+        panic!("the members do not come to rest");
+    }
+
+    /// Runs one member. Returns whether it has done anything.
+    fn turn(&mut self, id: u64) -> bool {
+        let now = self.now;
+        let is_due = self.member(id).machine.deadline().is_some_and(|at| at <= now);
+        if is_due {
+            self.member(id).machine.handle_timeout(now);
+        }
+        let mut is_busy = is_due;
+        while let Some(effect) = self.member(id).machine.poll() {
+            self.carry_out(id, effect);
+            is_busy = true;
+        }
+        while let Some(effect) = self.member(id).machine.poll_journal() {
+            self.carry_out_journal(id, effect);
+            is_busy = true;
+        }
+        let member = self.members.get_mut(&id).expect("the member runs");
+        if let Some(ticket) = member.unsynced.take_if(|_| !member.holds_writes) {
+            member.machine.persisted(now, ticket);
+            is_busy = true;
+        }
+        if let Some(index) = member.unapplied.take_if(|_| !member.holds_entries) {
+            member.machine.applied(now, index);
+            is_busy = true;
+        }
+        if let Some((_, ticket, request)) = member.call.take_if(|(at, ..)| *at <= now) {
+            let mishap = member.mishaps.pop_front().unwrap_or(member.mishap);
+            let answer = request.execute(&mut self.journal.connect(mishap));
+            member.machine.handle_journal(now, JournalEvent::Answered { ticket, answer });
+            is_busy = true;
+        }
+        is_busy
+    }
+
+    fn carry_out(&mut self, id: u64, effect: Effect) {
+        let now = self.now;
+        let member = self.members.get_mut(&id).expect("the member runs");
+        match effect {
+            Effect::Append { ticket, hard_state, .. } => {
+                member.unsynced = Some(ticket);
+                member.witness = hard_state.unwrap_or(member.witness);
+            }
+            Effect::Apply { entries } => {
+                for entry in entries {
+                    assert_eq!(entry.index, member.handed.index.next());
+                    assert!(entry.term <= member.witness.term, "the witness comes first");
+                    member.handed = Position { term: entry.term, index: entry.index };
+                    let agreed = self.history.entry(entry.index).or_insert_with(|| entry.clone());
+                    assert_eq!(*agreed, entry, "member {id} applies another entry");
+                }
+                member.unapplied = Some(member.handed.index);
+            }
+            Effect::Changed(_) => {}
+            Effect::InstallSnapshot { marker } => {
+                (member.handed, member.unapplied) = (marker.position, None);
+                member.machine.snapshot_installed(now, &marker);
+            }
+            Effect::ReadReady { ticket, index } => _ = member.reads.insert(ticket.0, Some(index)),
+            Effect::ReadLost { ticket } => _ = member.reads.insert(ticket.0, None),
+            Effect::Send(message) => {
+                let to = message.to.0;
+                if let Some(receiver) = self.members.get_mut(&to)
+                    && !receiver.is_frozen
+                    && !self.cut.contains(&(id, to))
+                {
+                    self.delivered.push(message.clone());
+                    receiver.machine.step(now, message);
+                }
+            }
+            Effect::ReadLog { .. } | Effect::SnapshotWanted { .. } => panic!("{effect:?}"),
+        }
+    }
+
+    fn carry_out_journal(&mut self, id: u64, effect: JournalEffect) {
+        let now = self.now;
+        let member = self.members.get_mut(&id).expect("the member runs");
+        match effect {
+            JournalEffect::Call { ticket, request } => {
+                assert!(member.call.is_none(), "member {id} makes two calls at once");
+                let is_read = matches!(request, Request::Read { .. });
+                let at = if is_read { now } else { now + self.latency };
+                member.call = Some((at, ticket, request));
+                member.calls += 1;
+            }
+            JournalEffect::Fetch(Checkpoint { position, .. }) => {
+                member.fetches += 1;
+                if member.fetches > member.failing_fetches {
+                    let marker = Marker { position, conf_state: self.conf.clone() };
+                    let (from, body) = (NodeId(id), Body::Snapshot { marker });
+                    let term = Some(position.term);
+                    member.machine.step(now, Message { from, to: from, term, body });
+                }
+                member.machine.handle_journal(now, JournalEvent::Fetched);
+            }
+            JournalEffect::Stop(loss) => member.loss = Some(loss),
+        }
+    }
+}
