@@ -23,6 +23,7 @@ pub(crate) async fn survey(login: &Login) -> Result<Value, CallError> {
         "cluster_id": survey.cluster_id,
         "answered_by": survey.answered_by,
         "leader": survey.leader,
+        "has_journal": survey.has_journal,
         "members": survey.members.iter().map(member).collect::<Value>(),
     }))
 }
@@ -73,6 +74,7 @@ fn member(member: &Member) -> Value {
         "peer_urls": member.peer_urls,
         "client_urls": member.client_urls,
         "is_learner": member.is_learner,
+        "is_replica": member.is_replica,
         "status": status,
         "error": member.problem.as_deref().or(is_unstarted.then_some("it has not started")),
         "is_unknown": member.state == MemberState::Unknown,

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { display, fromDisplay, fromText, prefixEnd, quote } from "../src/bytes";
-import { quorumOf, quorumState } from "../src/cluster/health";
+import { availability, memberState, quorumOf, quorumState } from "../src/cluster/health";
 import { extend } from "../src/cluster/samples";
 import { describe, keyArguments, keysOf, rangeOf } from "../src/users/permission";
 
@@ -88,6 +88,24 @@ test("learners do not count for the quorum, and unknown voters do not count as f
   assert.equal(state(up, up, down), "no voter may fail");
   assert.equal(state(up, down, down, { ...up, is_learner: true }), "quorum lost");
   assert.equal(state(up, down, { ...down, is_unknown: true }), "quorum unknown");
+});
+
+test("the members of a journal have no quorum", () => {
+  const [up, down] = [member("a"), member("b", { up: false })];
+  const survey = { leader: "a", has_journal: true, members: [up, down, down] };
+  assert.deepEqual(availability(survey), {
+    count: "1 of 3 members up",
+    text: "journal",
+    tone: "neutral",
+  });
+  assert.equal(availability({ ...survey, leader: null }).tone, "danger");
+  assert.equal(availability({ ...survey, has_journal: false }).count, "1 of 3 voters up, quorum 2");
+});
+
+test("a learner that serves is a replica", () => {
+  const learner = { name: "b", is_learner: true, status: { errors: [], lag: 0 } };
+  const role = (is_replica) => memberState({ ...learner, is_replica }, { leader: "a" }).text;
+  assert.deepEqual([false, true].map(role), ["learner", "replica"]);
 });
 
 test("rates and quantiles cover one period, and omit a member that has restarted", () => {

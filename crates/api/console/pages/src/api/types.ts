@@ -237,6 +237,8 @@ export interface Survey {
   /** The member that has listed the members. */
   answered_by: string;
   leader: string | null;
+  /** Whether a journal orders the entries. Members then need no quorum, and join by themselves. */
+  has_journal: boolean;
   members: Member[];
 }
 
@@ -247,6 +249,8 @@ export interface Member {
   peer_urls: string[];
   client_urls: string[];
   is_learner: boolean;
+  /** Whether it is a learner that answers all calls. */
+  is_replica: boolean;
   /** `null` if the member has not answered; `error` says why. */
   status: MemberStatus | null;
   error: string | null;

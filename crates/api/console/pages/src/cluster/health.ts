@@ -2,6 +2,7 @@
 
 import type { Member, Survey } from "../api/types";
 import type { Tone } from "../ui";
+import { plural } from "../ui/format";
 
 /** A member that is further behind is marked. A busy follower is always some entries behind. */
 const LAG_MAX = 1000;
@@ -12,7 +13,8 @@ export function memberName(member: Member): string {
 
 /** The member's role if it is healthy, and otherwise its problem. */
 export function memberState(member: Member, survey: Survey): { text: string; tone: Tone } {
-  const role = member.id === survey.leader ? "leader" : member.is_learner ? "learner" : "follower";
+  const kind = member.is_replica ? "replica" : member.is_learner ? "learner" : "follower";
+  const role = member.id === survey.leader ? "leader" : kind;
   const problem = (text: string, tone: Tone) => ({
     text: role === "follower" ? text : `${role}, ${text}`,
     tone,
@@ -24,7 +26,7 @@ export function memberState(member: Member, survey: Survey): { text: string; ton
   if (member.status.lag > LAG_MAX) return problem("behind", "warning");
   return {
     text: role,
-    tone: role === "leader" ? "accent" : member.is_learner ? "neutral" : "good",
+    tone: role === "leader" ? "accent" : role === "learner" ? "neutral" : "good",
   };
 }
 
@@ -52,6 +54,21 @@ export function quorumState({ up, unknown, needed }: Quorum): { text: string; to
   if (unknown > 0) return { text: "quorum unknown", tone: "neutral" };
   if (up === needed) return { text: "no voter may fail", tone: "warning" };
   return { text: `${up - needed} may fail`, tone: "good" };
+}
+
+/** How many members are up, and whether the cluster can write. */
+export function availability(survey: Survey): { count: string; text: string; tone: Tone } {
+  const quorum = quorumOf(survey.members);
+  const { voters, up, needed } = quorum;
+  if (!survey.has_journal) {
+    return {
+      count: `${up} of ${plural(voters, "voter")} up, quorum ${needed}`,
+      ...quorumState(quorum),
+    };
+  }
+  const count = `${up} of ${plural(voters, "member")} up`;
+  if (survey.leader === null) return { count, text: "journal, no leader", tone: "danger" };
+  return { count, text: "journal", tone: "neutral" };
 }
 
 /** The round trip between two members in seconds, as either of them has measured it. */

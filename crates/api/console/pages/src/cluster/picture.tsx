@@ -1,8 +1,8 @@
 // The leader, with a line to each other member.
 
 import type { Member, Survey } from "../api/types";
-import { Badge, formatBytes, formatCount, formatSeconds, plural } from "../ui";
-import { memberName, memberState, quorumOf, quorumState, roundTrip } from "./health";
+import { Badge, formatBytes, formatCount, formatSeconds } from "../ui";
+import { availability, memberName, memberState, roundTrip } from "./health";
 
 export function Picture({ survey }: { survey: Survey }) {
   const leader = survey.members.find((member) => member.id === survey.leader);
@@ -32,14 +32,11 @@ export function Picture({ survey }: { survey: Survey }) {
   );
 }
 
-export function QuorumSummary({ survey }: { survey: Survey }) {
-  const quorum = quorumOf(survey.members);
-  const { text, tone } = quorumState(quorum);
+export function Availability({ survey }: { survey: Survey }) {
+  const { count, text, tone } = availability(survey);
   return (
     <>
-      <span class="muted">
-        {quorum.up} of {plural(quorum.voters, "voter")} up, quorum {quorum.needed}
-      </span>
+      <span class="muted">{count}</span>
       <Badge tone={tone}>{text}</Badge>
     </>
   );

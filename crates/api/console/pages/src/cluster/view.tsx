@@ -1,7 +1,7 @@
 import "./cluster.css";
 import { formatBytes, formatSeconds, formatShort, formatTime, Loaded, Panel } from "../ui";
 import { Findings } from "./findings";
-import { Picture, QuorumSummary } from "./picture";
+import { Availability, Picture } from "./picture";
 import { Plot } from "./plot";
 import { latencyOf } from "./samples";
 import { useCluster } from "./state";
@@ -22,7 +22,7 @@ export function ClusterView() {
   return (
     <div class="stack">
       <div class="columns cluster-top">
-        <Panel title="Members" actions={data && !stale && <QuorumSummary survey={data} />}>
+        <Panel title="Members" actions={data && !stale && <Availability survey={data} />}>
           <Loaded load={survey}>{(survey) => survey && <Picture survey={survey} />}</Loaded>
         </Panel>
         <Findings />

@@ -110,11 +110,17 @@ export function RemoveMember({ member, survey, onClose }: MemberDialogProps) {
       action={() => etcd("cluster/member/remove", { ID: decimalId(member) })}
       onClose={onClose}
     >
-      <p>The member stops, and cannot join again with its present data.</p>
+      <p>
+        {survey.has_journal
+          ? "The leader removes silent members by itself. To retire a running member, stop its process."
+          : "The member stops, and cannot join again with its present data."}
+      </p>
       {member.id === survey.answered_by && (
         <Notice tone="warning">This console is connected to that member.</Notice>
       )}
-      {!member.is_learner && <QuorumAfter voters={voters} up={up + unknown} />}
+      {!member.is_learner && !survey.has_journal && (
+        <QuorumAfter voters={voters} up={up + unknown} />
+      )}
     </Confirm>
   );
 }

@@ -2,7 +2,7 @@ import type { ComponentType } from "preact";
 import { useState } from "preact/hooks";
 import type { Member, Survey } from "../api/types";
 import { memberName, memberState } from "../cluster/health";
-import { QuorumSummary } from "../cluster/picture";
+import { Availability } from "../cluster/picture";
 import { useCluster } from "../cluster/state";
 import { Badge, Button, type Column, formatBytes, formatCount, Loaded, Panel, Table } from "../ui";
 import {
@@ -68,10 +68,12 @@ function Members({ survey, reload }: { survey: Survey; reload: () => void }) {
   };
   const actions = (
     <>
-      <QuorumSummary survey={survey} />
-      <Button small onClick={() => setChange("add")}>
-        Add member
-      </Button>
+      <Availability survey={survey} />
+      {!survey.has_journal && (
+        <Button small onClick={() => setChange("add")}>
+          Add member
+        </Button>
+      )}
     </>
   );
   return (
