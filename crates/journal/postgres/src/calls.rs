@@ -32,6 +32,9 @@ const PUT_CHECKPOINT: &str =
 const TRIM: &str = "SELECT * FROM etcdd_trim($1, $2, $3, $4)";
 const SWEEP: &str = "SELECT FROM etcdd_sweep($1, $2, $3, $4) AS deleted WHERE deleted";
 const VACUUM: &str = "VACUUM etcdd_pieces, etcdd_batches";
+const WAITING: &str = "SELECT FROM pg_locks WHERE NOT granted \
+    AND relation IN ('etcdd_pieces'::regclass, 'etcdd_batches'::regclass) \
+    AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
 
 /// One connection to the journal of a cluster. Its calls block, so async code must not make them.
 pub struct Postgres {
@@ -93,6 +96,10 @@ impl Postgres {
 
     fn write(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Head, Error> {
         let row = self.query(text, arguments)?.ok_or(Error::Fenced)?;
+        // A deposed primary completes no write, but would fence each checkpoint without a fault.
+        if let Some((_, host)) = &self.session {
+            self.servers.prefer(*host);
+        }
         Ok(rows::head(&row)?)
     }
 
@@ -100,8 +107,14 @@ impl Postgres {
     /// checkpoints. It remains responsible if this fails, for example because the role does not own
     /// the tables.
     fn vacuum(&mut self) {
-        let vacuumed =
-            self.run(async |session: &mut Session| session.script(VACUUM).await?.without_warning());
+        let vacuumed = self.run(async |session: &mut Session| {
+            // A VACUUM waits for its lock also after its client has gone. One that waits is enough,
+            // and more would use up the server's connections.
+            if !session.query(WAITING, &[]).await?.value.is_empty() {
+                return Ok(());
+            }
+            session.script(VACUUM).await?.without_warning()
+        });
         if let Err(fault) = vacuumed {
             tracing::warn!(error = %fault.detail, "the journal's VACUUM has not completed");
         }
@@ -153,7 +166,12 @@ impl Journal for Postgres {
 
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
         let arguments = Arguments::default().id(id.0).ordered(&[u64::from(number)])?;
-        self.query(PIECE, &arguments)?.as_ref().map(rows::piece).transpose()
+        let row = self.query(PIECE, &arguments)?;
+        // A deposed primary lacks the newer checkpoints.
+        if let (None, Some((_, host))) = (&row, &self.session) {
+            self.servers.avoid(*host);
+        }
+        row.as_ref().map(rows::piece).transpose()
     }
 
     fn trim(&mut self, fence: Fence) -> Result<Head, Error> {

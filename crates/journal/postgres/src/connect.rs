@@ -38,7 +38,7 @@ impl Servers {
         for number in (first..hosts.len()).chain(0..first) {
             match self.open(&hosts[number], &mut login).await {
                 Ok(session) => {
-                    self.preferred.store(number, Ordering::Relaxed);
+                    self.prefer(number);
                     return Ok((session, number));
                 }
                 Err(fault) => faults.push((&hosts[number], fault)),
@@ -47,10 +47,15 @@ impl Servers {
         Err(combine(&faults))
     }
 
+    /// Lets the next connection try this host first.
+    pub(crate) fn prefer(&self, number: usize) {
+        self.preferred.store(number, Ordering::Relaxed);
+    }
+
     /// Lets the next connection try this host last. A deposed primary can accept logins, and then
     /// wait for its standby in each commit.
     pub(crate) fn avoid(&self, number: usize) {
-        self.preferred.store((number + 1) % self.settings.url.hosts.len(), Ordering::Relaxed);
+        self.prefer((number + 1) % self.settings.url.hosts.len());
     }
 
     async fn open(&self, host: &Host, login: &mut Config) -> Result<Session, Fault> {

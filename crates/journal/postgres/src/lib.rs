@@ -14,7 +14,7 @@
 //!   holds no lock.
 //! - A session has no state, so that a pooler can give each transaction to another one.
 //! - A write is done only if its commit has waited for the disk and the synchronous standbys, and
-//!   the server has sent no warning.
+//!   the server has sent no warning during the commit.
 //! - Only a server that accepts writes is read. A connection is closed if a statement fails.
 //! - Names are parameters. No error and no log line contains the password.
 //!

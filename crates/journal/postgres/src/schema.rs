@@ -22,8 +22,10 @@ const PROBE: &str = "SELECT pg_is_in_recovery() AS is_standby, \
 
 const VERSION: &str = "SELECT max(version)::bigint AS version FROM etcdd_schema";
 
-/// Lets one member migrate at a time. The number is "etcdd" in ASCII.
-const BEGINNING: &str = "SELECT pg_advisory_xact_lock(435744367716);
+/// Lets one member migrate at a time. The number is "etcdd" in ASCII. Waits for locks have the same
+/// limit as in `etcdd_begin_write`, for the same reason.
+const BEGINNING: &str = "SELECT set_config('lock_timeout', '4s', true);
+    SELECT pg_advisory_xact_lock(435744367716);
     CREATE TABLE IF NOT EXISTS etcdd_schema (version integer PRIMARY KEY);";
 
 /// Checks that the server is a primary that accepts writes. Returns the version of its tables.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use journal::{Fault, FaultKind};
 use tokio::net::TcpStream;
 use tokio::time;
-use tokio_postgres::error::Severity;
+use tokio_postgres::error::{DbError, Severity};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Connection, Row};
 
@@ -31,7 +31,7 @@ pub(crate) struct Session {
 /// The result of a statement that has succeeded.
 pub(crate) struct Reply<T> {
     pub(crate) value: T,
-    /// The last warning that the server has sent since the previous statement.
+    /// The last warning since the previous statement that may concern the commit.
     warning: Option<String>,
 }
 
@@ -66,7 +66,7 @@ impl Session {
 impl<T> Reply<T> {
     /// If the wait for a synchronous standby is cancelled, the server reports success with a
     /// warning. That warning has no code of its own, and its text is translated. So every warning
-    /// makes the outcome unknown.
+    /// that may concern the commit makes the outcome unknown.
     pub(crate) fn without_warning(self) -> Result<T, Fault> {
         match self.warning {
             Some(warning) => {
@@ -100,6 +100,12 @@ async fn drive<T>(
     Ok(Reply { value, warning })
 }
 
+/// A warning with a context was raised inside a function, and so before the commit. Each write gets
+/// one while the transaction IDs are close to their wraparound.
+fn may_concern_commit(notice: &DbError) -> bool {
+    matches!(notice.parsed_severity(), Some(Severity::Warning) | None) && notice.where_().is_none()
+}
+
 /// Is ready when the connection is lost.
 fn poll_connection(
     connection: &mut Connection<TcpStream, Encrypted>,
@@ -108,9 +114,7 @@ fn poll_connection(
 ) -> Poll<Fault> {
     loop {
         match std::task::ready!(connection.poll_message(context)) {
-            Some(Ok(AsyncMessage::Notice(notice)))
-                if matches!(notice.parsed_severity(), Some(Severity::Warning) | None) =>
-            {
+            Some(Ok(AsyncMessage::Notice(notice))) if may_concern_commit(&notice) => {
                 *warning = Some(notice.message().to_owned());
             }
             Some(Ok(_)) => {}

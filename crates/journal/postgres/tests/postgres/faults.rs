@@ -6,6 +6,7 @@ use std::thread;
 use harness::postgres::{Postgres, Replication, USER, url_of};
 use harness::{PATIENCE, eventually, free_address};
 use journal::{CheckpointId, Error, FaultKind, Journal};
+use journal_postgres::Database;
 use units::{Index, Term};
 
 use crate::{append, led, open, unknown};
@@ -79,6 +80,47 @@ fn a_cancelled_wait_for_the_standby_is_unknown_with_any_settings_of_the_role() {
     });
     assert!(fault.detail.contains("canceling wait for synchronous replication"), "{fault}");
     assert_eq!(journal.head().unwrap().unwrap().last, Index(2));
+}
+
+#[test]
+fn a_warning_before_the_commit_does_not_fail_a_write() {
+    let server = Postgres::start();
+    let mut journal = led(&server.url(), "a");
+    server.sql(
+        "create function warn() returns trigger language plpgsql
+             as $$ begin raise warning 'the database must be vacuumed'; return null; end $$;
+         create trigger warn before update on etcdd_heads execute function warn()",
+    );
+    assert_eq!(append(&mut journal, 1).unwrap().last, Index(2));
+}
+
+#[test]
+fn new_connections_leave_a_host_that_lacks_the_newer_data() {
+    let (current, deposed) = (Postgres::start(), Postgres::start());
+    led(&current.url(), "a").put_piece(CheckpointId(1), 0, b"piece").unwrap();
+    let url = url_of(&[current.address(), deposed.address()]);
+    let database = Database::new(&url, "a", None).unwrap();
+    let mut leader = database.open();
+    append(&mut leader, 1).unwrap();
+    current.sql("drop function etcdd_put_piece");
+    let fail = || database.open().put_piece(CheckpointId(2), 0, b"piece").unwrap_err();
+    let is_found = || database.open().piece(CheckpointId(1), 0).unwrap().is_some();
+    fail();
+    assert_eq!([is_found(), is_found()], [false, true]);
+    fail();
+    append(&mut leader, 2).unwrap();
+    assert!(is_found());
+}
+
+#[test]
+fn a_migration_behind_one_that_waits_for_the_standby_leaves_no_session() {
+    let primary = Postgres::start();
+    primary.standby(Replication::Synchronous).kill();
+    let mut journal = open(&primary.url(), "a");
+    for _ in 0..2 {
+        assert_eq!(journal.head().unwrap_err().kind, FaultKind::Unreachable);
+    }
+    primary.wait_for("select count(*) from pg_locks where not granted", "0");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::Barrier;
 use std::thread;
 
-use harness::postgres::{PASSWORD, Postgres, USER};
+use harness::postgres::{PASSWORD, Postgres, ServerTls, USER};
 use journal::{Batch, Checkpoint, CheckpointId, FaultKind, Journal, PIECE_BYTES_MAX};
 use units::{Index, Position, Term};
 
@@ -85,6 +85,19 @@ fn an_operator_deletes_one_cluster() {
                  union select name from etcdd_pieces";
     assert_eq!(server.sql(names), "b");
     append(&mut kept, 1).unwrap();
+}
+
+#[test]
+fn only_one_vacuum_waits_for_a_locked_table() {
+    let server = Postgres::start_with(ServerTls::Off, &["max_prepared_transactions=1"]);
+    let mut journal = led(&server.url(), "a");
+    server.sql(
+        "begin; lock etcdd_pieces in share update exclusive mode; prepare transaction 'vacuum'",
+    );
+    for _ in 0..3 {
+        journal.trim(FENCE).unwrap();
+    }
+    assert_eq!(server.sql("select count(*) from pg_locks where not granted"), "1");
 }
 
 #[test]
