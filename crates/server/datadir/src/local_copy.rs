@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use backend::{Backend, Fault};
+use proto::etcdserverpb::AlarmType;
 use raftlog::{Identity, Marker, Opened};
 use tracing::warn;
 use units::{ClusterId, Index, NodeId};
@@ -20,7 +21,8 @@ pub struct LocalCopy {
 
 impl LocalCopy {
     /// Opens the copy in a directory that was [made](DataDir::make). An engine that is damaged, or
-    /// [noted](DataDir::note_damage) as damaged, is set aside and replaced by an empty one.
+    /// [noted](DataDir::note_damage) as damaged, is set aside and replaced by an empty one. So is
+    /// one that the alarm CORRUPT names, because the alarm would not name the member's new ID.
     ///
     /// # Errors
     ///
@@ -33,8 +35,14 @@ impl LocalCopy {
         let witness = WitnessFile::lock(&data.log)?;
         let open = || -> Result<_, Error> {
             let backend = open_engine()?;
-            let marker = machine::marker(&*machine::published(&backend)?);
-            Ok((backend, marker))
+            let published = machine::published(&backend)?;
+            let alarms = published.alarms.of(AlarmType::Corrupt);
+            if alarms.iter().any(|alarm| Some(NodeId(alarm.member_id)) == witness.member()) {
+                let file = data.engine.display().to_string();
+                let what = "the alarm CORRUPT names this member".to_owned();
+                return Err(Error::Engine(Fault::Corrupt { file, what }));
+            }
+            Ok((backend, machine::marker(&published)))
         };
         let replace = |why: &str| -> Result<_, Error> {
             let path = data.set_engine_aside()?;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use backend::{Backend, Fault};
 use journal::{Journal, Memory};
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use raftlog::Opened;
 use state::Command;
 use tempfile::TempDir;
@@ -119,6 +121,24 @@ fn a_damaged_engine_is_set_aside_and_the_witness_stays() {
         assert_eq!((copy.has_state(), copy.cluster()), (false, Some(CLUSTER)));
         assert_eq!(copy.begin(CLUSTER).unwrap().1.hard_state, REIGN);
         assert_eq!(data.damage(), Ok(None));
+    }
+}
+
+#[test]
+fn an_engine_is_set_aside_only_if_the_alarm_corrupt_names_its_member() {
+    for is_named in [false, true] {
+        let fixture = Fixture::used();
+        let (backend, opened) = fixture.begin(CLUSTER).unwrap();
+        let member_id = if is_named { opened.identity.node.0 } else { 0 };
+        let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
+        let alarm = Some(AlarmRequest { action, member_id, alarm });
+        let data = state::encode(&Command { alarm, ..Command::default() });
+        let entry = Entry { kind: EntryKind::Normal, term: APPLIED.term, index: Index(2), data };
+        machine::open(&backend, 0).unwrap().apply(Time::default(), &[entry]).unwrap();
+        backend.sync().unwrap();
+        drop((backend, opened));
+        assert_eq!(fixture.open().unwrap().has_state(), !is_named);
+        assert_eq!(fixture.root.join("member/repair/former").exists(), is_named);
     }
 }
 

@@ -80,6 +80,11 @@ impl WitnessFile {
         self.stored.map(|witness| witness.identity.cluster)
     }
 
+    /// The member's ID at its last start.
+    pub(crate) fn member(&self) -> Option<NodeId> {
+        self.stored.map(|witness| witness.identity.node)
+    }
+
     /// Whether the member has seen a leader.
     pub(crate) fn has_reign(&self) -> bool {
         self.stored.is_some_and(|witness| witness.leader.is_some())
