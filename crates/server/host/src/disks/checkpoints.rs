@@ -170,6 +170,10 @@ impl Checkpoints {
             }
         };
         drop(state);
+        // Storing can take minutes. An alarm that was raised meanwhile may be about this state.
+        if self.latest.peek(|state| state.alarms.any(AlarmType::Corrupt)) {
+            return Ok(());
+        }
         journal.put_checkpoint(fence, stored)?;
         self.health.note_head(journal.trim(fence)?);
         self.metrics.journal.checkpoints.add(1);
