@@ -285,3 +285,6 @@ impl<D: Dialer> Peers<D> {
         Arc::new(remote)
     }
 }
+
+#[cfg(test)]
+mod tests;

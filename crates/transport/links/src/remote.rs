@@ -73,7 +73,7 @@ impl<D: Dialer> Remote<D> {
     /// Whether the peer has no stream, although it has had the time to open one.
     pub(crate) fn is_gone(&self) -> bool {
         !self.line.presence.has_streams()
-            && self.created.elapsed() > self.line.local.options.connect_timeout
+            && self.created.elapsed() >= self.line.local.options.connect_timeout
     }
 
     /// Runs a task for this peer. It ends at the latest when this [`Remote`] is dropped.
