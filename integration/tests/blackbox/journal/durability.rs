@@ -12,7 +12,7 @@ const WRITERS: usize = 4;
 /// The number of acknowledged writes between two faults.
 const WRITES: u64 = 50;
 
-/// A few dozen writes exceed it.
+/// One large value exceeds it.
 const EARLY_CHECKPOINTS: &str = "--journal-checkpoint-bytes=4096";
 
 #[test]
@@ -50,24 +50,29 @@ fn acknowledged_writes_outlive_the_primary_on_its_synchronous_standby() {
 #[test]
 fn acknowledged_writes_outlive_all_members_and_their_disks() {
     let database = Postgres::start();
-    let mut cluster = Cluster::start_journaled(&database.url(), 3, &QUICK);
-    let load = start_load(&cluster);
-    assert_eq!(database.sql("select count(*) from etcdd_pieces"), "0");
-    cluster.members.iter_mut().for_each(|member| member.add_flag(EARLY_CHECKPOINTS.to_owned()));
-    replace_all(&mut cluster);
-    load.wait_for_more(WRITES);
-    replace_all_after_a_trim(&mut cluster, &database);
-    check(&mut cluster, load);
+    lose_all_disks_twice(Cluster::start_journaled(&database.url(), 3, &QUICK), &database);
 }
 
 #[test]
 fn entries_and_checkpoints_pass_through_pgbouncer() {
     let database = Postgres::start();
     let pooler = PgBouncer::start(&database);
-    let flags = [&QUICK[..], &[EARLY_CHECKPOINTS]].concat();
-    let mut cluster = Cluster::start_journaled(&pooler.url(), 2, &flags);
+    lose_all_disks_twice(Cluster::start_journaled(&pooler.url(), 2, &QUICK), &database);
+}
+
+/// Replaces all members under load, before and after the first checkpoint.
+fn lose_all_disks_twice(mut cluster: Cluster, database: &Postgres) {
+    // A checkpoint is due when the entries exceed half of the state. Those of the load do not.
+    let (mut client, large) = (cluster.members[0].client(), "v".repeat(1 << 20));
+    for _ in 0..4 {
+        client.put("large", &large).expect("a put succeeds");
+    }
     let load = start_load(&cluster);
-    replace_all_after_a_trim(&mut cluster, &database);
+    assert_eq!(database.sql("select count(*) from etcdd_pieces"), "0");
+    cluster.members.iter_mut().for_each(|member| member.add_flag(EARLY_CHECKPOINTS.to_owned()));
+    replace_all(&mut cluster);
+    load.wait_for_more(WRITES);
+    replace_all_after_a_trim(&mut cluster, database);
     check(&mut cluster, load);
 }
 
