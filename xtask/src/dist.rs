@@ -200,3 +200,19 @@ fn copy(file: &Path, folder: &Path) -> Result<(), String> {
 pub(crate) fn failed(doing: &str, path: &Path, error: &std::io::Error) -> String {
     format!("{doing} {}: {error}", path.display())
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::build::metadata;
+
+    /// Tests of the archive and the image get programs with more features than the defaults.
+    #[test]
+    fn the_default_programs_have_the_journal_in_postgresql() {
+        let packages = metadata().expect("Cargo reads the workspace").packages;
+        for name in ["etcdd", "etcdd-etcdutl"] {
+            let package = packages.iter().find(|package| *package.name == *name);
+            let defaults = &package.expect("the program has a package").features["default"];
+            assert!(defaults.iter().any(|feature| feature == "journal-postgres"), "{name}");
+        }
+    }
+}

@@ -30,11 +30,12 @@ pub(crate) const DOES: &str =
 
 /// The crates that the documentation offers to other programs. One that [`RELEASED`] does not list
 /// can change until the next release.
-const OFFERED: [&str; 16] = [
+const OFFERED: [&str; 17] = [
     "backend",
     "client",
     "consensus",
     "files",
+    "journal",
     "layers",
     "machine",
     "member",
