@@ -237,11 +237,12 @@ impl Upkeep {
                 let failed = |error: RepairError| Answer::RepairFailed(error.to_string());
                 self.answer_step(action, step).map(|answer| answer.unwrap_or_else(failed))
             }
-            // These are requests of clients, which the owner answers itself.
+            // The owner answers these itself: requests of clients, and the state of its journal.
             Question::KeepAlive(_)
             | Question::TimeToLive(_)
             | Question::Promote(_)
-            | Question::Hash(_) => return Reply::Never,
+            | Question::Hash(_)
+            | Question::JournalFull(()) => return Reply::Never,
         };
         answer.map_or(Reply::Later, Reply::Now)
     }

@@ -53,6 +53,9 @@ pub enum Question {
     /// nor programs without open clusters answer.
     #[prost(message, tag = "9")]
     Standing(()),
+    /// Whether the member has found its journal's database full. Only members with a journal ask.
+    #[prost(message, tag = "10")]
+    JournalFull(()),
 }
 
 /// An answer to a [`Question`].
@@ -102,6 +105,9 @@ pub enum Answer {
     /// The cluster cannot be closed or reopened. Only an operator gets this answer.
     #[prost(message, tag = "14")]
     Prevented(Obstacles),
+    /// Whether the journal's database is full.
+    #[prost(bool, tag = "15")]
+    JournalFull(bool),
 }
 
 /// The answer to [`Question::Standing`].
@@ -288,13 +294,13 @@ pub(crate) fn copy_header(repair: u64) -> Bytes {
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     question: Option<Question>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Answered {
-    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     answer: Option<Answer>,
 }
 
@@ -385,6 +391,7 @@ mod tests {
         for (question, bytes) in [
             (Question::KeepAlive(5), &b"\x01\x08\x05"[..]),
             (Question::Version(()), b"\x01\x22\x00"),
+            (Question::JournalFull(()), b"\x01\x52\x00"),
             (Question::Repair(step), b"\x01\x42\x06\x08\x03\x10\x02\x18\x07"),
         ] {
             assert_eq!(question.into_wire(), bytes);
@@ -393,6 +400,7 @@ mod tests {
         for (answer, bytes) in [
             (Answer::Done(()), &b"\x01\x22\x00"[..]),
             (Answer::Pending(()), b"\x01\x42\x00"),
+            (Answer::JournalFull(false), b"\x01\x78\x00"),
             (Answer::RepairFailed("no".into()), b"\x01\x62\x02no"),
         ] {
             assert_eq!(answer.clone().into_wire(), bytes);
@@ -423,7 +431,7 @@ mod tests {
 
     #[test]
     fn unknown_messages_are_not_decoded() {
-        for bytes in [&b""[..], b"\x02", b"\x01\xff", b"\x01", b"\x01\x7a\x00"] {
+        for bytes in [&b""[..], b"\x02", b"\x01\xff", b"\x01", b"\x01\xfa\x07\x00"] {
             assert_eq!(Question::from_wire(bytes), None);
             assert_eq!(Answer::from_wire(bytes), None);
         }

@@ -12,9 +12,10 @@
 //! machine for checks, repairs and versions, and `upkeep_tasks` carries out its tasks. The clock,
 //! the queues and the files of snapshots are those of `hosting`.
 //!
-//! A member [with a journal](start_journaled) has three more jobs. `threads::journal_calls` makes
-//! the calls of consensus, `disks::checkpoints` stores and fetches checkpoints, and
-//! `requests::registration` keeps the list of members.
+//! A member [with a journal](start_journaled) has four more jobs. `threads::journal_calls` makes
+//! the calls of consensus, `disks::checkpoints` stores and fetches checkpoints,
+//! `requests::registration` keeps the list of members, and `requests::full_journal` asks the leader
+//! whether the database is full.
 //!
 //! # Modules
 //!

@@ -2,6 +2,7 @@
 
 mod answers;
 pub(crate) mod doubts;
+pub(crate) mod full_journal;
 mod handover;
 mod leases;
 mod members;

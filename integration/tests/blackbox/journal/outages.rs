@@ -15,10 +15,16 @@ use super::{QUICK, has, metric, put};
 use crate::gateway::connect;
 use crate::paths::request;
 
-/// Lets each write fail with the error of a full disk.
+/// A function for triggers that fails with the error of a full disk.
+const NO_SPACE: &str = "create function check_space() returns trigger language plpgsql
+    as $$ begin raise 'No space left on device' using errcode = '53100'; end $$";
+
+/// Lets only batches with commands fail. The batch that begins a term has nine bytes.
+const FILL_NEARLY: &str = "create trigger space after insert on etcdd_batches
+    for each row when (length(new.data) > 9) execute function check_space()";
+
+/// Lets each write fail.
 const FILL: &str = r"
-    create function check_space() returns trigger language plpgsql
-        as $$ begin raise 'No space left on device' using errcode = '53100'; end $$;
     select format('create trigger space before insert or update on %I
         execute function check_space()', tablename)
         from pg_tables where schemaname = 'public' \gexec";
@@ -78,10 +84,32 @@ fn a_read_only_or_full_database_is_named_in_the_errors() {
     database.set("default_transaction_read_only", "off");
     cluster.members.iter().for_each(wait_for_health);
 
+    database.sql(NO_SPACE);
     database.sql(FILL);
     for member in &cluster.members {
         wait_for_fault(member, "full", "No space left on device");
         check_refusal(member, "the journal's database is full");
+    }
+    database.sql(FREE);
+    cluster.members.iter().for_each(wait_for_health);
+    cluster.check_same_data();
+}
+
+#[test]
+fn a_database_with_room_only_for_new_terms_is_named_in_the_errors_of_followers() {
+    let database = Postgres::start();
+    let mut cluster = Cluster::start_journaled(&database.url(), 2, &QUICK);
+    cluster.members.iter().for_each(wait_for_health);
+    let leader = cluster.leader();
+
+    database.sql(NO_SPACE);
+    database.sql(FILL_NEARLY);
+    for position in [1 - leader, leader] {
+        let mut client = cluster.members[position].client();
+        eventually(PATIENCE, "the error of a full database", || {
+            let write = client.put("refused", "value").expect_err("a write");
+            if write.says("the journal's database is full") { Ok(()) } else { Err(write) }
+        });
     }
     database.sql(FREE);
     cluster.members.iter().for_each(wait_for_health);

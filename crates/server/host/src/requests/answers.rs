@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hosting::Ids;
+use journal::FaultKind;
 use node::Ticket;
 use state::Level;
 use state::open::ClusterTransition;
@@ -24,7 +25,7 @@ use crate::queues::Queues;
 /// asks for them.
 const KEYS_ASKED_UP_TO: Level = Level(4);
 
-/// Answers the questions that stand for requests of clients, and passes the others to upkeep.
+/// Answers the questions about requests of clients and the journal. Upkeep gets the others.
 pub(crate) struct Answers {
     pub(crate) ids: Arc<Ids>,
     pub(crate) latest: Arc<Latest>,
@@ -47,6 +48,9 @@ impl Answers {
                 self.members.promote_here(NodeId(id)).await.map(|_| Answer::Done(()))
             }
             Question::Hash(revision) => self.hashed(Revision(revision)).await.map(Answer::Hashed),
+            Question::JournalFull(()) => {
+                Ok(Answer::JournalFull(self.latest.journal_refusal() == Some(FaultKind::Full)))
+            }
             _ => {
                 let id = self.ids.draw();
                 let answer = self.queues.questions.register(Ticket(id)).ok()?;

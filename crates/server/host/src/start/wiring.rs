@@ -23,8 +23,8 @@ use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
 use crate::requests::{
-    Answers, Handover, Leases, MemberChanges, Registration, Requests, doubts, own_proposals,
-    v2_expiry,
+    Answers, Handover, Leases, MemberChanges, Registration, Requests, doubts, full_journal,
+    own_proposals, v2_expiry,
 };
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
@@ -197,6 +197,7 @@ impl Foundation {
         effects.shutdown.spawn(v2_expiry::run(Arc::clone(requests), Arc::clone(&effects.reads)));
         effects.shutdown.spawn(doubts::run(Arc::clone(requests)));
         let (journaling, health) = (self.journaling.as_ref()?, self.latest.journal.clone()?);
+        effects.shutdown.spawn(full_journal::run(Arc::clone(requests), Arc::clone(&health)));
         let registration = Arc::new(wire!(Registration {
             effects: [config, latest, peers, shutdown],
             journaling: [peer_urls];

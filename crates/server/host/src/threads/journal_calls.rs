@@ -127,7 +127,7 @@ fn note(effects: &Effects, jobs: &JournalJobs, request: &Request, answer: &Answe
 }
 
 /// Answers the proposals and reads that wait, because they would only time out.
-fn end_requests(effects: &Effects) {
+pub(crate) fn end_requests(effects: &Effects) {
     let queues = &effects.queues;
     for ticket in queues.waiters.tickets() {
         queues.post(Event::Withdraw { ticket });
