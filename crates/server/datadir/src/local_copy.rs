@@ -17,6 +17,7 @@ pub struct LocalCopy {
     /// Where the engine's state ends.
     marker: Marker,
     witness: WitnessFile,
+    is_replaced: bool,
 }
 
 impl LocalCopy {
@@ -53,15 +54,17 @@ impl LocalCopy {
             );
             open()
         };
-        let (backend, marker) = match data.damage()? {
-            Some(why) => replace(&why)?,
+        let ((backend, marker), is_replaced) = match data.damage()? {
+            Some(why) => (replace(&why)?, true),
             None => match open() {
-                Err(Error::Engine(fault @ Fault::Corrupt { .. })) => replace(&fault.to_string())?,
-                opened => opened?,
+                Err(Error::Engine(fault @ Fault::Corrupt { .. })) => {
+                    (replace(&fault.to_string())?, true)
+                }
+                opened => (opened?, false),
             },
         };
         data.end_repair()?;
-        let copy = Self { backend, marker, witness };
+        let copy = Self { backend, marker, witness, is_replaced };
         if copy.has_state() && copy.witness.cluster().is_none() {
             return Err(Error::DataDir(format!(
                 "the witness in {} is missing, so the member cannot verify the journal: remove the \
@@ -70,6 +73,12 @@ impl LocalCopy {
             )));
         }
         Ok(copy)
+    }
+
+    /// Whether [`open`](Self::open) has set an engine aside.
+    #[must_use]
+    pub fn is_replaced(&self) -> bool {
+        self.is_replaced
     }
 
     /// Whether the engine has applied entries.

@@ -42,6 +42,8 @@ pub(crate) struct Plan {
     pub(crate) resources: Resources,
     /// See [`Plan::note_whether_restored`].
     pub(crate) is_restored: AtomicBool,
+    /// Whether this start has set an engine aside, to load the state from the journal.
+    pub(crate) is_reloaded: AtomicBool,
 }
 
 /// How often the engine is synced. After a crash, a member applies the entries of about this time
@@ -118,7 +120,8 @@ impl Plan {
     ) -> Self {
         let resources = config.cluster.resources();
         info!("memory-limit-bytes" = resources.memory.limit(), "set the memory budget");
-        Self { config, data, chosen, security, restart, resources, is_restored: false.into() }
+        let (is_restored, is_reloaded) = (AtomicBool::new(false), AtomicBool::new(false));
+        Self { config, data, chosen, security, restart, resources, is_restored, is_reloaded }
     }
 
     /// The settings for the crate `host`.

@@ -7,7 +7,8 @@
 //! not start before a repair has succeeded.
 //!
 //! A journal's member notes damage in the same way, also without the flag. Its next start sets the
-//! engine aside, and loads the state from the journal.
+//! engine aside, and loads the state from the journal. If that start meets damage again, the member
+//! only ends: the cause can be in the journal, and then each further copy has it, too.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -39,6 +40,11 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// What to do with a damaged member of an open cluster.
 pub(crate) const OPEN_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
      this member: remove it, and add it again with an empty data directory";
+
+/// What to do if a copy from the journal is damaged, too.
+const DAMAGED_AGAIN: &str = "the state that was loaded from the journal is damaged, too; check \
+     this member's disk; if other members fail in the same way, the journal has the damage: \
+     restore a snapshot under a new name with etcdutl snapshot restore --journal --journal-cluster";
 
 /// Whether a member has noted damage that its next start repairs. Clones share the value.
 #[derive(Clone, Default)]
@@ -157,6 +163,10 @@ impl Plan {
                 | Error::Engine(Fault::Corrupt { .. })
                 | Error::Ended(Ending::Engine(Fault::Corrupt { .. }))
         );
+        if is_damage && self.is_reloaded.load(Ordering::SeqCst) {
+            error!("error" = %cause, "{DAMAGED_AGAIN}");
+            return;
+        }
         // Without a log the member has no id, so a restart would only meet the damage again.
         let has_log = || inspect(&self.config, &self.chosen).is_ok_and(|data| data.has_log);
         let is_repairable = self.chosen.journal.is_some() || is_enabled(&self.config, &self.chosen);

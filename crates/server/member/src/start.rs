@@ -3,6 +3,7 @@
 mod journal;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use datadir::{JournalConnector, LocalCopy};
 use raftlog::Opened;
@@ -81,7 +82,9 @@ async fn begin_with_journal(
             plan.data.make(&plan.chosen.stores)?;
         }
         let space = plan.space();
-        Ok((LocalCopy::open(&plan.data, || plan.open_engine())?, space))
+        let copy = LocalCopy::open(&plan.data, || plan.open_engine())?;
+        plan.is_reloaded.store(copy.is_replaced(), Ordering::SeqCst);
+        Ok((copy, space))
     };
     let is_used = plan.data.has_log || plan.data.has_engine;
     let local = if is_used { Some(blocking(plan, open).await?) } else { None };

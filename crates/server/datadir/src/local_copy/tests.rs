@@ -137,7 +137,8 @@ fn an_engine_is_set_aside_only_if_the_alarm_corrupt_names_its_member() {
         machine::open(&backend, 0).unwrap().apply(Time::default(), &[entry]).unwrap();
         backend.sync().unwrap();
         drop((backend, opened));
-        assert_eq!(fixture.open().unwrap().has_state(), !is_named);
+        let copy = fixture.open().unwrap();
+        assert_eq!((copy.has_state(), copy.is_replaced()), (!is_named, is_named));
         assert_eq!(fixture.root.join("member/repair/former").exists(), is_named);
     }
 }

@@ -3,7 +3,8 @@
 use std::fs;
 use std::sync::Arc;
 
-use ::journal::Shared;
+use ::journal::{Batch, Fence, Journal, Shared};
+use bytes::Bytes;
 use server::{Assembly, Error, JournalConnector, JournalLocation, JournalPart, Member};
 
 use crate::seat::{Seat, get, put, stop, within};
@@ -51,4 +52,38 @@ async fn a_member_with_data_does_not_create_its_cluster_again() {
     stop(start(&seat, &Arc::default(), &[]).await.expect("it creates the cluster")).await;
     let text = start(&seat, &empty, &[]).await.err().expect("the cluster is missing").to_string();
     assert!(text.contains("the journal has lost the cluster"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_a_copy_that_replaces_a_damaged_one_prepares_no_further_repair() {
+    for is_repair in [false, true] {
+        let (seat, journal) = (Seat::new("one"), Arc::<InMemory>::default());
+        stop(start(&seat, &journal, &[]).await.expect("it creates the cluster")).await;
+        append_malformed_entry(journal.0.clone());
+        let repair = seat.alone(&[]).data_dir.join("member/repair");
+        if is_repair {
+            fs::create_dir_all(&repair).expect("there is room");
+            fs::write(repair.join("damaged"), "an earlier start").expect("there is room");
+        }
+        let error = start(&seat, &journal, &[]).await.err().expect("the entry is malformed");
+        assert!(error.to_string().contains("log entry"), "{error}");
+        assert_eq!(repair.join("former").exists(), is_repair);
+        assert_eq!(repair.join("damaged").exists(), !is_repair);
+    }
+}
+
+/// Begins another term of the last leader, with an entry that is no command.
+fn append_malformed_entry(mut journal: Shared) {
+    // The last call of a stopped member can still arrive.
+    let (head, leader) = loop {
+        let seen = journal.head().expect("the journal works").expect("the cluster exists");
+        let leader = seen.leader.expect("a member has led");
+        if let Ok(head) = journal.acquire(&seen, seen.term.next(), leader) {
+            break (head, leader);
+        }
+    };
+    let mut batch = Batch::opening(head.term, head.last);
+    batch.entries[0].data = Bytes::from_static(b"\xff");
+    let fence = Fence { cluster: head.cluster, term: head.term, leader };
+    journal.append(fence, &batch).expect("no member runs");
 }
