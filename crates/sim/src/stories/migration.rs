@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use state::open::ClusterTransition;
+use state::open::{ClusterTransition, finish, reopen};
 use state::{Level, MemberChange, Version};
 use units::NodeId;
 
-use super::{Story, count, with_upkeep};
+use super::{Story, count, put, with_upkeep};
 use crate::member::described;
 use crate::member::distortion::Distortion;
 use crate::parameters::Parameters;
@@ -89,6 +89,21 @@ fn a_repeated_request_succeeds_without_an_entry() {
     assert_eq!(story.migrates(follower, FINISH), "migration done");
     assert_eq!(story.migrates(follower, FINISH), "migration done");
     assert_eq!((story.count("cluster reopened"), story.count("cluster closed")), (1, 1));
+}
+
+#[test]
+fn one_group_of_entries_can_reopen_and_close_a_cluster() {
+    let mut story = Story::closed(ConsensusPart::Raft);
+    let leader = story.leader();
+    let running = story.0.members[&NodeId(leader)].running.as_ref().expect("the leader runs");
+    let members = running.machine.published().members.clone();
+    // The sync of the first command delays the others, so that they are applied together.
+    for command in [put("key", "value"), reopen(&members, VERSION), finish(&members)] {
+        story.sound(|world| world.propose(NodeId(leader), command, None));
+    }
+    story.until_next("cluster closed");
+    assert_eq!(story.count("cluster reopened"), 0, "no member has published the open state");
+    story.until("the level is the newest again", is_closed);
 }
 
 #[test]

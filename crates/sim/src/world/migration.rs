@@ -129,8 +129,11 @@ impl World {
         ensure!(found == expected, "openness and floor at {index} are {found:?}, not {expected:?}");
         let Some(former) = self.newest_state.clone() else { return Ok(()) };
         let has_changed = former.floor() != state.floor();
+        // One group of entries can reopen the cluster and close it again.
+        let earlier = found.1.and_then(|floor| model.floor_at(floor.previous()));
+        let was_reopened = has_changed && found.0 || earlier > Some(former.applied.index);
         ensure!(
-            former.level <= state.level || has_changed && found.0,
+            former.level <= state.level || was_reopened,
             "the level falls from {} to {} at {index}",
             former.level,
             state.level
