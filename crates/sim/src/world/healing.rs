@@ -1,10 +1,11 @@
 //! The second phase of a run. No more faults are injected, and the remaining members must finish
 //! their outstanding work.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use node::{Event, Intake};
-use units::NodeId;
+use units::{Index, NodeId};
 
 use super::database::Database;
 use super::{MemberEvent, World, WorldEvent};
@@ -15,15 +16,15 @@ use crate::member::running::Running;
 use crate::nemesis::Ambush;
 use crate::parameters::DAMAGE;
 
-/// The simulated time within which a healed cluster must commit another entry or finish its work.
-/// It is long because slow disks can cause a long queue.
+/// The simulated time within which a healed cluster must commit or apply another entry, or finish
+/// its work. It is long because slow disks can cause a long queue.
 const LIVENESS: Duration = Duration::from_secs(60);
 
 /// The same if members may need a repair, or read a whole journal. They pause for up to a minute
 /// between attempts of a repair, and a page of the journal can have a single batch.
 const LIVENESS_OF_REPAIRS: Duration = Duration::from_secs(150);
 
-/// The simulated time within which the cluster must finish its work, even if it commits entries.
+/// The simulated time within which the cluster must finish its work, even if it makes progress.
 const LIVENESS_MAX: Duration = Duration::from_secs(600);
 
 /// The number of events within which the cluster must finish its work. A healed cluster causes far
@@ -39,6 +40,7 @@ impl World {
         let liveness = if is_slow { LIVENESS_OF_REPAIRS } else { LIVENESS };
         let (begun, since) = (self.now, self.events);
         let mut progress = (self.checks.decided(), begun);
+        let mut highest_applied = BTreeMap::new();
         let agreed = self.clients.agreed;
         let owed = self.checks.decided().index;
         loop {
@@ -55,7 +57,10 @@ impl World {
             {
                 return self.check_watchers_complete();
             }
-            if self.checks.decided() > progress.0 {
+            // Nothing is committed while a voter that the quorum needs catches up, or after the
+            // clients have stopped.
+            let has_applied = self.raise_applied(&mut highest_applied);
+            if has_applied || self.checks.decided() > progress.0 {
                 progress = (self.checks.decided(), self.now);
             }
             let moves = self.now.since(progress.1) < liveness;
@@ -141,9 +146,22 @@ impl World {
         self.send_to_node(id, Event::Intake(Intake::Open))
     }
 
+    /// Updates the highest index that each member has applied, and returns whether one has risen.
+    /// Applying the same entries again after a restart is not progress.
+    fn raise_applied(&self, highest: &mut BTreeMap<NodeId, Index>) -> bool {
+        let mut has_risen = false;
+        for id in self.members.keys() {
+            let Some(applied) = self.applied(*id) else { continue };
+            let known = highest.entry(*id).or_insert(applied);
+            has_risen |= applied > *known;
+            *known = applied.max(*known);
+        }
+        has_risen
+    }
+
     /// Whether all voters that may restart have applied up to `owed`, and no configuration change
     /// is half done. [`Self::upkeep_left`] decides whether a voter that awaits a repair may remain.
-    fn all_have(&self, owed: units::Index) -> bool {
+    fn all_have(&self, owed: Index) -> bool {
         let conf_state = &self.configuration.1;
         let has = |id: &NodeId| {
             let is_away = |member: &Member| member.lost || member.disk.needs_repair();
