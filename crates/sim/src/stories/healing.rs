@@ -7,8 +7,9 @@ use proto::etcdserverpb::LeaseGrantRequest;
 use state::Command;
 use units::NodeId;
 
-use super::{Story, calm, exactly, put};
+use super::{Story, calm, exactly, put, with_reports};
 use crate::parameters::Parameters;
+use crate::part::ConsensusPart;
 use crate::world::WorldEvent;
 
 fn grant() -> Command {
@@ -64,6 +65,26 @@ fn a_healed_cluster_has_time_for_its_backlog_while_it_makes_progress() {
     }
     story.asks(leader, grant());
     story.heals();
+}
+
+/// A follower lacks many entries, receives them one by one, and syncs slowly. It needs more than a
+/// minute, in which nothing is committed. Each entry that it applies counts as progress.
+#[test]
+fn a_healed_cluster_has_time_for_a_follower_that_catches_up() {
+    let sync = exactly(Duration::from_millis(300));
+    let base = with_reports(ConsensusPart::Raft, 3);
+    let slow = Parameters { sync, message_bytes: 64, inflight_messages: 1, ..base };
+    let mut story = Story::like(slow);
+    let follower = story.leader() % 3 + 1;
+    story.cut_off(follower);
+    for value in 0..250 {
+        // The value fills a message.
+        story.put("a", &format!("{value:064}"));
+    }
+    let begun = story.0.now;
+    story.heals();
+    let took = story.0.now.since(begun);
+    assert!(took > Duration::from_secs(70), "the follower caught up in only {took:?}");
 }
 
 /// After a failed sync, the page cache shows data that is not on the disk. A later sync succeeds
