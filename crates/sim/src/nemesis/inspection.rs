@@ -3,6 +3,7 @@
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use state::Command;
+use state::read::hash_kv;
 use units::NodeId;
 
 use crate::checks::Violation;
@@ -58,10 +59,13 @@ impl World {
         }
         if !self.checks.model.corrupt.is_empty() {
             // A learner can be damaged between its check and its promotion. If no majority has the
-            // right data then, the alarm must stay.
+            // right data then, the alarm must stay. A check needs that majority to name a member,
+            // and a repair needs it to confirm a copy.
             let voters = &state.conf_state.voters;
-            let wrong = voters.iter().filter(|id| self.is_wrong(**id)).count();
-            return (2 * wrong < voters.len()).then_some("clear an alarm");
+            let differs = |id: &&NodeId| self.is_wrong(**id) || self.is_wrong_for_leader(**id);
+            let wrong = voters.iter().filter(differs).count();
+            let can_clear = 2 * wrong < voters.len() && self.has_right_majority();
+            return can_clear.then_some("clear an alarm");
         }
         // The other duties need an answer of each member.
         let members = || state.members.current.keys().map(|id| &self.members[id]);
@@ -119,5 +123,22 @@ impl World {
                 let state = running.machine.published();
                 self.upkeep_checks.likeness(&self.checks, &state) == Likeness::OtherKeyspace
             })
+    }
+
+    /// Whether a suspect has a wrong hash at the leader's revision, where the checks compare. If
+    /// the leader has lost a write, that hash can cover a version that the newest one leaves out.
+    fn is_wrong_for_leader(&mut self, id: NodeId) -> bool {
+        let member = &self.members[&id];
+        let Some(suspect) = member.running.as_ref().filter(|_| member.is_suspect) else {
+            return false;
+        };
+        let state = suspect.machine.published();
+        let running = self.members.values().filter_map(|member| member.running.as_ref());
+        running.filter(|running| running.leads()).any(|leader| {
+            let revision = leader.machine.published().snapshot.revision();
+            let revision = revision.max(state.snapshot.compacted());
+            let Ok(Ok(hashed)) = hash_kv(&state, revision) else { return false };
+            !self.upkeep_checks.is_right(&self.checks, state.applied.index, &hashed)
+        })
     }
 }
