@@ -5,7 +5,8 @@ use std::time::Duration;
 use state::MemberChange;
 use units::NodeId;
 
-use super::{Story, with_upkeep};
+use super::{Story, put, with_upkeep};
+use crate::checks::upkeep::Likeness;
 use crate::kinds::FaultKind;
 use crate::member::described;
 use crate::member::distortion::Distortion;
@@ -193,4 +194,32 @@ fn a_member_that_has_compacted_beyond_the_leader_is_found() {
     story.compact(story.0.checks.model.keyspace.at().newest + 1);
     assert_eq!(story.count("alarm raised"), 0, "no check has run yet");
     story.is_named(follower);
+}
+
+/// The leader loses a write, and a follower has a wrong value in the version that this write
+/// supersedes. The follower's newest hash leaves that version out, but the checks compare at the
+/// leader's revision. Two of four voters are no majority, so the alarm must stay.
+#[test]
+fn an_alarm_stays_if_half_of_the_voters_differ_at_the_revision_of_the_leader() {
+    let mut story = Story::like(with_upkeep(4));
+    let leader = story.leader();
+    let (follower, intact) = (leader % 4 + 1, (leader + 1) % 4 + 1);
+    story.put("a", "old");
+    story.compact(2);
+    story.passes(Duration::from_secs(2));
+    // Both faults happen in the pause between two checks.
+    story.until_next("keyspace hashed for a check");
+    story.passes(Duration::from_millis(200));
+    assert!(story.sound(|world| world.diverge(NodeId(follower), None)));
+    assert!(story.sound(|world| world.diverge(NodeId(leader), Some(Distortion::LostWrite))));
+    story.asks(intact, put("a", "new"));
+    story.is_named(0);
+    story.passes(Duration::from_secs(5));
+
+    let world = &mut story.0;
+    let running = world.members[&NodeId(follower)].running.as_ref().expect("the follower runs");
+    let state = running.machine.published();
+    assert_eq!(world.upkeep_checks.likeness(&world.checks, &state), Likeness::OtherHistory);
+    assert!(world.checks.model.corrupt.iter().eq([&0]), "the alarm has changed");
+    assert_eq!(world.upkeep_left(), None);
 }
