@@ -91,7 +91,7 @@ pub trait Journal: Send {
     fn rest(&mut self) {}
 }
 
-/// Why a write is not done.
+/// Why a write is not done. Consensus must handle each case, so there will be no other.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Its condition did not hold, and this call has changed nothing.
@@ -105,6 +105,7 @@ pub enum Error {
 /// A call that has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}: {detail}")]
+#[non_exhaustive]
 pub struct Fault {
     /// What an operator must mend.
     pub kind: FaultKind,
