@@ -24,12 +24,13 @@ pub const PASSWORD: &str = "pw-7c1f09b4e2";
 
 /// Settings for a quick and small server. A killed server loses nothing without `fsync`, because
 /// the kernel has its writes. JIT needs a library that is not installed.
-const DEFAULTS: [&str; 6] = [
+const DEFAULTS: [&str; 7] = [
     "fsync=off",
     "shared_buffers=16MB",
     "max_connections=100",
     "dynamic_shared_memory_type=mmap",
     "wal_keep_size=64MB",
+    "wal_retrieve_retry_interval=100ms",
     "jit=off",
 ];
 
@@ -46,6 +47,8 @@ pub struct Postgres {
     network: Option<u32>,
     process: Option<Process>,
     folder: TempDir,
+    /// The standby of [`Self::with_standby`].
+    standby: Option<Box<Self>>,
 }
 
 /// PgBouncer in transaction mode, before a server without TLS. Dropping it kills its process.
@@ -145,6 +148,13 @@ impl Postgres {
         standby
     }
 
+    /// Adds a synchronous standby that runs until this server is dropped.
+    #[must_use]
+    pub fn with_standby(mut self) -> Self {
+        self.standby = Some(Box::new(self.standby(Replication::Synchronous)));
+        self
+    }
+
     /// The host and the port.
     pub fn address(&self) -> &str {
         &self.address
@@ -238,11 +248,14 @@ impl Postgres {
         self.process = Some(start_server(&mut command, ready));
     }
 
-    /// Restarts the server in the network namespace of a process, with the same address. This needs
-    /// root. [`Self::sql`] still reaches it.
+    /// Restarts the server and its own standby in the network namespace of a process, with the same
+    /// addresses. This needs root. [`Self::sql`] still reaches the server.
     pub fn move_to_network_of(&mut self, pid: u32) {
         self.network = Some(pid);
         self.restart();
+        if let Some(standby) = &mut self.standby {
+            standby.move_to_network_of(pid);
+        }
     }
 
     /// Pauses all processes of the server. Its connections stay open, and get no answers.
@@ -270,7 +283,7 @@ impl Postgres {
 
     fn empty() -> Self {
         let folder = TempDir::with_prefix("etcdd-postgres-").expect("a folder can be created");
-        Self { address: free_address(), network: None, process: None, folder }
+        Self { address: free_address(), network: None, process: None, folder, standby: None }
     }
 
     /// A client program that connects as the superuser, by the socket in the server's folder.

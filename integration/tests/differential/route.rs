@@ -60,11 +60,11 @@ pub(crate) fn start_proxy(url: &str) -> Relay {
     Relay::proxy(Server::under_test(), &[url.to_owned()], &PROXY_FLAGS)
 }
 
-/// The database of all journals. It runs while a caller keeps it.
+/// The database of all journals, with a synchronous standby. It runs while a caller keeps it.
 pub(crate) fn database() -> Arc<Postgres> {
     static RUNNING: Mutex<Weak<Postgres>> = Mutex::new(Weak::new());
     let mut running = RUNNING.lock();
-    let database = running.upgrade().unwrap_or_else(|| Arc::new(Postgres::start()));
+    let database = running.upgrade().unwrap_or_else(|| Arc::new(Postgres::start().with_standby()));
     *running = Arc::downgrade(&database);
     database
 }

@@ -12,7 +12,7 @@ const FLAG: &str = "    - --client-cert-auth=true\n";
 #[test]
 fn an_api_server_on_a_journal_outlives_the_disk_of_its_member() {
     let mut plane = ControlPlane::prepare(1);
-    let mut database = Postgres::start();
+    let mut database = Postgres::start().with_standby();
     database.move_to_network_of(plane.node(0).pid());
     let journal = format!("journal={}", database.url());
     // The objects that an API server writes at its start exceed this size.

@@ -1,6 +1,6 @@
 //! PostgreSQL with a synchronous standby, and its counters.
 
-use harness::postgres::{PASSWORD, Postgres, Replication, ServerTls, USER};
+use harness::postgres::{PASSWORD, Postgres, ServerTls, USER};
 
 use crate::usage::cpu_with_children;
 use crate::wire::Broken;
@@ -36,7 +36,6 @@ const COUNTERS: &str = "
 #[derive(Debug)]
 pub(super) struct Database {
     primary: Postgres,
-    _standby: Postgres,
 }
 
 /// What the primary reports about the database.
@@ -53,9 +52,7 @@ pub(super) struct Counters {
 
 impl Database {
     pub(super) fn start() -> Self {
-        let primary = Postgres::start_with(ServerTls::Off, &SETTINGS);
-        let standby = primary.standby(Replication::Synchronous);
-        Self { primary, _standby: standby }
+        Self { primary: Postgres::start_with(ServerTls::Off, &SETTINGS).with_standby() }
     }
 
     pub(super) fn version(&self) -> String {

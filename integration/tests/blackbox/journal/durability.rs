@@ -17,7 +17,7 @@ const EARLY_CHECKPOINTS: &str = "--journal-checkpoint-bytes=4096";
 
 #[test]
 fn acknowledged_writes_outlive_leaders() {
-    let database = Postgres::start();
+    let database = Postgres::start().with_standby();
     let mut cluster = Cluster::start_journaled(&database.url(), 3, &QUICK);
     let load = start_load(&cluster);
     for _ in 0..2 {
@@ -49,7 +49,7 @@ fn acknowledged_writes_outlive_the_primary_on_its_synchronous_standby() {
 
 #[test]
 fn acknowledged_writes_outlive_all_members_and_their_disks() {
-    let database = Postgres::start();
+    let database = Postgres::start().with_standby();
     lose_all_disks_twice(Cluster::start_journaled(&database.url(), 3, &QUICK), &database);
 }
 

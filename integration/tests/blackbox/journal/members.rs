@@ -58,6 +58,20 @@ fn a_leader_that_was_frozen_beyond_its_expiry_returns_as_a_new_member() {
     cluster.check_same_data();
 }
 
+#[test]
+fn a_member_with_an_engine_in_memory_loads_its_state_at_each_start() {
+    let database = Postgres::start();
+    let flags = [QUICK[0], QUICK[1], "--backend=memory"];
+    let mut cluster = Cluster::start_journaled(&database.url(), 1, &flags);
+    put(&cluster.members[0], "before-a-kill");
+    cluster.members[0].kill();
+    cluster.start_all();
+    put(&cluster.members[0], "before-a-stop");
+    cluster.terminate(0);
+    cluster.start_all();
+    assert!(has(&cluster.members[0], "before-a-kill") && has(&cluster.members[0], "before-a-stop"));
+}
+
 #[track_caller]
 fn wait_for_list(cluster: &Cluster, position: usize, expected: &str) {
     eventually(PATIENCE, expected, || check_list(cluster, position, expected));
