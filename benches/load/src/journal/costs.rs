@@ -32,6 +32,10 @@ const GROWTH_MAX: f64 = 1.2;
 /// An idle leader has two transactions a second, so its counters are complete after this time.
 const COUNTER_LAG: Duration = Duration::from_secs(2);
 
+/// A new follower has read the journal. These reads are counted when it closes its connection,
+/// after this time without a call.
+const FOLLOWER_LAG: Duration = Duration::from_secs(5);
+
 /// The idle clusters, and how many of them start at once.
 const CLUSTERS: usize = 100;
 const STARTS_MAX: usize = 10;
@@ -73,7 +77,7 @@ pub(super) fn members(
     for size in SIZES {
         servers.start(&vec![CLUSTER; size - servers.pids().len()], &[]);
         servers.rest()?;
-        thread::sleep(COUNTER_LAG);
+        thread::sleep(FOLLOWER_LAG + COUNTER_LAG);
         let (before, cpu_before) = (database.counters()?, database.cpu_seconds()?);
         let requests = paced::run(&servers.destination(size), RATE, &Stop::after(measured), ask)?;
         let cpu_us = (database.cpu_seconds()? - cpu_before) * 1e6;
