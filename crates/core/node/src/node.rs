@@ -528,7 +528,7 @@ impl Node {
     }
 
     fn applied(&mut self, index: Index, changes: Vec<(Index, Verdict)>) {
-        let mut removed = false;
+        let (mut removed, has_changes) = (false, !changes.is_empty());
         let mut changes = changes.into_iter();
         // Changes take effect before consensus learns of the applied index, because it may then
         // campaign or leave a joint configuration.
@@ -556,6 +556,11 @@ impl Node {
         if !was_open && self.is_open() {
             self.open_term();
         }
+        if has_changes {
+            // The removal of a successor ends the transfer of leadership to it. No timeout follows
+            // if it was the last peer.
+            self.resume_proposals();
+        }
         self.trim.applied(end, bytes, self.membership.conf_state());
         if planted!(TrimAheadOfEngine) {
             self.trim.durable(index);
@@ -580,7 +585,14 @@ impl Node {
         self.effects.push_back(Effect::LeaderReady { term });
         let Some(failover) = &mut self.failover else { return };
         failover.acceptor.open(term);
-        failover.acceptor.release(self.now, &mut *self.consensus, self.admission.intake());
+        self.resume_proposals();
+    }
+
+    /// Lets consensus try the held proposals again, those of peers and this member's own.
+    fn resume_proposals(&mut self) {
+        if let Some(failover) = &mut self.failover {
+            failover.acceptor.release(self.now, &mut *self.consensus, self.admission.intake());
+        }
         self.proposals.release();
     }
 
