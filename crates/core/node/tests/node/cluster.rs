@@ -515,6 +515,23 @@ fn an_entry_that_closed_members_do_not_accept_blocks_no_reads() {
 }
 
 #[test]
+fn proposals_resume_when_the_last_peer_is_removed_during_a_transfer_to_it() {
+    let mut world = World::new(raft, 2);
+    let leader = world.elect();
+    let other = world.other_than(leader);
+    // A full member accepts its removal, but not the leadership.
+    world.handle(other, Event::Intake(Intake::Closed));
+    world.change(leader, ConfChangeKind::RemoveNode, other);
+    while let Some(effect) = world.member(leader).node.poll() {
+        world.carry_out(leader, effect);
+    }
+    world.handle(leader, Event::Transfer { ticket: Ticket(100), to: other });
+    world.propose(leader, "held");
+    world.run_until("the write", |world| world.has_applied(leader, "held"));
+    assert_eq!(world.member(leader).node.conf_state().voters, [leader]);
+}
+
+#[test]
 fn leadership_goes_to_where_there_is_room() {
     let mut world = World::new(raft, 3);
     let leader = world.elect();
