@@ -1,7 +1,7 @@
 //! The published state of a member's state machine, and the engine below it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -249,8 +249,8 @@ pub(crate) fn load(
 }
 
 /// A hash of everything that members must agree on: the keys at the newest, a recent and the oldest
-/// readable revision, and all tables that do not contain keys. The progress of a compaction is not
-/// included, because it differs between members.
+/// readable revision, the keys that the oldest one changed, and all tables that do not contain
+/// keys. The progress of a compaction is not included, because it differs between members.
 pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
     let reader = published.snapshot.reader();
     let (newest, oldest) = (reader.newest(), reader.compacted().max(Revision(1)));
@@ -263,6 +263,13 @@ pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
             trace.add(found.bytes());
             ControlFlow::Continue(())
         }))?;
+    }
+    // A compaction keeps the tombstones at its revision, but no range and no hash shows them. Each
+    // key counts once, because the compaction removes all but its last version in that revision.
+    let changes = fault(published.snapshot.changes(oldest, oldest, usize::MAX))?;
+    let events = changes.iter().flat_map(|it| &it.events);
+    for key in events.map(|event| &event.key[..]).collect::<BTreeSet<_>>() {
+        trace.add(key);
     }
     let view = published.snapshot.view();
     for table in TABLES.iter().filter(|table| !mvcc::KEY_TABLES.contains(table)) {
