@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use state::MemberChange;
+use bytes::Bytes;
+use proto::etcdserverpb::DeleteRangeRequest;
+use state::{Command, MemberChange};
 use units::NodeId;
 
 use super::{Story, put, with_upkeep};
@@ -194,6 +196,28 @@ fn a_member_that_has_compacted_beyond_the_leader_is_found() {
     story.compact(story.0.checks.model.keyspace.at().newest + 1);
     assert_eq!(story.count("alarm raised"), 0, "no check has run yet");
     story.is_named(follower);
+}
+
+/// One command deletes all keys, the wrong ones too, and its revision is compacted. Only the
+/// tombstones of that revision still differ. No hash covers them, but they count for the size.
+#[test]
+fn a_member_with_other_tombstones_at_the_compacted_revision_stays_a_suspect() {
+    let (mut story, follower) = Story::with_follower(unchecked());
+    story.put("b", "old");
+    story.catches_up(follower);
+    assert!(story.sound(|world| world.diverge(NodeId(follower), Some(Distortion::ExtraKey))));
+    story.delete("b");
+    let (key, range_end) = (Bytes::from_static(b"a"), Bytes::from_static(b"z"));
+    let delete_range = Some(DeleteRangeRequest { key, range_end, prev_kv: false });
+    story.command(Command { delete_range, ..Command::default() });
+    story.compact(story.0.checks.model.keyspace.at().newest);
+    story.passes(Duration::from_secs(2));
+
+    let world = &mut story.0;
+    let running = world.members[&NodeId(follower)].running.as_ref().expect("the follower runs");
+    let state = running.machine.published();
+    assert_eq!(world.upkeep_checks.likeness(&world.checks, &state), Likeness::OtherHistory);
+    assert_eq!(story.count("suspect cleared"), 0);
 }
 
 /// The leader loses a write, and a follower has a wrong value in the version that this write
