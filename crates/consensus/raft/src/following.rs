@@ -61,12 +61,15 @@ impl Raft {
     }
 
     /// Handles a heartbeat. No leader sends a commit index beyond this member's log, so such an
-    /// index is ignored.
+    /// index is ignored. So is one of an entry that may differ from the leader's: the leader counts
+    /// on earlier acknowledgements, but the log may be an old copy. The next append compares it.
     pub(crate) fn receive_heartbeat(&mut self, from: NodeId, commit: Index, context: Bytes) {
         if !self.follow(from) {
             return;
         }
-        if self.installing.is_none() && commit <= self.log.last().index {
+        let (term, last) = (self.state.term, self.log.last());
+        let matches = last.term == term || Position { term, index: commit } <= self.accepted;
+        if self.installing.is_none() && commit <= last.index && matches {
             self.commit_to(commit);
         }
         self.outbox.send(from, Some(self.state.term), Body::HeartbeatAnswer { context });

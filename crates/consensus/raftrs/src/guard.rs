@@ -45,7 +45,7 @@ impl Raftrs {
                     Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
                 );
                 self.settle_snapshot(from, &body);
-                let body = self.without_unknown_commit(body);
+                let body = self.without_unknown_commit(term, body);
                 // The library adopts a snapshot's configuration during this step, so the former one
                 // is copied before it.
                 let former =
@@ -160,11 +160,15 @@ impl Raftrs {
 
     /// Removes a heartbeat's commit index if this member's log does not reach it, because no leader
     /// sends such an index. Also removes it while a snapshot is being installed, because there is
-    /// nothing to commit.
-    fn without_unknown_commit(&self, body: Body) -> Body {
+    /// nothing to commit, and if the log does not end in the leader's term: it may be an old copy
+    /// with entries that the leader has replaced. The next append compares them.
+    fn without_unknown_commit(&self, term: Option<Term>, body: Body) -> Body {
+        let log = &self.raw.raft.raft_log;
         match body {
             Body::Heartbeat { commit, context }
-                if commit.0 > self.raw.raft.raft_log.last_index() || self.is_installing() =>
+                if commit.0 > log.last_index()
+                    || self.is_installing()
+                    || term != Some(Term(log.last_term())) =>
             {
                 Body::Heartbeat { commit: Index(0), context }
             }

@@ -8,19 +8,33 @@ use units::{Index, Position};
 
 /// The most that this member can have acknowledged: a leader's term, and an index in its log.
 #[derive(Debug)]
-pub(crate) struct Acknowledged(Position);
+pub(crate) struct Acknowledged {
+    before_start: Position,
+    since_start: Position,
+}
 
 impl Acknowledged {
     /// An acknowledgement is sent only when its term and its entries are durable. So none before
     /// the start has exceeded the stored term, or the end of the log in that term.
     pub(crate) fn before(start: &Status) -> Self {
-        Self(Position { term: start.term, index: start.last.index })
+        let before_start = Position { term: start.term, index: start.last.index };
+        Self { before_start, since_start: Position::default() }
     }
 
     /// Records a message that this member sends.
     pub(crate) fn sent(&mut self, message: &Message) {
-        if let (Body::AppendAccepted { matched }, Some(term)) = (&message.body, message.term) {
-            self.0 = self.0.max(Position { term, index: *matched });
+        match (&message.body, message.term) {
+            (Body::AppendAccepted { matched }, Some(term)) => {
+                self.since_start = self.since_start.max(Position { term, index: *matched });
+            }
+            // The log lacks the leader's entry at this index, even if it is long enough.
+            (Body::AppendRejected { refused, .. }, Some(term))
+                if term == self.before_start.term =>
+            {
+                let index = Index(refused.0.saturating_sub(1));
+                self.before_start = self.before_start.min(Position { term, index });
+            }
+            _ => {}
         }
     }
 
@@ -30,7 +44,8 @@ impl Acknowledged {
         let (Body::Heartbeat { commit, .. }, Some(term)) = (&message.body, message.term) else {
             return None;
         };
-        (*commit > Index(0) && Position { term, index: *commit } > self.0).then_some(*commit)
+        let most = self.before_start.max(self.since_start);
+        (*commit > Index(0) && Position { term, index: *commit } > most).then_some(*commit)
     }
 }
 
@@ -49,7 +64,8 @@ mod tests {
             let heartbeat = Body::Heartbeat { commit: Index(commit), context: Bytes::new() };
             known.exceeded_by(&message(term, heartbeat)).is_some()
         };
-        let mut known = Acknowledged(Position { term: Term(3), index: Index(10) });
+        let before_start = Position { term: Term(3), index: Index(10) };
+        let mut known = Acknowledged { before_start, since_start: Position::default() };
         assert!(!is_proof(&known, 2, 20) && !is_proof(&known, 3, 10) && !is_proof(&known, 4, 0));
         assert!(is_proof(&known, 3, 11));
         assert!(is_proof(&known, 4, 5), "the log is long enough, but may have other entries");
