@@ -326,3 +326,22 @@ fn every_order_of_a_few_things_is_safe() {
         assert!(committed > allowed.proposals, "{name}: no world has committed all entries");
     }
 }
+
+/// The leader of term 2 has replaced the second entry, and this member has acknowledged that. Then
+/// the member starts on an older copy of its log.
+#[test]
+fn a_heartbeat_commits_no_entry_that_the_leader_may_have_replaced() {
+    let [leader, me, _] = ids();
+    for (last_term, committed) in [(1, 0), (2, 2)] {
+        let entries = [(1, 1), (2, last_term)].map(|(index, term)| Entry {
+            kind: units::EntryKind::Normal,
+            term: Term(term),
+            index: Index(index),
+            data: bytes::Bytes::new(),
+        });
+        let mut raft = machine(me, &entries, HardState { term: Term(2), ..HardState::default() });
+        let body = consensus::Body::Heartbeat { commit: Index(2), context: bytes::Bytes::new() };
+        raft.step(Time::ZERO, Message { from: leader, to: me, term: Some(Term(2)), body });
+        assert_eq!(raft.state.commit, Index(committed));
+    }
+}
