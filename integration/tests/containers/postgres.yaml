@@ -14,11 +14,11 @@ services:
       - ${LOADER_FOLDER}:/lib64:ro
       - /etc/passwd:/etc/passwd:ro
       - ${POSTGRES_FOLDER}:/postgresql:ro
-    working_dir: /scratch
     command:
       - /bin/bash
       - -ec
       - |
+        cd /scratch
         export PATH=/postgresql/bin:/usr/bin:/bin
         initdb --pgdata=data --username=postgres --pwfile="$$POSTGRES_PASSWORD_FILE" --no-locale
         echo "host all all all scram-sha-256" > data/pg_hba.conf
