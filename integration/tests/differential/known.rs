@@ -186,7 +186,7 @@ pub(crate) const PROXY_AND_MEMBER: [Known; 5] = [
 ];
 
 /// The differences between a cluster with a journal and a cluster with a quorum.
-pub(crate) const JOURNAL_AND_QUORUM: [Known; 2] = [
+pub(crate) const JOURNAL_AND_QUORUM: [Known; 4] = [
     Known {
         what: "`MemberAdd` and `MemberPromote`, if the caller may change members",
         reason: "a journal has no quorum that a new member would change: members register \
@@ -210,6 +210,36 @@ pub(crate) const JOURNAL_AND_QUORUM: [Known; 2] = [
             for message in &mut theirs.messages {
                 if let Some(Value::List(members)) = message.get_field_by_name_mut("members") {
                     members.retain(|member| !is_learner(member));
+                }
+            }
+        }),
+    },
+    Known {
+        what: "a killed member in the list of members, without peer URLs",
+        reason: "a member has a new ID at each start, and the former one stays until it expires",
+        measure: Measure::Level(|_, ours, _| {
+            let has_no_url = |member: &Value| {
+                let urls = member.as_message().and_then(|one| one.get_field_by_name("peerURLs"));
+                urls.is_some_and(|urls| urls.as_list().is_some_and(<[Value]>::is_empty))
+            };
+            for message in &mut ours.messages {
+                if let Some(Value::List(members)) = message.get_field_by_name_mut("members") {
+                    members.retain(|member| !has_no_url(member));
+                }
+            }
+        }),
+    },
+    Known {
+        what: "the remaining time of a lease after a restart, by one second",
+        reason: "a new leader extends leases, and the member with a journal has longer timers",
+        measure: Measure::Level(|step, ours, _| {
+            for message in ours.messages.iter_mut().filter(|_| step.calls("Lease.LeaseTimeToLive"))
+            {
+                let number = |name| message.get_field_by_name(name).and_then(|it| it.as_i64());
+                if let (Some(left), Some(granted)) = (number("TTL"), number("grantedTTL"))
+                    && left == granted + 1
+                {
+                    message.set_field_by_name("TTL", Value::I64(granted));
                 }
             }
         }),
