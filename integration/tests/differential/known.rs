@@ -207,11 +207,7 @@ pub(crate) const JOURNAL_AND_QUORUM: [Known; 4] = [
                 let flag = member.as_message().and_then(|one| one.get_field_by_name("isLearner"));
                 flag.is_some_and(|flag| flag.as_bool() == Some(true))
             };
-            for message in &mut theirs.messages {
-                if let Some(Value::List(members)) = message.get_field_by_name_mut("members") {
-                    members.retain(|member| !is_learner(member));
-                }
-            }
+            remove_members(theirs, is_learner);
         }),
     },
     Known {
@@ -222,16 +218,12 @@ pub(crate) const JOURNAL_AND_QUORUM: [Known; 4] = [
                 let urls = member.as_message().and_then(|one| one.get_field_by_name("peerURLs"));
                 urls.is_some_and(|urls| urls.as_list().is_some_and(<[Value]>::is_empty))
             };
-            for message in &mut ours.messages {
-                if let Some(Value::List(members)) = message.get_field_by_name_mut("members") {
-                    members.retain(|member| !has_no_url(member));
-                }
-            }
+            remove_members(ours, has_no_url);
         }),
     },
     Known {
         what: "the remaining time of a lease after a restart, by one second",
-        reason: "a new leader extends leases, and the member with a journal has longer timers",
+        reason: "a new leader adds two election timeouts, which are longer on this route",
         measure: Measure::Level(|step, ours, _| {
             for message in ours.messages.iter_mut().filter(|_| step.calls("Lease.LeaseTimeToLive"))
             {
@@ -245,6 +237,15 @@ pub(crate) const JOURNAL_AND_QUORUM: [Known; 4] = [
         }),
     },
 ];
+
+/// Removes these members from the lists in an answer.
+fn remove_members(answer: &mut Answer, is_removed: impl Fn(&Value) -> bool) {
+    for message in &mut answer.messages {
+        if let Some(Value::List(members)) = message.get_field_by_name_mut("members") {
+            members.retain(|member| !is_removed(member));
+        }
+    }
+}
 
 /// The differences between etcd 3.7 and 3.5.1. etcdd behaves like 3.7.
 pub(crate) const ETCD_3_7_AND_3_5: [Known; 14] = [
