@@ -43,15 +43,16 @@ pub use failover::{
 };
 pub use member::{Image, Member, encode};
 pub use peers::{
-    a_follower_promises_only_what_is_durable, a_joint_change_is_left_by_itself,
-    a_laggard_is_brought_back_by_a_snapshot, a_leader_is_calm_if_a_peer_loses_entries,
-    a_leader_without_quorum_commits_nothing, a_learner_becomes_a_voter,
-    a_learner_reads_only_through_a_quorum, a_log_may_be_trimmed_while_it_is_read,
-    a_lost_snapshot_is_wanted_again, a_new_voter_learns_that_it_is_one,
-    a_removed_voter_is_not_needed, a_returning_member_raises_no_term,
-    a_snapshot_is_not_mixed_with_what_came_before, a_stale_leader_answers_no_read,
-    a_stale_leader_steps_down, a_successor_is_chosen, a_term_is_durable_before_it_has_entries,
-    all_may_restart_at_once, an_election_and_a_timeout_may_come_together, entries_reach_everybody,
+    a_follower_promises_only_what_is_durable, a_heartbeat_commits_no_entry_of_an_old_copy,
+    a_joint_change_is_left_by_itself, a_laggard_is_brought_back_by_a_snapshot,
+    a_leader_is_calm_if_a_peer_loses_entries, a_leader_without_quorum_commits_nothing,
+    a_learner_becomes_a_voter, a_learner_reads_only_through_a_quorum,
+    a_log_may_be_trimmed_while_it_is_read, a_lost_snapshot_is_wanted_again,
+    a_new_voter_learns_that_it_is_one, a_removed_voter_is_not_needed,
+    a_returning_member_raises_no_term, a_snapshot_is_not_mixed_with_what_came_before,
+    a_stale_leader_answers_no_read, a_stale_leader_steps_down, a_successor_is_chosen,
+    a_term_is_durable_before_it_has_entries, all_may_restart_at_once,
+    an_election_and_a_timeout_may_come_together, entries_reach_everybody,
     followers_pass_on_what_they_are_asked, what_is_committed_outlives_its_leader,
 };
 

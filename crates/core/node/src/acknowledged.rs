@@ -56,20 +56,40 @@ mod tests {
 
     use super::*;
 
+    fn message(term: u64, body: Body) -> Message {
+        Message { from: NodeId(1), to: NodeId(2), term: Some(Term(term)), body }
+    }
+
+    fn is_proof(known: &Acknowledged, term: u64, commit: u64) -> bool {
+        let heartbeat = Body::Heartbeat { commit: Index(commit), context: Bytes::new() };
+        known.exceeded_by(&message(term, heartbeat)).is_some()
+    }
+
+    /// A member that has started in term 3 with ten entries.
+    fn started() -> Acknowledged {
+        let before_start = Position { term: Term(3), index: Index(10) };
+        Acknowledged { before_start, since_start: Position::default() }
+    }
+
     #[test]
     fn a_heartbeat_may_commit_only_what_was_acknowledged_in_its_term() {
-        let message =
-            |term, body| Message { from: NodeId(1), to: NodeId(2), term: Some(Term(term)), body };
-        let is_proof = |known: &Acknowledged, term, commit| {
-            let heartbeat = Body::Heartbeat { commit: Index(commit), context: Bytes::new() };
-            known.exceeded_by(&message(term, heartbeat)).is_some()
-        };
-        let before_start = Position { term: Term(3), index: Index(10) };
-        let mut known = Acknowledged { before_start, since_start: Position::default() };
+        let mut known = started();
         assert!(!is_proof(&known, 2, 20) && !is_proof(&known, 3, 10) && !is_proof(&known, 4, 0));
         assert!(is_proof(&known, 3, 11));
         assert!(is_proof(&known, 4, 5), "the log is long enough, but may have other entries");
         known.sent(&message(4, Body::AppendAccepted { matched: Index(5) }));
         assert!(!is_proof(&known, 4, 5) && is_proof(&known, 4, 6));
+    }
+
+    #[test]
+    fn an_entry_that_differs_from_the_leaders_was_not_acknowledged() {
+        let mut known = started();
+        let rejection = Body::AppendRejected { refused: Index(8), hint: Position::default() };
+        known.sent(&message(2, rejection.clone()));
+        assert!(!is_proof(&known, 3, 10), "an earlier leader has another log");
+        known.sent(&message(3, rejection));
+        assert!(!is_proof(&known, 3, 7) && is_proof(&known, 3, 8));
+        known.sent(&message(3, Body::AppendAccepted { matched: Index(9) }));
+        assert!(!is_proof(&known, 3, 9) && is_proof(&known, 3, 10));
     }
 }

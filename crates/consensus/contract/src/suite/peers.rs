@@ -2,13 +2,14 @@
 
 use alloc::vec::Vec;
 
-use units::{EntryKind, Index, NodeId};
+use bytes::Bytes;
+use units::{EntryKind, Index, NodeId, Term};
 
 use super::{
     Cluster, ELECTION_TIMEOUT, HEARTBEAT, Make, Member, Seen, commands, config, effects, elect,
     encode, led, propose, rest, started,
 };
-use crate::{Body, Effect, PeerState, ReadTicket, Role, Status};
+use crate::{Body, Effect, Message, PeerState, ReadTicket, Role, Status};
 
 pub(super) fn status(cluster: &mut Cluster, id: NodeId) -> Status {
     cluster.member(id).status().expect("the member runs")
@@ -515,4 +516,26 @@ fn fall_behind(cluster: &mut Cluster, leader: NodeId, away: NodeId) {
 fn snapshots_wanted(cluster: &Cluster) -> usize {
     let wanted = |seen: &&Seen| matches!(seen, Seen::Effect(_, Effect::SnapshotWanted { .. }));
     cluster.seen.iter().filter(wanted).count()
+}
+
+/// A later leader has replaced an entry, and the member has acknowledged that. Then the member
+/// starts on an older copy of its log. The leader's heartbeat counts on the acknowledgement.
+///
+/// Only parts that exchange raft's messages need this, so `suite_of_peers!` does not include it.
+pub fn a_heartbeat_commits_no_entry_of_an_old_copy(make: Make) {
+    let (mut cluster, old) = led(make, 3);
+    let from = others(&cluster, old)[0];
+    isolate(&mut cluster, old);
+    propose(&mut cluster, old, &["replaced"]).expect("the member leads");
+    cluster.run();
+    let before = status(&mut cluster, old);
+    assert!(before.commit < before.persisted);
+
+    let body = Body::Heartbeat { commit: before.persisted, context: Bytes::new() };
+    let heartbeat = Message { from, to: old, term: Some(Term(before.term.0 + 1)), body };
+    cluster.call(old, |machine, now| machine.step(now, heartbeat));
+    cluster.run();
+    let after = status(&mut cluster, old);
+    assert_eq!((after.leader, after.commit), (Some(from), before.commit));
+    assert!(commands(&mut cluster, old).is_empty());
 }

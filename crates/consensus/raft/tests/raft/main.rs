@@ -72,4 +72,5 @@ mod suite {
 
     consensus::suite!(make);
     consensus::suite_of_peers!(make);
+    consensus::suite!(make; a_heartbeat_commits_no_entry_of_an_old_copy);
 }

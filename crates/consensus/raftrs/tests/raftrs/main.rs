@@ -32,6 +32,7 @@ fn make_either(now: Time, config: Config, start: Start) -> Box<dyn Consensus> {
 
 consensus::suite!(make);
 consensus::suite_of_peers!(make);
+consensus::suite!(make; a_heartbeat_commits_no_entry_of_an_old_copy);
 
 /// The contract also holds in clusters with both parts.
 mod mixed {
