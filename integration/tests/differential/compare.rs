@@ -124,7 +124,8 @@ impl Reference {
             let (mut left, mut right) = (ours.clone(), theirs.clone());
             if let Some(step) = step {
                 // The differences between etcdd and 3.7 also apply to the other reference.
-                for known in route.known().iter().chain(&known::ETCDD_AND_3_7).chain(self.known()) {
+                let of_route = route.known(&script.steps[..at]);
+                for known in of_route.chain(&known::ETCDD_AND_3_7).chain(self.known()) {
                     known.level(step, &mut left, &mut right);
                 }
             }

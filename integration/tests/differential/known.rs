@@ -186,7 +186,7 @@ pub(crate) const PROXY_AND_MEMBER: [Known; 5] = [
 ];
 
 /// The differences between a cluster with a journal and a cluster with a quorum.
-pub(crate) const JOURNAL_AND_QUORUM: [Known; 4] = [
+pub(crate) const JOURNAL_AND_QUORUM: [Known; 2] = [
     Known {
         what: "`MemberAdd` and `MemberPromote`, if the caller may change members",
         reason: "a journal has no quorum that a new member would change: members register \
@@ -210,6 +210,10 @@ pub(crate) const JOURNAL_AND_QUORUM: [Known; 4] = [
             remove_members(theirs, is_learner);
         }),
     },
+];
+
+/// The further differences of a cluster with a journal, once its member was restarted.
+pub(crate) const RESTARTED_JOURNAL_AND_QUORUM: [Known; 2] = [
     Known {
         what: "a killed member in the list of members, without peer URLs",
         reason: "a member has a new ID at each start, and the former one stays until it expires",
@@ -222,7 +226,7 @@ pub(crate) const JOURNAL_AND_QUORUM: [Known; 4] = [
         }),
     },
     Known {
-        what: "the remaining time of a lease after a restart, by one second",
+        what: "the remaining time of a lease, by one second",
         reason: "a new leader adds two election timeouts, which are longer on this route",
         measure: Measure::Level(|step, ours, _| {
             for message in ours.messages.iter_mut().filter(|_| step.calls("Lease.LeaseTimeToLive"))

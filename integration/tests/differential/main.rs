@@ -179,7 +179,7 @@ fn try_route(route: Route, kept: &[&str]) {
     let generator = Generator::new(SEEDS.start, STEPS_FOR_ROUTE, Audience::Newest);
     let (script, theirs) = invent(generator, Vec::new());
     check("the generated script", &script, &theirs).unwrap_or_else(|why| panic!("{why}"));
-    for Known { what, reason, .. } in route.known() {
+    for Known { what, reason, .. } in route.known(&[script::Step::Restart]) {
         println!("not compared by the route {route:?}: {what}: {reason}");
     }
 }

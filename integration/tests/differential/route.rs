@@ -9,6 +9,7 @@ use integration::{Cluster, Relay, Server};
 use parking_lot::Mutex;
 
 use crate::known::{self, Known};
+use crate::script::Step;
 
 /// The proxy shows the members in their list, and accepts messages as long as a member does.
 const PROXY_FLAGS: [&str; 2] = ["--advertise-client-url=", "--max-send-bytes=2097152"];
@@ -45,13 +46,15 @@ impl Route {
         if server.is_etcdd() { Self::chosen() } else { Self::Direct }
     }
 
-    /// The differences that this route adds.
-    pub(crate) fn known(self) -> &'static [Known] {
-        match self {
-            Self::Direct => &[],
-            Self::Journal => &known::JOURNAL_AND_QUORUM,
-            Self::Proxy => &known::PROXY_AND_MEMBER,
-        }
+    /// The differences that this route adds after these steps.
+    pub(crate) fn known(self, earlier: &[Step]) -> impl Iterator<Item = &'static Known> {
+        let (always, after_restart): (&[Known], &[Known]) = match self {
+            Self::Direct => (&[], &[]),
+            Self::Journal => (&known::JOURNAL_AND_QUORUM, &known::RESTARTED_JOURNAL_AND_QUORUM),
+            Self::Proxy => (&known::PROXY_AND_MEMBER, &[]),
+        };
+        let was_restarted = earlier.iter().any(|step| matches!(step, Step::Restart));
+        always.iter().chain(if was_restarted { after_restart } else { &[] })
     }
 }
 
