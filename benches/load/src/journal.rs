@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use crate::targets::loads::KEYS;
 use crate::targets::table::{Figure, Goal, Table};
+use crate::usage::MachineTime;
 use crate::versus::{Side, attempt};
 use crate::wire::Broken;
 
@@ -69,6 +70,7 @@ impl Journal {
             self.measured,
             self.kine_connections,
         ));
+        let start = MachineTime::now();
         let mut page = Page { table: Table::new(false), notes: String::new(), is_clean: true };
         let reference = kine.as_ref().map_or("kine", |(name, _)| name.as_str());
         print(&page.table.heading(reference, &tested.name));
@@ -83,6 +85,7 @@ impl Journal {
             print(&page.table.take(row.name()));
         });
         print(&page.notes);
+        print(&MachineTime::now().report_since(start));
         Ok(page.is_clean)
     }
 

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::report::plural;
+use crate::usage::MachineTime;
 use crate::versus::attempt;
 use crate::wire::Broken;
 
@@ -60,6 +61,7 @@ impl Targets {
             plural(self.rounds, "round"),
             self.measured,
         ));
+        let start = MachineTime::now();
         let (mut table, mut failures) = (Table::new(self.has_floor), Vec::new());
         print(&table.heading(&both[0].side.name, &both[1].side.name));
         for rows in self.rows.chunk_by(|one, next| one.store() == next.store()) {
@@ -94,6 +96,7 @@ impl Targets {
                 print(&table.take(row.name()));
             }
         }
+        print(&MachineTime::now().report_since(start));
         for failure in &failures {
             print(&format!("\nFAILED: {failure}\n"));
         }

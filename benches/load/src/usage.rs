@@ -59,6 +59,34 @@ impl Sub for Usage {
     }
 }
 
+/// The time of all processors since the machine started, in clock ticks.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct MachineTime {
+    busy: u64,
+    /// The time in which the machine had work, but its host ran other machines.
+    stolen: u64,
+}
+
+impl MachineTime {
+    /// Reads the kernel's counters.
+    pub(crate) fn now() -> Self {
+        Self::parse(&fs::read_to_string("/proc/stat").expect("Linux has this file"))
+    }
+
+    fn parse(stat: &str) -> Self {
+        // User, nice, system, interrupts and soft interrupts, see proc(5).
+        let busy = [1, 2, 3, 6, 7].iter().map(|position| word(stat, *position)).sum();
+        Self { busy, stolen: word(stat, 8) }
+    }
+
+    /// A paragraph that says how much other machines have disturbed a run that began at `start`.
+    pub(crate) fn report_since(self, start: Self) -> String {
+        let (busy, stolen) = (self.busy - start.busy, self.stolen.saturating_sub(start.stolen));
+        let percent = 100 * stolen / (busy + stolen).max(1);
+        format!("\nThe host withheld {percent} % of the CPU time that this machine asked for.\n")
+    }
+}
+
 /// The CPU seconds of a process and of its children, including those that have ended. PostgreSQL
 /// has a child for each connection.
 ///
@@ -193,9 +221,17 @@ mod tests {
     use integration::{Missing, skip};
 
     use super::{
-        Usage, bytes_below, cpu_ticks, cpu_with_children, disk_written, engine_bytes, own_cpu,
-        peak_resident,
+        MachineTime, Usage, bytes_below, cpu_ticks, cpu_with_children, disk_written, engine_bytes,
+        own_cpu, peak_resident,
     };
+
+    #[test]
+    fn stolen_time_is_a_share_of_the_time_that_was_not_idle() {
+        let start = MachineTime::parse("cpu  10 10 10 10 10 10 10 10 0 0\ncpu0 1 1 1 1 1 1 1 1");
+        let end = MachineTime::parse("cpu  50 15 30 900 70 15 15 35 0 0\ncpu0 2 2 2 2 2 2 2 2");
+        assert!(end.report_since(start).contains("withheld 25 %"));
+        assert!(end.report_since(end).contains("withheld 0 %"));
+    }
 
     fn own() -> Usage {
         Usage::of(&[std::process::id()]).expect("this process exists")
