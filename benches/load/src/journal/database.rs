@@ -79,6 +79,12 @@ impl Database {
         Counters::parse(&self.sql(COUNTERS))
     }
 
+    /// The result of a query for one number.
+    pub(super) fn number(&self, query: &str) -> Result<f64, Broken> {
+        let text = self.sql(query);
+        text.parse().map_err(|_| Broken(format!("`{query}` returned no number: {text:?}")))
+    }
+
     /// The CPU time of all processes of the primary since its start.
     pub(super) fn cpu_seconds(&self) -> Result<f64, Broken> {
         Ok(cpu_with_children(self.primary.pids()[0])?)

@@ -42,6 +42,10 @@ const JOURNAL_MIB: f64 = 32.0;
 /// A p99 that grows by less than this factor counts as flat. It varies more than a mean does.
 const P99_GROWTH_MAX: f64 = 1.5;
 
+/// The bytes of the newest checkpoint, and of the files that have held all checkpoints.
+const CHECKPOINT: &str = "select coalesce(max(checkpoint_bytes), 0) from etcdd_heads";
+const PIECES: &str = "select pg_total_relation_size('etcdd_pieces')";
+
 /// The highest sizes of a tenth of the run, in MiB, and its p99.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tenth {
@@ -50,6 +54,10 @@ struct Tenth {
     /// The size in use that a member reports.
     reported: f64,
     database: f64,
+    /// One checkpoint, at the end of the tenth.
+    checkpoint: f64,
+    /// The part of the database for checkpoints, at the end of the tenth. The rest is for entries.
+    pieces: f64,
     p99_ms: f64,
 }
 
@@ -118,7 +126,13 @@ async fn sample(
             (base, next) = (next, revision);
         }
         if number.is_multiple_of(SAMPLES_PER_TENTH) {
-            eprintln!("long: state {:.0} MiB, database {:.0} MiB", tenth.state, tenth.database);
+            tenth.checkpoint = database.number(CHECKPOINT)? / MIB;
+            tenth.pieces = database.number(PIECES)? / MIB;
+            let Tenth { state, database, checkpoint, pieces, .. } = *tenth;
+            eprintln!(
+                "long: state {state:.0} MiB, database {database:.0} MiB, a checkpoint \
+                 {checkpoint:.0} MiB, their table {pieces:.0} MiB"
+            );
         }
     }
     Ok(tenths)
@@ -146,11 +160,13 @@ fn figures(tenths: &[Tenth; 10]) -> Vec<Figure> {
 fn details(tenths: &[Tenth], duration: Duration) -> String {
     let mut text = format!(
         "\nThe highest sizes in each tenth of {duration:?} with {RATE} updates a second:\n\n\
-         | tenth | state, MiB | in use in a member, MiB | database, MiB | p99, ms |\n\
-         |---|---|---|---|---|\n"
+         | tenth | state, MiB | in use in a member, MiB | database, MiB | a checkpoint, MiB \
+         | their table, MiB | p99, ms |\n\
+         |---|---|---|---|---|---|---|\n"
     );
     for (tenth, number) in tenths.iter().zip(1..) {
-        let cells = [tenth.state, tenth.reported, tenth.database, tenth.p99_ms];
+        let Tenth { state, reported, database, checkpoint, pieces, p99_ms } = *tenth;
+        let cells = [state, reported, database, checkpoint, pieces, p99_ms];
         text += &format!("| {number} | {} |\n", cells.map(Some).map(readable).join(" | "));
     }
     text
@@ -166,13 +182,14 @@ mod tests {
 
     #[test]
     fn one_large_sample_counts_and_one_slow_tenth_is_no_trend() {
-        let mut tenths = [Tenth { state: 32.0, reported: 50.0, database: 64.0, p99_ms: 4.0 }; 10];
+        let (state, reported, database, checkpoint, pieces) = (32.0, 50.0, 64.0, 20.0, 41.0);
+        let mut tenths = [Tenth { state, reported, database, checkpoint, pieces, p99_ms: 4.0 }; 10];
         assert_eq!(values(&tenths), [0.5, 1.0, 4.0]);
         (tenths[4].database, tenths[9].p99_ms) = (256.0, 40.0);
         assert_eq!(values(&tenths), [2.0, 1.0, 40.0]);
         tenths[8].p99_ms = 12.0;
         assert_eq!(values(&tenths), [2.0, 3.0, 40.0]);
         let text = details(&tenths, Duration::from_secs(60));
-        assert!(text.ends_with("| 10 | 32.0 | 50.0 | 64.0 | 40.0 |\n"), "{text}");
+        assert!(text.ends_with("| 10 | 32.0 | 50.0 | 64.0 | 20.0 | 41.0 | 40.0 |\n"), "{text}");
     }
 }
