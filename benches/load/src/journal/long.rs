@@ -130,8 +130,8 @@ async fn sample(
             tenth.pieces = database.number(PIECES)? / MIB;
             let Tenth { state, database, checkpoint, pieces, .. } = *tenth;
             eprintln!(
-                "long: state {state:.0} MiB, database {database:.0} MiB, a checkpoint \
-                 {checkpoint:.0} MiB, their table {pieces:.0} MiB"
+                "long: state {state:.0} MiB, database {database:.0} MiB, last checkpoint \
+                 {checkpoint:.0} MiB, table of checkpoints {pieces:.0} MiB"
             );
         }
     }
@@ -159,9 +159,10 @@ fn figures(tenths: &[Tenth; 10]) -> Vec<Figure> {
 
 fn details(tenths: &[Tenth], duration: Duration) -> String {
     let mut text = format!(
-        "\nThe highest sizes in each tenth of {duration:?} with {RATE} updates a second:\n\n\
-         | tenth | state, MiB | in use in a member, MiB | database, MiB | a checkpoint, MiB \
-         | their table, MiB | p99, ms |\n\
+        "\nThe highest sizes in each tenth of {duration:?} with {RATE} updates a second. Those of \
+         checkpoints are from the end of the tenth.\n\n\
+         | tenth | state, MiB | in use in a member, MiB | database, MiB | last checkpoint, MiB \
+         | table of checkpoints, MiB | p99, ms |\n\
          |---|---|---|---|---|---|---|\n"
     );
     for (tenth, number) in tenths.iter().zip(1..) {
