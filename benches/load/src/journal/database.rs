@@ -2,6 +2,7 @@
 
 use harness::postgres::{PASSWORD, Postgres, ServerTls, USER};
 
+use crate::report::median;
 use crate::usage::cpu_with_children;
 use crate::wire::Broken;
 
@@ -18,6 +19,9 @@ const SETTINGS: [&str; 5] = [
 
 /// The database that kine and etcdd use.
 const NAME: &str = "bench";
+
+/// The commits that [`Database::commit_ms`] times.
+const COMMITS: usize = 500;
 
 /// The fields of [`Counters`], in their order.
 const COUNTERS: &str = "
@@ -85,6 +89,16 @@ impl Database {
         text.parse().map_err(|_| Broken(format!("`{query}` returned no number: {text:?}")))
     }
 
+    /// The median time in which one client of the database inserts a number and commits.
+    pub(super) fn commit_ms(&self) -> Result<f64, Broken> {
+        let inserts = "insert into commits values (1);\n".repeat(COMMITS);
+        let output = self.sql(&format!(
+            "create table commits (number integer);\n\\timing on\n{inserts}\\timing off\n\
+             drop table commits;"
+        ));
+        median_time(&output).ok_or_else(|| Broken(format!("psql has printed no times: {output:?}")))
+    }
+
     /// The CPU time of all processes of the primary since its start.
     pub(super) fn cpu_seconds(&self) -> Result<f64, Broken> {
         Ok(cpu_with_children(self.primary.pids()[0])?)
@@ -103,9 +117,23 @@ impl Counters {
     }
 }
 
+/// The median of the times that `psql` has printed, in milliseconds.
+fn median_time(output: &str) -> Option<f64> {
+    let time = |line: &str| line.strip_prefix("Time: ")?.split(' ').next()?.parse().ok();
+    median(output.lines().map(time).collect::<Option<_>>()?)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::Counters;
+    use super::{Counters, median_time};
+
+    #[test]
+    fn every_line_must_be_a_time() {
+        let output = "Time: 1200.5 ms (00:01.200)\nTime: 0.25 ms\nTime: 0.5 ms";
+        assert_eq!(median_time(output), Some(0.5));
+        assert_eq!(median_time("Time: 0.25 ms\nINSERT 0 1"), None);
+        assert_eq!(median_time(""), None);
+    }
 
     #[test]
     fn counters_are_exactly_four_numbers() {

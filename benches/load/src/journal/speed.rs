@@ -31,6 +31,8 @@ pub(super) fn measure(
             result.count_failures(&outcome);
             result.figures.push(Figure(name, outcome.latencies.quantile_ms(0.5), Goal::Lower(1.0)));
         }
+        let commit_ms = servers.database.commit_ms()?;
+        result.figures.push(Figure("p50 of a commit by psql, ms", commit_ms, Goal::Cost));
         return Ok(result);
     }
     let (verb, clients, target) = match row {
