@@ -71,6 +71,8 @@ usage: etcdd-load versus [OPTION]…
              --rounds=N               runs of each server; the table contains medians; default: 1
              --seconds=N              duration of each load; default: 4
              --no-floor               leave out the floor
+             --profile                divide the servers' CPU time for puts, gets and transactions
+                                      into its parts, with perf
        etcdd-load neighbours [OPTION]…
            Measures a quiet client beside each kind of greedy one, in about three minutes. etcdd has
            512 MiB. Fails if the quiet client has errors, a p99 above that of the reference, or one
@@ -256,6 +258,7 @@ fn candidate(options: Options<'_>) -> Result<String, String> {
 fn targets(arguments: &[String]) -> Result<ExitCode, String> {
     let known = [
         "--no-floor",
+        "--profile",
         "--bin",
         "--etcdctl",
         "--etcdutl",
@@ -267,12 +270,13 @@ fn targets(arguments: &[String]) -> Result<ExitCode, String> {
         "--seconds",
     ];
     let options = Options::parse(arguments, &known)?;
-    options.require_values(&known[1..])?;
+    options.require_values(&known[2..])?;
     let targets = Targets {
         rows: options.list("--rows", &Row::ALL, Row::name)?,
         rounds: options.positive("--rounds", 1)?,
         measured: Duration::from_secs(options.positive("--seconds", 4)? as u64),
         has_floor: !options.has("--no-floor"),
+        has_profile: options.has("--profile"),
     };
     let programs = |side: Side, prefix: &str| {
         let tool = |name: &str| match options.text(&format!("{prefix}{name}")) {

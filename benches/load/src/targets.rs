@@ -6,6 +6,7 @@
 
 mod floor;
 pub(crate) mod loads;
+mod profile;
 mod rows;
 pub(crate) mod table;
 mod turn;
@@ -20,7 +21,7 @@ use crate::wire::Broken;
 
 use floor::FloorCluster;
 pub use floor::FloorRole;
-use loads::{KEYS, LoadRunner, rest};
+use loads::{KEYS, LoadRunner, Measurement, rest};
 pub use rows::Row;
 use rows::Store;
 use table::{FLOOR, Table};
@@ -39,6 +40,8 @@ pub struct Targets {
     /// Whether the floor is measured too. Its members are processes of the current program, whose
     /// command `floor` must call [`FloorRole::serve`].
     pub has_floor: bool,
+    /// Whether `perf` divides the CPU time of puts, gets and transactions into its parts.
+    pub has_profile: bool,
 }
 
 impl Targets {
@@ -79,7 +82,7 @@ impl Targets {
                 for (server, programs) in both.iter().enumerate() {
                     let is_last = round == self.rounds && server == 1;
                     let result = attempt(|| {
-                        let mut turn = Turn::start(programs, rows, self.measured)?;
+                        let mut turn = Turn::start(programs, rows, self.measurement())?;
                         for &row in rows {
                             table.note(row.name(), server, turn.measure(row)?);
                             if is_last {
@@ -103,10 +106,14 @@ impl Targets {
         Ok(failures.is_empty())
     }
 
+    fn measurement(&self) -> Measurement {
+        Measurement { time: self.measured, has_profile: self.has_profile }
+    }
+
     fn measure_floor(&self, members: usize, rows: &[Row], table: &mut Table) -> Result<(), Broken> {
         let floor = FloorCluster::start(members)?;
         let (endpoints, pids) = (floor.endpoints()?, floor.pids());
-        let runner = LoadRunner { endpoints, pids, keys: KEYS, measured: self.measured };
+        let runner = LoadRunner { endpoints, pids, keys: KEYS, measurement: self.measurement() };
         for &row in rows {
             rest(&runner.pids)?;
             table.note(row.name(), FLOOR, runner.measure(row)?);

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::profile::Profile;
 use super::rows::Row;
 use super::table::{Figure, Goal};
 use crate::closed::Amount;
@@ -40,18 +41,47 @@ const IDLE_SHARE: f64 = 0.15;
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 const REST_MAX: Duration = Duration::from_secs(8);
 
+/// The name of the figure that a profile divides.
+const SERVERS_CPU: &str = "servers' CPU µs each";
+
+/// How each load is measured.
+#[derive(Clone, Copy)]
+pub(super) struct Measurement {
+    pub(super) time: Duration,
+    pub(super) has_profile: bool,
+}
+
 /// Sends loads to running members, and measures their processes.
 pub(super) struct LoadRunner {
     /// The URLs of the members, with the leader's first.
     pub(super) endpoints: Vec<String>,
     pub(super) pids: Vec<u32>,
     pub(super) keys: usize,
-    pub(super) measured: Duration,
+    pub(super) measurement: Measurement,
 }
 
 impl LoadRunner {
     /// Measures a row that consists of a load.
     pub(super) fn measure(&self, row: Row) -> Result<Vec<Figure>, Broken> {
+        if !self.measurement.has_profile {
+            return self.send_load(row);
+        }
+        let (figures, profile) = thread::scope(|scope| {
+            let profile = scope.spawn(|| {
+                thread::sleep(WARMUP);
+                Profile::record(&self.pids, self.measurement.time)
+            });
+            (self.send_load(row), profile.join().expect("the profile does not panic"))
+        });
+        let (figures, profile) = (figures?, profile?);
+        let with_parts = |figure @ Figure(name, time, _)| {
+            let parts = if name == SERVERS_CPU { profile.divide(time) } else { Vec::new() };
+            [figure].into_iter().chain(parts)
+        };
+        Ok(figures.into_iter().flat_map(with_parts).collect())
+    }
+
+    fn send_load(&self, row: Row) -> Result<Vec<Figure>, Broken> {
         let keys = self.keys;
         let put = Load::Put { keys, value_bytes: VALUE_BYTES };
         Ok(match row {
@@ -75,7 +105,7 @@ impl LoadRunner {
     }
 
     pub(super) fn run(&self, load: Load, clients: usize) -> Result<Outcome, Broken> {
-        let amount = Amount { clients, warmup: WARMUP, measured: self.measured };
+        let amount = Amount { clients, warmup: WARMUP, measured: self.measurement.time };
         let outcome = ordinary::run(&self.destination(CONNECTIONS), load, amount, &self.pids)?;
         if outcome.answered == 0 {
             let reason = outcome.failure.unwrap_or_default();
@@ -97,7 +127,7 @@ impl LoadRunner {
         let put = move |mut stub: Stub, number: usize| async move {
             stub.ask(load, &mut Cursor::new(number)).await
         };
-        let stop = Stop::after(WARMUP + calm + self.measured + WORK_MAX);
+        let stop = Stop::after(WARMUP + calm + self.measurement.time + WORK_MAX);
         let mut busy = Outcome::default();
         let (began, puts) = thread::scope(|scope| {
             let puts = scope.spawn(|| paced::run(&destination, per_second, &stop, put));
@@ -119,7 +149,7 @@ impl LoadRunner {
 
     fn steady(&self) -> Result<Vec<Figure>, Broken> {
         let (_, puts) = self.beside_puts(STEADY_PUTS, Duration::ZERO, || {
-            thread::sleep(self.measured);
+            thread::sleep(self.measurement.time);
             Ok(())
         })?;
         let p50 = Figure("p50, ms", puts.latencies.quantile_ms(0.5), Goal::Cost);
@@ -166,7 +196,7 @@ fn latency(outcome: &Outcome, target: f64) -> Vec<Figure> {
 /// A figure, and the CPU times of a request. The cores divided by the sum of these times are the
 /// highest possible throughput.
 fn with_costs(first: Figure, outcome: &Outcome, cpu: Goal) -> Vec<Figure> {
-    let servers = Figure("servers' CPU µs each", outcome.cpu_per_thousand() * 1_000.0, cpu);
+    let servers = Figure(SERVERS_CPU, outcome.cpu_per_thousand() * 1_000.0, cpu);
     let own = Figure("generator's CPU µs each", outcome.own_cpu_us(), Goal::Cost);
     [first, servers, own].into_iter().chain(failures(outcome)).collect()
 }

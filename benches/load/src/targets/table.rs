@@ -52,15 +52,18 @@ impl Table {
         )
     }
 
-    /// Adds the figures of a round. The server 0 is the reference.
+    /// Adds the figures of a round. The server 0 is the reference. A figure that only this server
+    /// has follows the figure before it.
     pub(crate) fn note(&mut self, row: &'static str, server: usize, figures: Vec<Figure>) {
+        let mut next = self.lines.len();
         for Figure(name, value, goal) in figures {
             let known = self.lines.iter().position(|line| line.row == row && line.name == name);
-            let at = known.unwrap_or(self.lines.len());
+            let at = known.unwrap_or(next);
             if known.is_none() {
-                self.lines.push(Line { row, name, goal, values: Default::default() });
+                self.lines.insert(at, Line { row, name, goal, values: Default::default() });
             }
             self.lines[at].values[server].push(value);
+            next = at + 1;
         }
     }
 
@@ -165,6 +168,18 @@ mod tests {
             let (heading, columns) = (table.heading("a", "b"), line.matches('|').count());
             assert!(heading.lines().all(|heading| heading.matches('|').count() == columns));
         }
+    }
+
+    #[test]
+    fn a_figure_that_only_one_server_has_keeps_its_place() {
+        let mut table = Table::new(false);
+        for (server, names) in [&["a", "c"][..], &["a", "b", "c"]].into_iter().enumerate() {
+            let figures = names.iter().map(|name| Figure(name, 1.0, Goal::Cost));
+            table.note("gets", server, figures.collect());
+        }
+        let lines = table.take("gets");
+        let names: Vec<_> = lines.lines().filter_map(|line| line.split(" | ").nth(1)).collect();
+        assert_eq!(names, ["a", "b", "c"]);
     }
 
     #[test]

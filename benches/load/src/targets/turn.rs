@@ -1,13 +1,15 @@
 //! One server with one store, and the measurements on it.
 
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::process::{self, Command};
+use std::time::Instant;
 
 use integration::{Cluster, Process, eventually};
 use proto::etcdserverpb::{CompactionRequest, RangeRequest};
 
-use super::loads::{KEYS, LARGE_VALUE_BYTES, LoadRunner, WORK_MAX, failures, rest, throughput};
+use super::loads::{
+    KEYS, LARGE_VALUE_BYTES, LoadRunner, Measurement, WORK_MAX, failures, rest, throughput,
+};
 use super::rows::{Row, Store};
 use super::table::{Figure, Goal};
 use crate::fill::{fill, fill_shuffled};
@@ -15,7 +17,7 @@ use crate::message::number_of;
 use crate::pool::Pool;
 use crate::request::{Load, RANGE, range_from};
 use crate::upkeep::COMPACT;
-use crate::usage::{MIB, bytes_below, engine_bytes};
+use crate::usage::{MIB, bytes_below, cpu_with_children, engine_bytes};
 use crate::versus::{PAGE_CLIENTS, PAGE_LEN, Side, VALUE_BYTES, leader_first, pids, start};
 use crate::wire::{Broken, framed};
 
@@ -70,7 +72,7 @@ pub(super) struct Turn<'a> {
     cluster: Cluster,
     pids: Vec<u32>,
     keys: usize,
-    measured: Duration,
+    measurement: Measurement,
 }
 
 impl<'a> Turn<'a> {
@@ -78,7 +80,7 @@ impl<'a> Turn<'a> {
     pub(super) fn start(
         programs: &'a Programs,
         rows: &[Row],
-        measured: Duration,
+        measurement: Measurement,
     ) -> Result<Self, Broken> {
         let store = rows[0].store();
         let (members, keys) = match store {
@@ -106,7 +108,7 @@ impl<'a> Turn<'a> {
             }
         }
         let pids = pids(&mut cluster);
-        let turn = Self { programs, cluster, pids, keys, measured };
+        let turn = Self { programs, cluster, pids, keys, measurement };
         // The file must be saved before a compaction, so that it has all versions.
         if rows.contains(&Row::Restore) && !rows.contains(&Row::Snapshot) {
             turn.save()?;
@@ -136,7 +138,7 @@ impl<'a> Turn<'a> {
 
     fn runner(&mut self) -> LoadRunner {
         let (endpoints, pids) = (leader_first(&mut self.cluster), self.pids.clone());
-        LoadRunner { endpoints, pids, keys: self.keys, measured: self.measured }
+        LoadRunner { endpoints, pids, keys: self.keys, measurement: self.measurement }
     }
 
     fn pages(&mut self) -> Result<Vec<Figure>, Broken> {
@@ -157,7 +159,7 @@ impl<'a> Turn<'a> {
         work: fn(&Self) -> Result<(), Broken>,
     ) -> Result<Vec<Figure>, Broken> {
         let runner = self.runner();
-        let (calm, busy) = runner.beside_puts(UPKEEP_PUTS, self.measured, || work(self))?;
+        let (calm, busy) = runner.beside_puts(UPKEEP_PUTS, self.measurement.time, || work(self))?;
         let [calm_p99, p99] = [&calm, &busy].map(|puts| puts.latencies.quantile_ms(0.99));
         let mut figures = vec![
             Figure("seconds", busy.measured.as_secs_f64(), Goal::Lower(target)),
@@ -193,11 +195,13 @@ impl<'a> Turn<'a> {
         member.kill();
         member.wipe();
         rustix::fs::sync();
-        let began = Instant::now();
+        let (cpu_before, began) = (cpu_with_children(process::id())?, Instant::now());
         finish(&mut member.restore_command(&self.programs.etcdutl, &file, &member.listing()))?;
         let seconds = began.elapsed().as_secs_f64();
+        let cpu_seconds = cpu_with_children(process::id())? - cpu_before;
+        let starting = Instant::now();
         member.start();
-        let started = began.elapsed().as_secs_f64();
+        let started = seconds + starting.elapsed().as_secs_f64();
         let count = RangeRequest { count_only: true, ..range_from(0, 0, 0) };
         let keys = number_of(&self.ask(RANGE, &framed(&count))?, 4);
         if keys != self.keys as u64 {
@@ -205,6 +209,7 @@ impl<'a> Turn<'a> {
         }
         Ok(vec![
             Figure("seconds", seconds, Goal::Lower(1.0)),
+            Figure("tool's CPU seconds", cpu_seconds, Goal::Cost),
             Figure("seconds until the member serves", started, Goal::Cost),
         ])
     }

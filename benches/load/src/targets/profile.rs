@@ -1,0 +1,123 @@
+//! Divides the CPU time of running servers among the kernel, the libraries and all other code.
+//!
+//! `perf` (Debian's package `linux-perf`) samples the function that runs. Inlined code counts for
+//! the function that contains it, so the parts are estimates.
+
+use std::process::Command;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::table::{Figure, Goal};
+use crate::wire::Broken;
+
+/// Samples per second of each running thread. A prime number does not coincide with timers.
+const FREQUENCY: u32 = 997;
+
+const KERNEL: &str = "· in the kernel";
+const OTHER: &str = "· in all other code";
+
+/// The parts for libraries, each with the beginnings of the names of its functions.
+const LIBRARIES: [(&str, &[&str]); 3] = [
+    ("· copying and allocating", &["__memcpy", "__memmove", "__memset", "mi_", "_mi_", "bytes::"]),
+    ("· in HTTP/2 and Tokio", &["h2::", "http::", "hyper", "mio::", "slab::", "tokio", "tonic"]),
+    (
+        "· in the libraries for storage",
+        &["byteview::", "crc32c::", "lsm_tree::", "lz4_flex::", "quick_cache::", "xxhash_rust::"],
+    ),
+];
+
+/// The part of each sample.
+#[derive(Debug)]
+pub(super) struct Profile(Vec<&'static str>);
+
+impl Profile {
+    /// Samples these processes for a while. This needs the permission to trace them and the kernel.
+    pub(super) fn record(pids: &[u32], duration: Duration) -> Result<Self, Broken> {
+        let folder = TempDir::with_prefix("etcdd-profile-")?;
+        let file = folder.path().join("samples").display().to_string();
+        let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
+        perf(&[
+            "record",
+            // Without this event, `perf` would omit the kernel if it may not trace it.
+            "--event=cpu-clock:uk",
+            "--no-buildid",
+            &format!("--freq={FREQUENCY}"),
+            &format!("--pid={}", pids.join(",")),
+            &format!("--output={file}"),
+            "--",
+            "sleep",
+            &duration.as_secs_f64().to_string(),
+        ])?;
+        Self::parse(&perf(&["script", "--fields=ip,sym,dso", &format!("--input={file}")])?)
+    }
+
+    /// Divides a CPU time in proportion to the samples. Parts without samples have no figure.
+    pub(super) fn divide(&self, time: f64) -> Vec<Figure> {
+        let Self(samples) = self;
+        let figure = |part: &'static str| {
+            let count = samples.iter().filter(|sample| **sample == part).count();
+            let share = count as f64 / samples.len() as f64;
+            (count > 0).then_some(Figure(part, time * share, Goal::Cost))
+        };
+        let libraries = LIBRARIES.iter().map(|(part, _)| *part);
+        [KERNEL].into_iter().chain(libraries).chain([OTHER]).filter_map(figure).collect()
+    }
+
+    /// Each line has an address, a function, and its file in parentheses.
+    fn parse(lines: &str) -> Result<Self, Broken> {
+        let samples = lines.lines().filter_map(|line| line.trim().split_once(' '));
+        let samples: Vec<_> = samples.map(|(_, function)| part_of(function)).collect();
+        if samples.is_empty() {
+            return Err(Broken("perf has taken no samples".to_owned()));
+        }
+        Ok(Self(samples))
+    }
+}
+
+fn part_of(function: &str) -> &'static str {
+    if function.ends_with("([kernel.kallsyms])") {
+        return KERNEL;
+    }
+    // The method of a trait counts for the crate of its type: `<type as trait>::method`.
+    let function = function.trim_start_matches('<');
+    let contains = |beginnings: &[&str]| beginnings.iter().any(|name| function.starts_with(name));
+    LIBRARIES.iter().find(|(_, beginnings)| contains(beginnings)).map_or(OTHER, |(part, _)| part)
+}
+
+/// Runs `perf`, and returns its output.
+fn perf(arguments: &[&str]) -> Result<String, Broken> {
+    let done = Command::new("perf").args(arguments).output();
+    let done = done.map_err(|error| Broken(format!("perf (linux-perf) cannot be run: {error}")))?;
+    if !done.status.success() {
+        return Err(Broken(format!("perf: {}", String::from_utf8_lossy(&done.stderr))));
+    }
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_is_divided_by_the_crates_of_the_sampled_functions() {
+        let lines = "\
+            ffffffff821e6e37 tcp_ack ([kernel.kallsyms])
+            ffffffff821e6e38 __memcpy ([kernel.kallsyms])
+                7ff9508e6d8a __memmove_avx_unaligned_erms (/usr/lib/libc.so.6)
+                55f4dcd92892 h2::server::SendResponse<B>::send_response (/bin/etcdd)
+                55f4dcd92893 <h2::hpack::Header<T> as core::clone::Clone>::clone (/bin/etcdd)
+                55f4dcd92894 <listen::Metered<S> as tokio::io::AsyncRead>::poll_read (/bin/etcdd)
+                55f4dcd92895 mvcc::record::write_bytes (/bin/etcdd)
+                55f4dcd92896 [unknown] ([unknown])\n";
+        let figures = Profile::parse(lines).unwrap().divide(80.0);
+        let times: Vec<_> = figures.iter().map(|Figure(part, time, _)| (*part, *time)).collect();
+        let [(copying, _), (http, _), _] = LIBRARIES;
+        assert_eq!(times, [(KERNEL, 20.0), (copying, 10.0), (http, 20.0), (OTHER, 30.0)]);
+    }
+
+    #[test]
+    fn a_profile_without_samples_is_an_error() {
+        assert!(Profile::parse("\n").is_err());
+    }
+}
